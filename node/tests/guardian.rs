@@ -169,9 +169,9 @@ async fn the_environment_is_small_and_identifies_the_try() {
     let text = stdout(&outcome);
     let mut names: Vec<_> = text.lines().filter_map(|line| line.split_once('=')).collect();
     names.sort_unstable();
-    let data = world.folder.path().canonicalize().unwrap();
-    let folder = data.join("jobs").join(format!("{}-jobA-4-3", key(4).request));
-    let (result, status) = (folder.join("result"), folder.join("status"));
+    let data = world.directory.path().canonicalize().unwrap();
+    let directory = data.join("jobs").join(format!("{}-jobA-4-3", key(4).request));
+    let (result, status) = (directory.join("result"), directory.join("status"));
     let value = |name| names.iter().find(|(found, _)| *found == name).map(|(_, value)| *value);
     let expected = [
         ("CAPSTAN_REQUEST_ID", &*key(4).request.to_string()),
@@ -218,7 +218,7 @@ async fn nothing_of_the_guardian_is_inherited() {
     assert_eq!(lines.by_ref().take(4).collect::<Vec<_>>(), ["0", "1", "2", "3"]);
     let (soft, _) = nix::sys::resource::getrlimit(nix::sys::resource::Resource::RLIMIT_NOFILE).unwrap();
     assert_eq!(lines.next(), Some(&*soft.to_string()));
-    assert!(lines.next().is_some_and(|folder| folder.ends_with("-jobA-1-3")), "{outcome:?}");
+    assert!(lines.next().is_some_and(|directory| directory.ends_with("-jobA-1-3")), "{outcome:?}");
 
     let limited = StartSpec {
         limits: Limits { open_files: Some(77), resources: None },
@@ -355,13 +355,13 @@ async fn a_key_is_started_once() {
     let listed = world.executor.register().await.unwrap();
     assert!(matches!(&listed[0].standing, ProcessStatus::Ended(known) if Arc::ptr_eq(known, &outcome)));
 
-    let folder = world.file("jobs").join(ProcessKey::from(key(1)).to_string());
-    assert!(folder.is_dir());
+    let directory = world.file("jobs").join(ProcessKey::from(key(1)).to_string());
+    assert!(directory.is_dir());
     world.executor.forget(key(1).into());
     assert!(world.executor.register().await.unwrap().is_empty());
     let refused = world.executor.start(script(1, text)).await.unwrap_err();
     assert_eq!(refused, StartRefused::Settled { key: key(1).into() });
-    until("the scratch folder to go", || !folder.exists()).await;
+    until("the scratch folder to go", || !directory.exists()).await;
     assert_eq!(fs::read_to_string(world.file("runs")).unwrap(), "run\n");
 
     // Another epoch is another start.

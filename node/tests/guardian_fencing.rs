@@ -31,10 +31,10 @@ const FAMILY: &str = "sleep 100 & echo $! > ../../child; \
     trap '' TERM; echo $$ > ../../main; while :; do sleep 100; done";
 const MEMBERS: [&str; 3] = ["main", "child", "daemon"];
 
-async fn family(folder: &Path) -> Vec<Pid> {
+async fn family(directory: &Path) -> Vec<Pid> {
     let mut pids = Vec::new();
     for name in MEMBERS {
-        let pid = pid_in(&folder.join(name)).await;
+        let pid = pid_in(&directory.join(name)).await;
         assert!(is_alive(pid), "{name}");
         pids.push(pid);
     }
@@ -49,7 +49,7 @@ async fn all_dead(pids: &[Pid]) {
 async fn everything_dies_with_the_node() {
     let world = World::new().await;
     world.start(script(1, FAMILY)).await;
-    let pids = family(world.folder.path()).await;
+    let pids = family(world.directory.path()).await;
     let began = Instant::now();
     let status = world.executor.shut_down().await.unwrap().unwrap();
     assert!(began.elapsed() < KILL_MAX, "took {:?}", began.elapsed());
@@ -60,8 +60,8 @@ async fn everything_dies_with_the_node() {
 #[tokio::test]
 async fn a_node_that_fails_to_start_spares_the_one_that_has_its_directory() {
     let mut second = World::unbegun();
-    let (socket, mut guardian) = helpless_node(second.folder.path(), FAMILY);
-    let pids = family(second.folder.path()).await;
+    let (socket, mut guardian) = helpless_node(second.directory.path(), FAMILY);
+    let pids = family(second.directory.path()).await;
     second.executor.shut_down().await.unwrap();
     assert!(matches!(second.next_event().await, ExecEvent::Gone));
     assert!(pids.iter().all(|pid| is_alive(*pid)));
@@ -73,7 +73,7 @@ async fn a_node_that_fails_to_start_spares_the_one_that_has_its_directory() {
 async fn everything_dies_with_the_lease() {
     let mut world = World::new().await;
     world.start(script(1, FAMILY)).await;
-    let pids = family(world.folder.path()).await;
+    let pids = family(world.directory.path()).await;
     let end = BootTime::now().after(Duration::from_millis(300));
     world.executor.renew_lease(end);
     let outcome = world.next_end().await;
@@ -104,7 +104,7 @@ async fn a_renewed_lease_kills_nothing() {
 async fn a_new_incarnation_begins_with_nothing() {
     let mut world = World::new().await;
     world.start(script(1, FAMILY)).await;
-    let pids = family(world.folder.path()).await;
+    let pids = family(world.directory.path()).await;
     world.executor.begin(Incarnation { boot: 2, ..FIRST_INCARNATION }).await.unwrap();
     assert!(pids.iter().all(|pid| !is_alive(*pid)), "it began before the old processes had ended");
     assert!(world.executor.register().await.unwrap().is_empty());
@@ -120,7 +120,7 @@ async fn a_new_incarnation_begins_with_nothing() {
 async fn jobs_die_with_their_guardian() {
     let mut world = World::new().await;
     world.start(script(1, FAMILY)).await;
-    let pids = family(world.folder.path()).await;
+    let pids = family(world.directory.path()).await;
     send(world.guardian, Signal::SIGKILL);
     let event = world.next_event().await;
     assert!(matches!(event, ExecEvent::Gone), "{event:?}");
@@ -141,9 +141,9 @@ async fn a_guardian_ignores_the_signals_for_its_node() {
 
 #[tokio::test]
 async fn everything_dies_with_the_guardian_without_help_of_the_node() {
-    let folder = tempfile::tempdir().unwrap();
-    let (_socket, mut guardian) = helpless_node(folder.path(), FAMILY);
-    let pids = family(folder.path()).await;
+    let directory = tempfile::tempdir().unwrap();
+    let (_socket, mut guardian) = helpless_node(directory.path(), FAMILY);
+    let pids = family(directory.path()).await;
     send(pid_of(&guardian), Signal::SIGKILL);
     guardian.wait().unwrap();
     all_dead(&pids).await;
@@ -151,9 +151,9 @@ async fn everything_dies_with_the_guardian_without_help_of_the_node() {
 
 #[tokio::test]
 async fn a_new_incarnation_ends_the_processes_of_a_killed_guardian() {
-    let folder = tempfile::tempdir().unwrap();
-    let (_socket, mut guardian) = helpless_node(folder.path(), "sleep 100 & echo $! > ../../child; wait");
-    let child = pid_in(&folder.path().join("child")).await;
+    let directory = tempfile::tempdir().unwrap();
+    let (_socket, mut guardian) = helpless_node(directory.path(), "sleep 100 & echo $! > ../../child; wait");
+    let child = pid_in(&directory.path().join("child")).await;
     // A stopped guardian cannot end the processes that its keeper leaves.
     send(pid_of(&guardian), Signal::SIGSTOP);
     send(parent_of(parent_of(child)), Signal::SIGKILL);
@@ -162,14 +162,14 @@ async fn a_new_incarnation_ends_the_processes_of_a_killed_guardian() {
     assert!(is_alive(child));
 
     // The cleanup must spare the next guardian, which may run already.
-    let next = launch(folder.path());
+    let next = launch(directory.path());
     let mut process = next.process.unwrap();
-    let cleared = clean_up(folder.path()).unwrap();
+    let cleared = clean_up(directory.path()).unwrap();
     assert!(cleared.killed >= 1, "{cleared:?}");
     all_dead(&[child]).await;
-    assert!(!folder.path().join("jobs").exists());
+    assert!(!directory.path().join("jobs").exists());
     assert_eq!(process.try_wait().unwrap(), None, "the new guardian was taken for a leftover");
-    let again = clean_up(folder.path()).unwrap();
+    let again = clean_up(directory.path()).unwrap();
     assert_eq!((again.killed, again.waited), (0, false));
     drop(next.socket);
     assert!(process.wait().unwrap().success());
@@ -177,22 +177,22 @@ async fn a_new_incarnation_ends_the_processes_of_a_killed_guardian() {
 
 #[tokio::test]
 async fn a_new_incarnation_waits_for_a_running_guardian_and_ends_a_stopped_one() {
-    let folder = tempfile::tempdir().unwrap();
-    let (socket, mut guardian) = helpless_node(folder.path(), FAMILY);
-    let pids = family(folder.path()).await;
+    let directory = tempfile::tempdir().unwrap();
+    let (socket, mut guardian) = helpless_node(directory.path(), FAMILY);
+    let pids = family(directory.path()).await;
     drop(socket);
-    let cleared = clean_up(folder.path()).unwrap();
+    let cleared = clean_up(directory.path()).unwrap();
     assert!(pids.iter().all(|pid| !is_alive(*pid)), "{cleared:?}");
     guardian.wait().unwrap();
 
-    MEMBERS.iter().for_each(|name| fs::remove_file(folder.path().join(name)).unwrap());
-    let (socket, mut guardian) = helpless_node(folder.path(), FAMILY);
-    let pids = family(folder.path()).await;
+    MEMBERS.iter().for_each(|name| fs::remove_file(directory.path().join(name)).unwrap());
+    let (socket, mut guardian) = helpless_node(directory.path(), FAMILY);
+    let pids = family(directory.path()).await;
     let stopped = pid_of(&guardian);
     send(stopped, Signal::SIGSTOP);
     waitid(Id::Pid(stopped), WaitPidFlag::WSTOPPED).unwrap();
     drop(socket);
-    let cleared = clean_up(folder.path()).unwrap();
+    let cleared = clean_up(directory.path()).unwrap();
     assert!(cleared.waited, "{cleared:?}");
     all_dead(&pids).await;
     assert!(!guardian.wait().unwrap().success());

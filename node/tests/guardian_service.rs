@@ -380,9 +380,9 @@ async fn an_instance_cannot_be_the_node_of_its_guardian() {
     pid_in(&service.file("connected")).await;
     node.leave().await;
     let node = service.node(2, true).await;
-    let answer = node.run(calls(2)).await.held.bytes;
-    let answer = String::from_utf8_lossy(&answer);
-    assert_eq!(answer, "a job or an instance cannot be the node of its own guardian");
+    let response = node.run(calls(2)).await.held.bytes;
+    let response = String::from_utf8_lossy(&response);
+    assert_eq!(response, "a job or an instance cannot be the node of its own guardian");
 }
 
 #[tokio::test]
@@ -423,17 +423,17 @@ async fn a_stopped_service_ends_everything() {
 
 #[tokio::test]
 async fn a_service_waits_for_the_end_of_an_earlier_guardian() {
-    let folder = tempfile::tempdir().unwrap();
-    let earlier = File::create(folder.path().join(LOCK_FILE)).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let earlier = File::create(directory.path().join(LOCK_FILE)).unwrap();
     earlier.lock().unwrap();
-    let mut command = command(Path::new(PROGRAM), folder.path(), Duration::ZERO);
+    let mut command = command(Path::new(PROGRAM), directory.path(), Duration::ZERO);
     let mut guardian = command.stderr(Stdio::piped()).spawn().unwrap();
     let mut log = BufReader::new(guardian.stderr.take().unwrap());
     let mut line = String::new();
     log.read_line(&mut line).unwrap();
     assert!(line.contains("waiting: an earlier guardian still holds guardian.lock"), "{line}");
     drop(earlier);
-    until("the service to listen", || folder.path().join(SOCKET_FILE).exists()).await;
+    until("the service to listen", || directory.path().join(SOCKET_FILE).exists()).await;
     send(pid_of(&guardian), Signal::SIGTERM);
     assert!(guardian.wait().unwrap().success());
 }
@@ -451,9 +451,9 @@ async fn a_directory_has_one_guardian() {
     assert!(code == Some(70) && text.contains("another guardian serves this directory"), "{text}");
     assert!(is_alive(pid_in(&service.file("pid")).await));
 
-    let folder = tempfile::tempdir().unwrap();
-    let guardian = launch(folder.path());
-    let (code, text) = refused(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let guardian = launch(directory.path());
+    let (code, text) = refused(directory.path());
     let expected = format!("node process {} has its own guardian here", std::process::id());
     assert!(code == Some(70) && text.contains(&expected), "{text}");
     drop(guardian.socket);

@@ -76,19 +76,19 @@ async fn pebble_issues_for_the_hosts_that_respond() {
     if !capstan_testing::require_programs(&["pebble", "pebble-challtestsrv"]) {
         return;
     }
-    let (issuer, folder) = (RealIssuer::default(), tempfile::tempdir().unwrap());
+    let (issuer, directory) = (RealIssuer::default(), tempfile::tempdir().unwrap());
     let (public, keys) = issuer.generate_keys(SystemClock.wall());
     let [acme, dns, management] = [(); 3].map(|()| free_address());
     let tls = generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     let ca = tls.cert.pem();
     let config = json!({ "pebble": { "listenAddress": acme.to_string(), "certificate": "tls.pem", "privateKey": "tls.pem",
         "httpPort": respond_to_challenges(public.thumbprint), "certificateValidityPeriod": 3_600 } });
-    fs::write(folder.path().join("tls.pem"), ca.clone() + &tls.signing_key.serialize_pem()).unwrap();
-    fs::write(folder.path().join("pebble.json"), config.to_string()).unwrap();
+    fs::write(directory.path().join("tls.pem"), ca.clone() + &tls.signing_key.serialize_pem()).unwrap();
+    fs::write(directory.path().join("pebble.json"), config.to_string()).unwrap();
     let start = |program: &str, args: String| {
         let mut command = Command::new(program);
         command.args(args.split(' ')).envs([("PEBBLE_VA_NOSLEEP", "1"), ("PEBBLE_WFE_NONCEREJECT", "0")]);
-        command.current_dir(folder.path()).stdin(Stdio::null()).kill_on_drop(true).spawn().unwrap()
+        command.current_dir(directory.path()).stdin(Stdio::null()).kill_on_drop(true).spawn().unwrap()
     };
     let only_dns = "-http01= -https01= -tlsalpn01= -defaultIPv6=";
     let _dns = start("pebble-challtestsrv", format!("-dns01 {dns} -management {management} {only_dns}"));

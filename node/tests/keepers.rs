@@ -134,7 +134,7 @@ async fn a_job_is_killed_while_its_start_hangs() {
 async fn a_script_without_an_interpreter_gets_any_number_of_arguments() {
     let mut world = World::new().await;
     write_program(&world, "printf $#");
-    let env = vec![("PATH".to_owned(), format!("/no/such:{}", world.folder.path().display()))];
+    let env = vec![("PATH".to_owned(), format!("/no/such:{}", world.directory.path().display()))];
     let spec = StartSpec { env, args: vec!["a".to_owned(); 50_000], ..StartSpec::new(key(1), "program") };
     assert_eq!(output_of(&mut world, spec).await, "50000");
 }

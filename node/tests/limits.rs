@@ -31,12 +31,12 @@ fn the_reference_of_limits_is_current() {
 #[test]
 fn the_reference_has_every_bound_of_the_rules() {
     let mut missing = vec![];
-    let mut folders =
+    let mut directories =
         vec![Path::new(ROOT).join("crates/model/src"), Path::new(ROOT).join("crates/formats/src")];
-    while let Some(folder) = folders.pop() {
-        for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
+    while let Some(directory) = directories.pop() {
+        for path in fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
             if path.is_dir() {
-                folders.extend((!path.ends_with("invariant")).then_some(path));
+                directories.extend((!path.ends_with("invariant")).then_some(path));
                 continue;
             }
             let (source, file) = (fs::read_to_string(&path).unwrap(), path.strip_prefix(ROOT).unwrap());

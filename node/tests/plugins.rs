@@ -236,8 +236,8 @@ async fn names_of_built_in_types_to_come_are_reserved() {
 }
 
 /// Responds to one call with `answer`, and returns the call.
-fn serve_once(answer: impl Into<String>) -> (String, thread::JoinHandle<String>) {
-    let answer = answer.into();
+fn serve_once(response: impl Into<String>) -> (String, thread::JoinHandle<String>) {
+    let response = response.into();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/path", listener.local_addr().unwrap());
     let served = thread::spawn(move || {
@@ -248,7 +248,7 @@ fn serve_once(answer: impl Into<String>) -> (String, thread::JoinHandle<String>)
             let count = stream.read(&mut buffer).unwrap();
             asked.extend_from_slice(&buffer[..count]);
         }
-        stream.write_all(answer.as_bytes()).unwrap();
+        stream.write_all(response.as_bytes()).unwrap();
         String::from_utf8(asked).unwrap()
     });
     (url, served)
@@ -288,10 +288,10 @@ async fn an_expected_answer_completes() {
 
 #[tokio::test]
 async fn a_password_in_the_url_is_sent_and_not_logged() {
-    let answer = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
+    let response = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
     let cases = [("{}", "authorization: Basic Ym90OnBAc3M="), (r#"{"AUTHORIZATION":"Own x"}"#, "Own x")];
     for (headers, sent) in cases {
-        let (url, served) = serve_once(answer);
+        let (url, served) = serve_once(response);
         let with_password = url.replace("//", "//bot:p%40ss@");
         let outcome = call(&format!(r#"{{"url":"{with_password}","headers":{headers}}}"#)).await;
         assert!(stderr(&outcome).starts_with(&format!("GET {url}: 200 OK")), "{}", stderr(&outcome));
@@ -361,20 +361,20 @@ async fn a_server_that_does_not_answer_is_given_up() {
 }
 
 /// Runs an `lrp/…` job against a node that responds to one call, and returns the outcome and the call.
-async fn lrp(name: &str, object: &str, answer: &'static str) -> (Arc<Outcome>, String) {
-    let (url, served) = serve_once(answer);
+async fn lrp(name: &str, object: &str, response: &'static str) -> (Arc<Outcome>, String) {
+    let (url, served) = serve_once(response);
     let address = url.trim_start_matches("http://").trim_end_matches("/path").to_owned();
     let credentials = (Some("u".to_owned()), Some("p".to_owned()));
     let mut types = JobTypes::built_in();
-    let surface = ApiClientConfig {
+    let api_config = ApiClientConfig {
         addresses: vec![address],
         token: None,
         username: credentials.0,
         password: credentials.1,
         ..ApiClientConfig::default()
     };
-    let (_changes, surface) = watch::channel(surface);
-    types.reach_lrps(surface);
+    let (_changes, api_config) = watch::channel(api_config);
+    types.reach_lrps(api_config);
     let created = types.get(name).unwrap().create(args(object)).await.unwrap();
     let outcome = run(&mut World::new().await, &types, name, created.bytes).await;
     (outcome, served.join().unwrap())
@@ -382,8 +382,8 @@ async fn lrp(name: &str, object: &str, answer: &'static str) -> (Arc<Outcome>, S
 
 #[tokio::test]
 async fn an_lrp_job_calls_a_node_with_its_credentials() {
-    let answer = "HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n";
-    let (outcome, asked) = lrp("lrp/scale", r#"{"processGuid":"p","instances":2}"#, answer).await;
+    let response = "HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n";
+    let (outcome, asked) = lrp("lrp/scale", r#"{"processGuid":"p","instances":2}"#, response).await;
     assert_eq!((outcome.end, &*outcome.error), (TryEnd::Complete, ""), "{}", stderr(&outcome));
     assert_eq!(outcome.stdout.bytes, b"updated p: {\"instances\":2}\n");
     assert!(
@@ -395,9 +395,9 @@ async fn an_lrp_job_calls_a_node_with_its_credentials() {
 
 #[tokio::test]
 async fn an_lrp_job_that_is_refused_fails_with_the_nodes_words() {
-    let answer = "HTTP/1.1 404 Not Found\r\nConnection: close\r\nContent-Length: 36\r\n\r\n\
+    let response = "HTTP/1.1 404 Not Found\r\nConnection: close\r\nContent-Length: 36\r\n\r\n\
         {\"name\":\"x\",\"message\":\"no such LRP\"}";
-    let (outcome, _) = lrp("lrp/wait-running", r#"{"processGuid":"p","onFailure":"delete"}"#, answer).await;
+    let (outcome, _) = lrp("lrp/wait-running", r#"{"processGuid":"p","onFailure":"delete"}"#, response).await;
     assert_eq!((outcome.end, outcome.exit), (TryEnd::Failed, 1));
     assert!(outcome.error.starts_with("no such LRP (HTTP 404 from "), "{}", outcome.error);
 }

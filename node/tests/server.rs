@@ -25,7 +25,7 @@ use crate::{harness, ports::free_address};
 const PATIENCE: Duration = Duration::from_secs(60);
 /// A user without any rights.
 const NOBODY: u32 = 65_534;
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// An empty data directory. Dropping it also deletes the work directory beside it.
 struct DataDirectory {
@@ -76,17 +76,17 @@ impl Node {
                 Ok(content) => return content,
                 Err(error) => assert!(error.is_not_found() && start.elapsed() < PATIENCE, "{error}"),
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     async fn ready(&mut self) {
         let client = self.client();
         let start = Instant::now();
-        while !client.ready().await.is_ok_and(|answer| answer.ready) {
+        while !client.ready().await.is_ok_and(|response| response.ready) {
             assert_eq!(self.process.try_wait().unwrap(), None, "it ended");
             assert!(start.elapsed() < PATIENCE, "waited too long for the node");
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -102,7 +102,7 @@ impl Node {
                 return status;
             }
             assert!(start.elapsed() < PATIENCE, "waited too long for the node's end");
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -127,11 +127,11 @@ fn server_at(program: &Path, id: u64, data: &Path, more: &[&str]) -> (Command, S
 
 /// A directory with all rights for all users, and a copy of the program in it. Other users may have no access to
 /// the directory of the build.
-fn open_folder() -> (tempfile::TempDir, PathBuf) {
-    let folder = shared_tempdir();
-    let program = folder.path().join("capstan");
+fn open_directory() -> (tempfile::TempDir, PathBuf) {
+    let directory = shared_tempdir();
+    let program = directory.path().join("capstan");
     std::fs::copy(env!("CARGO_BIN_EXE_capstan"), &program).unwrap();
-    (folder, program)
+    (directory, program)
 }
 
 impl Drop for Node {
@@ -214,7 +214,7 @@ async fn the_owner_of_the_data_directory_can_get_a_new_token() {
     let start = Instant::now();
     while wanted.exists() {
         assert!(start.elapsed() < PATIENCE, "no token is made");
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     assert_eq!(std::fs::metadata(&told).unwrap().permissions().mode() & 0o777, 0o600);
     let token = std::fs::read_to_string(&told).unwrap();
@@ -325,8 +325,8 @@ async fn a_supervised_node_ends_with_its_standard_input() {
 
 #[tokio::test]
 async fn a_guardian_service_needs_a_data_directory() {
-    let folder = shared_tempdir();
-    let file = folder.path().join("file");
+    let directory = shared_tempdir();
+    let file = directory.path().join("file");
     std::fs::write(&file, "").unwrap();
     let run = |flags: &[&str]| {
         let output = harness::capstan().arg("guardian").args(flags).output().unwrap();
@@ -384,8 +384,8 @@ async fn data_of_another_user_is_named_and_ends_the_node_with_78() {
     if !require(Right::SwitchUsers) {
         return;
     }
-    let (folder, program) = open_folder();
-    let data = folder.path().join("data");
+    let (directory, program) = open_directory();
+    let data = directory.path().join("data");
     let mut first = Node::start(1, &data, &[]);
     first.ready().await;
     first.signal(Signal::SIGTERM);
@@ -448,8 +448,8 @@ async fn callers_beyond_the_limit_of_open_files_are_refused_and_writes_succeed()
 
 #[tokio::test]
 async fn a_node_that_cannot_make_the_configured_networks_exits_with_78() {
-    let (folder, program) = open_folder();
-    let (mut command, _) = server_at(&program, 1, &folder.path().join("data"), &["--cell-netns", "true"]);
+    let (directory, program) = open_directory();
+    let (mut command, _) = server_at(&program, 1, &directory.path().join("data"), &["--cell-netns", "true"]);
     if geteuid().is_root() {
         command.uid(NOBODY).gid(NOBODY);
     }
@@ -457,7 +457,7 @@ async fn a_node_that_cannot_make_the_configured_networks_exits_with_78() {
     let said = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(78), "{said}");
     assert!(said.contains("capstan: cell.netns = true, but this node cannot make networks: "), "{said}");
-    assert!(!folder.path().join("data").exists(), "the data directory was created");
+    assert!(!directory.path().join("data").exists(), "the data directory was created");
 }
 
 #[tokio::test]
@@ -465,9 +465,9 @@ async fn a_node_that_cannot_limit_instances_logs_it_once_and_its_cell_shows_it()
     if !require(Right::SwitchUsers) {
         return;
     }
-    let (folder, program) = open_folder();
-    let log = std::fs::File::create(folder.path().join("log")).unwrap();
-    let (mut command, http) = server_at(&program, 1, &folder.path().join("data"), &[]);
+    let (directory, program) = open_directory();
+    let log = std::fs::File::create(directory.path().join("log")).unwrap();
+    let (mut command, http) = server_at(&program, 1, &directory.path().join("data"), &[]);
     command.uid(NOBODY).gid(NOBODY).stdin(Stdio::piped()).stderr(log.try_clone().unwrap()).stdout(log);
     let mut node = Node { process: command.spawn().unwrap(), http };
     node.ready().await;
@@ -477,14 +477,14 @@ async fn a_node_that_cannot_limit_instances_logs_it_once_and_its_cell_shows_it()
             break cell;
         }
         assert!(start.elapsed() < PATIENCE, "waited in vain for the cell");
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     };
     assert!(!cell.isolation.own_network);
     let unlimited: Vec<_> = cell.isolation.unlimited.iter().map(|it| &*it.limit).collect();
     assert_eq!(unlimited, ["memory", "cpu"]);
     node.signal(Signal::SIGTERM);
     node.ended().await;
-    let log = std::fs::read_to_string(folder.path().join("log")).unwrap();
+    let log = std::fs::read_to_string(directory.path().join("log")).unwrap();
     for unlimited in cell.isolation.unlimited {
         let words = format!("limit={} reason={}", unlimited.limit, unlimited.reason);
         let said = log.lines().filter(|line| line.contains("WARN") && line.contains(&words));
@@ -526,18 +526,18 @@ async fn the_first_specs_are_those_of_the_directory_and_later_ones_are_pushed() 
 
 /// A node without configured voters, which keeps its addresses and its data across starts.
 struct Machine {
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     http: SocketAddr,
     peer: SocketAddr,
 }
 
 impl Machine {
     fn new() -> Self {
-        Self { folder: shared_tempdir(), http: free_address(), peer: free_address() }
+        Self { directory: shared_tempdir(), http: free_address(), peer: free_address() }
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.directory.path().join(name)
     }
 
     fn start(&self, more: &[&str]) -> Node {
@@ -647,7 +647,7 @@ async fn until<T>(what: &str, found: impl Fn() -> Option<T>) -> T {
             return found;
         }
         assert!(start.elapsed() < PATIENCE, "waited too long for {what}");
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

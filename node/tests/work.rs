@@ -95,8 +95,8 @@ impl Machine {
         }
         let addresses = [ports::free_address(), ports::free_address()];
         let machine = Self { top: tempfile::tempdir().unwrap(), setup, addresses, processes: vec![] };
-        for folder in ["specs", "data"] {
-            fs::create_dir(machine.at(folder)).unwrap();
+        for directory in ["specs", "data"] {
+            fs::create_dir(machine.at(directory)).unwrap();
         }
         fs::write(machine.at("specs/run.yaml"), SPEC).unwrap();
         machine.write_script("probe", PROBE);
@@ -224,9 +224,9 @@ fn work_reaches_nothing_of_its_node(mut machine: Machine, user_of_manifests: &st
     let refused = machine.probe_task("inside", user_of_manifests, &inside).unwrap_err();
     assert!(refused.contains("permission denied"), "{refused}");
 
-    let folders = ["data-work/jobs", "data-work/instances"].map(|folder| machine.at(folder));
-    let is_empty = |folder: &PathBuf| fs::read_dir(folder).unwrap().next().is_none();
-    until("the removal of private files", || folders.iter().all(is_empty).then_some(()));
+    let directories = ["data-work/jobs", "data-work/instances"].map(|directory| machine.at(directory));
+    let is_empty = |directory: &PathBuf| fs::read_dir(directory).unwrap().next().is_none();
+    until("the removal of private files", || directories.iter().all(is_empty).then_some(()));
     assert!(machine.at("data/admin-token").exists(), "no symlink was followed");
 
     machine.write_script(
@@ -238,7 +238,7 @@ fn work_reaches_nothing_of_its_node(mut machine: Machine, user_of_manifests: &st
         machine.run(&["request", "show", &id]).ok().filter(|shown| shown.contains("half-way"))
     });
     machine.run(&["request", "stop", &id]).unwrap();
-    until("the end of a stopped job", || is_empty(&folders[0]).then_some(()));
+    until("the end of a stopped job", || is_empty(&directories[0]).then_some(()));
 }
 
 #[test]

@@ -19,7 +19,7 @@ use crate::{
     membership::{
         LogEnds,
         ballots::Ballots,
-        founding::{self, Bootstrap},
+        bootstrap::{self, Bootstrap},
         heartbeat::{Heartbeats, Reporter},
         known_peers::{KnownPeers, refresh},
         leadership, quorum_loss,
@@ -305,7 +305,7 @@ fn start_tasks(
     tasks.spawn("disk", self_check::watch_disk(Arc::clone(shared)));
     tasks.spawn("clock", self_check::watch_clock(Arc::clone(shared)));
     tasks.spawn("raft", self_check::watch_raft(Arc::clone(shared), Arc::clone(&parts.fatal)));
-    tasks.spawn("identity", founding::remember_cluster(Arc::clone(shared), Arc::clone(&parts.fatal)));
+    tasks.spawn("identity", bootstrap::remember_cluster(Arc::clone(shared), Arc::clone(&parts.fatal)));
     if options.newest > versions::FIRST {
         let refreshing = refresh::run(Arc::clone(shared), transport(), options.seeds.clone());
         tasks.spawn("peers", refreshing);

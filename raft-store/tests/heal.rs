@@ -27,7 +27,7 @@ async fn purge(node: &ClusterHandle) {
 
 /// Makes the database of the state unreadable.
 fn damage_state(data: &Path) {
-    for generation in folders(&data.join("state")) {
+    for generation in directories(&data.join("state")) {
         for entry in fs::read_dir(generation).unwrap() {
             let file = entry.unwrap().path();
             if file.file_name().unwrap().to_str().unwrap().starts_with("MANIFEST") {
@@ -38,12 +38,12 @@ fn damage_state(data: &Path) {
 }
 
 fn damage_snapshots(data: &Path) {
-    for snapshot in folders(&data.join("snapshots")) {
+    for snapshot in directories(&data.join("snapshots")) {
         fs::write(snapshot.join("manifest"), "damaged").unwrap();
     }
 }
 
-fn folders(path: &Path) -> Vec<PathBuf> {
+fn directories(path: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path());
     entries.filter(|path| path.is_dir()).collect()
 }
@@ -61,8 +61,8 @@ async fn a_node_replaces_its_damaged_state_by_the_snapshot_of_another() {
     let (written, before) = (put(&node, "a", 10).await.unwrap(), node.incarnation());
     drop(node);
     cluster.stop(damaged).await;
-    damage_state(cluster.folder(damaged));
-    damage_snapshots(cluster.folder(damaged));
+    damage_state(cluster.directory(damaged));
+    damage_snapshots(cluster.directory(damaged));
 
     cluster.up(damaged).await;
     let node = cluster.node(damaged).clone();
@@ -70,5 +70,5 @@ async fn a_node_replaces_its_damaged_state_by_the_snapshot_of_another() {
     assert_eq!(revision(&node, "a").await, Some(written));
     assert_eq!((node.incarnation().node, node.incarnation().boot), (before.node, before.boot + 1));
     put(&node, "b", 10).await.unwrap();
-    assert_eq!(folders(&cluster.folder(damaged).join("state")).len(), 1, "the damaged files are gone");
+    assert_eq!(directories(&cluster.directory(damaged).join("state")).len(), 1, "the damaged files are gone");
 }

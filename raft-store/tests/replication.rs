@@ -97,7 +97,7 @@ async fn a_follower_whose_disk_was_rolled_back_catches_up_under_the_same_leader(
     let snapshot = tempfile::tempdir().unwrap();
     // Nothing writes in an idle cluster, so the copy is consistent. It has the newest boot count.
     revision(cluster.node(follower), "a").await;
-    let copied = Command::new("cp").arg("-aT").args([cluster.folder(follower), snapshot.path()]).status();
+    let copied = Command::new("cp").arg("-aT").args([cluster.directory(follower), snapshot.path()]).status();
     assert!(copied.unwrap().success());
     let written = put(cluster.node(follower), "a", 10).await.unwrap();
     let has_acknowledged =

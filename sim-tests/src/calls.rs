@@ -219,15 +219,15 @@ impl Calls {
             let copies = if rng.random_bool(TWICE_ODDS) { 2 } else { 1 };
             let nodes: Vec<Place> = (0..copies).map(|_| self.any_node(rng)).collect();
             let sent = nodes.into_iter().map(|node| self.attempt(node, call.request(bearer, Some(&key))));
-            let mut answers = Vec::new();
+            let mut responses = Vec::new();
             for answer in join_all(sent).await {
                 match answer {
-                    Answer::Response(response) => answers.push(response),
+                    Answer::Response(response) => responses.push(response),
                     Answer::Unknown => is_open = true,
                     Answer::NotDone => {}
                 }
             }
-            if let Some(response) = self.foremost(answers) {
+            if let Some(response) = self.foremost(responses) {
                 self.told.borrow_mut()[place].outcome = self.outcome(call, &response, is_open);
                 return Answer::Response(response);
             }
@@ -241,8 +241,8 @@ impl Calls {
 
     /// Chooses one of the responses to copies of one call, if possible one that only the log gives. The log
     /// responds to a key only once, so those answers must agree.
-    fn foremost(&self, answers: Vec<Response<Bytes>>) -> Option<Response<Bytes>> {
-        let statuses: Vec<StatusCode> = answers.iter().map(Response::status).collect();
+    fn foremost(&self, responses: Vec<Response<Bytes>>) -> Option<Response<Bytes>> {
+        let statuses: Vec<StatusCode> = responses.iter().map(Response::status).collect();
         let mut by_log = statuses.iter().filter(|status| is_by_log(**status));
         let first = by_log.next();
         if by_log.any(|other| Some(other) != first) {
@@ -250,7 +250,7 @@ impl Calls {
             self.oracle.violated("copies of a call have one answer", found);
         }
         let place = statuses.iter().position(|status| is_by_log(*status)).unwrap_or(0);
-        answers.into_iter().nth(place)
+        responses.into_iter().nth(place)
     }
 
     /// The outcome that a response shows. If a node itself refuses one copy, this says nothing about copies at

@@ -11,13 +11,13 @@ use anyhow::Context;
 use crate::plan::Plan;
 
 /// The directory that comes with the simulator.
-pub fn folder() -> PathBuf {
+pub fn directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus")
 }
 
 /// Reads all plans in a directory, in the order of the file names. Fails if one cannot be read or is not a plan.
-pub fn read(folder: &Path) -> anyhow::Result<Vec<(PathBuf, Plan)>> {
-    let entries = fs::read_dir(folder).with_context(|| format!("read {}", folder.display()))?;
+pub fn read(directory: &Path) -> anyhow::Result<Vec<(PathBuf, Plan)>> {
+    let entries = fs::read_dir(directory).with_context(|| format!("read {}", directory.display()))?;
     let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<anyhow::Result<Vec<_>>>()?;
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "ron"));
     paths.sort_unstable();

@@ -37,7 +37,7 @@ const TAILERS_MIN: u64 = 4;
 /// stream within [`tailer::SILENCE_MAX`], and needs at most half of that to open another one and read.
 const TOLD_WITHIN: Duration = Duration::from_millis(1_500 * tailer::SILENCE_MAX.as_secs());
 /// The pause between two looks at the tailers.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The load of the tailers, and the retention of events.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -128,7 +128,7 @@ impl Tailers {
             self.oracle.with_event_log(|log| places.iter().any(|place| log.untold(place, upto).is_some()))
         };
         while waits() && Instant::now() < deadline {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         self.oracle.tailers_settled(&self.places.borrow(), upto);
         let has_tailers = !self.places.borrow().is_empty();

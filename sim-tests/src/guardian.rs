@@ -67,7 +67,7 @@ const HEED_MAX: Duration = Duration::from_millis(200);
 /// [`Timing::kill`]: capstan_raft_store::timing::Timing
 const KILLED_MAX: Duration = Duration::from_millis(900);
 /// The pause between two checks whether the processes of an earlier guardian are dead.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The surroundings of a guardian.
 pub(crate) struct Post {
@@ -255,7 +255,7 @@ impl Guardian {
             .filter_map(|(key, _)| self.kept.deadline(&key, &self.lease))
             .filter(|at| *at > self.now())
             .min();
-        let looks = self.begins.as_ref().map(|_| Instant::now() + LOOK_EVERY);
+        let looks = self.begins.as_ref().map(|_| Instant::now() + POLL_INTERVAL);
         let lease_over = lease.and_then(|at| self.post.clock.when(at.since_boot()));
         children.chain(lease_over).chain(looks).chain(self.units.due()).chain(self.gives_up_at()).min()
     }
@@ -276,10 +276,10 @@ impl Guardian {
                 (self.owner, self.alone_since) = (None, None);
                 self.begins = Some(beginning);
             }
-            Message::Start(spec, answer) => {
+            Message::Start(spec, response) => {
                 let started = self.start(&spec);
                 // The caller may be gone.
-                drop(answer.send(started));
+                drop(response.send(started));
             }
             Message::Stop(key, grace) => self.stop(&key, grace),
             Message::Forget(key) => match self.kept.forget(&key) {
@@ -291,16 +291,16 @@ impl Guardian {
                     self.reports.ended(key, outcome);
                 }
             }
-            Message::Output(key, offset, answer) => {
+            Message::Output(key, offset, response) => {
                 drop(
-                    answer.send(
+                    response.send(
                         self.register
                             .running_mut(&key)
                             .and_then(|child| self.post.logs.tail(child.tried, offset)),
                     ),
                 );
             }
-            Message::List(answer) => drop(answer.send(self.register.list())),
+            Message::List(response) => drop(response.send(self.register.list())),
             Message::ValidUntil(until) => {
                 self.lease.extend(until);
                 self.report_lease();
@@ -312,7 +312,7 @@ impl Guardian {
                     self.units.obey(&self.post, &mut self.rng, owner, guid, order);
                 }
             }
-            Message::Kept(answer) => drop(answer.send(self.units.kept())),
+            Message::Kept(response) => drop(response.send(self.units.kept())),
             Message::EndUnits => {
                 self.kept = KeptTries::default();
                 self.purge(true);

@@ -203,14 +203,14 @@ impl PipelineClient {
 
     /// Sends a call under an idempotency key until its outcome is known. The log must agree with the response.
     pub(crate) async fn write(&mut self, call: &Call) -> Option<Response<Bytes>> {
-        let answer = self.shared.calls.write(&mut self.rng, call, &Bearer::Everybody).await;
-        self.checked(call, answer)
+        let response = self.shared.calls.write(&mut self.rng, call, &Bearer::Everybody).await;
+        self.checked(call, response)
     }
 
     /// Sends a call once.
     pub(crate) async fn send(&mut self, call: &Call) -> Option<Response<Bytes>> {
-        let answer = self.shared.calls.read(&mut self.rng, call).await;
-        self.checked(call, answer)
+        let response = self.shared.calls.read(&mut self.rng, call).await;
+        self.checked(call, response)
     }
 
     /// These clients send only valid calls. But a node may lag, and so lack a request type or a secret.

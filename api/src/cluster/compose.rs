@@ -29,7 +29,7 @@ use crate::{
 pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     let visible = VisibleObjects::objects(&view, head);
-    let listed = busy::elsewhere(move || {
+    let listed = busy::run_blocking(move || {
         let mut list = ComposeList::default();
         for project in releases::projects(view.state(), |name| visible.has(ObjectKind::Domain, name)) {
             let mut shown = project.summary();
@@ -43,7 +43,7 @@ pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Respon
 
 pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, name: &str) -> Result<Response, ApiError> {
     let (name, view) = (decode_segment(name)?.into_owned(), read::view(&api.parts.cluster, head).await?);
-    let shown = busy::elsewhere(move || {
+    let shown = busy::run_blocking(move || {
         let project = releases::project(view.state(), &name)?.detail();
         Ok::<_, Rejection>(at_index(response::json(StatusCode::OK, &project), view.index()))
     });

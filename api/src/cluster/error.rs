@@ -9,9 +9,9 @@ use crate::http::{
     response::{self, Response},
 };
 
-/// `surface` is [`ApiFamily::Cluster`], or [`ApiFamily::Live`] for the script of the web UI.
-pub(crate) fn response(error: &ApiError, surface: ApiFamily, names: &MachineNames) -> Response {
-    error.render(surface, names, |status, code, message| {
+/// `api_family` is [`ApiFamily::Cluster`], or [`ApiFamily::Live`] for the script of the web UI.
+pub(crate) fn response(error: &ApiError, api_family: ApiFamily, names: &MachineNames) -> Response {
+    error.render(api_family, names, |status, code, message| {
         response::json(status, &ErrorBody { code: code.to_owned(), message })
     })
 }

@@ -29,7 +29,7 @@ use crate::{
 pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     let visible = VisibleObjects::objects(&view, head);
-    let listed = busy::elsewhere(move || {
+    let listed = busy::run_blocking(move || {
         let (state, mut list) = (view.state(), ImageList::default());
         let (mut users, mut images) = (image_users::all(state), Vec::from_iter(state.blobs.images()));
         images.retain(|(id, _)| visible.has(ObjectKind::Image, &id.name));

@@ -80,7 +80,8 @@ async fn change(
         check_specs(&api.specs_in_use(view.state()).await?.specs, &after, name)?;
     }
     let command = Command::Auth(AuthCommand::ChangeProject(Box::new(change.clone())));
-    let effect = busy::elsewhere(move || effect(view.state(), &change)).await.map_err(ArchiveError::from)?;
+    let effect =
+        busy::run_blocking(move || effect(view.state(), &change)).await.map_err(ArchiveError::from)?;
     if is_plan {
         return Ok(at_index(response::json(StatusCode::OK, &effect?), index));
     }

@@ -35,7 +35,7 @@ pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Respon
     let view = read::view(&api.parts.cluster, head).await?;
     let visible = VisibleObjects::objects(&view, head);
     // There may be thousands of volumes, and the users of each are searched among the work of its cell.
-    let listed = busy::elsewhere(move || {
+    let listed = busy::run_blocking(move || {
         let state = view.state();
         let shown = state.volumes.iter().filter(|(name, _)| visible.has(ObjectKind::Volume, name.as_str()));
         let volumes = shown.map(|(name, volume)| to_wire(state, name, volume)).collect();

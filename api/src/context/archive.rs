@@ -16,6 +16,6 @@ pub(crate) async fn read<T: Send + 'static>(
     // The threads of simulations must not wait for each other.
     let turn = if runtime::current() == 0 { READS.acquire().await.ok() } else { None };
     // The turn lasts until the work has ended, and the caller has its result.
-    let (result, _turn) = busy::elsewhere(move || (reading(&view), turn)).await?;
+    let (result, _turn) = busy::run_blocking(move || (reading(&view), turn)).await?;
     Ok(result?)
 }

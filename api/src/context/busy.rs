@@ -7,21 +7,23 @@ use tokio::time::Instant;
 
 tokio::task_local! {
     /// The time that work on other threads has taken for the future that is being measured.
-    static ELSEWHERE: Cell<Duration>;
+    static BLOCKING_TIME: Cell<Duration>;
 }
 
 /// Runs work that takes a while on another thread. Its time counts for the future that waits for it.
 ///
 /// # Errors
 /// As [`runtime::spawn_blocking`].
-pub(crate) async fn elsewhere<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+pub(crate) async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
     let timed = move || {
         let started = Instant::now();
         (work(), started.elapsed())
     };
     let (result, took) = runtime::spawn_blocking(timed).await?;
     // Most callers are not measured.
-    let _ = ELSEWHERE.try_with(|busy| busy.set(busy.get() + took));
+    let _ = BLOCKING_TIME.try_with(|busy| busy.set(busy.get() + took));
     Ok(result)
 }
 
@@ -37,9 +39,9 @@ pub(crate) async fn measured<F: Future>(future: F) -> (F::Output, Duration) {
             polled
         })
         .await;
-        (output, busy + ELSEWHERE.with(Cell::get))
+        (output, busy + BLOCKING_TIME.with(Cell::get))
     };
-    ELSEWHERE.scope(Cell::new(Duration::ZERO), work).await
+    BLOCKING_TIME.scope(Cell::new(Duration::ZERO), work).await
 }
 
 #[cfg(test)]
@@ -59,11 +61,11 @@ mod tests {
     async fn work_on_other_threads_is_measured() {
         const WORK: Duration = Duration::from_millis(5);
         let (sum, busy) = measured(async {
-            let one = elsewhere(|| {
+            let one = run_blocking(|| {
                 std::thread::sleep(WORK);
                 1
             });
-            let other = elsewhere(|| {
+            let other = run_blocking(|| {
                 std::thread::sleep(WORK);
                 2
             });

@@ -257,7 +257,7 @@ fn refusal(broken: StreamError) -> InputError {
 pub(crate) const HEARTBEAT: Bytes = Bytes::from_static(b"\n");
 
 /// The time between two checks for new lines.
-pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(250);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[cfg(test)]
 mod tests {

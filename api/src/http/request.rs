@@ -166,8 +166,8 @@ mod tests {
 
     #[test]
     fn the_web_ui_never_asks_for_a_password() {
-        for surface in [ApiFamily::Ui, ApiFamily::Live] {
-            assert_eq!(surface.challenge(), "Bearer realm=\"capstan\"");
+        for api_family in [ApiFamily::Ui, ApiFamily::Live] {
+            assert_eq!(api_family.challenge(), "Bearer realm=\"capstan\"");
         }
     }
 

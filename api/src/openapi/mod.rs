@@ -53,8 +53,8 @@ fn document() -> Value {
         let path = paths.entry(route.path).or_insert_with(|| json!({}));
         path[route.method.to_ascii_lowercase()] = operation(route, &mut schemas);
     }
-    let tags = [ApiFamily::Cluster, ApiFamily::SpinCycle, ApiFamily::Receptor].map(|surface| {
-        let (name, description) = tag(surface);
+    let tags = [ApiFamily::Cluster, ApiFamily::SpinCycle, ApiFamily::Receptor].map(|api_family| {
+        let (name, description) = tag(api_family);
         json!({ "name": name, "description": description })
     });
     let mut document = json!({
@@ -77,7 +77,7 @@ fn document() -> Value {
 fn operation(route: &Route, schemas: &mut Schemas) -> Value {
     let mut operation = json!({
         "operationId": route.id,
-        "tags": [tag(route.surface()).0],
+        "tags": [tag(route.api_family()).0],
         "summary": route.description,
         "description": format!("Needs {}.", route.permission),
         "parameters": parameters(route),
@@ -92,8 +92,8 @@ fn operation(route: &Route, schemas: &mut Schemas) -> Value {
 }
 
 /// The name and description of an API.
-fn tag(surface: ApiFamily) -> (&'static str, &'static str) {
-    match surface {
+fn tag(api_family: ApiFamily) -> (&'static str, &'static str) {
+    match api_family {
         // The document has no call of the last two.
         ApiFamily::Cluster | ApiFamily::Ui | ApiFamily::Live => ("cluster", "Capstan's own API"),
         ApiFamily::SpinCycle => ("spin_cycle", "Requests, as in Spin Cycle 2.1.1"),
@@ -103,7 +103,7 @@ fn tag(surface: ApiFamily) -> (&'static str, &'static str) {
 
 /// Any one of these is enough. The empty one stands for an HTTP request without credentials.
 fn security(route: &Route) -> Value {
-    match (route.permission, route.surface()) {
+    match (route.permission, route.api_family()) {
         (Permission::Open, _) => json!([]),
         (_, ApiFamily::Receptor) => json!([{ "token": [] }, { "password": [] }, { "cookie": [] }, {}]),
         _ => json!([{ "token": [] }, { "password": [] }, {}]),
@@ -147,7 +147,7 @@ fn responses(route: &Route, schemas: &mut Schemas) -> Value {
     let mut responses: BTreeMap<u16, Value> = refusals(route)
         .into_iter()
         .map(|status| {
-            let content = schemas.refusal(route.surface(), status);
+            let content = schemas.refusal(route.api_family(), status);
             (status, json!({ "description": meaning(status), "headers": headers(&[]), "content": content }))
         })
         .collect();

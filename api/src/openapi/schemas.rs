@@ -46,9 +46,9 @@ impl Schemas {
     }
 
     /// The content of a refusal, in the shapes of its API.
-    pub(super) fn refusal(&mut self, surface: ApiFamily, status: u16) -> Value {
+    pub(super) fn refusal(&mut self, api_family: ApiFamily, status: u16) -> Value {
         let schemas = &mut self.answered;
-        match surface {
+        match api_family {
             ApiFamily::Cluster | ApiFamily::Ui | ApiFamily::Live => {
                 json!({ "application/json": { "schema": schemas.subschema_for::<cluster::ErrorBody>() } })
             }

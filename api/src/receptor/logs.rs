@@ -18,7 +18,7 @@ use crate::{
         Context, archive, output_query,
         ports::{InstanceOutput, OutputFrom, OutputLine, OutputPage, OutputPlace, ReadOutput},
         read,
-        streams::{HEARTBEAT, LOOK_EVERY, OpenStream},
+        streams::{HEARTBEAT, OpenStream, POLL_INTERVAL},
     },
     http::{
         error::{ApiError, OutputError, lrps::LrpRefusal},
@@ -190,7 +190,7 @@ impl Reader {
         while Instant::now() < until {
             tokio::select! {
                 () = self.open.ended() => return Err(StreamError::Draining),
-                () = sleep(LOOK_EVERY) => {}
+                () = sleep(POLL_INTERVAL) => {}
             }
             let may_write_more = self.may_write_more()?;
             // This read comes after the check, so that it includes the last lines of an index that has ended.

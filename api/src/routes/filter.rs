@@ -83,7 +83,7 @@ fn parameter(
     depth: usize,
 ) -> impl Filter<Extract = (RoutingResult,), Error = Rejection> + use<> {
     let at = routes[0].path.split('/').take(depth + 1).filter(|segment| segment.starts_with('{')).count();
-    let is_receptor = routes[0].surface() == ApiFamily::Receptor;
+    let is_receptor = routes[0].api_family() == ApiFamily::Receptor;
     warp::path::param().and(tree(routes, depth + 1)).map(move |param: String, matched: RoutingResult| {
         // Diego's router decodes parameters before it matches them, and none may have a slash.
         if is_receptor && has_slash(&param) {
@@ -97,7 +97,7 @@ fn parameter(
 
 /// Matches the end of a path, and the method.
 fn end(routes: Vec<&'static Route>) -> impl Filter<Extract = (RoutingResult,), Error = Rejection> + Clone {
-    let surface = routes[0].surface();
+    let api_family = routes[0].api_family();
     let routes = Arc::<[_]>::from(routes);
     warp::path::end().and(warp::path::full()).and(warp::method()).map(
         move |path: FullPath, method: Method| {
@@ -105,12 +105,12 @@ fn end(routes: Vec<&'static Route>) -> impl Filter<Extract = (RoutingResult,), E
             let is_slashed = path.as_str().ends_with('/');
             let of_path = || routes.iter().copied().filter(|route| route.path.ends_with('/') == is_slashed);
             // Spin Cycle knows no HEAD.
-            let is_head = method == Method::HEAD && surface != ApiFamily::SpinCycle;
+            let is_head = method == Method::HEAD && api_family != ApiFamily::SpinCycle;
             let method = if is_head { "GET" } else { method.as_str() };
             match of_path().find(|route| route.method == method) {
                 Some(route) => Ok(RouteMatch { route, params: Default::default() }),
                 None if of_path().next().is_none() => Err(Box::new(InputError::UnknownRoute)),
-                None => Err(Box::new(InputError::MethodNotAllowed { allow: allow(of_path(), surface) })),
+                None => Err(Box::new(InputError::MethodNotAllowed { allow: allow(of_path(), api_family) })),
             }
         },
     )
@@ -121,9 +121,9 @@ fn has_slash(param: &str) -> bool {
 }
 
 /// The methods of a path, as the router of its surface lists them.
-fn allow(routes: impl Iterator<Item = &'static Route>, surface: ApiFamily) -> HeaderValue {
+fn allow(routes: impl Iterator<Item = &'static Route>, api_family: ApiFamily) -> HeaderValue {
     let shown = |route: &Route| match route.method {
-        "GET" if surface == ApiFamily::Receptor => "HEAD, GET",
+        "GET" if api_family == ApiFamily::Receptor => "HEAD, GET",
         method => method,
     };
     let methods: Vec<&str> = routes.map(shown).collect();

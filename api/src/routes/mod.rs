@@ -269,14 +269,14 @@ impl Route {
         Self { refusals, ..self }
     }
 
-    pub(crate) fn surface(&self) -> ApiFamily {
+    pub(crate) fn api_family(&self) -> ApiFamily {
         ApiFamily::of(self.path)
     }
 
     /// The largest body in bytes; `None` if the node ignores a body.
     pub(crate) fn body_bytes_max(&self) -> Option<usize> {
         // The Go client of Diego sends a body with every call, and keeps the connection only if it is read.
-        let of_any = || (self.surface() == ApiFamily::Receptor).then_some(REQUEST_BYTES_MAX);
+        let of_any = || (self.api_family() == ApiFamily::Receptor).then_some(REQUEST_BYTES_MAX);
         self.body.map(|body| body.bytes_max).or_else(of_any)
     }
 

@@ -82,13 +82,13 @@ impl Pipeline {
         B: Buf,
     {
         let started = Instant::now();
-        let surface = ApiFamily::of(head.path);
+        let api_family = ApiFamily::of(head.path);
         let found = limits::check_uri(head).and_then(|()| matched.map_err(|error| *error));
         let operation = found.as_ref().map_or(calls::UNKNOWN, |found| found.route.counted_as);
         let mut caller = None;
-        let outcome = match (self.preflight(surface, head), self.check_browser(surface, head)) {
+        let outcome = match (self.preflight(api_family, head), self.check_browser(api_family, head)) {
             (Some(response), _) => Ok(response),
-            (None, Ok(())) => self.serve_known(surface, found, head, body, &mut caller).await,
+            (None, Ok(())) => self.serve_known(api_family, found, head, body, &mut caller).await,
             (None, Err(refusal)) => {
                 tracing::info!(parent: &request_id::span(), %refusal, "rejected a request of a browser");
                 Err(refusal.into())
@@ -102,11 +102,11 @@ impl Pipeline {
             Box::pin(auth::denials::record(&self.handlers.context, denial)).await;
         }
         let mut response =
-            outcome.unwrap_or_else(|e| error_response(&e, surface, &self.handlers.context.names()));
-        if surface == ApiFamily::Receptor {
+            outcome.unwrap_or_else(|e| error_response(&e, api_family, &self.handlers.context.names()));
+        if api_family == ApiFamily::Receptor {
             self.access.share(head, &mut response);
         }
-        if matches!(surface, ApiFamily::Ui | ApiFamily::Live) {
+        if matches!(api_family, ApiFamily::Ui | ApiFamily::Live) {
             ui::guard(&mut response);
         }
         // A browser would respond to a challenge to Basic with a prompt, keep the password, and send it for pages
@@ -118,7 +118,7 @@ impl Pipeline {
         }
         let index = || HeaderValue::from(self.cluster().view().index());
         response.headers_mut().entry(headers::INDEX).or_insert_with(index);
-        if surface == ApiFamily::SpinCycle {
+        if api_family == ApiFamily::SpinCycle {
             response
                 .headers_mut()
                 .insert(headers::SPINCYCLE_VERSION, HeaderValue::from_static(spin_cycle::VERSION));
@@ -131,13 +131,13 @@ impl Pipeline {
     }
 
     /// Responds to a browser's preflight.
-    fn preflight(&self, surface: ApiFamily, head: &RequestHead<'_>) -> Option<Response> {
-        if surface == ApiFamily::Receptor { self.access.preflight(head) } else { None }
+    fn preflight(&self, api_family: ApiFamily, head: &RequestHead<'_>) -> Option<Response> {
+        if api_family == ApiFamily::Receptor { self.access.preflight(head) } else { None }
     }
 
     /// Refuses calls that a browser may have sent for a page of another site, unless such pages are allowed.
-    fn check_browser(&self, surface: ApiFamily, head: &RequestHead<'_>) -> Result<(), InputError> {
-        let is_receptor = surface == ApiFamily::Receptor;
+    fn check_browser(&self, api_family: ApiFamily, head: &RequestHead<'_>) -> Result<(), InputError> {
+        let is_receptor = api_family == ApiFamily::Receptor;
         if is_receptor && self.access.cors {
             return Ok(());
         }
@@ -152,7 +152,7 @@ impl Pipeline {
     /// Identifies the caller, checks the permission, and runs the handler. `caller` gets the caller's name.
     async fn serve_known<S, B, E>(
         &self,
-        surface: ApiFamily,
+        api_family: ApiFamily,
         found: Result<RouteMatch, InputError>,
         head: &RequestHead<'_>,
         body: S,
@@ -165,14 +165,14 @@ impl Pipeline {
         // As in Diego, unknown paths under `/v1` need no credentials. Other unknown paths do.
         let permission = match &found {
             Ok(found) => found.route.permission,
-            Err(_) if surface == ApiFamily::Receptor => Permission::Open,
+            Err(_) if api_family == ApiFamily::Receptor => Permission::Open,
             Err(_) => Permission::Known,
         };
         if permission == Permission::Open {
             return self.serve_found(found?, head, body).await;
         }
         let scoped = found.as_ref().map_or(ProjectAccess::Shared, |found| found.route.scoped);
-        let checked = self.check_caller(&self.cluster().view(), surface, permission, scoped, head);
+        let checked = self.check_caller(&self.cluster().view(), api_family, permission, scoped, head);
         let identity = match checked {
             // This node may not have applied a new token or role, so the newest state decides.
             Err(error) if error.may_be_out_of_date() && found.is_ok() => {
@@ -182,7 +182,7 @@ impl Pipeline {
                     self.cluster().read(Consistency::Linearizable).await?
                 };
                 sometimes!("a denied caller is checked against the newest state");
-                self.check_caller(&newest, surface, permission, scoped, head)
+                self.check_caller(&newest, api_family, permission, scoped, head)
             }
             checked => checked,
         };
@@ -200,14 +200,14 @@ impl Pipeline {
     fn check_caller(
         &self,
         view: &View,
-        surface: ApiFamily,
+        api_family: ApiFamily,
         permission: Permission,
         scoped: ProjectAccess,
         head: &RequestHead<'_>,
     ) -> Result<Identity, ApiError> {
-        let identity = auth::identify(view.state(), &self.access, surface, head)?;
+        let identity = auth::identify(view.state(), &self.access, api_family, head)?;
         let is_anonymous = identity.credential == Credential::None;
-        if surface == ApiFamily::Receptor && self.access.is_guarded() && is_anonymous {
+        if api_family == ApiFamily::Receptor && self.access.is_guarded() && is_anonymous {
             return Err(LrpRefusal::Unauthorized.into());
         }
         permission::check(view.state(), &identity.caller, permission, scoped)?;
@@ -262,9 +262,9 @@ impl Pipeline {
 }
 
 /// Renders an error in the shapes of its API.
-fn error_response(error: &ApiError, surface: ApiFamily, names: &MachineNames) -> Response {
-    match surface {
-        ApiFamily::Cluster | ApiFamily::Live => cluster::error::response(error, surface, names),
+fn error_response(error: &ApiError, api_family: ApiFamily, names: &MachineNames) -> Response {
+    match api_family {
+        ApiFamily::Cluster | ApiFamily::Live => cluster::error::response(error, api_family, names),
         ApiFamily::SpinCycle => spin_cycle::error::response(error, names),
         ApiFamily::Receptor => receptor::error::response(error, names),
         ApiFamily::Ui => ui::error::response(error, names),

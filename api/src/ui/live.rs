@@ -28,7 +28,7 @@ use crate::{
 /// An empty line.
 const HEARTBEAT: &[u8] = b"\n";
 /// The longest time until a page shows that its node has no leader.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The pages whose changes are streamed.
 const PAGES: &str = "/ui/";
 
@@ -92,7 +92,7 @@ impl Follower {
                 () = self.open.ended() => return Err(StreamError::Draining),
                 () = sleep_until(self.looks_at) => {}
             }
-            self.looks_at = Instant::now() + self.ui.open_pages.look_every();
+            self.looks_at = Instant::now() + self.ui.open_pages.poll_interval();
             // This comes before the look, so that any later change wakes the follower.
             self.applied.borrow_and_update();
             let allowed = self.open.may_continue_stale(&self.open.cluster().view());
@@ -115,7 +115,7 @@ impl Follower {
                 self.beat_at = self.open.next_heartbeat();
                 return Ok(Some((lines.into(), self)));
             }
-            let wakes_at = self.beat_at.min(Instant::now() + LOOK_EVERY);
+            let wakes_at = self.beat_at.min(Instant::now() + POLL_INTERVAL);
             let wakes_at = look.refreshes_at.map_or(wakes_at, |at| at.min(wakes_at));
             drop(look);
             tokio::select! {

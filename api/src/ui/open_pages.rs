@@ -120,7 +120,7 @@ impl OpenPages {
     }
 
     /// The time between two looks of a reader.
-    pub(super) fn look_every(&self) -> Duration {
+    pub(super) fn poll_interval(&self) -> Duration {
         let readers = Arc::strong_count(&self.readers) - 1;
         VERSION_EVERY * u32::try_from(1 + readers / READERS_AT_FULL_PACE).unwrap_or(u32::MAX)
     }

@@ -120,7 +120,7 @@ async fn versions(reading: &PageInput, guid: &ProcessGuid) -> Result<Vec<Version
         return Ok(Vec::new());
     }
     let (view, guid) = (reading.view.clone(), guid.clone());
-    let compared = busy::elsewhere(move || {
+    let compared = busy::run_blocking(move || {
         let found = versions::versions(view.state(), &guid, VERSIONS_MAX + 1);
         found.map(|found| Version::compared(&found)).unwrap_or_default()
     });

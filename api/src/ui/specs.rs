@@ -36,7 +36,7 @@ pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
         let difference = difference(reading, find(store, &from)?, find(store, &to)?);
         // Comparing long files takes a while.
         let work = move || ui::difference_page(&difference);
-        return Ok(busy::elsewhere(work).await.map_err(ArchiveError::Task)?);
+        return Ok(busy::run_blocking(work).await.map_err(ArchiveError::Task)?);
     }
     let Some(version) = given("version") else { return Ok(ui::page(&all(reading).await)) };
     let record = find(store, &version)?;

@@ -83,8 +83,8 @@ impl Guarded {
         node.raise().await;
         let root = make_token(&node, None, "root", "admin").await;
         let this = Self { node, root };
-        let answer = this.as_root("PATCH", "/cluster/v1/auth", r#"{"required":true}"#).await;
-        assert_eq!(answer.status(), StatusCode::OK);
+        let response = this.as_root("PATCH", "/cluster/v1/auth", r#"{"required":true}"#).await;
+        assert_eq!(response.status(), StatusCode::OK);
         this
     }
 
@@ -137,15 +137,15 @@ fn request(method: &str, path: &str, authorization: Option<&str>, body: &str) ->
 
 async fn make_token(node: &TestNode, authorization: Option<&str>, name: &str, role: &str) -> Token {
     let body = json!({ "name": name, "roles": [role] }).to_string();
-    let answer = call(node, "POST", "/cluster/v1/auth/tokens", authorization, &body).await;
-    assert_eq!(answer.status(), StatusCode::CREATED, "{answer:?}");
-    let created = json_of(&answer);
+    let response = call(node, "POST", "/cluster/v1/auth/tokens", authorization, &body).await;
+    assert_eq!(response.status(), StatusCode::CREATED, "{response:?}");
+    let created = json_of(&response);
     let text = |member: &str| created[member].as_str().unwrap().to_owned();
     Token { id: text("id"), secret: text("secret") }
 }
 
-fn json_of(answer: &Response<Bytes>) -> Value {
-    serde_json::from_slice(answer.body()).unwrap()
+fn json_of(response: &Response<Bytes>) -> Value {
+    serde_json::from_slice(response.body()).unwrap()
 }
 
 /// The status of a denial in each API.
@@ -206,8 +206,8 @@ async fn every_role_may_make_the_calls_of_its_operations() {
         for route in routes() {
             let (method, path, permission) = (route.method, &route.example_path(), route.permission);
             if is_webhook(path) {
-                let answer = guarded.call(method, path, Some(&bearer), "").await;
-                assert_eq!(answer.status(), StatusCode::UNAUTHORIZED, "{role}: {answer:?}");
+                let response = guarded.call(method, path, Some(&bearer), "").await;
+                assert_eq!(response.status(), StatusCode::UNAUTHORIZED, "{role}: {response:?}");
                 continue;
             }
             let may = match permission {
@@ -216,12 +216,12 @@ async fn every_role_may_make_the_calls_of_its_operations() {
                 Permission::Granted(operation) => granted.contains(&operation),
                 Permission::BySpec(other) => panic!("no spec is about {other}"),
             };
-            let answer = guarded.call(method, path, Some(&bearer), &body_for(route)).await;
-            let refused = [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&answer.status());
-            assert_eq!(!refused, may, "{role}: {method} {path} was answered {answer:?}");
+            let response = guarded.call(method, path, Some(&bearer), &body_for(route)).await;
+            let refused = [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&response.status());
+            assert_eq!(!refused, may, "{role}: {method} {path} was answered {response:?}");
             assert!(
-                may || answer.status() == denied(path),
-                "{role}: {method} {path} was answered {answer:?}"
+                may || response.status() == denied(path),
+                "{role}: {method} {path} was answered {response:?}"
             );
         }
     }
@@ -232,8 +232,8 @@ async fn unknown_callers_may_only_make_open_calls() {
     let guarded = Guarded::start(Access::default()).await;
     let revoked = guarded.token("ann", "admin").await;
     let path = format!("/cluster/v1/auth/tokens/{}", revoked.id);
-    let answer = guarded.as_root("DELETE", &path, "").await;
-    assert_eq!(answer.status(), StatusCode::NO_CONTENT);
+    let response = guarded.as_root("DELETE", &path, "").await;
+    assert_eq!(response.status(), StatusCode::NO_CONTENT);
     let wrong = Token { secret: format!("{}0", guarded.root.secret), ..guarded.root.clone() };
     let [wrong, of_nobody] = [wrong, Token { id: "0".repeat(16), ..guarded.root.clone() }];
     let brought = [
@@ -249,19 +249,19 @@ async fn unknown_callers_may_only_make_open_calls() {
     for route in routes() {
         let (method, path, permission) = (route.method, &route.example_path(), route.permission);
         for authorization in &brought {
-            let answer = guarded.call(method, path, authorization.as_deref(), &body_for(route)).await;
+            let response = guarded.call(method, path, authorization.as_deref(), &body_for(route)).await;
             if is_webhook(path) {
-                assert_eq!(answer.status(), StatusCode::UNAUTHORIZED, "{path}: {authorization:?}");
+                assert_eq!(response.status(), StatusCode::UNAUTHORIZED, "{path}: {authorization:?}");
             } else if permission == Permission::Open && method == "POST" {
                 // This call needs a one-time code in its body, and the test sends none.
-                assert_eq!(answer.status(), StatusCode::BAD_REQUEST, "{method} {path}: {answer:?}");
+                assert_eq!(response.status(), StatusCode::BAD_REQUEST, "{method} {path}: {response:?}");
             } else if path.starts_with("/.well-known/") {
-                assert_eq!(json_of(&answer)["code"], "no_such_challenge", "the ingress is disabled");
+                assert_eq!(json_of(&response)["code"], "no_such_challenge", "the ingress is disabled");
             } else if permission == Permission::Open {
-                assert!(!answer.status().is_client_error(), "{method} {path}: {answer:?}");
+                assert!(!response.status().is_client_error(), "{method} {path}: {response:?}");
             } else {
-                assert_eq!(answer.status(), StatusCode::UNAUTHORIZED, "{method} {path}: {authorization:?}");
-                assert!(answer.headers().contains_key(WWW_AUTHENTICATE), "{method} {path}");
+                assert_eq!(response.status(), StatusCode::UNAUTHORIZED, "{method} {path}: {authorization:?}");
+                assert!(response.headers().contains_key(WWW_AUTHENTICATE), "{method} {path}");
             }
         }
     }
@@ -283,8 +283,8 @@ async fn refusals_have_the_shape_of_their_surface() {
     let refused = |path: &'static str, by: Option<String>| {
         let guarded = &guarded;
         async move {
-            let answer = guarded.call("GET", path, by.as_deref(), "").await;
-            (answer.status().as_u16(), json_of(&answer))
+            let response = guarded.call("GET", path, by.as_deref(), "").await;
+            (response.status().as_u16(), json_of(&response))
         }
     };
     let nothing = "authentication required: send a token, as a bearer token or as name and password";
@@ -334,8 +334,8 @@ async fn a_spec_says_who_starts_and_stops_its_requests() {
     assert_eq!(json_of(&started)["user"], "ann");
     let path = format!("{}/stop", started.headers()[LOCATION].to_str().unwrap());
     for token in [&deploy, &operator] {
-        let answer = guarded.call("PUT", &path, Some(&token.bearer()), "").await;
-        assert_eq!(answer.status(), StatusCode::UNAUTHORIZED);
+        let response = guarded.call("PUT", &path, Some(&token.bearer()), "").await;
+        assert_eq!(response.status(), StatusCode::UNAUTHORIZED);
     }
     assert_eq!(guarded.call("PUT", &path, Some(&oncall.bearer()), "").await.status(), StatusCode::OK);
     let unknown = "/api/v1/requests/9m4e2mr0ui3e8a215n4g/stop";
@@ -344,18 +344,18 @@ async fn a_spec_says_who_starts_and_stops_its_requests() {
         StatusCode::NOT_FOUND
     );
     for kind in ["part", "no-such-type"] {
-        let answer = guarded.start_request(kind, Some(&deploy.bearer())).await;
-        assert_eq!(answer.status(), StatusCode::BAD_REQUEST, "{kind}");
+        let response = guarded.start_request(kind, Some(&deploy.bearer())).await;
+        assert_eq!(response.status(), StatusCode::BAD_REQUEST, "{kind}");
     }
     // An admin role needs no ACL. In strict mode, only admin roles may start requests without an ACL.
-    let answer = guarded.start_request("kept", Some(&guarded.root.bearer())).await;
-    assert_eq!(answer.status(), StatusCode::CREATED);
+    let response = guarded.start_request("kept", Some(&guarded.root.bearer())).await;
+    assert_eq!(response.status(), StatusCode::CREATED);
     let strict = guarded.as_root("PATCH", "/cluster/v1/auth", r#"{"strict":true}"#).await;
     assert_eq!(strict.status(), StatusCode::OK);
     let denied = guarded.start_request("one", Some(&deploy.bearer())).await;
     assert_eq!(denied.status(), StatusCode::UNAUTHORIZED);
-    let answer = guarded.start_request("one", Some(&guarded.root.bearer())).await;
-    assert_eq!(answer.status(), StatusCode::CREATED);
+    let response = guarded.start_request("one", Some(&guarded.root.bearer())).await;
+    assert_eq!(response.status(), StatusCode::CREATED);
 }
 
 #[tokio::test]
@@ -378,8 +378,8 @@ async fn callers_who_may_start_or_stop_a_request_may_steer_it() {
     ];
     for (method, path, body, may_deploy) in calls {
         for (token, may) in [(&operator, false), (&deploy, may_deploy), (&oncall, true)] {
-            let answer = guarded.call(method, &path, Some(&token.bearer()), body).await;
-            assert_eq!(answer.status() != StatusCode::FORBIDDEN, may, "{method} {path}: {answer:?}");
+            let response = guarded.call(method, &path, Some(&token.bearer()), body).await;
+            assert_eq!(response.status() != StatusCode::FORBIDDEN, may, "{method} {path}: {response:?}");
         }
     }
     let paused = guarded.call("PUT", &path("pause"), Some(&oncall.bearer()), "").await;
@@ -390,19 +390,19 @@ async fn callers_who_may_start_or_stop_a_request_may_steer_it() {
 async fn without_required_only_specs_keep_callers_out() {
     let node = TestNode::start().await;
     let start = |kind: &str| json!({ "type": kind, "args": {} }).to_string();
-    let answer = call(&node, "POST", "/api/v1/requests", None, &start("one")).await;
-    assert_eq!((answer.status(), &json_of(&answer)["user"]), (StatusCode::CREATED, &json!("")));
-    let answer = call(&node, "POST", "/api/v1/requests", None, &start("kept")).await;
-    assert_eq!(answer.status(), StatusCode::UNAUTHORIZED);
+    let response = call(&node, "POST", "/api/v1/requests", None, &start("one")).await;
+    assert_eq!((response.status(), &json_of(&response)["user"]), (StatusCode::CREATED, &json!("")));
+    let response = call(&node, "POST", "/api/v1/requests", None, &start("kept")).await;
+    assert_eq!(response.status(), StatusCode::UNAUTHORIZED);
     // A valid token still identifies its caller, and a wrong one is refused.
     let token = make_token(&node, None, "ann", "deploy").await;
-    let answer = call(&node, "POST", "/api/v1/requests", Some(&token.bearer()), &start("kept")).await;
-    assert_eq!((answer.status(), &json_of(&answer)["user"]), (StatusCode::CREATED, &json!("ann")));
-    let answer = call(&node, "GET", "/cluster/v1/status", Some("Bearer x.y"), "").await;
-    assert_eq!(answer.status(), StatusCode::UNAUTHORIZED);
+    let response = call(&node, "POST", "/api/v1/requests", Some(&token.bearer()), &start("kept")).await;
+    assert_eq!((response.status(), &json_of(&response)["user"]), (StatusCode::CREATED, &json!("ann")));
+    let response = call(&node, "GET", "/cluster/v1/status", Some("Bearer x.y"), "").await;
+    assert_eq!(response.status(), StatusCode::UNAUTHORIZED);
     // Diego ignores credentials if it requires none, and its clients rely on that.
-    let answer = call(&node, "GET", "/v1/cells", Some("Basic dTpw"), "").await;
-    assert_eq!(answer.status(), StatusCode::OK);
+    let response = call(&node, "GET", "/v1/cells", Some("Basic dTpw"), "").await;
+    assert_eq!(response.status(), StatusCode::OK);
 }
 
 #[tokio::test]
@@ -418,8 +418,8 @@ async fn claims_of_callers_about_their_identity_are_ignored() {
         }
         put.headers_mut()
             .insert("cookie", format!("receptor_authorization={}", guarded.root.basic()).parse().unwrap());
-        let answer = guarded.node.api.call(put).await;
-        assert!(answer.status().is_client_error(), "{answer:?}");
+        let response = guarded.node.api.call(put).await;
+        assert!(response.status().is_client_error(), "{response:?}");
     }
     let body = json!({ "type": "one", "args": {}, "user": "root", "author": { "name": "root" } }).to_string();
     let started = guarded.call("POST", "/api/v1/requests", Some(&ann.bearer()), &body).await;

@@ -7,8 +7,8 @@ use http::{Request, Response, StatusCode};
 
 use crate::node::TestNode;
 
-fn index(answer: &Response<Bytes>) -> u64 {
-    answer.headers()["x-capstan-index"].to_str().unwrap().parse().unwrap()
+fn index(response: &Response<Bytes>) -> u64 {
+    response.headers()["x-capstan-index"].to_str().unwrap().parse().unwrap()
 }
 
 #[tokio::test]

@@ -80,18 +80,18 @@ async fn a_connection_serves_one_call_after_the_other() {
         .write_all(b"PUT /cluster/v1/variables/a HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\none")
         .await
         .unwrap();
-    let answer = read_until(&mut stream, "{\"name\":\"a\",\"revision\":1}\n").await;
-    assert!(answer.starts_with("HTTP/1.1 201 Created\r\n"), "{answer}");
-    assert!(answer.contains("\r\nX-Capstan-Index: "), "{answer}");
+    let response = read_until(&mut stream, "{\"name\":\"a\",\"revision\":1}\n").await;
+    assert!(response.starts_with("HTTP/1.1 201 Created\r\n"), "{response}");
+    assert!(response.contains("\r\nX-Capstan-Index: "), "{response}");
     stream.write_all(b"GET /cluster/v1/variables/a HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
-    let answer = read_until(&mut stream, "\r\n\r\none").await;
-    assert!(answer.contains("Content-Length: 3\r\n"), "{answer}");
+    let response = read_until(&mut stream, "\r\n\r\none").await;
+    assert!(response.contains("Content-Length: 3\r\n"), "{response}");
     stream
         .write_all(b"HEAD /cluster/v1/variables/a HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
         .await
         .unwrap();
-    let answer = read_to_end(&mut stream).await;
-    assert!(answer.contains("Content-Length: 3\r\n") && answer.ends_with("\r\n\r\n"), "{answer}");
+    let response = read_to_end(&mut stream).await;
+    assert!(response.contains("Content-Length: 3\r\n") && response.ends_with("\r\n\r\n"), "{response}");
 }
 
 #[tokio::test]
@@ -110,13 +110,13 @@ async fn a_connection_survives_unneeded_bodies() {
         );
         stream.write_all(head.as_bytes()).await.unwrap();
         stream.write_all(b"null").await.unwrap();
-        let answer = read_until(&mut stream, "\r\n\r\n").await;
-        assert!(answer.starts_with(&format!("HTTP/1.1 {status}\r\n")), "{line}: {answer}");
-        match answer.lines().find_map(|line| line.strip_prefix("Content-Length: ")) {
+        let response = read_until(&mut stream, "\r\n\r\n").await;
+        assert!(response.starts_with(&format!("HTTP/1.1 {status}\r\n")), "{line}: {response}");
+        match response.lines().find_map(|line| line.strip_prefix("Content-Length: ")) {
             Some(bytes) => {
                 stream.read_exact(&mut vec![0; bytes.parse().unwrap()]).await.unwrap();
             }
-            None => assert!(!answer.contains("Content-Type: "), "{answer}"),
+            None => assert!(!response.contains("Content-Type: "), "{response}"),
         }
     }
 }
@@ -150,9 +150,9 @@ async fn a_refusal_arrives_although_its_caller_sends_all_of_a_body_first() {
         ("PUT /cluster/v1/variables/a HTTP/1.1\r\nOrigin: http://evil.example", 403),
     ] {
         let head = format!("{call}\r\nHost: x\r\nContent-Length: {}\r\n\r\n", body.len());
-        let answer = node.exchange(&[head.as_bytes(), &body].concat()).await;
-        assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{call}: {answer}");
-        assert!(answer.contains("\r\nConnection: close\r\n"), "{answer}");
+        let response = node.exchange(&[head.as_bytes(), &body].concat()).await;
+        assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{call}: {response}");
+        assert!(response.contains("\r\nConnection: close\r\n"), "{response}");
     }
 }
 
@@ -166,24 +166,25 @@ async fn compressed_bodies_are_stored_uncompressed() {
         "PUT /cluster/v1/variables/a HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Encoding: gzip\r\nContent-Length: {}\r\n\r\n",
         packed.len()
     );
-    let answer = node.exchange(&[head.as_bytes(), &packed].concat()).await;
-    assert!(answer.starts_with("HTTP/1.1 201 "), "{answer}");
-    let answer =
+    let response = node.exchange(&[head.as_bytes(), &packed].concat()).await;
+    assert!(response.starts_with("HTTP/1.1 201 "), "{response}");
+    let response =
         node.exchange(b"GET /cluster/v1/variables/a HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").await;
-    assert!(answer.ends_with("\r\n\r\nhello"), "{answer}");
+    assert!(response.ends_with("\r\n\r\nhello"), "{response}");
 }
 
 #[tokio::test]
 async fn malformed_http_is_refused() {
     let node = Listening::start(Options::default()).await;
-    let answer = node.exchange(b"hello\r\n\r\n").await;
-    assert!(answer.starts_with("HTTP/1.1 400 Bad Request\r\n"), "{answer}");
-    let answer = node
+    let response = node.exchange(b"hello\r\n\r\n").await;
+    assert!(response.starts_with("HTTP/1.1 400 Bad Request\r\n"), "{response}");
+    let response = node
         .exchange(format!("GET /{} HTTP/1.1\r\nConnection: close\r\n\r\n", "x".repeat(9_000)).as_bytes())
         .await;
-    assert!(answer.starts_with("HTTP/1.1 414 URI Too Long\r\n"), "{answer}");
-    let answer = node.exchange(format!("GET / HTTP/1.1\r\n{}\r\n", "X: x\r\n".repeat(101)).as_bytes()).await;
-    assert!(answer.starts_with("HTTP/1.1 431 "), "{answer}");
+    assert!(response.starts_with("HTTP/1.1 414 URI Too Long\r\n"), "{response}");
+    let response =
+        node.exchange(format!("GET / HTTP/1.1\r\n{}\r\n", "X: x\r\n".repeat(101)).as_bytes()).await;
+    assert!(response.starts_with("HTTP/1.1 431 "), "{response}");
 }
 
 #[tokio::test]
@@ -240,8 +241,8 @@ async fn a_stopping_listener_answers_running_calls() {
     node.stop.send_replace(true);
     assert_eq!(read_to_end(&mut idle).await, "", "an idle connection is closed at once");
     sending.write_all(b"one").await.unwrap();
-    let answer = read_to_end(&mut sending).await;
-    assert!(answer.starts_with("HTTP/1.1 201 Created\r\n"), "{answer}");
+    let response = read_to_end(&mut sending).await;
+    assert!(response.starts_with("HTTP/1.1 201 Created\r\n"), "{response}");
     timeout(PATIENCE, node.serving).await.expect("the listener has ended").unwrap();
     assert!(TcpStream::connect(node.address).await.is_err(), "no connection is taken any more");
 }
@@ -306,12 +307,12 @@ async fn a_connection_can_be_used_again_after_a_stream_that_has_ended() {
     (0..3).for_each(|_| node.node.output.write(1, key.clone(), OutputStream::Stdout, "line"));
     for _ in 0..2 {
         stream.write_all(b"GET /v1/actual_lrps/p/index/0/logs HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
-        let answer = read_until(&mut stream, "\r\n0\r\n\r\n").await;
-        assert_eq!(answer.matches("\"text\":\"line\"").count(), 3, "{answer}");
+        let response = read_until(&mut stream, "\r\n0\r\n\r\n").await;
+        assert_eq!(response.matches("\"text\":\"line\"").count(), 3, "{response}");
     }
     stream.write_all(b"HEAD /v1/events HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
-    let answer = read_until(&mut stream, "\r\n\r\n").await;
-    assert!(answer.contains("\r\nContent-Type: text/event-stream; charset=utf-8\r\n"), "{answer}");
+    let response = read_until(&mut stream, "\r\n\r\n").await;
+    assert!(response.contains("\r\nContent-Type: text/event-stream; charset=utf-8\r\n"), "{response}");
     stream.write_all(b"GET /health HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
     assert!(read_until(&mut stream, "}\n").await.starts_with("HTTP/1.1 200 OK\r\n"));
 }

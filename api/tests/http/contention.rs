@@ -22,7 +22,7 @@ use futures::{
 use http::{Request, StatusCode};
 use serde_json::{Value, json};
 
-use crate::node::{TestNode, surface_with};
+use crate::node::{TestNode, api_config_with};
 
 const AT_ONCE: u64 = 20;
 
@@ -99,15 +99,15 @@ async fn a_request_is_built_again_when_its_specs_were_replaced() {
         let node = TestNode::start().await;
         let first = Pushing::push(node.cluster.clone(), 0).await;
         let types = Pushing { cluster: node.cluster.clone(), left: pushes.into(), pushed: 0.into() };
-        let api = surface_with(&node.cluster, Arc::new(types));
+        let api = api_config_with(&node.cluster, Arc::new(types));
         let post = Request::post("/api/v1/requests").header("content-type", "application/json");
         let post = post.header("idempotency-key", "k").body(Bytes::from_static(br#"{"type":"R"}"#)).unwrap();
-        let answer = api.call(post).await;
-        assert_eq!(answer.status(), status, "{pushes} pushes: {:?}", answer.body());
+        let response = api.call(post).await;
+        assert_eq!(response.status(), status, "{pushes} pushes: {:?}", response.body());
         let current = node.cluster.view().state().specs.current_id();
         assert_ne!(current, Some(first));
         if status == StatusCode::CREATED {
-            let named = answer.headers()["x-capstan-specs"].to_str().unwrap();
+            let named = response.headers()["x-capstan-specs"].to_str().unwrap();
             assert_eq!(Some(named.parse().unwrap()), current);
         }
     }

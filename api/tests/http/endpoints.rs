@@ -11,7 +11,7 @@ use tokio::{task::JoinHandle, time::timeout};
 
 use crate::{
     cells::step,
-    node::{TestNode, surface},
+    node::{TestNode, api_family},
 };
 
 const WEB: &str = "/cluster/v1/endpoints/web";
@@ -20,8 +20,8 @@ const SOON: Duration = Duration::from_secs(20);
 
 async fn call(api: &Api, method: &str, path: &str, body: &str) -> (StatusCode, Value) {
     let request = Request::builder().method(method).uri(path).body(Bytes::copy_from_slice(body.as_bytes()));
-    let answer = api.call(request.unwrap()).await;
-    (answer.status(), serde_json::from_slice(answer.body()).unwrap_or_default())
+    let response = api.call(request.unwrap()).await;
+    (response.status(), serde_json::from_slice(response.body()).unwrap_or_default())
 }
 
 async fn get(api: &Api, path: &str) -> Value {
@@ -151,7 +151,7 @@ async fn other_programs_read_the_lists_in_their_own_forms() {
 async fn a_node_without_a_leader_answers_unless_the_caller_minds() {
     let cluster = Cluster::start().await;
     let away = if cluster.leader().await == 3 { 2 } else { 3 };
-    let api = surface(cluster.node(away));
+    let api = api_family(cluster.node(away));
     let before = get(&api, "/cluster/v1/endpoints").await;
     cluster.net.isolate(away);
     loop {

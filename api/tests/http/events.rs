@@ -35,8 +35,8 @@ async fn desire(node: &TestNode, guid: &str, instances: u32) {
 /// The refusal of a stream.
 async fn refused(node: &TestNode, last_event_id: &str) -> (StatusCode, String) {
     let request = Request::get(EVENTS).header("Last-Event-ID", last_event_id).body(Bytes::new()).unwrap();
-    let answer = node.api.call(request).await;
-    (answer.status(), String::from_utf8(answer.body().to_vec()).unwrap())
+    let response = node.api.call(request).await;
+    (response.status(), String::from_utf8(response.body().to_vec()).unwrap())
 }
 
 #[tokio::test]
@@ -53,8 +53,8 @@ async fn a_reader_that_comes_again_misses_nothing_and_sees_nothing_twice() {
                 api.call(put)
             };
             for from in (0..COUNT).step_by(10) {
-                let answers = futures::future::join_all((from..from + 10).map(put)).await;
-                assert!(answers.iter().all(|answer| answer.status().is_success()));
+                let responses = futures::future::join_all((from..from + 10).map(put)).await;
+                assert!(responses.iter().all(|answer| answer.status().is_success()));
             }
         }
     });

@@ -19,22 +19,22 @@ const IN_FLIGHT: usize = 64;
 async fn create(node: &TestNode, count: usize) {
     let created = stream::iter(0..count).map(|_| async {
         let create = Request::post("/api/v1/requests").header("Content-Type", "application/json");
-        let answer = node.api.call(create.body(r#"{"type":"one"}"#.into()).unwrap()).await;
-        assert_eq!(answer.status(), StatusCode::CREATED);
+        let response = node.api.call(create.body(r#"{"type":"one"}"#.into()).unwrap()).await;
+        assert_eq!(response.status(), StatusCode::CREATED);
     });
     created.buffer_unordered(IN_FLIGHT).collect::<()>().await;
 }
 
 async fn get(node: &TestNode, path: &str) -> Response<Bytes> {
-    let answer = node.api.call(Request::get(path).body(Bytes::new()).unwrap()).await;
-    assert_eq!(answer.status(), StatusCode::OK, "{path}");
-    answer
+    let response = node.api.call(Request::get(path).body(Bytes::new()).unwrap()).await;
+    assert_eq!(response.status(), StatusCode::OK, "{path}");
+    response
 }
 
 async fn listed(node: &TestNode, query: &str) -> Vec<Value> {
-    let answer = get(node, &format!("/api/v1/requests?{query}")).await;
-    assert!(answer.body().ends_with(b"]\n"));
-    serde_json::from_slice(answer.body()).unwrap()
+    let response = get(node, &format!("/api/v1/requests?{query}")).await;
+    assert!(response.body().ends_with(b"]\n"));
+    serde_json::from_slice(response.body()).unwrap()
 }
 
 fn ids(requests: &[Value]) -> Vec<&str> {
@@ -42,9 +42,9 @@ fn ids(requests: &[Value]) -> Vec<&str> {
 }
 
 async fn exported(node: &TestNode, query: &str) -> Vec<ExportedRequest> {
-    let answer = get(node, &format!("/cluster/v1/requests/export?{query}")).await;
-    assert_eq!(answer.headers()["content-type"], "application/x-ndjson");
-    answer
+    let response = get(node, &format!("/cluster/v1/requests/export?{query}")).await;
+    assert_eq!(response.headers()["content-type"], "application/x-ndjson");
+    response
         .body()
         .split_inclusive(|byte| *byte == b'\n')
         .map(|line| serde_json::from_slice(line).unwrap())

@@ -135,10 +135,10 @@ async fn get(node: &TestNode, path: &str) -> Response<Bytes> {
 }
 
 async fn lines(node: &TestNode, path: &str) -> Vec<JobOutputLine> {
-    let answer = get(node, path).await;
-    assert_eq!(answer.status(), StatusCode::OK, "{path}: {answer:?}");
-    assert_eq!(answer.headers()["content-type"], "application/x-ndjson");
-    read(answer.body())
+    let response = get(node, path).await;
+    assert_eq!(response.status(), StatusCode::OK, "{path}: {response:?}");
+    assert_eq!(response.headers()["content-type"], "application/x-ndjson");
+    read(response.body())
 }
 
 fn read(body: &[u8]) -> Vec<JobOutputLine> {
@@ -158,9 +158,9 @@ struct Followed {
 
 impl Followed {
     async fn open(node: &TestNode, path: &str) -> Self {
-        let answer = node.open(path, None).await;
-        assert_eq!(answer.status(), StatusCode::OK);
-        Self { body: answer.into_body(), read: Vec::new() }
+        let response = node.open(path, None).await;
+        assert_eq!(response.status(), StatusCode::OK);
+        Self { body: response.into_body(), read: Vec::new() }
     }
 
     /// Waits until a line has arrived.

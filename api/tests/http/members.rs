@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use crate::node::TestNode;
 
 async fn call(node: &TestNode, request: Request<Bytes>) -> (StatusCode, Value) {
-    let answer = node.api.call(request).await;
-    (answer.status(), serde_json::from_slice(answer.body()).unwrap())
+    let response = node.api.call(request).await;
+    (response.status(), serde_json::from_slice(response.body()).unwrap())
 }
 
 async fn status(node: &TestNode) -> Value {

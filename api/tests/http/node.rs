@@ -149,17 +149,17 @@ impl TestNode {
 }
 
 /// The HTTP API of a running node.
-pub(crate) fn surface(cluster: &ClusterHandle) -> Api {
+pub(crate) fn api_family(cluster: &ClusterHandle) -> Api {
     Api::new(parts(cluster))
 }
 
-/// The parts of [`surface`], for tests that replace some.
+/// The parts of [`api_family`], for tests that replace some.
 pub(crate) fn parts(cluster: &ClusterHandle) -> ApiParts {
     parts_over(cluster, &Arc::default(), &TestOutput::default())
 }
 
-/// As [`surface`], with other job types.
-pub(crate) fn surface_with(cluster: &ClusterHandle, job_types: Arc<dyn JobTypes>) -> Api {
+/// As [`api_family`], with other job types.
+pub(crate) fn api_config_with(cluster: &ClusterHandle, job_types: Arc<dyn JobTypes>) -> Api {
     Api::new(ApiParts { job_types, ..parts(cluster) })
 }
 

@@ -20,9 +20,9 @@ impl Described {
     async fn start() -> Self {
         let node = TestNode::start().await;
         let get = Request::get("/cluster/v1/openapi.json").body(Bytes::new()).unwrap();
-        let answer = node.api.call(get).await;
-        assert_eq!(answer.status(), 200);
-        let document = serde_json::from_slice(answer.body()).unwrap();
+        let response = node.api.call(get).await;
+        assert_eq!(response.status(), 200);
+        let document = serde_json::from_slice(response.body()).unwrap();
         Self { node, document }
     }
 

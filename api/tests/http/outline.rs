@@ -39,9 +39,9 @@ sequences:
 async fn call<T: DeserializeOwned>(node: &TestNode, request: http::request::Builder, body: &Value) -> T {
     let request = request.header(CONTENT_TYPE, "application/json");
     let body = if body.is_null() { Bytes::new() } else { body.to_string().into() };
-    let answer = node.api.call(request.body(body).unwrap()).await;
-    assert!(answer.status().is_success(), "{answer:?}");
-    serde_json::from_slice(answer.body()).unwrap()
+    let response = node.api.call(request.body(body).unwrap()).await;
+    assert!(response.status().is_success(), "{response:?}");
+    serde_json::from_slice(response.body()).unwrap()
 }
 
 async fn read<T: DeserializeOwned>(node: &TestNode, path: &str) -> T {

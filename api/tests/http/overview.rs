@@ -22,9 +22,9 @@ async fn call(node: &TestNode, method: &str, path: &str, token: Option<&str>, bo
     if let Some(token) = token {
         request = request.header(AUTHORIZATION, format!("Bearer {token}"));
     }
-    let answer = node.api.call(request.body(Bytes::copy_from_slice(body.as_bytes())).unwrap()).await;
-    assert!(answer.status().is_success(), "{method} {path}: {answer:?}");
-    serde_json::from_slice(answer.body()).unwrap_or_default()
+    let response = node.api.call(request.body(Bytes::copy_from_slice(body.as_bytes())).unwrap()).await;
+    assert!(response.status().is_success(), "{method} {path}: {response:?}");
+    serde_json::from_slice(response.body()).unwrap_or_default()
 }
 
 async fn get(node: &TestNode, path: &str) -> Value {

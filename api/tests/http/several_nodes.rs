@@ -4,7 +4,7 @@ use capstan_testing::three_nodes::{Cluster, put, until};
 use http::{HeaderMap, StatusCode};
 
 use crate::{
-    node::surface,
+    node::api_family,
     streams::{Blocks, Next, follow, open},
 };
 
@@ -19,7 +19,7 @@ async fn a_reader_resumes_at_another_node_once_that_has_caught_up() {
     let cluster = Cluster::start().await;
     let leader = cluster.leader().await;
     let away = if leader == 3 { 2 } else { 3 };
-    let (here, there) = (surface(cluster.node(leader)), surface(cluster.node(away)));
+    let (here, there) = (api_family(cluster.node(leader)), api_family(cluster.node(away)));
     let mut reader = follow(&here, VARIABLES, None).await;
     put(cluster.node(leader), "a", 1).await.unwrap();
     let first = reader.event().await;
@@ -38,11 +38,11 @@ async fn a_reader_resumes_at_another_node_once_that_has_caught_up() {
     assert_eq!(open(&there, VARIABLES, Some(&second.id)).await.status(), StatusCode::SERVICE_UNAVAILABLE);
 
     cluster.net.heal();
-    let answer = open(&there, VARIABLES, Some(&second.id)).await;
-    assert_eq!(answer.status(), StatusCode::OK);
+    let response = open(&there, VARIABLES, Some(&second.id)).await;
+    assert_eq!(response.status(), StatusCode::OK);
     let (reached, _) = second.id.split_once('-').unwrap();
-    assert!(index(answer.headers()) >= reached.parse().unwrap(), "the answer waited for the event");
-    let mut reader = Blocks::new(answer.into_body());
+    assert!(index(response.headers()) >= reached.parse().unwrap(), "the answer waited for the event");
+    let mut reader = Blocks::new(response.into_body());
     assert_eq!(reader.event().await, third);
     assert_eq!(behind.event().await, second, "no event is lost");
     assert_eq!(behind.event().await, third);
@@ -52,7 +52,7 @@ async fn a_reader_resumes_at_another_node_once_that_has_caught_up() {
 async fn a_cut_off_node_sends_its_readers_to_another() {
     let cluster = Cluster::start().await;
     let away = if cluster.leader().await == 3 { 2 } else { 3 };
-    let there = surface(cluster.node(away));
+    let there = api_family(cluster.node(away));
     let mut reader = follow(&there, VARIABLES, None).await;
     cluster.net.isolate(away);
     while reader.any().await != Next::Broken {}

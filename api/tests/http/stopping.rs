@@ -37,9 +37,9 @@ async fn a_stop_is_answered_as_soon_as_the_request_has_ended() {
     }
     assert!(!calling.is_finished(), "its job still runs");
     end_as_stopped(&node).await;
-    let answer = timeout(SOON, calling).await.expect("the answer comes before its time limit").unwrap();
-    assert_eq!(answer.status(), StatusCode::OK);
-    assert!(answer.body().is_empty());
+    let response = timeout(SOON, calling).await.expect("the answer comes before its time limit").unwrap();
+    assert_eq!(response.status(), StatusCode::OK);
+    assert!(response.body().is_empty());
 }
 
 #[tokio::test]
@@ -54,16 +54,16 @@ async fn a_read_waits_for_the_index_it_asks_for() {
     tokio::task::yield_now().await;
     let put = Request::put("/cluster/v1/variables/a").body(Bytes::from_static(b"1")).unwrap();
     assert_eq!(node.api.call(put).await.status(), StatusCode::CREATED);
-    let answer = timeout(SOON, reading).await.expect("the index was reached").unwrap();
-    assert_eq!((answer.status(), &answer.body()[..]), (StatusCode::OK, &b"1"[..]));
+    let response = timeout(SOON, reading).await.expect("the index was reached").unwrap();
+    assert_eq!((response.status(), &response.body()[..]), (StatusCode::OK, &b"1"[..]));
 }
 
 async fn start_sleeper(node: &TestNode) -> RequestId {
     let body = r#"{"type":"sleeper","args":{"ms":"60000"}}"#;
     let create = Request::post("/api/v1/requests").header("Content-Type", "application/json");
-    let answer = node.api.call(create.body(body.into()).unwrap()).await;
-    assert_eq!(answer.status(), StatusCode::CREATED);
-    let location = answer.headers()["location"].to_str().unwrap();
+    let response = node.api.call(create.body(body.into()).unwrap()).await;
+    assert_eq!(response.status(), StatusCode::CREATED);
+    let location = response.headers()["location"].to_str().unwrap();
     location.rsplit('/').next().unwrap().parse().unwrap()
 }
 

@@ -89,9 +89,9 @@ pub(crate) async fn open(api: &Api, path: &str, last_event_id: Option<&str>) -> 
 
 /// As [`open`], and expects that the node accepts the call.
 pub(crate) async fn follow(api: &Api, path: &str, last_event_id: Option<&str>) -> Blocks {
-    let answer = open(api, path, last_event_id).await;
-    assert_eq!(answer.status(), StatusCode::OK);
-    Blocks::new(answer.into_body())
+    let response = open(api, path, last_event_id).await;
+    assert_eq!(response.status(), StatusCode::OK);
+    Blocks::new(response.into_body())
 }
 
 impl TestNode {

@@ -84,9 +84,9 @@ fn certificate() -> (Arc<ServerConfig>, RootCertStore) {
 /// The response to one call about the node's health.
 async fn health(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> String {
     stream.write_all(HEALTH).await.unwrap();
-    let mut answer = String::new();
-    timeout(PATIENCE, stream.read_to_string(&mut answer)).await.expect("the answer ends").unwrap();
-    answer
+    let mut response = String::new();
+    timeout(PATIENCE, stream.read_to_string(&mut response)).await.expect("the answer ends").unwrap();
+    response
 }
 
 #[tokio::test]
@@ -94,10 +94,10 @@ async fn one_port_serves_https_and_plain_http() {
     let (certificate, trust) = certificate();
     let node = Listening::start(Some(certificate)).await;
     for version in [&TLS12, &TLS13] {
-        let answer = health(node.connect_with(version, &trust).await.unwrap()).await;
+        let response = health(node.connect_with(version, &trust).await.unwrap()).await;
         assert!(
-            answer.starts_with("HTTP/1.1 200 OK\r\n") && answer.ends_with("}\n"),
-            "{version:?}: {answer}"
+            response.starts_with("HTTP/1.1 200 OK\r\n") && response.ends_with("}\n"),
+            "{version:?}: {response}"
         );
     }
     let plain = health(TcpStream::connect(node.address).await.unwrap()).await;
@@ -114,8 +114,8 @@ async fn each_connection_gets_the_newest_certificate() {
     node.certificate.send_replace(Some(second));
     assert!(node.connect(&trusts_first).await.is_err());
     for stream in [early, node.connect(&trusts_second).await.unwrap()] {
-        let answer = health(stream).await;
-        assert!(answer.starts_with("HTTP/1.1 200 OK\r\n"), "{answer}");
+        let response = health(stream).await;
+        assert!(response.starts_with("HTTP/1.1 200 OK\r\n"), "{response}");
     }
 }
 

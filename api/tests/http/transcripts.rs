@@ -298,9 +298,9 @@ impl Script {
             request = request.header(header, value);
         }
         args.reject_next()?;
-        let answer = self.runtime.block_on(self.node.api.open(request.body(Bytes::new())?));
-        check_common_headers(path, answer.headers());
-        let (parts, body) = answer.into_parts();
+        let response = self.runtime.block_on(self.node.api.open(request.body(Bytes::new())?));
+        check_common_headers(path, response.headers());
+        let (parts, body) = response.into_parts();
         let shown = shown(&Response::from_parts(parts, Bytes::new()));
         self.streams.insert(name.to_owned(), Blocks::new(body));
         Ok(format!("GET {path} → {shown}"))

@@ -30,12 +30,12 @@ async fn get(node: &TestNode, path: &str, token: &str) -> Response<Bytes> {
     call(node, "GET", path, token, &Value::Null).await
 }
 
-fn text(answer: &Response<Bytes>) -> &str {
-    std::str::from_utf8(answer.body()).unwrap()
+fn text(response: &Response<Bytes>) -> &str {
+    std::str::from_utf8(response.body()).unwrap()
 }
 
-fn member(answer: &Response<Bytes>, name: &str) -> String {
-    let body: Value = serde_json::from_slice(answer.body()).unwrap();
+fn member(response: &Response<Bytes>, name: &str) -> String {
+    let body: Value = serde_json::from_slice(response.body()).unwrap();
     body[name].as_str().unwrap_or_else(|| panic!("{body}")).to_owned()
 }
 
@@ -73,9 +73,9 @@ impl Lines {
         if !token.is_empty() {
             request = request.header("authorization", format!("Bearer {token}"));
         }
-        let answer = node.api.open(request.body(Bytes::new()).unwrap()).await;
-        assert_eq!(answer.status(), StatusCode::OK);
-        Self { body: answer.into_body(), rest: String::new() }
+        let response = node.api.open(request.body(Bytes::new()).unwrap()).await;
+        assert_eq!(response.status(), StatusCode::OK);
+        Self { body: response.into_body(), rest: String::new() }
     }
 
     /// The next line; `None` if the stream broke off.
@@ -142,9 +142,9 @@ async fn every_answer_has_the_headers_that_protect_it() {
     assert_eq!(home.status(), StatusCode::OK);
     for path in ["/ui/", "/ui/nope", "/ui/assets/nope.js", "/ui/live?page=x"] {
         for token in ["", &root, "00.00"] {
-            let answer = get(&node, path, token).await;
-            check(path, answer.headers());
-            assert_eq!(answer.headers()["cache-control"], "no-store", "{path}");
+            let response = get(&node, path, token).await;
+            check(path, response.headers());
+            assert_eq!(response.headers()["cache-control"], "no-store", "{path}");
         }
     }
     let script = text(&home).split("<script src=\"").nth(1).and_then(|rest| rest.split('"').next()).unwrap();

@@ -39,9 +39,9 @@ const NOW: &str = "/ui/?since=1970-01-02";
 async fn call(node: &TestNode, request: http::request::Builder, body: &Value) -> String {
     let request = request.header(CONTENT_TYPE, "application/json");
     let body = if body.is_null() { Bytes::new() } else { body.to_string().into() };
-    let answer = node.api.call(request.body(body).unwrap()).await;
-    assert!(answer.status().is_success(), "{answer:?}");
-    String::from_utf8(answer.body().to_vec()).unwrap()
+    let response = node.api.call(request.body(body).unwrap()).await;
+    assert!(response.status().is_success(), "{response:?}");
+    String::from_utf8(response.body().to_vec()).unwrap()
 }
 
 async fn page(node: &TestNode, path: &str) -> String {

@@ -27,14 +27,14 @@ async fn call(node: &TestNode, request: http::request::Builder, body: impl Into<
     node.api.call(request.body(body.into()).unwrap()).await
 }
 
-fn text(answer: &Response<Bytes>) -> &str {
-    std::str::from_utf8(answer.body()).unwrap()
+fn text(response: &Response<Bytes>) -> &str {
+    std::str::from_utf8(response.body()).unwrap()
 }
 
 async fn page(node: &TestNode, path: &str) -> String {
-    let answer = call(node, Request::get(path), "").await;
-    assert_eq!(answer.status(), StatusCode::OK, "{path}: {}", text(&answer));
-    text(&answer).to_owned()
+    let response = call(node, Request::get(path), "").await;
+    assert_eq!(response.status(), StatusCode::OK, "{path}: {}", text(&response));
+    text(&response).to_owned()
 }
 
 fn has(page: &str, parts: &[&str]) {
@@ -44,8 +44,8 @@ fn has(page: &str, parts: &[&str]) {
 }
 
 async fn set(node: &TestNode, name: &str) {
-    let answer = call(node, Request::put(format!("/cluster/v1/variables/{name}")), "secret-value").await;
-    assert!(answer.status().is_success(), "{answer:?}");
+    let response = call(node, Request::put(format!("/cluster/v1/variables/{name}")), "secret-value").await;
+    assert!(response.status().is_success(), "{response:?}");
 }
 
 #[tokio::test]
@@ -125,9 +125,9 @@ async fn push(node: &TestNode, name: &str, seen: Option<&str>) -> String {
         None => request.header(IF_NONE_MATCH, "*"),
     };
     let body = json!({ "files": [{ "path": "a.yaml", "text": SPECS.replace("NAME", name) }] }).to_string();
-    let answer = call(node, request, body).await;
-    assert_eq!(answer.status(), StatusCode::OK, "{}", text(&answer));
-    answer.headers()[ETAG].to_str().unwrap().trim_matches('"').to_owned()
+    let response = call(node, request, body).await;
+    assert_eq!(response.status(), StatusCode::OK, "{}", text(&response));
+    response.headers()[ETAG].to_str().unwrap().trim_matches('"').to_owned()
 }
 
 #[tokio::test]
@@ -168,8 +168,8 @@ async fn only_admins_see_tokens_and_the_audit() {
         let body = json!({ "name": name, "roles": [role] }).to_string();
         node.api.call(request.body(Bytes::from(body)).unwrap())
     };
-    let token = |answer: &Response<Bytes>| {
-        let created: Value = serde_json::from_slice(answer.body()).unwrap();
+    let token = |response: &Response<Bytes>| {
+        let created: Value = serde_json::from_slice(response.body()).unwrap();
         created["token"].as_str().unwrap_or_else(|| panic!("{created}")).to_owned()
     };
     let root = token(&create("root", "admin", "").await);

@@ -11,8 +11,8 @@ use crate::{
 };
 
 async fn get(node: &TestNode, path: &str) -> (StatusCode, String) {
-    let answer = node.api.call(Request::get(path).body(Bytes::new()).unwrap()).await;
-    (answer.status(), String::from_utf8(answer.body().to_vec()).unwrap())
+    let response = node.api.call(Request::get(path).body(Bytes::new()).unwrap()).await;
+    (response.status(), String::from_utf8(response.body().to_vec()).unwrap())
 }
 
 async fn page(node: &TestNode, path: &str) -> String {

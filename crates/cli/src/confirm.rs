@@ -28,9 +28,9 @@ pub(crate) fn ask(question: &str, consent: Consent, console: &mut Console) -> Re
     console.flush()?;
     write!(console.err, "{question} [y/N] ")?;
     console.err.flush()?;
-    let mut answer = String::new();
-    BufReader::new(&mut console.input).read_line(&mut answer)?;
-    if matches!(answer.trim(), "y" | "Y" | "yes") {
+    let mut response = String::new();
+    BufReader::new(&mut console.input).read_line(&mut response)?;
+    if matches!(response.trim(), "y" | "Y" | "yes") {
         return Ok(());
     }
     Err(Failure::new(Exit::Refused, "nothing was changed", "answer y, or add --yes"))

@@ -126,11 +126,11 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let mut problems = Vec::new();
-        let mut answer = String::new();
+        let mut response = String::new();
         let call = async {
             let mut program = TcpStream::connect(address).await.unwrap();
             program.write_all(b"GET /health HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
-            program.read_to_string(&mut answer).await.unwrap();
+            program.read_to_string(&mut response).await.unwrap();
         };
         let note = |problem: &str| {
             problems.push(problem.to_owned());
@@ -140,13 +140,16 @@ mod tests {
             () = call => {}
             ended = serve(&listener, &client, note) => panic!("the proxy has ended: {ended:?}"),
         }
-        (answer, problems)
+        (response, problems)
     }
 
     #[tokio::test]
     async fn a_call_reaches_a_node_and_its_answer_the_program() {
-        let (answer, problems) = call_through(&[&node(vec![ok("GET /health", "fine")]).await]).await;
-        assert!(answer.starts_with("HTTP/1.1 200 OK\r\n") && answer.ends_with("\r\n\r\nfine"), "{answer}");
+        let (response, problems) = call_through(&[&node(vec![ok("GET /health", "fine")]).await]).await;
+        assert!(
+            response.starts_with("HTTP/1.1 200 OK\r\n") && response.ends_with("\r\n\r\nfine"),
+            "{response}"
+        );
         assert!(problems.is_empty(), "{problems:?}");
     }
 
@@ -163,9 +166,12 @@ mod tests {
     #[tokio::test]
     async fn without_a_node_the_program_gets_503() {
         let unused = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
-        let (answer, _) = call_through(&[&unused.to_string()]).await;
-        assert!(answer.starts_with("HTTP/1.1 503 ") && answer.contains("Retry-After: 1\r\n"), "{answer}");
-        assert!(answer.contains("no node could be reached: "), "{answer}");
+        let (response, _) = call_through(&[&unused.to_string()]).await;
+        assert!(
+            response.starts_with("HTTP/1.1 503 ") && response.contains("Retry-After: 1\r\n"),
+            "{response}"
+        );
+        assert!(response.contains("no node could be reached: "), "{response}");
     }
 
     #[tokio::test]

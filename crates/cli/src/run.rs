@@ -277,7 +277,7 @@ async fn local_client(node: &mut dyn LocalNode, sequence: &Sequence) -> Result<C
 async fn is_usable(address: &str) -> bool {
     let options = capstan_client::ClientOptions { connect_patience: Duration::ZERO, ..Default::default() };
     let Ok(client) = Client::with_options(vec![address.to_owned()], options) else { return false };
-    client.ready().await.is_ok_and(|answer| answer.ready)
+    client.ready().await.is_ok_and(|response| response.ready)
         && client
             .cluster_status()
             .await

@@ -27,14 +27,14 @@ type Answer = (&'static str, &'static [&'static str], End);
 
 /// Starts a node that gives one of these responses on each connection, and then is gone. Returns its address
 /// and its calls.
-async fn node(answers: &[Answer]) -> (String, Arc<Mutex<Vec<String>>>) {
+async fn node(responses: &[Answer]) -> (String, Arc<Mutex<Vec<String>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let calls = Arc::new(Mutex::new(Vec::new()));
-    let (answers, seen) = (answers.to_vec(), Arc::clone(&calls));
+    let (responses, seen) = (responses.to_vec(), Arc::clone(&calls));
     tokio::spawn(async move {
         let mut open = Vec::new();
-        for (status, chunks, end) in answers {
+        for (status, chunks, end) in responses {
             let (mut stream, _) = listener.accept().await.unwrap();
             let call = head(&mut stream).await;
             seen.lock().unwrap().push(call);

@@ -158,7 +158,7 @@ async fn a_connection_carries_the_bytes_of_another_program() {
     let [ca, _] = node.trust();
     let mut connection = client(&node.address, ca).connect().await.unwrap();
     connection.write_all(b"GET /health HTTP/1.1\r\n\r\n").await.unwrap();
-    let mut answer = Vec::new();
-    connection.read_to_end(&mut answer).await.unwrap();
-    assert_eq!(answer, ANSWER);
+    let mut response = Vec::new();
+    connection.read_to_end(&mut response).await.unwrap();
+    assert_eq!(response, ANSWER);
 }

@@ -156,7 +156,8 @@ pub struct StepOptions {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Forward {
     pub local: u16,
-    pub door: TunnelPort,
+    #[serde(rename = "door")]
+    pub tunnel_port: TunnelPort,
     pub port: u16,
 }
 
@@ -238,7 +239,8 @@ pub struct Membership {
     /// Names that lead to the container itself.
     pub names: Vec<String>,
     /// Where other members connect. Tasks and jobs have no door.
-    pub door: Option<TunnelPort>,
+    #[serde(rename = "door")]
+    pub tunnel_port: Option<TunnelPort>,
     /// Without one, the container reaches other members only through their doors.
     #[serde(default)]
     pub address: Option<Ipv4Addr>,
@@ -261,7 +263,8 @@ impl Membership {
 pub struct TunnelPort {
     pub address: IpAddr,
     pub port: u16,
-    pub ticket: [u8; 16],
+    #[serde(rename = "ticket")]
+    pub token: [u8; 16],
 }
 
 /// The members of a network. Launchers outlive upgrades, so it may only gain optional fields.
@@ -279,7 +282,8 @@ pub enum NetworkFile {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Instance {
     pub address: Ipv4Addr,
-    pub door: TunnelPort,
+    #[serde(rename = "door")]
+    pub tunnel_port: TunnelPort,
     /// Those of its LRP.
     pub names: Vec<String>,
     /// The name of its index, which both copies have during an update.

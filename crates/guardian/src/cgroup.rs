@@ -49,7 +49,8 @@ pub(crate) enum CgroupParents {
 /// The control group of one instance. Also stored for another version of this binary (`service/state.rs`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Cgroup {
-    folders: Vec<PathBuf>,
+    #[serde(rename = "folders")]
+    directories: Vec<PathBuf>,
     /// The file with the number of processes that the kernel killed because the group was out of memory.
     events: PathBuf,
 }
@@ -77,9 +78,9 @@ impl Cgroups {
     /// A limit cannot be set. The instance must not run without it.
     pub(crate) fn make(&self, instance: &str, resources: &Resources) -> io::Result<Option<Cgroup>> {
         let place = self.place();
-        let folders: Vec<PathBuf> = place.bases().iter().map(|base| base.join(instance)).collect();
-        for folder in &folders {
-            make_group(folder)?;
+        let directories: Vec<PathBuf> = place.bases().iter().map(|base| base.join(instance)).collect();
+        for directory in &directories {
+            make_group(directory)?;
         }
         let events = match place {
             CgroupParents::None(_) => return Ok(None),
@@ -89,7 +90,7 @@ impl Cgroups {
                 limit_v1(&memory.join(instance), cpu.as_deref(), resources)?
             }
         };
-        Ok(Some(Cgroup { folders, events }))
+        Ok(Some(Cgroup { directories, events }))
     }
 
     /// As [`Self::make`], but fails if this machine does not support one of the limits.
@@ -161,8 +162,8 @@ pub(crate) fn name_of(directory_mark: &OsStr) -> String {
 pub(crate) fn left_members(name: &str) -> Vec<Pid> {
     existing_bases(name)
         .iter()
-        .flat_map(|base| folders_in(base))
-        .flat_map(|folder| members_of(&folder))
+        .flat_map(|base| directories_in(base))
+        .flat_map(|directory| members_of(&directory))
         .collect()
 }
 
@@ -178,7 +179,7 @@ pub(crate) fn remove_left_groups(name: &str) {
 impl Cgroup {
     /// The files to which a process writes `0` to join the group. It must do so before it changes its user.
     pub(crate) fn procs(&self) -> Vec<PathBuf> {
-        self.folders.iter().map(|folder| folder.join("cgroup.procs")).collect()
+        self.directories.iter().map(|directory| directory.join("cgroup.procs")).collect()
     }
 
     /// Whether the kernel has killed processes because the group was out of memory.
@@ -202,31 +203,34 @@ impl Cgroup {
 
     /// The text of a file of the group.
     fn read(&self, file: &str) -> Option<String> {
-        self.folders.iter().find_map(|folder| fs::read_to_string(folder.join(file)).ok())
+        self.directories.iter().find_map(|directory| fs::read_to_string(directory.join(file)).ok())
     }
 
     pub(crate) fn remove(&self) {
-        for folder in &self.folders {
+        for directory in &self.directories {
             // If it is not empty yet, the next incarnation removes it.
-            let _ = fs::remove_dir(folder);
+            let _ = fs::remove_dir(directory);
         }
     }
 }
 
 /// Sets the limits of a group of version 2. Returns the file for [`Cgroup::ran_out_of_memory`].
-fn limit_v2(folder: &Path, resources: &Resources) -> io::Result<PathBuf> {
+fn limit_v2(directory: &Path, resources: &Resources) -> io::Result<PathBuf> {
     if resources.memory_bytes > 0 {
-        fs::write(folder.join("memory.max"), resources.memory_bytes.to_string())?;
+        fs::write(directory.join("memory.max"), resources.memory_bytes.to_string())?;
         // Not every machine has swap, or counts it.
-        let _ = fs::write(folder.join("memory.swap.max"), "0");
+        let _ = fs::write(directory.join("memory.swap.max"), "0");
     }
     if resources.cpu_weight > 0 {
-        fs::write(folder.join("cpu.weight"), resources.cpu_weight.to_string())?;
+        fs::write(directory.join("cpu.weight"), resources.cpu_weight.to_string())?;
     }
     if resources.cpu_millis > 0 {
-        fs::write(folder.join("cpu.max"), (u64::from(resources.cpu_millis) * QUOTA_PER_MILLI).to_string())?;
+        fs::write(
+            directory.join("cpu.max"),
+            (u64::from(resources.cpu_millis) * QUOTA_PER_MILLI).to_string(),
+        )?;
     }
-    Ok(folder.join("memory.events"))
+    Ok(directory.join("memory.events"))
 }
 
 /// The same for version 1.
@@ -279,9 +283,9 @@ fn v1_base(own: &str, controller: &str, name: &str) -> io::Result<PathBuf> {
 }
 
 /// Makes a group that all users can enter, whatever the umask is. Otherwise crun cannot mount it.
-fn make_group(folder: &Path) -> io::Result<()> {
-    fs::create_dir_all(folder)?;
-    fs::set_permissions(folder, Permissions::from_mode(0o755))
+fn make_group(directory: &Path) -> io::Result<()> {
+    fs::create_dir_all(directory)?;
+    fs::set_permissions(directory, Permissions::from_mode(0o755))
 }
 
 /// Adds the attempt to an error.
@@ -312,12 +316,12 @@ fn v2_base(own: &Path, name: &str) -> io::Result<PathBuf> {
     }
     let base = group.join(name);
     make_group(&base).map_err(about("making", &base))?;
-    for folder in [&group, &base] {
-        let controllers = folder.join("cgroup.subtree_control");
+    for directory in [&group, &base] {
+        let controllers = directory.join("cgroup.subtree_control");
         fs::write(&controllers, "+memory +cpu").map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => io::Error::other(format!(
                 "the cgroup {} lacks the controller memory or cpu",
-                folder.display()
+                directory.display()
             )),
             _ => about("writing", &controllers)(error),
         })?;
@@ -345,21 +349,21 @@ fn existing_bases(name: &str) -> Vec<PathBuf> {
     v1.into_iter().chain([v2]).flatten().filter(|base| base.is_dir()).collect()
 }
 
-fn folders_in(base: &Path) -> Vec<PathBuf> {
+fn directories_in(base: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(base).into_iter().flatten().flatten();
     entries.map(|entry| entry.path()).filter(|path| path.is_dir()).collect()
 }
 
-fn members_of(folder: &Path) -> Vec<Pid> {
-    let list = fs::read_to_string(folder.join("cgroup.procs")).unwrap_or_default();
+fn members_of(directory: &Path) -> Vec<Pid> {
+    let list = fs::read_to_string(directory.join("cgroup.procs")).unwrap_or_default();
     list.lines().filter_map(|pid| pid.parse().ok()).map(Pid::from_raw).collect()
 }
 
 /// Removes the empty groups below `base`.
 fn remove_empty(base: &Path) {
-    for folder in folders_in(base) {
+    for directory in directories_in(base) {
         // The kernel refuses to remove a group with processes.
-        let _ = fs::remove_dir(folder);
+        let _ = fs::remove_dir(directory);
     }
 }
 
@@ -426,14 +430,14 @@ mod tests {
 
     #[test]
     fn a_group_of_either_version_counts_its_resources() {
-        let folders = tempfile::tempdir().unwrap();
+        let directories = tempfile::tempdir().unwrap();
         let group = |files: &[(&str, &str, &str)]| {
-            let mut group = Cgroup { folders: Vec::new(), events: PathBuf::new() };
+            let mut group = Cgroup { directories: Vec::new(), events: PathBuf::new() };
             for (controller, file, text) in files {
-                let folder = folders.path().join(controller);
-                fs::create_dir_all(&folder).unwrap();
-                fs::write(folder.join(file), text).unwrap();
-                group.folders.push(folder);
+                let directory = directories.path().join(controller);
+                fs::create_dir_all(&directory).unwrap();
+                fs::write(directory.join(file), text).unwrap();
+                group.directories.push(directory);
             }
             (group.memory_bytes(), group.cpu_ms())
         };

@@ -366,7 +366,7 @@ fn plan(defaults: &ProcessDefaults, incarnation: &Incarnation, spec: &StartSpec)
     ProgramPlan {
         parent: Pid::this().as_raw(),
         open_files: spec.limits.open_files.map_or(defaults.open_files, |most| (most, most)),
-        scratch: scratch::folder(defaults.jobs_in(), &spec.key).into(),
+        scratch: scratch::directory(defaults.jobs_in(), &spec.key).into(),
         // The directory of a call may hold a workspace.
         removes_scratch: matches!(spec.key, ProcessKey::Try(_)),
         directory: spec.directory.clone().unwrap_or_default().into(),

@@ -28,7 +28,7 @@ const GUARDIAN_WAIT: Duration = Duration::from_secs(3);
 const DEATH_WAIT: Duration = Duration::from_secs(5);
 /// The time for keepers to kill everything below them. They need milliseconds.
 const KEEPERS_WAIT: Duration = Duration::from_secs(1);
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The result of [`clean_up`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -171,6 +171,6 @@ fn until(wait: Duration, mut done: impl FnMut() -> io::Result<bool>) -> io::Resu
         if started.elapsed() >= wait {
             return Ok(false);
         }
-        thread::sleep(LOOK_EVERY);
+        thread::sleep(POLL_INTERVAL);
     }
 }

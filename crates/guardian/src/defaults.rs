@@ -87,7 +87,7 @@ impl ProcessDefaults {
         let mut variables = self.environment.clone();
         let user = self.user_of_job(spec);
         if !variables.iter().any(|(name, _)| name == HOME) || user.is_some() && self.has_own_home {
-            variables.push((HOME.into(), scratch::folder(self.jobs_in(), &spec.key).into()));
+            variables.push((HOME.into(), scratch::directory(self.jobs_in(), &spec.key).into()));
         }
         variables.extend(user.map(|user| ("USER".into(), user.into())));
         // A step in a child request brings the id of its root.
@@ -117,7 +117,7 @@ impl ProcessDefaults {
         spec: &InstanceSpec,
     ) -> Vec<(OsString, OsString)> {
         let mut variables = self.environment.clone();
-        variables.push((HOME.into(), spec.folder.clone().into()));
+        variables.push((HOME.into(), spec.home.clone().into()));
         variables.extend(self.user_of_instance(spec).map(|user| ("USER".into(), user.into())));
         variables.extend(spec.env.iter().map(|(name, value)| (name.into(), value.into())));
         let mut set = |name: &str, value: OsString| variables.push((name.into(), value));

@@ -109,9 +109,9 @@ impl Instances {
         let instance = self.all.entry(process.instance).or_default();
         if !instance.is_vacant(process.number) {
             let runs = instance.is_running(process.number);
-            let answer =
+            let response =
                 if runs { StartResponse::Registered(ProcessStage::Running) } else { StartResponse::Settled };
-            return (answer, Vec::new());
+            return (response, Vec::new());
         }
         let known = spec.step.and_then(|step| instance.replay(step, process.number));
         let events = known.unwrap_or_else(|| match self.try_start(keepers, defaults, incarnation, spec) {

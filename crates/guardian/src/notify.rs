@@ -57,9 +57,9 @@ mod tests {
 
     #[test]
     fn both_kinds_of_sockets_get_the_message() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let hidden = format!("@capstan-guardian-test-{}", std::process::id());
-        for name in [folder.path().join("notify").as_os_str(), OsStr::new(&hidden)] {
+        for name in [directory.path().join("notify").as_os_str(), OsStr::new(&hidden)] {
             let address = match name.as_bytes() {
                 [b'@', name @ ..] => SocketAddr::from_abstract_name(name).unwrap(),
                 _ => SocketAddr::from_pathname(name).unwrap(),

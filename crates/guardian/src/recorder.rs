@@ -51,7 +51,8 @@ pub(crate) struct Feed {
 /// (`service/state.rs`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RecordedStream {
-    folder: PathBuf,
+    #[serde(rename = "folder")]
+    directory: PathBuf,
     source: String,
     kind: SavedKind,
     /// The last line, which has no end yet.
@@ -69,13 +70,13 @@ enum SavedKind {
 }
 
 impl RecordedStream {
-    fn new(Destination { folder, source, version }: Destination, stream: Stream, line: Vec<u8>) -> Self {
+    fn new(Destination { directory, source, version }: Destination, stream: Stream, line: Vec<u8>) -> Self {
         let kind = match (stream, version) {
             (Stream::Stdout, None) => SavedKind::Stdout,
             (Stream::Stderr, None) => SavedKind::Stderr,
             (_, Some(version)) => SavedKind::Versioned(stream, version),
         };
-        Self { folder, source, kind, line, lost: 0 }
+        Self { directory, source, kind, line, lost: 0 }
     }
 
     fn open(self) -> RecordingStream {
@@ -84,7 +85,7 @@ impl RecordedStream {
             SavedKind::Stderr => (Stream::Stderr, None),
             SavedKind::Versioned(stream, version) => (stream, Some(version)),
         };
-        let to = Destination { folder: self.folder, source: self.source, version };
+        let to = Destination { directory: self.directory, source: self.source, version };
         RecordingStream { to, kind, cut: output::Lines::after(self.line) }
     }
 }
@@ -165,8 +166,8 @@ impl Recorder {
     }
 
     /// Closes the files of an output. New lines open them again.
-    pub(crate) fn close(&self, folder: PathBuf) {
-        self.queue.push(Item::Close(folder));
+    pub(crate) fn close(&self, directory: PathBuf) {
+        self.queue.push(Item::Close(directory));
     }
 }
 
@@ -294,10 +295,10 @@ impl Files {
                     if let Some(first) = records.first_mut() {
                         first.event = event;
                     }
-                    self.write(&to.folder, &records);
+                    self.write(&to.directory, &records);
                 }
-                Item::Close(folder) => {
-                    self.writers.remove(&folder);
+                Item::Close(directory) => {
+                    self.writers.remove(&directory);
                 }
                 Item::Flush(done) => {
                     let written = |open: &RecordingStream| {
@@ -316,8 +317,8 @@ impl Files {
         let mut records = Vec::new();
         let (to, kind) = (&open.to, open.kind);
         cut(&mut open.cut, &mut |line| records.push(record(to, kind, line)));
-        let folder = to.folder.clone();
-        self.write(&folder, &records);
+        let directory = to.directory.clone();
+        self.write(&directory, &records);
     }
 
     fn note_loss(&mut self, stream: u64, bytes: u64) {
@@ -330,30 +331,30 @@ impl Files {
         });
     }
 
-    fn write(&mut self, folder: &Path, records: &[OutputRecord]) {
+    fn write(&mut self, directory: &Path, records: &[OutputRecord]) {
         for record in records {
-            match self.try_write(folder, record) {
+            match self.try_write(directory, record) {
                 Ok(()) => {
-                    self.failing.remove(folder);
+                    self.failing.remove(directory);
                 }
                 Err(error) => {
                     // The next line opens it again.
-                    self.writers.remove(folder);
+                    self.writers.remove(directory);
                     let error = error.to_string();
-                    if self.failing.get(folder) != Some(&error) {
-                        log_line(format_args!("cannot write output to {}: {error}", folder.display()));
-                        self.failing.insert(folder.to_owned(), error);
+                    if self.failing.get(directory) != Some(&error) {
+                        log_line(format_args!("cannot write output to {}: {error}", directory.display()));
+                        self.failing.insert(directory.to_owned(), error);
                     }
                 }
             }
         }
     }
 
-    fn try_write(&mut self, folder: &Path, record: &OutputRecord) -> io::Result<()> {
-        if !self.writers.contains_key(folder) {
-            self.writers.insert(folder.to_owned(), Writer::open(folder, Bounds::default())?);
+    fn try_write(&mut self, directory: &Path, record: &OutputRecord) -> io::Result<()> {
+        if !self.writers.contains_key(directory) {
+            self.writers.insert(directory.to_owned(), Writer::open(directory, Bounds::default())?);
         }
-        self.writers.get_mut(folder).expect("it was just put there").append(record)
+        self.writers.get_mut(directory).expect("it was just put there").append(record)
     }
 }
 
@@ -367,19 +368,19 @@ mod tests {
     use super::*;
     use crate::output::{Cursor, read_from};
 
-    fn to(folder: &Path) -> Destination {
-        Destination { folder: folder.to_owned(), source: "APP".into(), version: Some(7) }
+    fn to(directory: &Path) -> Destination {
+        Destination { directory: directory.to_owned(), source: "APP".into(), version: Some(7) }
     }
 
-    fn texts(folder: &Path) -> Vec<String> {
-        let page = read_from(folder, Cursor::default(), u64::MAX).unwrap();
+    fn texts(directory: &Path) -> Vec<String> {
+        let page = read_from(directory, Cursor::default(), u64::MAX).unwrap();
         page.records.into_iter().map(|record| record.text).collect()
     }
 
     #[test]
     fn everything_is_written_before_it_ends() {
-        let folder = tempfile::tempdir().unwrap();
-        let output = folder.path().join("app/0");
+        let directory = tempfile::tempdir().unwrap();
+        let output = directory.path().join("app/0");
         let mut recorder = Recorder::start().unwrap();
         recorder.say(OwnLines {
             to: to(&output),
@@ -399,27 +400,27 @@ mod tests {
 
     #[test]
     fn another_recorder_continues_in_the_middle_of_a_line() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let mut first = Recorder::start().unwrap();
-        let mut feed = first.feed(to(folder.path()), Stream::Stdout);
+        let mut feed = first.feed(to(directory.path()), Stream::Stdout);
         feed.push(b"one\ntw");
         let written = feed.written(&first.flush().unwrap());
-        assert_eq!((texts(folder.path()), &*written.line), (vec!["one".to_owned()], &b"tw"[..]));
+        assert_eq!((texts(directory.path()), &*written.line), (vec!["one".to_owned()], &b"tw"[..]));
         // A program that another one replaces drops nothing.
         std::mem::forget((first, feed));
         let mut second = Recorder::start().unwrap();
         second.resume(written).push(b"o\nthree\n");
         drop(second);
-        assert_eq!(texts(folder.path()), ["one", "two", "three"]);
-        let page = read_from(folder.path(), Cursor::default(), u64::MAX).unwrap();
+        assert_eq!(texts(directory.path()), ["one", "two", "three"]);
+        let page = read_from(directory.path(), Cursor::default(), u64::MAX).unwrap();
         assert!(page.records.iter().all(|record| record.version == Some(7)));
     }
 
     #[test]
     fn output_that_does_not_fit_is_counted() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let mut recorder = Recorder { queue: Arc::default(), streams: 0, thread: None };
-        let mut feed = recorder.feed(to(folder.path()), Stream::Stdout);
+        let mut feed = recorder.feed(to(directory.path()), Stream::Stdout);
         feed.push(&vec![b'\n'; QUEUE_BYTES_MAX - 10]);
         feed.push(b"before\n");
         feed.push(b"does not fit\n");
@@ -428,6 +429,6 @@ mod tests {
         recorder.queue.waiting().closed = true;
         Files::default().write_all(&recorder.queue);
         let missing = "[22 bytes of output are missing: the disk of the cell was too slow]";
-        assert_eq!(texts(folder.path()), ["before", missing]);
+        assert_eq!(texts(directory.path()), ["before", missing]);
     }
 }

@@ -61,7 +61,7 @@ pub fn remove_tree(path: &Path) -> io::Result<()> {
         id: (u64, u64),
         left: Vec<OsString>,
     }
-    let id_of = |folder: &File| folder.metadata().map(|metadata| (metadata.dev(), metadata.ino()));
+    let id_of = |directory: &File| directory.metadata().map(|metadata| (metadata.dev(), metadata.ino()));
     let flags = OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW;
     let (above, name) = path.parent().zip(path.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
     let mut here = match File::open(above) {
@@ -100,24 +100,24 @@ pub fn remove_tree(path: &Path) -> io::Result<()> {
 
 /// Keeps a directory open during its removal. Otherwise the kernel frees its blocks while it locks the parent, and
 /// all jobs that start or end meanwhile wait for the disk.
-pub(crate) fn hold(folder: &Path) -> io::Result<File> {
-    File::options().read(true).custom_flags((OFlag::O_PATH | OFlag::O_NOFOLLOW).bits()).open(folder)
+pub(crate) fn hold(directory: &Path) -> io::Result<File> {
+    File::options().read(true).custom_flags((OFlag::O_PATH | OFlag::O_NOFOLLOW).bits()).open(directory)
 }
 
-pub fn folder(data: &Path, key: &ProcessKey) -> PathBuf {
+pub fn directory(data: &Path, key: &ProcessKey) -> PathBuf {
     root(data).join(key.to_string())
 }
 
 /// The file that `CAPSTAN_RESULT` names. A process may write one JSON object to it.
 pub fn result_file(data: &Path, key: &ProcessKey) -> PathBuf {
-    folder(data, key).join(RESULT)
+    directory(data, key).join(RESULT)
 }
 
 /// The two places of the file that `CAPSTAN_STATUS` names: in the scratch directory, and beside it. A process may append
 /// lines to it.
 pub fn status_files(data: &Path, key: &ProcessKey) -> [PathBuf; 2] {
-    let folder = folder(data, key);
-    [folder.join(STATUS), folder.with_added_extension(STATUS)]
+    let directory = directory(data, key);
+    [directory.join(STATUS), directory.with_added_extension(STATUS)]
 }
 
 #[cfg(test)]

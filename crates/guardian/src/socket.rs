@@ -18,7 +18,7 @@ pub const SOCKET_FILE: &str = "guardian.sock";
 
 /// Fails with [`io::ErrorKind::NotFound`] or [`io::ErrorKind::ConnectionRefused`] if no service listens.
 pub(crate) fn connect(data: &Path) -> io::Result<UnixStream> {
-    let (path, _folder) = address(data)?;
+    let (path, _directory) = address(data)?;
     UnixStream::connect(path)
 }
 
@@ -26,7 +26,7 @@ pub(crate) fn connect(data: &Path) -> io::Result<UnixStream> {
 /// process can connect.
 pub(crate) fn listen(data: &Path) -> io::Result<UnixListener> {
     remove(data)?;
-    let (path, _folder) = address(data)?;
+    let (path, _directory) = address(data)?;
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
     let socket = net::socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?;
     // Linux creates the file with the mode of the socket. A umask would also affect other threads.
@@ -50,8 +50,8 @@ fn address(data: &Path) -> io::Result<(PathBuf, Option<File>)> {
     if SocketAddr::from_pathname(&path).is_ok() {
         return Ok((path, None));
     }
-    let folder = File::open(data)?;
-    Ok((path_of(&folder).join(SOCKET_FILE), Some(folder)))
+    let directory = File::open(data)?;
+    Ok((path_of(&directory).join(SOCKET_FILE), Some(directory)))
 }
 
 #[cfg(test)]
@@ -62,10 +62,10 @@ mod tests {
 
     #[test]
     fn only_its_user_reaches_a_socket_in_any_folder() {
-        let folder = tempfile::tempdir().unwrap();
-        let far_below = folder.path().join("a".repeat(100)).join("b".repeat(100));
+        let directory = tempfile::tempdir().unwrap();
+        let far_below = directory.path().join("a".repeat(100)).join("b".repeat(100));
         fs::create_dir_all(&far_below).unwrap();
-        for data in [folder.path(), &far_below] {
+        for data in [directory.path(), &far_below] {
             assert_eq!(connect(data).unwrap_err().kind(), io::ErrorKind::NotFound);
             drop(listen(data).unwrap());
             assert_eq!(connect(data).unwrap_err().kind(), io::ErrorKind::ConnectionRefused);

@@ -60,14 +60,14 @@ impl WorkIdentity {
     }
 
     /// Removes the directory of a try or an instance in the background.
-    pub(crate) fn remove(work: Option<&Self>, folder: PathBuf) {
-        let above = folder.file_name().and_then(|_| folder.parent()?.parent());
+    pub(crate) fn remove(work: Option<&Self>, directory: PathBuf) {
+        let above = directory.file_name().and_then(|_| directory.parent()?.parent());
         if work.is_none_or(|work| above != Some(&*work.directory)) {
-            return log_line(format_args!("cannot remove {}: permission denied", folder.display()));
+            return log_line(format_args!("cannot remove {}: permission denied", directory.display()));
         }
         let removing = thread::Builder::new().spawn(move || {
-            if let Err(error) = scratch::remove_tree(&folder) {
-                log_line(format_args!("cannot remove {}: {error}", folder.display()));
+            if let Err(error) = scratch::remove_tree(&directory) {
+                log_line(format_args!("cannot remove {}: {error}", directory.display()));
             }
         });
         if let Err(error) = removing {
@@ -100,7 +100,7 @@ fn make(directory: &Path, data: &Path, user: &User) -> Result<PathBuf, String> {
         if directory.starts_with(data) || data.starts_with(&directory) {
             return Err(io::Error::other("it overlaps the data directory"));
         }
-        above.ancestors().try_for_each(|folder| check_way(folder, user))?;
+        above.ancestors().try_for_each(|directory| check_way(directory, user))?;
         make_passable(&directory)?;
         make_passable(&scratch::root(&directory))?;
         for of_work in [directory.join("files"), scratch::caches(&directory)] {
@@ -113,8 +113,8 @@ fn make(directory: &Path, data: &Path, user: &User) -> Result<PathBuf, String> {
 }
 
 /// Checks that the user can pass through a directory, and cannot rename its entries.
-fn check_way(folder: &Path, user: &User) -> io::Result<()> {
-    let metadata = fs::metadata(folder)?;
+fn check_way(directory: &Path, user: &User) -> io::Result<()> {
+    let metadata = fs::metadata(directory)?;
     let (mode, is_member) = (metadata.mode(), metadata.gid() == user.gid.as_raw());
     let rights = if is_member { mode >> 3 } else { mode };
     let is_sticky = mode & 0o1000 != 0;
@@ -124,21 +124,21 @@ fn check_way(folder: &Path, user: &User) -> io::Result<()> {
         (true, true) => "can write to",
         (true, false) => return Ok(()),
     };
-    Err(io::Error::other(format!("the user {} {problem} {}", user.name, folder.display())))
+    Err(io::Error::other(format!("the user {} {problem} {}", user.name, directory.display())))
 }
 
 /// Makes a directory of this user that others can pass through. Refuses one that another user has put there.
-fn make_passable(folder: &Path) -> io::Result<()> {
-    create(folder)?;
-    let metadata = fs::symlink_metadata(folder)?;
+fn make_passable(directory: &Path) -> io::Result<()> {
+    create(directory)?;
+    let metadata = fs::symlink_metadata(directory)?;
     if !metadata.is_dir() || metadata.uid() != geteuid().as_raw() || metadata.mode() & 0o022 != 0 {
         return Err(io::Error::other("it must be a directory that only the user of the node can write to"));
     }
-    fs::set_permissions(folder, Permissions::from_mode(metadata.mode() & 0o777 | 0o111))
+    fs::set_permissions(directory, Permissions::from_mode(metadata.mode() & 0o777 | 0o111))
 }
 
-fn create(folder: &Path) -> io::Result<()> {
-    match DirBuilder::new().mode(0o700).create(folder) {
+fn create(directory: &Path) -> io::Result<()> {
+    match DirBuilder::new().mode(0o700).create(directory) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
         _ => Ok(()),
     }

@@ -339,19 +339,20 @@ fn sandbox(number: u8) -> Sandbox {
 
 /// The port of its door is its index.
 fn running(key: ActualKey, instance_guid: u128) -> HostReport {
-    let door = Some(TunnelPort { port: key.index.try_into().unwrap(), ticket: instance_guid.to_be_bytes() });
-    let net = Arc::new(NetInfo { address: "10.0.0.1".into(), door, ..NetInfo::default() });
+    let tunnel_port =
+        Some(TunnelPort { port: key.index.try_into().unwrap(), token: instance_guid.to_be_bytes() });
+    let net = Arc::new(NetInfo { address: "10.0.0.1".into(), tunnel_port, ..NetInfo::default() });
     HostReport::Running { key, instance_guid, net }
 }
 
 /// With a pool of that many addresses from 10.1.0.1.
 fn attach(key: ActualKey, instance_guid: u128, addresses: u32) -> HostReport {
-    let (door, pool) =
-        (TunnelPort { port: 1, ticket: instance_guid.to_be_bytes() }, 0x0a01_0001..0x0a01_0001 + addresses);
+    let (tunnel_port, pool) =
+        (TunnelPort { port: 1, token: instance_guid.to_be_bytes() }, 0x0a01_0001..0x0a01_0001 + addresses);
     HostReport::Attach {
         key,
         instance_guid,
-        attach: Box::new(Attach { cell: "10.0.0.1".into(), door, pool }),
+        attach: Box::new(Attach { cell: "10.0.0.1".into(), tunnel_port, pool }),
     }
 }
 
@@ -441,7 +442,8 @@ fn a_worker_gets_only_the_networks_of_its_work_and_its_own_window_of_their_peers
     }
     let peers = |worker, name: &str| world.assignment(worker).networks["net"][name].clone();
     assert_eq!(["g0", "g2", "all"].map(|name| peers(0, name).len()), [PEERS_MAX, 60, PEERS_MAX]);
-    let ports = |worker| peers(worker, "g0").iter().map(|peer| peer.door.port).collect::<BTreeSet<_>>();
+    let ports =
+        |worker| peers(worker, "g0").iter().map(|peer| peer.tunnel_port.port).collect::<BTreeSet<_>>();
     assert_ne!(ports(0), ports(1));
     assert!(world.assignment(2).networks.is_empty());
 }

@@ -58,7 +58,7 @@ fn stored_bytes_are_as_shipped() {
     ));
     lines.push(line("entry", &sample_entry()));
     successors(Some(CommandOutput::Done), answer_after)
-        .for_each(|answer| lines.push(line("answer", &answer)));
+        .for_each(|response| lines.push(line("answer", &response)));
     successors(Some(first_rejection()), rejection_after).for_each(|r| lines.push(line("rejection", &r)));
     successors(Some(Setting::ArchiveDays(300)), setting_after).for_each(|s| lines.push(line("setting", &s)));
     for (key, value) in replica_with_every_table().rows {
@@ -205,8 +205,8 @@ fn push() -> PushSpecs {
     PushSpecs { files, expected: None, by: "ann".into(), ..Default::default() }
 }
 
-fn answer_after(answer: &CommandOutput) -> Option<CommandOutput> {
-    match answer {
+fn answer_after(response: &CommandOutput) -> Option<CommandOutput> {
+    match response {
         CommandOutput::Done => Some(CommandOutput::VariablePut { revision: 300, created: true }),
         CommandOutput::VariablePut { .. } => Some(CommandOutput::VariableDeleted),
         CommandOutput::VariableDeleted => Some(CommandOutput::RequestCreated {

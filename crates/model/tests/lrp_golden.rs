@@ -573,8 +573,8 @@ fn with_containers() -> Vec<String> {
     let (action, sandbox) =
         (Action { kinds: vec![ActionKind::Download(download)] }, apply.definition.sandbox.clone());
     let definition = Arc::new(TaskDefinition { action, sandbox, ..TaskDefinition::default() });
-    let door = Some(TunnelPort { port: 61_000, ticket: [0xab; 16] });
-    let net = Arc::new(NetInfo { door, is_idle: true, ..NetInfo::default() });
+    let tunnel_port = Some(TunnelPort { port: 61_000, token: [0xab; 16] });
+    let net = Arc::new(NetInfo { tunnel_port, is_idle: true, ..NetInfo::default() });
     let others = [
         Command::Task(TaskCommand::Desire(Arc::new(DesireTask { guid: guid("a-task"), definition }))),
         Command::Lrp(LrpCommand::Running { key: key(0), instance: instance(7), net }),

@@ -194,14 +194,14 @@ fn request_with(number: u8, job: &str) -> Arc<CreateRequest> {
         format!("{next:04}").parse::<JobId>().unwrap()
     };
     let mut builder = Builder::new(Arc::new(specs), "r", &JsonMap::new(), draw);
-    let mut answers = vec![];
+    let mut responses = vec![];
     loop {
-        match builder.step(std::mem::take(&mut answers)) {
+        match builder.step(std::mem::take(&mut responses)) {
             graph::BuildProgress::Done(built) => {
                 return Arc::new(built.into_request(RequestId([number; 12]), "ann".into()));
             }
             graph::BuildProgress::Refused(error) => panic!("{error}"),
-            graph::BuildProgress::Need(calls) => answers.extend(
+            graph::BuildProgress::Need(calls) => responses.extend(
                 calls
                     .into_iter()
                     .map(|call| CreateResponse { job: call.job, result: Ok(CreateOutput::default()) }),

@@ -290,7 +290,7 @@ fn describe_id(id: &CommandId) -> String {
 
 fn describe_reply(reply: &Reply) -> String {
     match reply {
-        Ok(answer) => format!("{answer:?}"),
+        Ok(response) => format!("{response:?}"),
         Err(rejection) => format!("refused: {rejection}"),
     }
 }

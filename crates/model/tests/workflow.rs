@@ -21,8 +21,8 @@ fn every_script_holds() {
 /// The example specs load without a warning, and the request `test` has 15 jobs.
 #[test]
 fn the_examples_are_valid() {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/specs");
-    let files = std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
+    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/specs");
+    let files = std::fs::read_dir(directory).unwrap().map(|file| file.unwrap().path());
     let texts = files.map(|path| (path.display().to_string(), std::fs::read_to_string(&path).unwrap()));
     let specs = capstan_formats::spec::load(texts).unwrap();
     assert_eq!(specs.warnings(), []);

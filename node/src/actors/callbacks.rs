@@ -45,7 +45,7 @@ pub(crate) fn agent() -> Agent {
 impl Callbacks for HttpCallbacks {
     fn post(&self, url: &str, body: String) -> BoxFuture<'static, io::Result<u16>> {
         let request = self.0.post(url).header(header::CONTENT_TYPE, "application/json");
-        let called = spawn_blocking(move || request.send(body).map(|answer| answer.status().as_u16()));
+        let called = spawn_blocking(move || request.send(body).map(|response| response.status().as_u16()));
         async move { called.await?.map_err(io::Error::other) }.boxed()
     }
 }

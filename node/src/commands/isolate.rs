@@ -68,19 +68,19 @@ pub fn run(args: &IsolateArgs) -> Result<(), IsolateError> {
     let node = fs::metadata(&data).map_err(at(&data))?;
     let name = args.user.clone().or(settings.work.user).unwrap_or_else(default_user);
     let user = work_user(&name, Uid::from_raw(node.uid()))?;
-    let directories = args.directories.iter().map(|folder| outside(folder, &data));
+    let directories = args.directories.iter().map(|directory| outside(directory, &data));
     let directories = directories.collect::<Result<Vec<_>, _>>()?;
 
     let change = || {
-        if let Some(folder) = config.and_then(Path::parent).filter(|_| is_of_units) {
+        if let Some(directory) = config.and_then(Path::parent).filter(|_| is_of_units) {
             // The configuration may hold passwords and the key of a certificate.
-            chown(folder, None, Some(node.gid())).map_err(at(folder))?;
-            fs::set_permissions(folder, Permissions::from_mode(0o750)).map_err(at(folder))?;
+            chown(directory, None, Some(node.gid())).map_err(at(directory))?;
+            fs::set_permissions(directory, Permissions::from_mode(0o750)).map_err(at(directory))?;
         }
-        for folder in &directories {
+        for directory in &directories {
             // GNU chown follows no symlink below the directory, even if work replaces one meanwhile.
             let (from, to) = (format!("--from={}", node.uid()), format!("{}:{}", user.uid, user.gid));
-            succeed(Command::new("chown").args(["-R", "-P", "-h", &from, &to, "--"]).arg(folder))?;
+            succeed(Command::new("chown").args(["-R", "-P", "-h", &from, &to, "--"]).arg(directory))?;
         }
         directory::note_work_user(&data, &user.name).map_err(at(&data))
     };
@@ -119,15 +119,15 @@ fn work_user(name: &str, node: Uid) -> Result<User, IsolateError> {
 }
 
 /// The canonical path of a directory that has no file of the node.
-fn outside(folder: &Path, data: &Path) -> Result<PathBuf, IsolateError> {
-    let folder = folder.canonicalize().map_err(at(folder))?;
-    if folder.starts_with(data) || data.starts_with(&folder) {
-        let folder = folder.display();
+fn outside(directory: &Path, data: &Path) -> Result<PathBuf, IsolateError> {
+    let directory = directory.canonicalize().map_err(at(directory))?;
+    if directory.starts_with(data) || data.starts_with(&directory) {
+        let directory = directory.display();
         return Err(IsolateError::Other(format!(
-            "{folder} overlaps the data directory: move the files of jobs elsewhere"
+            "{directory} overlaps the data directory: move the files of jobs elsewhere"
         )));
     }
-    Ok(folder)
+    Ok(directory)
 }
 
 fn succeed(command: &mut Command) -> Result<(), IsolateError> {

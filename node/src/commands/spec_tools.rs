@@ -87,22 +87,22 @@ impl JobFactory for Factory {
 /// A guardian in a temporary directory.
 struct TemporaryGuardian {
     executor: Arc<HostExecutor>,
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 impl TemporaryGuardian {
     async fn open() -> io::Result<Self> {
-        let folder = std::env::temp_dir().join(format!("capstan-spec-{}", process::id()));
-        fs::create_dir(&folder)?;
-        let executor = Arc::new(HostExecutor::connect(Guardian::launch(&folder)?)?);
+        let directory = std::env::temp_dir().join(format!("capstan-spec-{}", process::id()));
+        fs::create_dir(&directory)?;
+        let executor = Arc::new(HostExecutor::connect(Guardian::launch(&directory)?)?);
         executor.begin(NO_NODE).await.map_err(io::Error::other)?;
-        Ok(Self { executor, folder })
+        Ok(Self { executor, directory })
     }
 }
 
 impl Drop for TemporaryGuardian {
     fn drop(&mut self) {
         // On an error a few empty directories stay in the system's temporary directory.
-        let _ = fs::remove_dir_all(&self.folder);
+        let _ = fs::remove_dir_all(&self.directory);
     }
 }

@@ -39,8 +39,8 @@ mod tests {
         let missing =
             |config: Option<&Path>| matches!(data_directory(None, config), Err(DataDirectoryError::Missing));
         assert!(missing(None));
-        let folder = tempfile::tempdir().unwrap();
-        let config = folder.path().join("capstan.toml");
+        let directory = tempfile::tempdir().unwrap();
+        let config = directory.path().join("capstan.toml");
         fs::write(&config, "node.id = 1").unwrap();
         assert!(missing(Some(&config)));
         fs::write(&config, "node.data = \"/d\"").unwrap();

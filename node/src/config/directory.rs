@@ -45,7 +45,7 @@ pub(super) struct Directory {
     /// The worker that it belongs to.
     pub(super) worker: Option<NodeId>,
     /// Whether its node has begun to found a cluster.
-    pub(super) is_founding: bool,
+    pub(super) is_bootstrapping: bool,
     /// Whether it has a log and no owner.
     pub(super) is_incomplete: bool,
     /// Whether its node has started before, or a restore is complete.
@@ -90,7 +90,7 @@ impl Directory {
         Ok(Self {
             owner,
             worker: worker.map(|worker| worker.node),
-            is_founding: exists(FOUNDING)?,
+            is_bootstrapping: exists(FOUNDING)?,
             is_incomplete: owner.is_none() && exists(LOG)?,
             has_state: exists(&format!("{STATE}/{STATE_POINTER}"))?,
             wants_to_found: exists(FOUND_WANTED)?,
@@ -121,7 +121,7 @@ pub(crate) fn has_owner(data: &Path) -> io::Result<bool> {
 }
 
 /// Notes that the node founds a cluster. Call this before the store is opened.
-pub(crate) fn begin_founding(data: &Path) -> io::Result<()> {
+pub(crate) fn begin_bootstrap(data: &Path) -> io::Result<()> {
     write(data, FOUNDING, "")?;
     remove(data, FOUND_WANTED)
 }
@@ -234,8 +234,8 @@ mod tests {
     fn a_founding_is_noted_in_place_of_the_wish() {
         let data = tempfile::tempdir().unwrap();
         fs::write(data.path().join(FOUND_WANTED), "").unwrap();
-        begin_founding(data.path()).unwrap();
-        let expected = Directory { is_founding: true, ..Directory::default() };
+        begin_bootstrap(data.path()).unwrap();
+        let expected = Directory { is_bootstrapping: true, ..Directory::default() };
         assert_eq!(Directory::read(data.path()), Ok(expected));
         remove(data.path(), FOUNDING).unwrap();
         remove(data.path(), FOUNDING).unwrap();

@@ -149,8 +149,8 @@ impl Config {
         let join = args.join.map(|token| token.reveal().parse::<JoinToken>()).transpose();
         let join = join.map_err(|error| ConfigError::Wrong(vec![format!("--join: {error}")]))?;
         let restore = args.restore.map(|from| RestoreSource { from, until: args.until });
-        let wishes = StartFlags { insecure: args.insecure, found: args.found, join, restore };
-        let mut config = match check::check(settings, &wishes) {
+        let flags = StartFlags { insecure: args.insecure, found: args.found, join, restore };
+        let mut config = match check::check(settings, &flags) {
             Ok(config) => config,
             Err(problems) => return Err(ConfigError::Wrong([misspelt, problems].concat())),
         };

@@ -146,7 +146,7 @@ impl Start {
         id: Option<NodeId>,
         voters: &[Voter],
         directory: &Directory,
-        wishes: &StartFlags,
+        flags: &StartFlags,
     ) -> Result<Self, StartError> {
         match (directory.worker, id) {
             (Some(worker), Some(id)) if id != worker => {
@@ -155,10 +155,10 @@ impl Start {
             (Some(worker), _) => return Ok(Self::Worker(worker)),
             (None, _) => {}
         }
-        if directory.is_founding {
+        if directory.is_bootstrapping {
             return Ok(Self::Found);
         }
-        if let Some(restoration) = wishes.restore.as_ref().filter(|_| !directory.has_state) {
+        if let Some(restoration) = flags.restore.as_ref().filter(|_| !directory.has_state) {
             // The directory may have an owner already, if an earlier restore was interrupted.
             return restore(id, voters, restoration);
         }
@@ -166,8 +166,8 @@ impl Start {
             // The store refuses another id than the owner's.
             return Ok(Self::Node(id.unwrap_or(owner)));
         }
-        let join = wishes.join.as_ref().or(directory.join.as_ref()).filter(|_| !wishes.found);
-        let founds = wishes.found || directory.wants_to_found && join.is_none();
+        let join = flags.join.as_ref().or(directory.join.as_ref()).filter(|_| !flags.found);
+        let founds = flags.found || directory.wants_to_found && join.is_none();
         if directory.is_incomplete && (founds || join.is_some() || voters.is_empty()) {
             return Err(StartError::NoIdentity);
         }
@@ -272,8 +272,8 @@ mod tests {
             (None, &[], worker(), restore(), Ok(Start::Worker(NodeId(9)))),
             (Some(1), &[1], worker(), nothing(), Err("belongs to worker 9")),
         ];
-        for (number, (id, ids, directory, wishes, expected)) in cases.into_iter().enumerate() {
-            match (Start::choose(id.map(NodeId), &voters(ids), &directory, &wishes), expected) {
+        for (number, (id, ids, directory, flags, expected)) in cases.into_iter().enumerate() {
+            match (Start::choose(id.map(NodeId), &voters(ids), &directory, &flags), expected) {
                 (Err(error), Err(expected)) => {
                     assert!(error.to_string().contains(expected), "{number}: {error}");
                 }
@@ -288,7 +288,7 @@ mod tests {
         let found = StartFlags { found: true, ..StartFlags::default() };
         let join = StartFlags { join: Some(token()), ..StartFlags::default() };
         let restore = StartFlags { restore: Some(restoration()), ..StartFlags::default() };
-        for (wishes, start, flag) in [
+        for (flags, start, flag) in [
             (&restore, Start::Node(NodeId(3)), Some("--restore")),
             (&restore, Start::Found, Some("--restore")),
             (&restore, Start::Restore(restoration()), None),
@@ -298,7 +298,7 @@ mod tests {
             (&join, Start::Node(NodeId(3)), None),
             (&join, Start::Worker(NodeId(3)), Some("--join")),
         ] {
-            assert_eq!(wishes.unmet(&start).and_then(|text| text.split(':').next()), flag, "{start:?}");
+            assert_eq!(flags.unmet(&start).and_then(|text| text.split(':').next()), flag, "{start:?}");
         }
     }
 
@@ -306,7 +306,7 @@ mod tests {
     fn a_directory_in_use_starts_its_owner_whatever_is_asked() {
         let owner = Some(NodeId(3));
         let used = Directory { owner, has_state: true, wants_to_found: true, ..Directory::default() };
-        for wishes in [
+        for flags in [
             StartFlags::default(),
             StartFlags { found: true, ..StartFlags::default() },
             StartFlags { join: Some(token()), ..StartFlags::default() },
@@ -314,13 +314,13 @@ mod tests {
         ] {
             for ids in [&[][..], &[1, 2]] {
                 assert_eq!(
-                    Start::choose(None, &voters(ids), &used, &wishes),
+                    Start::choose(None, &voters(ids), &used, &flags),
                     Ok(Start::Node(NodeId(3))),
-                    "{wishes:?} {ids:?}"
+                    "{flags:?} {ids:?}"
                 );
             }
         }
-        let founding = Directory { is_founding: true, ..used };
+        let founding = Directory { is_bootstrapping: true, ..used };
         assert_eq!(Start::choose(None, &[], &founding, &StartFlags::default()), Ok(Start::Found));
         let interrupted = Directory { owner, is_incomplete: true, ..Directory::default() };
         let again = StartFlags { restore: Some(restoration()), ..StartFlags::default() };

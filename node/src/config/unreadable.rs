@@ -58,8 +58,8 @@ mod tests {
 
     #[test]
     fn a_hidden_file_is_explained_by_its_directory() {
-        let folder = tempfile::tempdir().unwrap();
-        let text = cannot_read(&folder.path().join("a/key.pem"), &ErrorKind::PermissionDenied.into());
-        assert!(text.contains(&format!("key.pem: {} belongs to user", folder.path().display())), "{text}");
+        let directory = tempfile::tempdir().unwrap();
+        let text = cannot_read(&directory.path().join("a/key.pem"), &ErrorKind::PermissionDenied.into());
+        assert!(text.contains(&format!("key.pem: {} belongs to user", directory.path().display())), "{text}");
     }
 }

@@ -71,7 +71,7 @@ impl WorkUser {
             program: program.to_owned(),
             args,
             env,
-            folder: directory.to_owned(),
+            home: directory.to_owned(),
             directory: None,
             user: self.name.clone(),
             open_files: None,
@@ -95,7 +95,7 @@ impl WorkUser {
 }
 
 async fn run(guardian: &InstanceClient, spec: InstanceSpec) -> Result<String, ProgramFailed> {
-    let (program, directory) = (spec.program.clone(), spec.folder.display().to_string());
+    let (program, directory) = (spec.program.clone(), spec.home.display().to_string());
     let started = guardian.start(spec).await.map_err(no_status)?;
     let ended = started.end.await.map_err(|_| no_status("the guardian is gone"))?;
     let output = String::from_utf8_lossy(&ended.held.bytes).trim().to_owned();

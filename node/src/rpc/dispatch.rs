@@ -48,7 +48,7 @@ pub struct Dispatcher {
     /// For [`IMAGE_PULLS`].
     pub images: Option<Arc<Images>>,
     /// For [`READ_OUTPUT`], [`READ_TAGGED_OUTPUT`] and [`SEARCH_OUTPUT`].
-    pub folders: CellDirectories,
+    pub directories: CellDirectories,
     /// For [`MEASURE_INSTANCES`].
     pub guardian: InstanceClient,
     /// For [`USAGE_HISTORY`].
@@ -159,15 +159,15 @@ impl Dispatcher {
             return ready(node_status::own_pulls(self.images.as_deref())).boxed();
         }
         if let Some(query) = READ_OUTPUT.read_request(message) {
-            let page = instance_output::of_this_node(&self.folders, query);
+            let page = instance_output::of_this_node(&self.directories, query);
             return page.map(|page| READ_OUTPUT.reply_result(page)).boxed();
         }
         if let Some(query) = READ_TAGGED_OUTPUT.read_request(message) {
-            return instance_output::serve_tagged(&self.folders, query);
+            return instance_output::serve_tagged(&self.directories, query);
         }
         if let Some((mut query, pattern)) = SEARCH_OUTPUT.read_request(message) {
             query.grep = Some(pattern);
-            let page = instance_output::of_this_node(&self.folders, query);
+            let page = instance_output::of_this_node(&self.directories, query);
             return page.map(|page| SEARCH_OUTPUT.reply_result(page)).boxed();
         }
         if let Some(instances) = MEASURE_INSTANCES.read_request(message) {

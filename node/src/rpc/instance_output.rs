@@ -35,7 +35,7 @@ static SEARCHES: Semaphore = Semaphore::const_new(SEARCHES_MAX);
 
 #[derive(Clone)]
 pub struct Outputs {
-    pub folders: CellDirectories,
+    pub directories: CellDirectories,
     pub me: NodeId,
     pub transport: Arc<dyn Transport>,
     /// Whether a node may have lines with versions, and so knows [`READ_TAGGED_OUTPUT`].
@@ -44,19 +44,19 @@ pub struct Outputs {
 
 /// Reads from the files of this node.
 pub(crate) fn of_this_node(
-    folders: &CellDirectories,
+    directories: &CellDirectories,
     query: ReadOutput,
 ) -> BoxFuture<'static, io::Result<OutputPage>> {
-    let folder = match query.task() {
-        Some(guid) => folders.outputs.join(task_output_name(guid.as_str())),
-        None => folders.output_of(query.key.guid.as_str(), query.key.index),
+    let directory = match query.task() {
+        Some(guid) => directories.outputs.join(task_output_name(guid.as_str())),
+        None => directories.output_of(query.key.guid.as_str(), query.key.index),
     };
     async move {
         let deadline = Instant::now() + SEARCH_TIME_MAX;
         let permit = if query.grep.is_some() { SEARCHES.acquire().await.ok() } else { None };
         let read = spawn_blocking(move || {
             let _permit = permit;
-            read(&folder, &query, deadline)
+            read(&directory, &query, deadline)
         });
         let page = read.await.map_err(io::Error::other).flatten();
         page.inspect_err(|error| tracing::warn!(%error, "cannot read the output of an instance"))
@@ -65,7 +65,7 @@ pub(crate) fn of_this_node(
 }
 
 pub(crate) fn serve_tagged(
-    folders: &CellDirectories,
+    directories: &CellDirectories,
     (query, grep, version): TaggedQuery,
 ) -> BoxFuture<'static, PeerReply> {
     let split = |page: OutputPage| {
@@ -73,7 +73,7 @@ pub(crate) fn serve_tagged(
         let tags = serde_json::to_vec(&tags).expect("wire types are plain data");
         (page, tags)
     };
-    let page = of_this_node(folders, ReadOutput { grep, version, ..query });
+    let page = of_this_node(directories, ReadOutput { grep, version, ..query });
     page.map(move |page| READ_TAGGED_OUTPUT.reply_result(page.map(split))).boxed()
 }
 
@@ -96,7 +96,7 @@ impl InstanceOutput for Outputs {
             }
         };
         if node == self.me {
-            let read = of_this_node(&self.folders, query);
+            let read = of_this_node(&self.directories, query);
             return read.map(move |read| read.map_err(|error| failed(error.to_string()))).boxed();
         }
         let (has_tags, version) = ((self.has_tags)(node), query.version);
@@ -125,7 +125,7 @@ impl InstanceOutput for Outputs {
 }
 
 /// Reads a page. A search that has not ended by the `deadline` fails.
-fn read(folder: &Path, query: &ReadOutput, deadline: Instant) -> io::Result<OutputPage> {
+fn read(directory: &Path, query: &ReadOutput, deadline: Instant) -> io::Result<OutputPage> {
     let stream = query.stream.map(|stream| match stream {
         OutputStream::Stdout => Stream::Stdout,
         OutputStream::Stderr => Stream::Stderr,
@@ -144,11 +144,11 @@ fn read(folder: &Path, query: &ReadOutput, deadline: Instant) -> io::Result<Outp
     };
     let from = match query.from {
         OutputFrom::Lines { since, tail } => {
-            output::find_where(folder, &Query { since, stream, tail }, matches)?
+            output::find_where(directory, &Query { since, stream, tail }, matches)?
         }
         OutputFrom::Place(OutputPlace { file, offset }) => Cursor { segment: file, offset },
     };
-    let page = output::read_from(folder, from, PAGE_BYTES)?;
+    let page = output::read_from(directory, from, PAGE_BYTES)?;
     let mut lines = Vec::new();
     for record in page.records {
         if stream.is_none_or(|stream| stream == record.stream) && matches(&record)? {
@@ -159,7 +159,7 @@ fn read(folder: &Path, query: &ReadOutput, deadline: Instant) -> io::Result<Outp
         lines,
         next: OutputPlace { file: page.next.segment, offset: page.next.offset },
         is_last: page.is_last,
-        is_known: output::exists(folder)?,
+        is_known: output::exists(directory)?,
     })
 }
 
@@ -196,12 +196,12 @@ mod tests {
             match (to, request) {
                 (NodeId(1), PeerRequest::Application(message)) => {
                     if let Some(query) = READ_TAGGED_OUTPUT.read_request(&message) {
-                        return serve_tagged(&self.0.folders, query).map(Ok).boxed();
+                        return serve_tagged(&self.0.directories, query).map(Ok).boxed();
                     }
                     let Some(query) = READ_OUTPUT.read_request(&message) else {
                         return futures::future::ready(Ok(PeerReply::Failed("unknown".to_owned()))).boxed();
                     };
-                    of_this_node(&self.0.folders, query)
+                    of_this_node(&self.0.directories, query)
                         .map(|page| Ok(READ_OUTPUT.reply_result(page)))
                         .boxed()
                 }
@@ -219,7 +219,7 @@ mod tests {
 
     fn outputs(data: &Path, node: u64, transport: Arc<dyn Transport>) -> Outputs {
         Outputs {
-            folders: CellDirectories::of(data),
+            directories: CellDirectories::of(data),
             me: NodeId(node),
             transport,
             has_tags: Arc::new(|_| false),
@@ -227,8 +227,8 @@ mod tests {
     }
 
     fn write(outputs: &Outputs, key: &ActualKey, lines: u64) {
-        let folder = outputs.folders.output_of(key.guid.as_str(), key.index);
-        let mut writer = Writer::open(&folder, Bounds::default()).unwrap();
+        let directory = outputs.directories.output_of(key.guid.as_str(), key.index);
+        let mut writer = Writer::open(&directory, Bounds::default()).unwrap();
         for number in 0..lines {
             let stream = if number % 2 == 0 { Stream::Stdout } else { Stream::Stderr };
             let text = format!("{number} {}", "x".repeat(1_000));
@@ -248,7 +248,7 @@ mod tests {
     }
 
     /// Node 1 with output, node 2 without, and the transport between them.
-    fn pair(folder: &Path) -> (Outputs, Outputs) {
+    fn pair(directory: &Path) -> (Outputs, Outputs) {
         struct Nowhere;
         impl Transport for Nowhere {
             fn call(
@@ -265,15 +265,15 @@ mod tests {
                 panic!("a reader of output asks {address} for members")
             }
         }
-        let first = outputs(&folder.join("1"), 1, Arc::new(Nowhere));
-        let second = outputs(&folder.join("2"), 2, Arc::new(ToOne(first.clone())));
+        let first = outputs(&directory.join("1"), 1, Arc::new(Nowhere));
+        let second = outputs(&directory.join("2"), 2, Arc::new(ToOne(first.clone())));
         (first, second)
     }
 
     #[tokio::test]
     async fn another_nodes_output_is_read_page_by_page() {
-        let folder = tempfile::tempdir().unwrap();
-        let (first, second) = pair(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let (first, second) = pair(directory.path());
         write(&first, &key(), 400);
         for reader in [&first, &second] {
             let (mut seen, mut query, mut pages) = (Vec::new(), everything(), 0);
@@ -301,8 +301,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_version_has_its_own_lines_and_those_without_one() {
-        let folder = tempfile::tempdir().unwrap();
-        let (first, second) = pair(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let (first, second) = pair(directory.path());
         write(&first, &key(), 6);
         let from = OutputFrom::Lines { since: None, tail: Some(3) };
         for reader in [first, Outputs { has_tags: Arc::new(|_| true), ..second }] {
@@ -317,8 +317,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_search_counts_matches_and_never_returns_other_lines() {
-        let folder = tempfile::tempdir().unwrap();
-        let (first, second) = pair(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let (first, second) = pair(directory.path());
         write(&first, &key(), 40);
         let search = |pattern: &str| ReadOutput {
             from: OutputFrom::Lines { since: None, tail: Some(2) },
@@ -332,14 +332,14 @@ mod tests {
         let of_old_node = second.read(NodeId(1), search("7 x")).await.unwrap_err();
         let expected = "the output on node 1 cannot be searched: grep needs release 0.3.0: unknown";
         assert_eq!(of_old_node.to_string(), expected);
-        let late = read(&first.folders.output_of("p", 3), &search("y"), Instant::now()).unwrap_err();
+        let late = read(&first.directories.output_of("p", 3), &search("y"), Instant::now()).unwrap_err();
         assert!(late.to_string().contains("use a simpler pattern"), "{late}");
     }
 
     #[tokio::test]
     async fn a_node_without_output_answers_and_a_missing_node_is_an_error() {
-        let folder = tempfile::tempdir().unwrap();
-        let (_, second) = pair(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let (_, second) = pair(directory.path());
         let page = second.read(NodeId(1), everything()).await.unwrap();
         assert_eq!((page.lines.len(), page.is_known, page.is_last), (0, false, true));
         let gone = second.read(NodeId(3), everything()).await;

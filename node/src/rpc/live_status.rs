@@ -132,7 +132,7 @@ impl LiveStatus for AllTries {
         request: Option<RequestId>,
     ) -> BoxFuture<'static, Vec<TryStatus>> {
         let calls: Vec<_> = owners.into_iter().map(|node| self.of_node(node, request)).collect();
-        join_all(calls).map(|answers| answers.into_iter().flatten().collect()).boxed()
+        join_all(calls).map(|responses| responses.into_iter().flatten().collect()).boxed()
     }
 }
 

@@ -23,8 +23,8 @@ pub(super) struct ActorPulse(mpsc::Sender<oneshot::Sender<()>>);
 impl ActorPulse {
     /// Returns once the thread has responded, or has ended.
     pub(super) async fn answer(&self) {
-        let (answers, answered) = oneshot::channel();
-        if self.0.send(answers).await.is_ok() {
+        let (responses, answered) = oneshot::channel();
+        if self.0.send(responses).await.is_ok() {
             // The thread drops the sender without sending.
             let _ = answered.await;
         }

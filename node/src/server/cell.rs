@@ -74,7 +74,7 @@ pub(super) fn disk_keeper(
         (config.data.canonicalize()?, executor.work_directory(), &config.settings.cell);
     let Volumes { directory: volumes, user, .. } = volumes(config, executor)?;
     Ok(DiskKeeper {
-        folders: work
+        directories: work
             .map_or_else(|| CellDirectories::of(&data), |work| CellDirectories::of(&data).with_work_in(work)),
         images: (settings.enabled && settings.images)
             .then(|| Images::store_in(settings, work.unwrap_or(&data.join("cell")))),
@@ -142,7 +142,7 @@ pub(super) async fn make_cell(
     let in_data = CellDirectories::of(&machine.data);
     let transfers = HostTransfers {
         sessions: host.sessions.clone(),
-        folders: machine.work.as_ref().map_or(in_data.clone(), |work| in_data.with_work_in(work)),
+        directories: machine.work.as_ref().map_or(in_data.clone(), |work| in_data.with_work_in(work)),
         notes: machine.data.join("cell/transfers"),
         volumes: machine.volumes.clone(),
         images: images.clone(),

@@ -19,11 +19,11 @@ use tokio::time::interval;
 
 use crate::os::clock::SystemClock;
 
-const LOOK_EVERY: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// The number of looks in an hour. A shorter time shows no trend.
-const LOOKS_MIN: usize = 60;
+const POLLS_MIN: usize = 60;
 /// The number of looks in six hours.
-const LOOKS_MAX: usize = 360;
+const POLLS_MAX: usize = 360;
 
 #[derive(Debug)]
 pub(super) struct Machine {
@@ -48,7 +48,7 @@ impl Machine {
 
     /// Looks at the machine as long as the node runs.
     pub(super) async fn watch(self: Arc<Self>) {
-        let mut tick = interval(LOOK_EVERY);
+        let mut tick = interval(POLL_INTERVAL);
         loop {
             tick.tick().await;
             let (view, now) = (self.cluster.view(), SystemClock.wall());
@@ -83,7 +83,7 @@ impl Machine {
 impl MachineSamples {
     fn poll(&mut self, free: Option<u64>, state: &State, now: Timestamp) {
         self.free.extend(free);
-        if self.free.len() > LOOKS_MAX {
+        if self.free.len() > POLLS_MAX {
             self.free.pop_front();
         }
         // A lost node takes no work in any case, and a removed one never returns. So neither counts.
@@ -101,15 +101,15 @@ impl MachineSamples {
 /// The time until the disk is full, if it continues to fill as between the first and the second half of the
 /// looks. Averages even out the data that databases write and remove again.
 fn full_in(free: &VecDeque<u64>) -> Option<Duration> {
-    if free.len() < LOOKS_MIN {
+    if free.len() < POLLS_MIN {
         return None;
     }
     let half = free.len() / 2;
     let average = |from: usize| free.range(from..from + half).sum::<u64>() / half as u64;
     let (before, after) = (average(0), average(free.len() - half));
-    let lost_per_look = before.saturating_sub(after) / half as u64;
-    let looks = free.back()?.checked_div(lost_per_look)?;
-    Some(LOOK_EVERY.saturating_mul(u32::try_from(looks).unwrap_or(u32::MAX)))
+    let lost_per_poll = before.saturating_sub(after) / half as u64;
+    let looks = free.back()?.checked_div(lost_per_poll)?;
+    Some(POLL_INTERVAL.saturating_mul(u32::try_from(looks).unwrap_or(u32::MAX)))
 }
 
 #[cfg(test)]
@@ -130,14 +130,14 @@ mod tests {
     fn a_disk_that_fills_steadily_is_full_at_some_time() {
         // A gibibyte every ten minutes, while a database writes and removes another one.
         let noisy = |look: u64| 100 * GIB - look * GIB / 10 + (look % 3) * GIB / 2;
-        let free: VecDeque<u64> = (0..LOOKS_MAX as u64).map(noisy).collect();
+        let free: VecDeque<u64> = (0..POLLS_MAX as u64).map(noisy).collect();
         let left = free.back().unwrap() / (GIB / 10) * 60;
         let expected = Duration::from_secs(left);
         let found = full_in(&free).unwrap();
         assert!(found > expected * 9 / 10 && found < expected * 11 / 10, "{found:?} instead of {expected:?}");
-        assert_eq!(full_in(&free.range(..LOOKS_MIN - 1).copied().collect()), None, "too short to tell");
+        assert_eq!(full_in(&free.range(..POLLS_MIN - 1).copied().collect()), None, "too short to tell");
         assert_eq!(full_in(&free.iter().rev().copied().collect()), None, "it empties");
-        assert_eq!(full_in(&vec![GIB; LOOKS_MIN].into()), None, "nothing changes");
+        assert_eq!(full_in(&vec![GIB; POLLS_MIN].into()), None, "nothing changes");
     }
 
     fn commit(state: &mut State, command: Command) {

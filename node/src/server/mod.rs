@@ -13,7 +13,7 @@
 //! * `startup` has these steps, and [`shutdown`] their reverse. `open_node` has the parts that both use.
 //! * `worker` starts a worker instead. Both kinds share `work_parts`, `cell`, `actor_thread` and `systemd`.
 //! * `http` serves the API. `health`, `machine`, `metrics` and [`specs`] provide data for it.
-//! * `admin_token` creates tokens for operators, and `jobs_surface` one for jobs, both with `own_token`.
+//! * `admin_token` creates tokens for operators, and `job_api_access` one for jobs, both with `own_token`.
 //! * `backups` makes scheduled backups.
 
 mod actor_thread;
@@ -23,7 +23,7 @@ mod cell;
 mod error;
 mod health;
 mod http;
-mod jobs_surface;
+mod job_api_access;
 mod machine;
 mod metrics;
 mod open_node;

@@ -46,11 +46,11 @@ impl OpenNode {
 
     /// Lets the cluster version rise at once if this node founds the cluster. The nodes of a new cluster have
     /// no older program to go back to.
-    pub(super) fn raise_version_if_founding(&self) -> Result<(), ServerError> {
+    pub(super) fn raise_version_if_bootstrapping(&self) -> Result<(), ServerError> {
         if !self.founds() {
             return Ok(());
         }
-        let stored = self.cluster.set_wish(UpgradeChoice::Now);
+        let stored = self.cluster.set_choice(UpgradeChoice::Now);
         stored.map_err(|source| ServerError::Data { path: self.config.data.clone(), source })
     }
 

@@ -87,8 +87,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_token_is_read_as_it_was_written() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("token");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("token");
         assert!(read(&path).is_none());
         for _ in 0..2 {
             let token = GeneratedToken::generate(&SystemEntropy);

@@ -114,14 +114,14 @@ async fn all_answered(
 }
 
 /// Waits for a response. Logs a late one, because systemd may end the node before it arrives.
-async fn answered(part: &str, patience: Duration, answer: impl Future<Output = ()>) {
-    let mut answer = pin!(answer);
-    if timeout(patience, &mut answer).await.is_err() {
+async fn answered(part: &str, patience: Duration, response: impl Future<Output = ()>) {
+    let mut response = pin!(response);
+    if timeout(patience, &mut response).await.is_err() {
         error!(
             "no response from {part} within {} s: systemd will restart this node soon",
             patience.as_secs()
         );
-        answer.await;
+        response.await;
         warn!("{part} responds again");
     }
 }
@@ -147,8 +147,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_starting_node_reports_at_once_and_again() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("notify");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("notify");
         let socket = UnixDatagram::bind(&path).unwrap();
         socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
         let supervisor = Supervisor::at(path.as_os_str()).unwrap();
@@ -166,13 +166,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_part_that_hangs_holds_back_the_report() {
-        let (answers, answer) = tokio::sync::oneshot::channel::<()>();
+        let (responses, response) = tokio::sync::oneshot::channel::<()>();
         let waiting = tokio::spawn(answered("the disk", Duration::from_secs(1), async {
-            let _ = answer.await;
+            let _ = response.await;
         }));
         sleep(Duration::from_secs(100)).await;
         assert!(!waiting.is_finished());
-        answers.send(()).unwrap();
+        responses.send(()).unwrap();
         waiting.await.unwrap();
     }
 

@@ -77,7 +77,7 @@ pub(super) fn begin(config: &Config) -> Result<(Arc<NodeKey>, Guardian), ServerE
 fn note_start(config: &Config) -> io::Result<()> {
     let data = &config.data;
     match config.start {
-        Start::Found => directory::begin_founding(data)?,
+        Start::Found => directory::begin_bootstrap(data)?,
         Start::Node(_) | Start::Worker(_) => {
             for file in [FOUND_WANTED, JOIN_WANTED].into_iter().filter(|file| data.join(file).exists()) {
                 info!(file, "the data directory belongs to a node already: removing this file");
@@ -160,10 +160,10 @@ impl Host {
 
     /// Serves the calls of other nodes about the work of this machine.
     pub(super) fn dispatcher(&self, config: &Config, cell: Option<&CellTools>, list: TryList) -> Dispatcher {
-        let (folders, drivers) =
+        let (directories, drivers) =
             (CellDirectories::of(&config.data), cell.map(|cell| Arc::clone(&cell.drivers)));
         let of_work =
-            self.executor.work_directory().map_or(folders.clone(), |work| folders.with_work_in(work));
+            self.executor.work_directory().map_or(directories.clone(), |work| directories.with_work_in(work));
         let sessions = Sessions::new(drivers.clone(), of_work.downloads, self.sessions.clone());
         let (guardian, sampler) = (self.executor.instances(), UsageSampler::default());
         let logs = Arc::new(LogFiles {
@@ -177,7 +177,7 @@ impl Host {
             server: None,
             tries,
             images,
-            folders,
+            directories,
             guardian,
             sampler,
             drivers,

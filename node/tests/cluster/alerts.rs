@@ -34,7 +34,7 @@ pub(crate) async fn problems(nodes: &[Node]) -> BTreeSet<String> {
     let mut samples = Vec::new();
     for node in nodes {
         let page = Wire::to(node.http).call("GET", "/metrics", &[], b"").await;
-        let page = page.ok().filter(|answer| answer.status == 200).map(|answer| answer.text());
+        let page = page.ok().filter(|response| response.status == 200).map(|response| response.text());
         let of_node = [("job", "capstan".to_owned()), ("instance", node.http.to_string())];
         let of_node: Labels = of_node.map(|(name, value)| (name.to_owned(), value)).into();
         let is_up = f64::from(u8::from(page.is_some()));

@@ -110,8 +110,8 @@ async fn spinc_and_jobs_can_call_with_a_token() {
     let headers = [("Authorization", &*basic), ("Content-Type", "application/json")];
     let mut wire = Wire::to(cluster.node(3).http);
     let started = until("node 3 knows of the token", async || {
-        let answer = wire.call("POST", "/api/v1/requests", &headers, body.as_bytes()).await.unwrap();
-        (answer.status != 401).then_some(answer)
+        let response = wire.call("POST", "/api/v1/requests", &headers, body.as_bytes()).await.unwrap();
+        (response.status != 401).then_some(response)
     })
     .await;
     assert_eq!(started.status, 201, "{}", started.text());

@@ -128,20 +128,20 @@ async fn opens_answers_and_continues(version: u32) {
         return;
     }
     let mut cluster = Cluster::place(3).await;
-    let folder = cluster.directory.path().to_owned();
-    unpack(version, &folder);
+    let directory = cluster.directory.path().to_owned();
+    unpack(version, &directory);
     start(&mut cluster);
 
     let answers = answers(version);
     for node in &cluster.nodes {
-        let caller = Caller::of(&folder, node.http);
+        let caller = Caller::of(&directory, node.http);
         for recorded in &answers {
             recorded.is_given_to(&caller).await;
         }
     }
     println!("{} answers of version {version} are the same at each node", answers.len());
 
-    let caller = Caller::of(&folder, cluster.nodes[0].http);
+    let caller = Caller::of(&directory, cluster.nodes[0].http);
     the_waiting_request_ends(&caller).await;
     if version >= versions::V4 {
         the_worker_returns(&mut cluster, &caller).await;
@@ -234,13 +234,13 @@ async fn a_restored_cluster_is_released(version: u32) {
         return;
     }
     let mut cluster = Cluster::place(1).await;
-    let folder = cluster.directory.path().to_owned();
-    unpack(version, &folder);
+    let directory = cluster.directory.path().to_owned();
+    unpack(version, &directory);
     let node = cluster.node(1);
-    node.data = folder.join("restored/data");
+    node.data = directory.join("restored/data");
     node.configure_alone();
     node.start();
-    let caller = Caller::of(&folder, node.http);
+    let caller = Caller::of(&directory, node.http);
     caller.sees_a_held_cluster().await;
     let user = User::of(&[node.http]).with_token(&caller.token);
     user.done(&["cluster", "release"]).await;
@@ -255,15 +255,15 @@ async fn a_restored_cluster_is_released(version: u32) {
         // A rotation decrypts every secret.
         user.done(&["secret", "rotate"]).await;
     }
-    let backup = folder.join("restored/cluster.backup");
+    let backup = directory.join("restored/cluster.backup");
     user.done(&["backup", "verify", backup.to_str().expect("a temporary path is a text")]).await;
     cluster.end().await;
 }
 
 impl Caller {
     /// An administrator of the cluster in this directory.
-    pub(crate) fn of(folder: &Path, http: SocketAddr) -> Self {
-        let token = fs::read_to_string(folder.join(TOKEN)).unwrap_or_else(|_| ROOT.to_owned());
+    pub(crate) fn of(directory: &Path, http: SocketAddr) -> Self {
+        let token = fs::read_to_string(directory.join(TOKEN)).unwrap_or_else(|_| ROOT.to_owned());
         Self { http, token: token.trim_end().to_owned() }
     }
 
@@ -281,9 +281,9 @@ impl Caller {
     }
 
     pub(crate) async fn get(&self, path: &str) -> Value {
-        let answer = self.call("GET", path, &[], "").await.unwrap();
-        serde_json::from_slice(&answer.body)
-            .unwrap_or_else(|error| panic!("{path}: {error}: {}", answer.text()))
+        let response = self.call("GET", path, &[], "").await.unwrap();
+        serde_json::from_slice(&response.body)
+            .unwrap_or_else(|error| panic!("{path}: {error}: {}", response.text()))
     }
 
     /// Makes a call that must succeed. Returns its response if that is JSON.
@@ -299,16 +299,16 @@ impl Caller {
         headers: &[(&str, &str)],
         body: impl Display,
     ) -> Value {
-        let answer = self.call(method, path, headers, &body.to_string()).await.unwrap();
-        assert!(answer.status < 300, "{method} {path}: {} {}", answer.status, answer.text());
-        serde_json::from_slice(&answer.body).unwrap_or_default()
+        let response = self.call(method, path, headers, &body.to_string()).await.unwrap();
+        assert!(response.status < 300, "{method} {path}: {} {}", response.status, response.text());
+        serde_json::from_slice(&response.body).unwrap_or_default()
     }
 
     /// Waits until a restored node leads its cluster, and has joined it without taking work.
     pub(crate) async fn sees_a_held_cluster(&self) {
         until("a restored cluster", async || {
-            let answer = self.call("GET", "/cluster/v1/status", &[], "").await.ok()?;
-            let status: Value = serde_json::from_slice(&answer.body).ok()?;
+            let response = self.call("GET", "/cluster/v1/status", &[], "").await.ok()?;
+            let status: Value = serde_json::from_slice(&response.body).ok()?;
             let node = &status["node_id"];
             let mut nodes = status["nodes"].as_array()?.iter();
             let is_drained = nodes.any(|seen| seen["id"] == *node && seen["draining"] == true);
@@ -327,26 +327,26 @@ pub(crate) fn start(cluster: &mut Cluster) {
 
 /// Configures three nodes for the data in the directory of the cluster.
 pub(crate) fn configure_all(cluster: &mut Cluster) {
-    let folder = cluster.directory.path().to_owned();
+    let directory = cluster.directory.path().to_owned();
     let addresses: Vec<_> = cluster.nodes.iter().map(|node| (node.peer, node.http)).collect();
     for node in &mut cluster.nodes {
-        configure(node, &folder.join(format!("node-{}", node.id)), &addresses);
+        configure(node, &directory.join(format!("node-{}", node.id)), &addresses);
     }
 }
 
 /// Completes the stored configuration with the places and addresses of this test. In version 2 the nodes know
 /// each other by their keys. They find members that have moved at the addresses in the list of voters.
-fn configure(node: &mut Node, folder: &Path, addresses: &[(SocketAddr, SocketAddr)]) {
-    node.data = folder.join("data");
+fn configure(node: &mut Node, directory: &Path, addresses: &[(SocketAddr, SocketAddr)]) {
+    node.data = directory.join("data");
     // An upgrade does not isolate the work of an existing node.
     node.is_isolated = false;
-    let text = fs::read_to_string(folder.join("capstan.toml")).unwrap();
+    let text = fs::read_to_string(directory.join("capstan.toml")).unwrap();
     // Without these lines a node listens where the list of voters says.
     let listens = |line: &&str| line.starts_with("http = {") || line.starts_with("peer = {");
     let mut text: String =
         text.lines().filter(|line| !listens(line)).map(|line| format!("{line}\n")).collect();
-    for (name, in_folder) in ["data", "specs", "plugins"].map(|name| (name, folder.join(name))) {
-        text = text.replace(&format!("= \"{name}\""), &format!("= {in_folder:?}"));
+    for (name, in_directory) in ["data", "specs", "plugins"].map(|name| (name, directory.join(name))) {
+        text = text.replace(&format!("= \"{name}\""), &format!("= {in_directory:?}"));
     }
     text = text.replace("61001-61040", &node.instance_ports());
     for (number, (peer, http)) in (1..).zip(addresses) {
@@ -370,22 +370,22 @@ impl Recorded {
 
     /// Makes the call, and lists all that the release answered and the node does not.
     async fn differences(&self, caller: &Caller) -> Vec<String> {
-        let answer = match caller.call("GET", &self.path, &[], "").await {
-            Ok(answer) => answer,
+        let response = match caller.call("GET", &self.path, &[], "").await {
+            Ok(response) => response,
             Err(error) => return vec![format!("no answer: {error}")],
         };
-        if answer.status != self.status {
-            return vec![format!("status {}, not {}: {}", answer.status, self.status, answer.text())];
+        if response.status != self.status {
+            return vec![format!("status {}, not {}: {}", response.status, self.status, response.text())];
         }
         let mut found = Vec::new();
-        if self.etag.is_some() && self.etag.as_deref() != answer.header("etag") {
-            found.push(format!("the ETag was {:?}, and is {:?}", self.etag, answer.header("etag")));
+        if self.etag.is_some() && self.etag.as_deref() != response.header("etag") {
+            found.push(format!("the ETag was {:?}, and is {:?}", self.etag, response.header("etag")));
         }
-        if let Some(text) = self.text.as_ref().filter(|text| **text != answer.text()) {
-            found.push(format!("the text was {text:?}, and is {:?}", answer.text()));
+        if let Some(text) = self.text.as_ref().filter(|text| **text != response.text()) {
+            found.push(format!("the text was {text:?}, and is {:?}", response.text()));
         }
         if let Some(body) = &self.body {
-            let now = serde_json::from_slice(&answer.body).unwrap_or_default();
+            let now = serde_json::from_slice(&response.body).unwrap_or_default();
             compare(body, &now, "", self.may_grow, &mut found);
         }
         found
@@ -424,10 +424,10 @@ fn the_stored_directories_have_rows_in_every_table() {
     for (version, _) in VERSIONS {
         let later = VERSIONS.iter().filter(|(other, _)| *other > version);
         let newer: Vec<&Table> = later.flat_map(|(_, added)| *added).chain(UNRELEASED).collect();
-        let folder = tempfile::tempdir().unwrap();
-        unpack(version, folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        unpack(version, directory.path());
         let mut filled = BTreeSet::new();
-        let directories = fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().path());
+        let directories = fs::read_dir(directory.path()).unwrap().map(|entry| entry.unwrap().path());
         for server in directories.filter(|path| !path.ends_with(WORKER)) {
             let disk = RocksDisk::open(&server.join("data")).unwrap();
             for name in disk.list(STATE).unwrap().iter().filter(|name| *name != STATE_POINTER) {
@@ -450,10 +450,10 @@ fn the_stored_directories_have_rows_in_every_table() {
 }
 
 /// Unpacks the data directories of a version.
-pub(crate) fn unpack(version: u32, folder: &Path) {
+pub(crate) fn unpack(version: u32, directory: &Path) {
     let mut tar = Command::new("tar");
     let archive = stored(version).join("nodes.tar.xz");
-    tar.arg("--extract").arg("--file").arg(archive).arg("--directory").arg(folder);
+    tar.arg("--extract").arg("--file").arg(archive).arg("--directory").arg(directory);
     assert!(tar.status().unwrap().success(), "tar cannot unpack the data");
 }
 

@@ -104,10 +104,10 @@ async fn the_actions_of_diego_run_in_a_container_with_secrets_and_volumes() {
     if !allow_containers() {
         return;
     }
-    let (registry, folder) = (Registry::start(), tempfile::tempdir().unwrap());
-    let (url, asked) = serve(archive(folder.path())).await;
+    let (registry, directory) = (Registry::start(), tempfile::tempdir().unwrap());
+    let (url, asked) = serve(archive(directory.path())).await;
     let mut cluster = Cluster::start_newest(Plan { cell: WITH_IMAGES, ..Plan::default() }).await;
-    let (user, secret) = (User::of(&cluster.addresses(&[1])), folder.path().join("secret"));
+    let (user, secret) = (User::of(&cluster.addresses(&[1])), directory.path().join("secret"));
     fs::write(&secret, "correct-horse").unwrap();
     user.done(&["secret", "put", "token", "--file", secret.to_str().unwrap()]).await;
     user.done(&["volume", "create", "data", "--cell", "cell-2"]).await;

@@ -41,9 +41,9 @@ async fn slow_a_node_with_a_damaged_state_continues_with_that_of_another() {
 
 /// Damages all tables in a directory and those below it, and returns their number. Snapshots share tables with
 /// the state, so this may damage one twice.
-fn damage_tables(folder: &Path) -> usize {
+fn damage_tables(directory: &Path) -> usize {
     let mut damaged = 0;
-    for entry in fs::read_dir(folder).unwrap() {
+    for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
             damaged += damage_tables(&path);

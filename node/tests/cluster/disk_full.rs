@@ -133,8 +133,8 @@ pub(crate) struct Ballast(PathBuf);
 
 impl Ballast {
     /// Leaves at most `bytes` of the file system free.
-    pub(crate) fn leaving(folder: &Path, bytes: u64) -> Self {
-        let ballast = Self(folder.join("ballast"));
+    pub(crate) fn leaving(directory: &Path, bytes: u64) -> Self {
+        let ballast = Self(directory.join("ballast"));
         fill(&ballast.0, bytes);
         ballast
     }
@@ -160,7 +160,8 @@ pub(crate) fn fill(path: &Path, bytes: u64) {
 }
 
 pub(crate) fn may_mount() -> bool {
-    let folder = tempfile::tempdir().unwrap();
-    let mounted = mount(Some("capstan-test"), folder.path(), Some("tmpfs"), MsFlags::empty(), None::<&str>);
-    mounted.is_ok() && umount2(folder.path(), MntFlags::empty()).is_ok()
+    let directory = tempfile::tempdir().unwrap();
+    let mounted =
+        mount(Some("capstan-test"), directory.path(), Some("tmpfs"), MsFlags::empty(), None::<&str>);
+    mounted.is_ok() && umount2(directory.path(), MntFlags::empty()).is_ok()
 }

@@ -116,12 +116,13 @@ async fn the_doctor_names_all_problems_of_a_neglected_cluster() {
     let mut cluster = Cluster::place(4).await;
     let peers = cluster.nodes.iter().map(|node| (node.id, node.peer)).collect();
     cluster.cables = Cables::lay(&peers).await;
-    let folder = cluster.directory.path().to_owned();
-    write_certificate(&folder);
-    let certificate =
-        |key: &str| format!("certificate = {:?}\nkey = {:?}\n", folder.join("tls.pem"), folder.join(key));
+    let directory = cluster.directory.path().to_owned();
+    write_certificate(&directory);
+    let certificate = |key: &str| {
+        format!("certificate = {:?}\nkey = {:?}\n", directory.join("tls.pem"), directory.join(key))
+    };
     expose(&cluster, |node| match node {
-        1 => format!("[backup]\nevery = \"1s\"\ndirectory = {:?}\n", folder.join("no-such-directory")),
+        1 => format!("[backup]\nevery = \"1s\"\ndirectory = {:?}\n", directory.join("no-such-directory")),
         2 => certificate("key.pem"),
         3 => certificate("other-key.pem"),
         _ => String::new(),
@@ -184,12 +185,12 @@ async fn the_doctor_names_a_cluster_that_was_not_released() {
     let mut cluster = Cluster::found().await;
     let doctor = Doctor::of(&cluster);
     doctor.finds(&[]).await;
-    let folder = cluster.directory.path().to_owned();
-    let backup = folder.join("a.backup").to_str().unwrap().to_owned();
+    let directory = cluster.directory.path().to_owned();
+    let backup = directory.join("a.backup").to_str().unwrap().to_owned();
     doctor.user.done(&["backup", "save", &backup]).await;
     let node = cluster.node(1);
     node.kill();
-    node.data = folder.join("restored");
+    node.data = directory.join("restored");
     node.configure_alone();
     node.start_with(&["--restore", &backup]);
     until("a restored cluster", async || {
@@ -258,7 +259,7 @@ fn expose(cluster: &Cluster, more: impl Fn(u64) -> String) {
 }
 
 /// Writes a certificate that has expired, its key, and a key that does not belong to it.
-fn write_certificate(folder: &Path) {
+fn write_certificate(directory: &Path) {
     let [key, other] = [0, 1].map(|_| KeyPair::generate().unwrap());
     let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
     params.not_after = date_time_ymd(2020, 1, 1);
@@ -269,7 +270,7 @@ fn write_certificate(folder: &Path) {
         ("other-key.pem", other.serialize_pem()),
     ];
     for (name, text) in files {
-        fs::write(folder.join(name), text).unwrap();
+        fs::write(directory.join(name), text).unwrap();
     }
 }
 
@@ -283,8 +284,8 @@ async fn call_from_outside(node: SocketAddr) -> bool {
     let mut stream = socket.connect(node).await.unwrap();
     let call = b"GET /health HTTP/1.1\r\nHost: capstan\r\nConnection: close\r\n\r\n";
     stream.write_all(call).await.unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
     true
 }

@@ -71,15 +71,16 @@ next: make room (capstan lrp explain {GUID} lists the missing resources), or cap
 async fn a_node_that_stops_keeps_the_stop_rules_of_its_instances() {
     let mut cluster = Cluster::start().await;
     cluster.every_status("the newest version", |status| status.version == Some(versions::NEWEST)).await;
-    let folder = cluster.directory.path().to_owned();
+    let directory = cluster.directory.path().to_owned();
     // After SIGTERM it needs a moment, and then writes the time of the signal.
-    let trap = format!("at=$(date +%s%N); sleep 0.3; echo $at > {}/$INSTANCE_GUID; exit", folder.display());
+    let trap =
+        format!("at=$(date +%s%N); sleep 0.3; echo $at > {}/$INSTANCE_GUID; exit", directory.display());
     let mut lrp = serving(1);
     lrp["action"] = script(&format!("trap '{trap}' TERM; python3 -m http.server $CAPSTAN_PORT_8080 & wait"));
     (lrp["health"], lrp["stop"]) = (json!({ "tcp": 8080 }), json!({ "after": "2s" }));
     call(&mut cluster, "PUT", &format!("/cluster/v1/lrps/{GUID}"), &lrp, 202).await;
     let signalled_at = |guid: &str| -> i64 {
-        fs::read_to_string(folder.join(guid)).expect("it has ended by itself").trim().parse().unwrap()
+        fs::read_to_string(directory.join(guid)).expect("it has ended by itself").trim().parse().unwrap()
     };
 
     let old = running(&mut cluster, 1, |_| true).await.remove(0);

@@ -30,7 +30,11 @@ async fn change(http: SocketAddr, count: usize, changed: Arc<AtomicUsize>) {
     for number in 1..=count {
         let body = json!({ "annotation": number.to_string() }).to_string();
         let begun = Instant::now();
-        while !wire.call("PUT", &path, &[], body.as_bytes()).await.is_ok_and(|answer| answer.status == 204) {
+        while !wire
+            .call("PUT", &path, &[], body.as_bytes())
+            .await
+            .is_ok_and(|response| response.status == 204)
+        {
             assert!(begun.elapsed() < PATIENCE, "no change succeeds any more");
             sleep(RETRY_EVERY).await;
         }

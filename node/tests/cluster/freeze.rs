@@ -84,13 +84,13 @@ async fn the_newest_version_is_frozen() {
     let target = compat::stored(versions::NEWEST);
     assert!(!target.exists(), "{} exists: delete it only if no release had this version", target.display());
     let mut cluster = found().await;
-    let folder = cluster.directory.path().to_owned();
+    let directory = cluster.directory.path().to_owned();
     let left = a_member_joins_and_leaves(&mut cluster).await;
     let worker = cluster.place_worker("");
     cluster.nodes.retain(|node| node.id != left);
     machines::worker_joins(&mut cluster, worker).await;
 
-    let admin = Caller::of(&folder, cluster.node(1).http);
+    let admin = Caller::of(&directory, cluster.node(1).http);
     let at_node_2 = Caller { http: cluster.node(2).http, ..admin.clone() };
     let user = User::of(&cluster.addresses(&[1, 3])).with_token(&admin.token);
     let ann = content::rules(&admin).await;
@@ -126,13 +126,13 @@ async fn the_newest_version_is_frozen() {
     let requests =
         [&[approved, failed, bound, complete, shared, of_project][..], &waiting, &pipelines].concat();
     let answers = answers(&admin, &outputs, &requests).await;
-    let backup = folder.join("restored/cluster.backup");
-    fs::create_dir(folder.join("restored")).unwrap();
+    let backup = directory.join("restored/cluster.backup");
+    fs::create_dir(directory.join("restored")).unwrap();
     let backup = backup.to_str().expect("a temporary path is a text");
     user.done(&["backup", "save", backup]).await;
     stop(&mut cluster, &admin).await;
     restore(&mut cluster, backup).await;
-    write(&target, &folder, &answers);
+    write(&target, &directory, &answers);
     cluster.end().await;
 }
 
@@ -140,16 +140,16 @@ async fn the_newest_version_is_frozen() {
 /// newest version.
 async fn found() -> Cluster {
     let mut cluster = Cluster::place(3).await;
-    let folder = cluster.directory.path().to_owned();
-    compat::unpack(1, &folder);
-    let program = under_another_host_name(&folder);
+    let directory = cluster.directory.path().to_owned();
+    compat::unpack(1, &directory);
+    let program = under_another_host_name(&directory);
     for node in &mut cluster.nodes {
-        fs::remove_dir_all(folder.join(format!("node-{}/data", node.id))).unwrap();
+        fs::remove_dir_all(directory.join(format!("node-{}/data", node.id))).unwrap();
         node.program.clone_from(&program);
     }
     // The node replaces this file by one with an admin token.
-    let wanted = folder.join("node-1/data/admin-token.wanted");
-    fs::create_dir(folder.join("node-1/data")).unwrap();
+    let wanted = directory.join("node-1/data/admin-token.wanted");
+    fs::create_dir(directory.join("node-1/data")).unwrap();
     fs::write(&wanted, "").unwrap();
     compat::configure_all(&mut cluster);
     cluster.node(3).start_guardian().await;
@@ -162,8 +162,8 @@ async fn found() -> Cluster {
 
 /// A program that runs nodes in a namespace with another host name. RocksDB writes the name of the host into
 /// its files.
-fn under_another_host_name(folder: &Path) -> PathBuf {
-    let path = folder.join("capstan");
+fn under_another_host_name(directory: &Path) -> PathBuf {
+    let path = directory.join("capstan");
     let program = harness::program();
     let text = format!(
         "#!/bin/sh\nexec unshare --uts sh -c 'hostname capstan && exec \"$0\" \"$@\"' '{}' \"$@\"\n",
@@ -210,13 +210,13 @@ async fn stop(cluster: &mut Cluster, admin: &Caller) {
 
 /// Founds another cluster from a backup, and stops it before its release.
 async fn restore(cluster: &mut Cluster, backup: &str) {
-    let folder = cluster.directory.path().to_owned();
+    let directory = cluster.directory.path().to_owned();
     // The addresses of the killed node are free.
     let node = cluster.node(2);
-    node.data = folder.join("restored/data");
+    node.data = directory.join("restored/data");
     node.configure_alone();
     node.start_with(&["--restore", backup]);
-    Caller::of(&folder, node.http).sees_a_held_cluster().await;
+    Caller::of(&directory, node.http).sees_a_held_cluster().await;
     node.stop().await;
 }
 
@@ -284,14 +284,14 @@ fn retain(value: &mut Value, is_kept: &dyn Fn(&str) -> bool) {
     }
 }
 
-fn write(target: &Path, folder: &Path, answers: &[Recorded]) {
+fn write(target: &Path, directory: &Path, responses: &[Recorded]) {
     const STORED: [&str; 5] = ["node-1", "node-2", "node-3", compat::WORKER, "restored"];
     let without_processes = |option: &str| OF_PROCESSES.map(|name| format!("--{option}={name}"));
 
     let mut grep = Command::new("grep");
     grep.args(["--recursive", "--files-with-matches", "--fixed-strings"])
         .args(without_processes("exclude-dir"));
-    let found = grep.arg(folder).args(STORED).current_dir(folder).output().unwrap();
+    let found = grep.arg(directory).args(STORED).current_dir(directory).output().unwrap();
     let found = String::from_utf8_lossy(&found.stdout);
     assert!(found.is_empty(), "these files name a folder of this machine:\n{found}");
 
@@ -299,10 +299,11 @@ fn write(target: &Path, folder: &Path, answers: &[Recorded]) {
     let mut tar = Command::new("tar");
     tar.args(["--create", "--xz", "--sort=name", "--owner=0", "--group=0", "--numeric-owner"]);
     tar.args(without_processes("exclude")).env("XZ_OPT", "-9");
-    tar.arg("--file").arg(target.join("nodes.tar.xz")).arg("--directory").arg(folder).args(STORED);
+    tar.arg("--file").arg(target.join("nodes.tar.xz")).arg("--directory").arg(directory).args(STORED);
     assert!(tar.status().unwrap().success(), "tar cannot pack the data: is xz-utils installed?");
 
-    let lines: Vec<String> = answers.iter().map(|answer| serde_json::to_string(answer).unwrap()).collect();
+    let lines: Vec<String> =
+        responses.iter().map(|response| serde_json::to_string(response).unwrap()).collect();
     fs::write(target.join("answers.json"), format!("[\n{}\n]\n", lines.join(",\n"))).unwrap();
-    println!("wrote {} answers and the data to {}", answers.len(), target.display());
+    println!("wrote {} answers and the data to {}", responses.len(), target.display());
 }

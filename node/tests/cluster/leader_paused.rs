@@ -15,7 +15,7 @@ async fn a_leader_that_was_paused_answers_no_stale_read() {
     let rounds = Rounds::or(3);
     let mut cluster = Cluster::start().await;
     let mut pauses = Vec::new();
-    let mut answers = 0;
+    let mut responses = 0;
     let mut refusals = 0;
     for round in 1..=rounds.count {
         let leader = cluster.leader().await;
@@ -42,22 +42,22 @@ async fn a_leader_that_was_paused_answers_no_stale_read() {
             reads.spawn(async move { wire.call("GET", "/cluster/v1/variables/a", &[], b"").await });
         }
         while let Some(read) = reads.join_next().await {
-            let answer = read.unwrap().unwrap();
-            match answer.status {
+            let response = read.unwrap().unwrap();
+            match response.status {
                 200 => {
-                    assert_eq!(answer.text(), value, "stale, round {round}");
-                    answers += 1;
+                    assert_eq!(response.text(), value, "stale, round {round}");
+                    responses += 1;
                 }
                 503 => refusals += 1,
-                _ => panic!("{answer:?}"),
+                _ => panic!("{response:?}"),
             }
         }
         cluster.all_ready().await;
     }
-    assert!(answers > 0, "no read was answered at all");
+    assert!(responses > 0, "no read was answered at all");
     let pauses = Spread::of(pauses);
     println!(
-        "paused leaders: write elsewhere succeeded after {pauses}; reads at the old leader: {answers} answers, none stale, \
+        "paused leaders: write elsewhere succeeded after {pauses}; reads at the old leader: {responses} answers, none stale, \
          {refusals} refused"
     );
     cluster.end().await;
@@ -68,8 +68,8 @@ async fn put(cluster: &Cluster, node: u64, value: &str) {
     let address = cluster.nodes.iter().find(|known| known.id == node).expect("there are three nodes").http;
     let mut wire = Wire::to(address);
     crate::harness::until("a write", async || {
-        let answer = wire.call("PUT", "/cluster/v1/variables/a", &[], value.as_bytes()).await;
-        answer.is_ok_and(|answer| matches!(answer.status, 200 | 201)).then_some(())
+        let response = wire.call("PUT", "/cluster/v1/variables/a", &[], value.as_bytes()).await;
+        response.is_ok_and(|response| matches!(response.status, 200 | 201)).then_some(())
     })
     .await;
 }

@@ -75,8 +75,8 @@ async fn the_node_that_is_left_continues_after_its_operator_has_typed_the_number
     node.start();
     let mut wire = Wire::to(node.http);
     until("a write to succeed", async || {
-        let answer = wire.call("PUT", "/cluster/v1/variables/b", &[], b"after").await.ok()?;
-        matches!(answer.status, 200 | 201).then_some(())
+        let response = wire.call("PUT", "/cluster/v1/variables/b", &[], b"after").await.ok()?;
+        matches!(response.status, 200 | 201).then_some(())
     })
     .await;
     node.ready().await;
@@ -103,9 +103,9 @@ async fn lost_writes(node: SocketAddr, writes: &[Acknowledged], last: u64) -> Ve
     let mut wire = Wire::to(node);
     let mut lost = Vec::new();
     for writer in 0..WRITERS {
-        let answer = wire.call("GET", &writers::path(writer), &[], b"").await.unwrap();
+        let response = wire.call("GET", &writers::path(writer), &[], b"").await.unwrap();
         // The first write of a variable may be lost too.
-        let newest = if answer.status == 404 { 0 } else { answer.revision() };
+        let newest = if response.status == 404 { 0 } else { response.revision() };
         for write in writes.iter().filter(|write| write.writer == writer) {
             let is_kept = write.revision <= newest;
             // A response may show a later entry than that of its write.
@@ -113,7 +113,7 @@ async fn lost_writes(node: SocketAddr, writes: &[Acknowledged], last: u64) -> Ve
                 assert!(is_kept, "the node has all entries up to {last}: {write:?}");
             }
             if write.revision == newest {
-                assert_eq!(answer.text(), write.value(), "{write:?}");
+                assert_eq!(response.text(), write.value(), "{write:?}");
             }
             if !is_kept {
                 lost.push(*write);

@@ -14,10 +14,10 @@ use crate::harness::{
 };
 
 /// An LRP that writes line N when the file `go-N` appears.
-fn writing(folder: &Path) -> Value {
+fn writing(directory: &Path) -> Value {
     let text = format!(
         "i=0; while :; do i=$((i+1)); while [ ! -e {}/go-$i ]; do sleep 0.05; done; echo line $i; done",
-        folder.display()
+        directory.display()
     );
     let mut lrp = serving(1);
     lrp["action"] = script(&text);
@@ -88,9 +88,9 @@ some-app  tests   2 of 2   -        64 MiB  preloaded:host
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_output_of_an_instance_is_followed_through_another_node() {
     let mut cluster = Cluster::start().await;
-    let folder = cluster.directory.path().to_owned();
-    let go = |line: u32| fs::write(folder.join(format!("go-{line}")), "").unwrap();
-    desire(&mut cluster, &writing(&folder)).await;
+    let directory = cluster.directory.path().to_owned();
+    let go = |line: u32| fs::write(directory.join(format!("go-{line}")), "").unwrap();
+    desire(&mut cluster, &writing(&directory)).await;
     let instance = running(&mut cluster, 1, |_| true).await.remove(0);
     let other = cluster.others(node_of(&instance))[0];
     let user = User::of(&cluster.addresses(&[other]));
@@ -272,11 +272,11 @@ async fn callers_need_the_password() {
     // A browser sends the password once, and then a cookie.
     let mut wire = Wire::to(cluster.node(1).http);
     let basic = [("Authorization", "Basic b3BlcmF0b3I6cGFzczp3b3Jk")];
-    let answer = wire.call("POST", "/v1/auth_cookie", &basic, b"").await.unwrap();
-    let cookie = answer.header("set-cookie").expect("a cookie").split(';').next().unwrap().to_owned();
+    let response = wire.call("POST", "/v1/auth_cookie", &basic, b"").await.unwrap();
+    let cookie = response.header("set-cookie").expect("a cookie").split(';').next().unwrap().to_owned();
     for (headers, status) in [(&[("Cookie", &*cookie)][..], 200), (&basic, 200), (&[], 401)] {
-        let answer = Wire::to(cluster.node(3).http).call("GET", "/v1/domains", headers, b"").await.unwrap();
-        assert_eq!(answer.status, status, "{headers:?}");
+        let response = Wire::to(cluster.node(3).http).call("GET", "/v1/domains", headers, b"").await.unwrap();
+        assert_eq!(response.status, status, "{headers:?}");
     }
 
     // Jobs call with the password in the configuration of their node.

@@ -14,9 +14,9 @@ use crate::harness::{
 };
 
 async fn page(node: &Node) -> String {
-    let answer = Wire::to(node.http).call("GET", "/metrics", &[], b"").await.unwrap();
-    assert_eq!(answer.status, 200);
-    answer.text()
+    let response = Wire::to(node.http).call("GET", "/metrics", &[], b"").await.unwrap();
+    assert_eq!(response.status, 200);
+    response.text()
 }
 
 /// The value of a metric on the page of a node; `None` if the page does not have it.

@@ -26,7 +26,7 @@ use serde_json::Value;
 use crate::harness::{program, until, wire::Wire, without_settings};
 
 /// The variable that passes the directory for the machines to the process that makes them.
-const FOLDER: &str = "MACHINES_OF_TEST";
+const DIRECTORY: &str = "MACHINES_OF_TEST";
 const TEST: &str =
     "cluster::machines::three_commands_on_three_empty_machines_make_a_cluster_that_nobody_can_read";
 /// The last line of that process.
@@ -37,29 +37,29 @@ const EXPOSED: &str = "marked-exposed-4711";
 
 #[test]
 fn three_commands_on_three_empty_machines_make_a_cluster_that_nobody_can_read() {
-    if let Some(folder) = env::var_os(FOLDER) {
+    if let Some(directory) = env::var_os(DIRECTORY) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        return runtime.block_on(in_new_namespaces(Path::new(&folder)));
+        return runtime.block_on(in_new_namespaces(Path::new(&directory)));
     }
     let unshare = ["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"];
     if !require(Right::Namespaces) || !require_programs(&["unshare", "ip", "script"]) {
         return;
     }
-    let folder = shared_tempdir();
+    let directory = shared_tempdir();
     let mut again = without_settings(Path::new("unshare"));
     again.args(unshare).arg(env::current_exe().unwrap()).args(["--exact", TEST, "--nocapture"]);
     again.env("CAPSTAN_BIN", program());
-    let output = again.env(FOLDER, folder.path()).output().unwrap();
+    let output = again.env(DIRECTORY, directory.path()).output().unwrap();
     let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     println!("{said}");
     assert!(output.status.success() && said.contains(DONE), "see above");
 }
 
 #[expect(clippy::zombie_processes, reason = "the machines end with their namespace")]
-async fn in_new_namespaces(folder: &Path) {
+async fn in_new_namespaces(directory: &Path) {
     connect_machines();
     let capture = Capture::start();
-    let machines = [1, 2, 3].map(|number| Machine::new(number, folder));
+    let machines = [1, 2, 3].map(|number| Machine::new(number, directory));
     let [first, second, third] = &machines;
 
     // One command on each machine. The first one prints the others on its terminal.
@@ -131,9 +131,9 @@ struct Machine {
 }
 
 impl Machine {
-    fn new(number: u64, folder: &Path) -> Self {
+    fn new(number: u64, directory: &Path) -> Self {
         let name = format!("m{number}");
-        let (data, terminal) = (folder.join(&name), folder.join(format!("{name}.terminal")));
+        let (data, terminal) = (directory.join(&name), directory.join(format!("{name}.terminal")));
         Self { name, data, terminal }
     }
 

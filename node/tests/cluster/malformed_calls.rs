@@ -9,12 +9,12 @@ use tokio::time::{Instant, timeout};
 use crate::harness::{Cluster, wire::Wire, writers::Writers};
 
 /// The time limit for a response, or for the end of a connection without one.
-const ANSWER_MAX: Duration = Duration::from_secs(30);
+const RESPONSE_MAX: Duration = Duration::from_secs(30);
 /// The number of connections that send nothing.
 const IDLE: usize = 1_000;
 /// The time limit of the server for the head of a call, and the time between its checks.
 const HEAD_MAX: Duration = Duration::from_secs(10);
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 const VARIABLE: &str = "/cluster/v1/variables/a";
 const REQUESTS: &str = "/api/v1/requests";
@@ -283,29 +283,29 @@ async fn idle_and_slow_connections_delay_no_other_caller() {
     // A further letter now and then does not extend the limit.
     let closed_after = loop {
         let sent = slow.send(b"X").await;
-        let answer = timeout(Duration::from_millis(500), slow.answer(false)).await;
-        if sent.is_err() || matches!(answer, Ok(Err(_))) {
+        let response = timeout(Duration::from_millis(500), slow.answer(false)).await;
+        if sent.is_err() || matches!(response, Ok(Err(_))) {
             break begun.elapsed();
         }
-        assert!(answer.is_err(), "half a call was answered: {answer:?}");
-        assert!(begun.elapsed() < ANSWER_MAX, "the server still waits for the rest of the head");
+        assert!(response.is_err(), "half a call was answered: {response:?}");
+        assert!(begun.elapsed() < RESPONSE_MAX, "the server still waits for the rest of the head");
     };
     assert!(closed_after >= HEAD_MAX, "closed after {closed_after:?}");
     let summary = writers.stop_and_verify().await;
     println!(
         "{IDLE} idle connections to one node: {summary}; a head letter by letter: closed after {closed_after:.1?}, bound {:?}",
-        HEAD_MAX + LOOK_EVERY
+        HEAD_MAX + POLL_INTERVAL
     );
     for wire in &mut idle {
-        let answer = wire.call("GET", "/health", &[], b"").await.unwrap();
-        assert_eq!(answer.status, 200);
+        let response = wire.call("GET", "/health", &[], b"").await.unwrap();
+        assert_eq!(response.status, 200);
     }
     cluster.end().await;
 }
 
 async fn put_variable(cluster: &mut Cluster) {
-    let answer = Wire::to(cluster.node(1).http).call("PUT", VARIABLE, &[], b"value").await.unwrap();
-    assert!(matches!(answer.status, 200 | 201), "{answer:?}");
+    let response = Wire::to(cluster.node(1).http).call("PUT", VARIABLE, &[], b"value").await.unwrap();
+    assert!(matches!(response.status, 200 | 201), "{response:?}");
 }
 
 /// Sends bytes on a new connection, and returns status and body, or [`CLOSED`].
@@ -313,8 +313,8 @@ async fn answer_to(cluster: &mut Cluster, node: u64, bytes: &[u8]) -> (u16, Stri
     let mut wire = Wire::to(cluster.node(node).http);
     // The server may respond and close before it has read everything.
     let _ = wire.send(bytes).await;
-    match timeout(ANSWER_MAX, wire.answer(false)).await.expect("an answer, or the end of the connection") {
-        Ok(answer) => (answer.status, answer.text()),
+    match timeout(RESPONSE_MAX, wire.answer(false)).await.expect("an answer, or the end of the connection") {
+        Ok(response) => (response.status, response.text()),
         Err(_) => (CLOSED, String::new()),
     }
 }

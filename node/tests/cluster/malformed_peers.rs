@@ -98,9 +98,9 @@ async fn malformed_and_foreign_peers_are_refused_and_do_no_harm() {
     ];
     println!("{:<50} | came back", "sent to the peer port");
     for (what, bytes, expected) in cases {
-        let answer = answer_to(&cluster, &bytes).await;
-        println!("{what:<50} | {}", if answer.is_empty() { "closed" } else { &answer });
-        assert!(answer.contains(expected), "{what}: {answer:?} says nothing of {expected:?}");
+        let response = answer_to(&cluster, &bytes).await;
+        println!("{what:<50} | {}", if response.is_empty() { "closed" } else { &response });
+        assert!(response.contains(expected), "{what}: {response:?} says nothing of {expected:?}");
     }
     writers.progress(200).await;
     writers.stop_and_verify().await;
@@ -118,10 +118,10 @@ async fn answer_to(cluster: &Cluster, bytes: &[u8]) -> String {
     let mut socket = TcpStream::connect(cluster.nodes[0].peer).await.unwrap();
     // The node may close before it has read everything.
     let _ = socket.write_all(bytes).await;
-    let mut answer = Vec::new();
-    let end = timeout(CLOSED_WITHIN, socket.read_to_end(&mut answer)).await;
+    let mut response = Vec::new();
+    let end = timeout(CLOSED_WITHIN, socket.read_to_end(&mut response)).await;
     // If the node left bytes unread, the end looks like a reset.
     assert!(end.is_ok(), "the connection is still open");
     // The reason follows after the header, the version, the kind and its length.
-    String::from_utf8_lossy(answer.get(11..).unwrap_or_default()).into_owned()
+    String::from_utf8_lossy(response.get(11..).unwrap_or_default()).into_owned()
 }

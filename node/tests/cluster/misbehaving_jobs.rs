@@ -137,10 +137,11 @@ async fn run(cluster: &mut Cluster, number: usize, case: &Case) -> JobLogEntry {
 
 /// Whether the job of this request has created its file.
 fn is_ready(cluster: &Cluster, request: &str) -> bool {
-    let folders =
+    let directories =
         cluster.nodes.iter().filter_map(|node| fs::read_dir(node.work_directory().join("jobs")).ok());
-    folders.flatten().flatten().any(|folder| {
-        folder.file_name().to_string_lossy().starts_with(request) && folder.path().join("ready").exists()
+    directories.flatten().flatten().any(|directory| {
+        directory.file_name().to_string_lossy().starts_with(request)
+            && directory.path().join("ready").exists()
     })
 }
 

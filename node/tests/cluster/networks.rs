@@ -45,8 +45,8 @@ struct Me {
 async fn ask(lrp: &ActualLrp) -> Me {
     let address = format!("{}:{}", lrp.address, lrp.ports[0].host_port).parse().unwrap();
     until("an instance's answer", async || {
-        let answer = Wire::to(address).call("GET", "/me", &[], b"").await.ok()?;
-        let text = answer.text();
+        let response = Wire::to(address).call("GET", "/me", &[], b"").await.ok()?;
+        let text = response.text();
         let mut words = text.split_ascii_whitespace();
         let [pid, port, network] = [words.next()?, words.next()?, words.next()?];
         Some(Me { pid: pid.parse().ok()?, port: port.parse().ok()?, network: network.to_owned() })
@@ -144,6 +144,6 @@ async fn instances_on_one_cell_listen_on_host_ports_in_the_network_of_the_machin
 /// The cell in the API.
 async fn show(cluster: &mut Cluster, cell: &str) -> Value {
     let path = format!("/cluster/v1/cells/{cell}");
-    let answer = Wire::to(cluster.running().http).call("GET", &path, &[], b"").await.unwrap();
-    serde_json::from_slice(&answer.body).unwrap()
+    let response = Wire::to(cluster.running().http).call("GET", &path, &[], b"").await.unwrap();
+    serde_json::from_slice(&response.body).unwrap()
 }

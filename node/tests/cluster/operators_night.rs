@@ -41,8 +41,8 @@ async fn slow_an_operators_night_ends_with_a_healthy_cluster() {
     is_healthy(&cluster).await;
 
     // Node 3 reads the new certificate within a minute. Meanwhile the test continues.
-    let folder = cluster.directory.path().to_owned();
-    let [certificate, key] = ["tls.pem", "tls.key"].map(|name| folder.join(name).display().to_string());
+    let directory = cluster.directory.path().to_owned();
+    let [certificate, key] = ["tls.pem", "tls.key"].map(|name| directory.join(name).display().to_string());
     let pair = KeyPair::generate().unwrap();
     fs::write(&key, pair.serialize_pem()).unwrap();
     fs::write(&certificate, signed(&pair, 3 * DAY)).unwrap();
@@ -72,7 +72,7 @@ async fn slow_an_operators_night_ends_with_a_healthy_cluster() {
 
     cluster.node(2).destroy().await;
     let next = next_after(&cluster, "silent_node", "node n2").await;
-    let printed = capstan(&cluster, between(&next, "if its disk is lost: ", "\n"), &folder).await;
+    let printed = capstan(&cluster, between(&next, "if its disk is lost: ", "\n"), &directory).await;
     assert_eq!(cluster.join_with(between(&printed, "--join ", " ")).await, 4);
     cluster.nodes.retain(|node| node.id != 2);
     cluster.voters_are(&[1, 3, 4]).await;

@@ -115,11 +115,11 @@ async fn a_paused_request_stays_paused_after_all_nodes_were_killed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_retry_of_a_failed_request_keeps_its_complete_jobs() {
     let mut cluster = Cluster::start().await;
-    let folder = cluster.directory.path().to_owned();
+    let directory = cluster.directory.path().to_owned();
     let script = |name: &str, text: &str| {
-        let path = folder.join(name);
+        let path = directory.join(name);
         fs::write(&path, text).unwrap();
-        format!("{} {}", path.display(), folder.display())
+        format!("{} {}", path.display(), directory.display())
     };
     let noting = script("note.sh", "echo ran >>\"$1/ran\"\n");
     let needing = script("need.sh", "test -e \"$1/needed\"\n");
@@ -132,7 +132,7 @@ async fn a_retry_of_a_failed_request_keeps_its_complete_jobs() {
     assert_eq!((planned.total_jobs, planned.types["shell-command"]), (6, 2));
     let nothing = client.requests(&Default::default(), ReadOptions::default()).await.unwrap();
     assert_eq!(nothing, [], "a dry run stores nothing");
-    assert!(!folder.join("ran").exists(), "and runs nothing");
+    assert!(!directory.join("ran").exists(), "and runs nothing");
 
     let id = start(&mut cluster, "broken", args).await;
     let early = client.retry_request(&id, Map::new()).await;
@@ -156,10 +156,10 @@ async fn a_retry_of_a_failed_request_keeps_its_complete_jobs() {
         (retry.retry_of.as_deref(), ended(&mut cluster, 3, &retry.id).await.state.as_str()),
         (Some(&*id), "COMPLETE")
     );
-    fs::write(folder.join("needed"), "").unwrap();
+    fs::write(directory.join("needed"), "").unwrap();
     let same = client.retry_request(&id, Map::new()).await.unwrap();
     assert_eq!(ended(&mut cluster, 1, &same.id).await.state, "COMPLETE");
-    assert_eq!(fs::read_to_string(folder.join("ran")).unwrap(), "ran\n", "it ran once");
+    assert_eq!(fs::read_to_string(directory.join("ran")).unwrap(), "ran\n", "it ran once");
     let retried = shown(&mut cluster, 1, &id).await.retried_by;
     assert!(retried.contains(&retry.id) && retried.contains(&same.id), "{retried:?}");
     let over = client.retry_request(&same.id, Map::new()).await.unwrap_err();

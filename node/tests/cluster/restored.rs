@@ -98,10 +98,10 @@ async fn slow_a_restored_cluster_answers_as_the_destroyed_one_and_continues_its_
     let mut cluster = Cluster::start_newest(Plan::default()).await;
     let user = User::of(&cluster.addresses(&[1, 2, 3]));
     let old = fill(&mut cluster, &user).await;
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for path in calls(&old.objects) {
         let answer = answer(cluster.node(1).http, &path).await;
-        answers.push((path, answer));
+        responses.push((path, answer));
     }
     let backup = cluster.directory.path().join("capstan.backup").display().to_string();
     user.done(&["backup", "save", &backup]).await;
@@ -120,7 +120,7 @@ async fn slow_a_restored_cluster_answers_as_the_destroyed_one_and_continues_its_
     node.start_with(&[&["--restore", &backup][..], &cell].concat());
     restored(node, 4).await;
     let (http, client) = (node.http, node.client());
-    answers_as_before(http, &old, &answers).await;
+    answers_as_before(http, &old, &responses).await;
 
     let [once, again, asking] = &old.running;
     in_state(&client, once, "FAIL").await;
@@ -166,12 +166,12 @@ async fn fill(cluster: &mut Cluster, user: &User) -> Old {
     let failed = start(&client, "timed-wait", json!({})).await;
     let mut holds = Vec::new();
     for kind in ["held", "held-again"] {
-        let folder = cluster.directory.path().join(kind);
-        capstan_testing::create_shared_dir(&folder);
+        let directory = cluster.directory.path().join(kind);
+        capstan_testing::create_shared_dir(&directory);
         let hold = cluster.script("hold.sh");
-        let args = format!("{} {}", hold.display(), folder.display());
+        let args = format!("{} {}", hold.display(), directory.display());
         holds.push(start(&client, kind, json!({ "args": args })).await);
-        until("a job to run", async || folder.join("pids").exists().then_some(())).await;
+        until("a job to run", async || directory.join("pids").exists().then_some(())).await;
     }
     let [once, again]: [String; 2] = holds.try_into().expect("two requests");
     let asking = start(&client, "asking", json!({})).await;
@@ -244,12 +244,12 @@ async fn answer(node: SocketAddr, path: &str) -> Value {
 }
 
 /// Waits until a node gives these responses, apart from the differences that a restore makes.
-async fn answers_as_before(node: SocketAddr, old: &Old, answers: &[(String, Value)]) {
+async fn answers_as_before(node: SocketAddr, old: &Old, responses: &[(String, Value)]) {
     let (mut expected, mut others) = (BTreeMap::new(), Vec::new());
     let same = until("the answers of the old cluster", async || {
         let mut found = Vec::new();
         expected.clear();
-        for (path, was) in answers {
+        for (path, was) in responses {
             let mut differences = Vec::new();
             compare(was, &answer(node, path).await, path, &mut differences);
             for difference in differences {
@@ -266,7 +266,7 @@ async fn answers_as_before(node: SocketAddr, old: &Old, answers: &[(String, Valu
     let in_time = timeout(SETTLED_WITHIN, same).await.is_ok();
     let shown = |Difference { at, was, now }: &Difference| format!("{at} was {was}, and is {now}");
     assert!(in_time, "{}", others.iter().map(shown).collect::<Vec<_>>().join("\n"));
-    println!("{} answers are the same after the restore, except for {expected:?}", answers.len());
+    println!("{} answers are the same after the restore, except for {expected:?}", responses.len());
 }
 
 #[derive(Debug)]

@@ -84,9 +84,9 @@ impl Pushing {
         let leader = self.cluster.leader().await;
         let release = self.next_release();
         let user = User::of(&self.cluster.addresses(&self.cluster.others(leader)));
-        let folder = write(&self.cluster, release);
+        let directory = write(&self.cluster, release);
         let begun = Instant::now();
-        let mut command = user.follow(&["spec", "push", folder.to_str().unwrap(), "--yes"]);
+        let mut command = user.follow(&["spec", "push", directory.to_str().unwrap(), "--yes"]);
         command.line().await;
         self.cluster.node(leader).kill();
         let told = until("the end of the push", async || {
@@ -121,33 +121,33 @@ impl Pushing {
         let mut lost = Wire::to(nodes[0]);
         lost.send(call.as_bytes()).await.unwrap();
         self.cluster.node(leader).kill();
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         // The second push repeats an acknowledged one.
         for node in [nodes[1], nodes[0]] {
             let answered = until("the push to be acknowledged", async || {
                 let mut wire = Wire::to(node);
-                let answer = wire.call("PUT", "/cluster/v1/specs", &headers, body.as_bytes()).await.ok()?;
-                assert!(matches!(answer.status, 200 | 503 | 504), "{answer:?} {}", answer.text());
-                (answer.status == 200).then_some(answer)
+                let response = wire.call("PUT", "/cluster/v1/specs", &headers, body.as_bytes()).await.ok()?;
+                assert!(matches!(response.status, 200 | 503 | 504), "{response:?} {}", response.text());
+                (response.status == 200).then_some(response)
             })
             .await;
             let told: Value = serde_json::from_slice(&answered.body).unwrap();
             assert_eq!(told["changed"], true, "{told}");
-            answers.push(told["version"].as_str().unwrap().to_owned());
+            responses.push(told["version"].as_str().unwrap().to_owned());
         }
         let acknowledged = Instant::now();
-        assert_eq!(answers[0], answers[1], "both pushes have the same answer");
+        assert_eq!(responses[0], responses[1], "both pushes have the same answer");
         drop(lost);
-        self.pushed.push(Pushed { release, specs: answers.remove(0), begun, acknowledged });
+        self.pushed.push(Pushed { release, specs: responses.remove(0), begun, acknowledged });
         self.take_over(leader).await;
     }
 
     /// Starts a request that runs until the end through each node, and waits for enough other starts.
     async fn load(&mut self) {
         let last = self.pushed.last().unwrap().specs.clone();
-        let folder = self.cluster.directory.path().to_owned();
+        let directory = self.cluster.directory.path().to_owned();
         let script = self.cluster.script("stay.sh");
-        let hold = format!("{} {}", script.display(), folder.join("done").display());
+        let hold = format!("{} {}", script.display(), directory.join("done").display());
         for node in 1..=3 {
             let create = CreateRequest {
                 kind: "staying".to_owned(),
@@ -304,9 +304,9 @@ async fn ended(cluster: &mut Cluster) -> Vec<ExportedRequest> {
 async fn push_by_command(cluster: &mut Cluster, release: u32) -> Pushed {
     let leader = cluster.leader().await;
     let user = User::of(&cluster.addresses(&cluster.others(leader)[..1]));
-    let folder = write(cluster, release);
+    let directory = write(cluster, release);
     let begun = Instant::now();
-    let told = user.json(&["spec", "push", folder.to_str().unwrap(), "--yes"]).await;
+    let told = user.json(&["spec", "push", directory.to_str().unwrap(), "--yes"]).await;
     let acknowledged = Instant::now();
     assert_eq!(told["changed"], true, "{told}");
     Pushed { release, specs: told["version"].as_str().unwrap().to_owned(), begun, acknowledged }
@@ -321,12 +321,12 @@ async fn current(cluster: &mut Cluster, dead: u64) -> String {
 
 /// Writes the specs of a release to a new directory.
 fn write(cluster: &Cluster, release: u32) -> PathBuf {
-    let folder = cluster.directory.path().join(format!("release-{release}"));
-    fs::create_dir(&folder).unwrap();
+    let directory = cluster.directory.path().join(format!("release-{release}"));
+    fs::create_dir(&directory).unwrap();
     for (path, text) in texts(release) {
-        fs::write(folder.join(path), text).unwrap();
+        fs::write(directory.join(path), text).unwrap();
     }
-    folder
+    directory
 }
 
 /// The specs of a release. Each file needs the other one of the same release.

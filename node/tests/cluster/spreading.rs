@@ -14,10 +14,10 @@ async fn jobs_run_on_the_machines_that_their_labels_choose() {
     {
         user.done(&["node", "label", node, "--name", name, role]).await;
     }
-    let (client, folder) = (cluster.node(1).client(), cluster.directory.path().to_owned());
+    let (client, directory) = (cluster.node(1).client(), cluster.directory.path().to_owned());
     let write = |name: &str, text: &str| {
-        fs::write(folder.join(name), text).unwrap();
-        folder.join(name).to_str().unwrap().to_owned()
+        fs::write(directory.join(name), text).unwrap();
+        directory.join(name).to_str().unwrap().to_owned()
     };
 
     let script = r#"echo "on $CAPSTAN_MACHINE_NAME as $item"; test "$item" != db-3"#;

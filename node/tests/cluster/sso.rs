@@ -59,13 +59,13 @@ async fn users_sign_in_at_two_providers_across_an_outage_and_a_new_key() {
         let failure = async |node: u64| {
             let (mut wire, body) =
                 (Wire::to(cluster.addresses(&[node])[0]), br#"{"issuer":"company","redirect_uri":""}"#);
-            let answer = wire.call("POST", "/cluster/v1/auth/sso", &[], body).await.unwrap();
+            let response = wire.call("POST", "/cluster/v1/auth/sso", &[], body).await.unwrap();
             assert!(
-                answer.status == 503 && answer.text().contains("cannot use the issuer company"),
+                response.status == 503 && response.text().contains("cannot use the issuer company"),
                 "{}",
-                answer.text()
+                response.text()
             );
-            answer.text()
+            response.text()
         };
         let grants = json!([{ "claims": { "groups": "shop" }, "roles": ["reader"] }]);
         let mut issuer = json!({ "issuer": provider.url, "audience": "capstan", "grants": grants });

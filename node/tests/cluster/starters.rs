@@ -109,17 +109,17 @@ async fn start(nodes: &[SocketAddr], home: usize, key: &str, body: &Value) -> St
     loop {
         let node = nodes[at];
         match Wire::to(node).call("POST", "/api/v1/requests", &headers, body.as_bytes()).await {
-            Ok(answer) => match answer.status {
+            Ok(response) => match response.status {
                 201 => {
-                    let told: Value = serde_json::from_slice(&answer.body).unwrap();
+                    let told: Value = serde_json::from_slice(&response.body).unwrap();
                     let id = told["id"].as_str().unwrap().to_owned();
-                    let specs = answer.header("x-capstan-specs").unwrap_or_else(|| panic!("{answer:?}"));
+                    let specs = response.header("x-capstan-specs").unwrap_or_else(|| panic!("{response:?}"));
                     let specs = specs.to_owned();
                     return Started { id, specs, sent, answered: Instant::now(), node, unknown };
                 }
                 429 | 503 => {}
                 504 => unknown += 1,
-                _ => panic!("{key}: {answer:?} {}", answer.text()),
+                _ => panic!("{key}: {response:?} {}", response.text()),
             },
             Err(error) if error.kind() == ErrorKind::ConnectionRefused => {}
             Err(_) => unknown += 1,

@@ -93,9 +93,9 @@ async fn call(
     });
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     net.serve(listener, Arc::new(Stranger { identity, at: cluster.nodes[0].peer }));
-    let answer = net.call(NodeId(1), Channel::Heartbeat, PeerRequest::Members, PATIENCE).await;
+    let response = net.call(NodeId(1), Channel::Heartbeat, PeerRequest::Members, PATIENCE).await;
     net.close();
-    match answer {
+    match response {
         Ok(PeerReply::Members(_)) => Ok(()),
         Ok(other) => panic!("{other:?} is no list of members"),
         Err(error) => Err(error.to_string()),
@@ -129,8 +129,8 @@ pub(crate) async fn are_refused(cluster: &Cluster, removed: &Path) {
             "belongs to cluster",
         ),
     ];
-    for (what, answer, expected) in refused {
-        let reason = answer.expect_err(what);
+    for (what, response, expected) in refused {
+        let reason = response.expect_err(what);
         println!("{what}: {reason}");
         assert!(reason.contains(expected), "{what}: {reason}");
     }

@@ -40,9 +40,9 @@ async fn a_support_bundle_has_none_of_twelve_secrets() {
     let drawn = [of_token, &digits[digits.len() - 32..]];
 
     user.done(&["variable", "put", "a", "planted-variable"]).await;
-    let folder = cluster.directory.path();
+    let directory = cluster.directory.path();
     let file = |name: &str, text: &str| {
-        let path = folder.join(name);
+        let path = directory.join(name);
         fs::write(&path, text).unwrap();
         path.to_str().unwrap().to_owned()
     };
@@ -72,7 +72,7 @@ async fn a_support_bundle_has_none_of_twelve_secrets() {
         until(logged, is_logged).await;
     }
 
-    let bundle = folder.join("support.tar.gz");
+    let bundle = directory.join("support.tar.gz");
     user.done(&["cluster", "bundle", bundle.to_str().unwrap()]).await;
     let unpacked = Command::new("gzip").arg("-dc").arg(&bundle).output().unwrap();
     assert!(unpacked.status.success(), "{unpacked:?}");

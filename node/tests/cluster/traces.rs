@@ -31,8 +31,8 @@ async fn collect(listener: TcpListener, spans: Spans) {
             let sent = &body["resourceSpans"][0]["scopeSpans"][0]["spans"];
             spans.lock().unwrap().extend(sent.as_array().unwrap().iter().cloned());
         }
-        let answer = format!("HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: 2\r\n\r\n{{}}");
-        stream.write_all(answer.as_bytes()).await.unwrap();
+        let response = format!("HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: 2\r\n\r\n{{}}");
+        stream.write_all(response.as_bytes()).await.unwrap();
         status = "200 OK";
     }
 }

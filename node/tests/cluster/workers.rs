@@ -37,9 +37,9 @@ async fn listed_ports(dns: SocketAddr) -> Option<Vec<u16>> {
     let (socket, mut response) = (UdpSocket::bind("127.0.0.1:0").await.unwrap(), [0; 512]);
     socket.send_to(&query.to_vec().unwrap(), dns).await.unwrap();
     let length = timeout(Duration::from_secs(5), socket.recv(&mut response)).await.ok()?.ok()?;
-    let answers = Message::from_vec(&response[..length]).unwrap().answers;
+    let responses = Message::from_vec(&response[..length]).unwrap().answers;
     let port = |data| if let RData::SRV(service) = data { Some(service.port) } else { None };
-    Some(answers.into_iter().filter_map(|record| port(record.data)).collect())
+    Some(responses.into_iter().filter_map(|record| port(record.data)).collect())
 }
 
 /// The TCP ports on which a process listens.

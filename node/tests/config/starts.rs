@@ -56,15 +56,15 @@ fn an_empty_directory_needs_a_way_to_start() {
 #[test]
 fn a_backup_is_restored_only_if_it_is_there() {
     let directory = tempfile::tempdir().unwrap();
-    let folder = directory.path().to_owned();
-    let (data, file) = (folder.join("data"), folder.join("a.backup"));
+    let dir = directory.path().to_owned();
+    let (data, file) = (dir.join("data"), dir.join("a.backup"));
     std::fs::write(&file, "").unwrap();
-    let [data, file, folder] = [&data, &file, &folder].map(|path| path.to_str().unwrap());
+    let [data, file, dir] = [&data, &file, &dir].map(|path| path.to_str().unwrap());
     let load =
         |flags: &[&str]| load_flags(&[&["--data", data, "--address", "10.0.0.11"][..], flags].concat());
-    let config = load(&["--restore", folder, "--until", "2026-12-18T13:05:00+01:00"]).unwrap();
+    let config = load(&["--restore", dir, "--until", "2026-12-18T13:05:00+01:00"]).unwrap();
     let until = Some(Timestamp(1_797_595_500_000_000_000));
-    assert_eq!(config.start, Start::Restore(RestoreSource { from: folder.into(), until }));
+    assert_eq!(config.start, Start::Restore(RestoreSource { from: dir.into(), until }));
     assert_eq!((config.node(), config.founders(), config.host.as_deref()), (None, vec![], Some("10.0.0.11")));
     let cases: [(&[&str], &str); 6] = [
         (&["--restore", "/no/such"], "--restore /no/such: there is no such file or directory"),
@@ -125,8 +125,8 @@ fn every_way_to_start_can_be_checked() {
 #[test]
 fn a_check_reads_what_the_node_would_read() {
     let directory = tempfile::tempdir().unwrap();
-    for folder in ["specs", "jobs", "backups"] {
-        std::fs::create_dir(directory.path().join(folder)).unwrap();
+    for dir in ["specs", "jobs", "backups"] {
+        std::fs::create_dir(directory.path().join(dir)).unwrap();
     }
     std::fs::write(directory.path().join("specs/a.yaml"), "sequences: [").unwrap();
     std::fs::copy("/bin/true", directory.path().join("jobs/noop")).unwrap();

@@ -36,7 +36,7 @@ pub(crate) const FIRST_INCARNATION: Incarnation = Incarnation { node: NodeId(7),
 
 /// The part of a node that runs processes.
 pub(crate) struct World {
-    pub(crate) folder: TempDir,
+    pub(crate) directory: TempDir,
     pub(crate) executor: Arc<HostExecutor>,
     pub(crate) guardian: Pid,
     events: broadcast::Receiver<ExecEvent>,
@@ -93,17 +93,17 @@ impl World {
     }
 
     fn with_guardian(launch: impl FnOnce(&Path) -> Guardian) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let guardian = launch(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let guardian = launch(directory.path());
         let pid = pid_of(guardian.process.as_ref().unwrap());
         let executor = Arc::new(HostExecutor::connect(guardian).unwrap());
         let events = executor.events();
-        Self { folder, executor, guardian: pid, events }
+        Self { directory, executor, guardian: pid, events }
     }
 
     /// A file for tests and jobs to share.
     pub(crate) fn file(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.directory.path().join(name)
     }
 
     /// Starts a try that must not have been started before.

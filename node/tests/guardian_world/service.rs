@@ -33,7 +33,7 @@ pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_capstan");
 pub(crate) const ID: InstanceId = InstanceId(7);
 
 pub(crate) struct Service {
-    folder: TempDir,
+    directory: TempDir,
     /// The path from which the guardian was started, a link at first.
     pub(crate) program: PathBuf,
     pub(crate) guardian: Child,
@@ -65,14 +65,14 @@ impl Service {
 
     /// Returns when the service listens.
     pub(crate) fn start(node_wait: Duration) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let [program, data, notify] = ["capstan", "data", "notify"].map(|name| folder.path().join(name));
+        let directory = tempfile::tempdir().unwrap();
+        let [program, data, notify] = ["capstan", "data", "notify"].map(|name| directory.path().join(name));
         fs::create_dir(&data).unwrap();
         symlink(PROGRAM, &program).unwrap();
         let supervisor = UnixDatagram::bind(&notify).unwrap();
         supervisor.set_read_timeout(Some(PATIENCE)).unwrap();
         let guardian = command(&program, &data, node_wait).env("NOTIFY_SOCKET", &notify).spawn().unwrap();
-        let service = Self { folder, program, guardian, supervisor };
+        let service = Self { directory, program, guardian, supervisor };
         let mut message = [0; 100];
         let length = service.supervisor.recv(&mut message).expect("the service does not start");
         assert_eq!(&message[..length], b"READY=1");
@@ -80,7 +80,7 @@ impl Service {
     }
 
     pub(crate) fn data(&self) -> PathBuf {
-        self.folder.path().join("data")
+        self.directory.path().join("data")
     }
 
     /// A file for tests and processes to share. A process finds it in `../..`.
@@ -94,7 +94,7 @@ impl Service {
 
     /// Puts another program file at the path from which the guardian was started, as a package does.
     pub(crate) fn replace_program(&self, by: &Path) {
-        let next = self.folder.path().join("next");
+        let next = self.directory.path().join("next");
         fs::copy(by, &next).unwrap();
         fs::rename(next, &self.program).unwrap();
     }
@@ -118,7 +118,7 @@ impl Service {
             program: "/bin/sh".to_owned(),
             args: vec!["-c".to_owned(), text.to_owned()],
             env: Vec::new(),
-            folder: self.file("instances").join(ID.to_string()),
+            home: self.file("instances").join(ID.to_string()),
             directory: None,
             user: None,
             open_files: None,
@@ -133,11 +133,11 @@ impl Service {
 
     /// The output of the instance, which [`Service::lines`] reads.
     pub(crate) fn output(&self) -> Destination {
-        Destination { folder: self.file("output"), source: "APP".to_owned(), version: None }
+        Destination { directory: self.file("output"), source: "APP".to_owned(), version: None }
     }
 
     pub(crate) fn lines(&self) -> Vec<String> {
-        let page = read_from(&self.output().folder, Cursor::default(), u64::MAX).unwrap();
+        let page = read_from(&self.output().directory, Cursor::default(), u64::MAX).unwrap();
         page.records.into_iter().map(|record| record.text).collect()
     }
 

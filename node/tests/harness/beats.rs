@@ -35,8 +35,8 @@ impl Beats {
     /// Starts `count` requests through all nodes in turn. Their jobs write a line every `seconds`. Waits for
     /// the first line of each.
     pub(crate) async fn start(cluster: &mut Cluster, seconds: &str, count: usize) -> Self {
-        let folder = cluster.directory.path();
-        let (lines, done) = (folder.join("beats"), folder.join("beats.done"));
+        let directory = cluster.directory.path();
+        let (lines, done) = (directory.join("beats"), directory.join("beats.done"));
         let script = cluster.script("beat.sh");
         let args = format!("{} {} {} {seconds}", script.display(), lines.display(), done.display());
         let args = json!({ "args": args }).as_object().cloned();

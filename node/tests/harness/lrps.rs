@@ -46,9 +46,9 @@ pub(crate) async fn call(
     status: u16,
 ) -> Value {
     let body = serde_json::to_vec(body).unwrap();
-    let answer = Wire::to(cluster.running().http).call(method, path, &[], &body).await.unwrap();
-    assert_eq!(answer.status, status, "{method} {path}: {}", answer.text());
-    serde_json::from_slice(&answer.body).unwrap_or_default()
+    let response = Wire::to(cluster.running().http).call(method, path, &[], &body).await.unwrap();
+    assert_eq!(response.status, status, "{method} {path}: {}", response.text());
+    serde_json::from_slice(&response.body).unwrap_or_default()
 }
 
 /// Desires an LRP.
@@ -79,10 +79,10 @@ pub(crate) async fn actual(cluster: &mut Cluster) -> Vec<ActualLrp> {
 /// As [`actual`], from this node.
 pub(crate) async fn actual_at(http: SocketAddr) -> Vec<ActualLrp> {
     let path = format!("/v1/actual_lrps/{GUID}");
-    let answer = Wire::to(http).call("GET", &path, &[], b"").await;
+    let response = Wire::to(http).call("GET", &path, &[], b"").await;
     // Without a leader there is no response.
-    let Ok(answer) = answer else { return vec![] };
-    if answer.status == 200 { serde_json::from_slice(&answer.body).unwrap() } else { vec![] }
+    let Ok(response) = response else { return vec![] };
+    if response.status == 200 { serde_json::from_slice(&response.body).unwrap() } else { vec![] }
 }
 
 /// Waits until exactly `count` instances run, and all of them are wanted.
@@ -105,8 +105,8 @@ pub(crate) async fn pid(lrp: &ActualLrp) -> i32 {
     assert_eq!(lrp.ports[0].container_port, 8080, "{lrp:?}");
     let address = format!("{}:{}", lrp.address, lrp.ports[0].host_port).parse().unwrap();
     until("an instance's answer", async || {
-        let answer = Wire::to(address).call("GET", "/pid", &[], b"").await.ok()?;
-        answer.text().trim().parse().ok()
+        let response = Wire::to(address).call("GET", "/pid", &[], b"").await.ok()?;
+        response.text().trim().parse().ok()
     })
     .await
 }

@@ -293,7 +293,7 @@ impl Node {
     pub(crate) async fn ready(&mut self) {
         let client = self.client();
         let begun = std::time::Instant::now();
-        while !client.ready().await.is_ok_and(|answer| answer.ready) {
+        while !client.ready().await.is_ok_and(|response| response.ready) {
             assert!(
                 self.is_running(),
                 "node {} has ended instead of becoming ready:\n{}",
@@ -315,8 +315,8 @@ impl Node {
     /// Its own status; `None` without a response.
     pub(crate) async fn status(&self) -> Option<ClusterStatus> {
         let mut wire = Wire::to(self.http);
-        let answer = wire.call("GET", "/cluster/v1/status", &[], b"").await.ok()?;
-        serde_json::from_slice(&answer.body).ok()
+        let response = wire.call("GET", "/cluster/v1/status", &[], b"").await.ok()?;
+        serde_json::from_slice(&response.body).ok()
     }
 
     /// A client that knows only this node.

@@ -15,7 +15,7 @@ use tokio::{
 
 /// The time limit for a response. It is longer than all deadlines of the server, so that a late response does
 /// not count as a lost one.
-const ANSWER_MAX: Duration = Duration::from_secs(10);
+const RESPONSE_MAX: Duration = Duration::from_secs(10);
 
 /// A connection to one node. It is opened when needed, and used again.
 #[derive(Debug)]
@@ -79,16 +79,16 @@ impl Wire {
             call += &format!("{name}: {value}\r\n");
         }
         let call = [call.as_bytes(), b"\r\n", body].concat();
-        let answer = timeout(ANSWER_MAX, async {
+        let response = timeout(RESPONSE_MAX, async {
             self.send(&call).await?;
             self.answer(method == "HEAD").await
         })
         .await
         .unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()));
-        if answer.is_err() {
+        if response.is_err() {
             self.hang_up();
         }
-        answer
+        response
     }
 
     /// Sends any bytes.

@@ -170,9 +170,9 @@ impl Writers {
             for record in &records {
                 // A node responds with 503 while it knows no leader.
                 let read = until("a read", async || {
-                    let answer = wire.call("GET", &record.path, &[], b"").await.unwrap();
-                    assert!(matches!(answer.status, 200 | 503), "{answer:?}");
-                    (answer.status == 200).then_some(answer)
+                    let response = wire.call("GET", &record.path, &[], b"").await.unwrap();
+                    assert!(matches!(response.status, 200 | 503), "{response:?}");
+                    (response.status == 200).then_some(response)
                 });
                 let read = read.await;
                 let found = (read.text(), read.revision());
@@ -263,14 +263,14 @@ impl Writer {
         loop {
             let sent = Instant::now();
             match self.wires[self.at].call("PUT", &self.path, &[header], value.as_bytes()).await {
-                Ok(answer) => match answer.status {
+                Ok(response) => match response.status {
                     200 | 201 => {
-                        let revision = answer.revision();
+                        let revision = response.revision();
                         self.shared.acknowledged.lock().unwrap().push(Acknowledged {
                             writer: self.number,
                             number: self.revisions.len(),
                             revision,
-                            index: (!may_have_happened).then(|| answer.index()),
+                            index: (!may_have_happened).then(|| response.index()),
                             sent,
                             answered: Instant::now(),
                             at: SystemTime::now(),
@@ -282,14 +282,14 @@ impl Writer {
                             assert_eq!(
                                 found.text(),
                                 value,
-                                "refused, but the value is not there: {answer:?}"
+                                "refused, but the value is not there: {response:?}"
                             );
                             return found.revision();
                         }
                     }
                     429 | 503 | 507 => {}
                     504 => may_have_happened = true,
-                    _ => panic!("writer {}, {header:?}: {answer:?} {}", self.number, answer.text()),
+                    _ => panic!("writer {}, {header:?}: {response:?} {}", self.number, response.text()),
                 },
                 Err(error) if error.kind() == ErrorKind::ConnectionRefused => {}
                 Err(_) => may_have_happened = true,
@@ -302,7 +302,7 @@ impl Writer {
 
     /// The present value; `None` if this node cannot read it.
     async fn read(&mut self) -> Option<Answer> {
-        let answer = self.wires[self.at].call("GET", &self.path, &[], b"").await.ok()?;
-        (answer.status == 200).then_some(answer)
+        let response = self.wires[self.at].call("GET", &self.path, &[], b"").await.ok()?;
+        (response.status == 200).then_some(response)
     }
 }

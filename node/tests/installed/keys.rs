@@ -44,7 +44,8 @@ fn every_key_has_a_row() {
 #[test]
 fn every_example_has_a_row() {
     let top = checkout().join("examples");
-    let files = fs::read_dir(&top).unwrap().flat_map(|folder| fs::read_dir(folder.unwrap().path())).flatten();
+    let files =
+        fs::read_dir(&top).unwrap().flat_map(|directory| fs::read_dir(directory.unwrap().path())).flatten();
     let paths = files.map(|file| file.unwrap().path().strip_prefix(&top).unwrap().display().to_string());
     let examples: BTreeSet<_> = paths.filter(|path| path.ends_with(".yaml")).collect();
     let rows = Table::Examples.rows().into_iter().map(|row| row.name).filter(|name| name.ends_with(".yaml"));

@@ -37,14 +37,14 @@ impl Script {
     pub(super) fn of_row(row: &Row, place: Place) -> Self {
         let id = row.id(place);
         let directory = format!("{SHARED}/{id}");
-        let (folder, commands) = match (row.table, row.needs_image && !place.has_image) {
+        let (dir, commands) = match (row.table, row.needs_image && !place.has_image) {
             (Table::Steps, false) => (SPECS, format!("{}\nshow_request_in_previous_cli", row.script)),
             (Table::Steps, true) => (&*directory, r#"fails image capstan spec lint "$FILE""#.into()),
             (Table::Manifests, false) => (&*directory, format!("{}\nend_process", row.script)),
             (Table::Manifests, true) => (&*directory, "fails image apply".into()),
             (Table::Examples, _) => (&*directory, row.script.clone()),
         };
-        let file = format!("{folder}/{id}.yaml");
+        let file = format!("{dir}/{id}.yaml");
         let mut variables = row.variables(place);
         variables.extend([("FILE", file.clone()), ("DIR", directory)]);
         Self { name: id, commands, variables, document: Some((file, row.document(place))) }

@@ -29,7 +29,7 @@ fn spec(world: &World, number: u32, text: &str) -> InstanceSpec {
         program: "/bin/sh".to_owned(),
         args: vec!["-c".to_owned(), text.to_owned()],
         env: Vec::new(),
-        folder: world.file("instances").join(ID.to_string()),
+        home: world.file("instances").join(ID.to_string()),
         directory: None,
         user: None,
         open_files: None,
@@ -105,7 +105,7 @@ async fn ending_one_instance_spares_another_and_jobs() {
     let text = "(setsid sleep 1000 &); echo $$ > ../../other; sleep 1000";
     let other_spec = InstanceSpec {
         process: InstanceProcess { instance: other, number: 1 },
-        folder: machine.world.file("instances").join(other.to_string()),
+        home: machine.world.file("instances").join(other.to_string()),
         ..spec(&machine.world, 1, text)
     };
     let end = instances.start(other_spec).await.unwrap().end;

@@ -157,12 +157,12 @@ impl Machine {
     /// The lines of its output, as `SOURCE TEXT`. Stops the guardian first, which then writes the rest.
     pub(crate) async fn output(self) -> Vec<String> {
         self.world.executor.shut_down().await.unwrap();
-        let records = read_from(&output_folder(&self.world), Cursor::default(), u64::MAX).unwrap().records;
+        let records = read_from(&output_directory(&self.world), Cursor::default(), u64::MAX).unwrap().records;
         records.into_iter().map(|record| format!("{} {}", record.source, record.text)).collect()
     }
 }
 
-pub(crate) fn output_folder(world: &World) -> PathBuf {
+pub(crate) fn output_directory(world: &World) -> PathBuf {
     world.file("outputs").join(output_name("some-app", 3))
 }
 
@@ -172,14 +172,14 @@ fn host_ports() -> HostPorts {
 }
 
 fn cell(world: &World, given: &Given) -> Arc<HostCell> {
-    let folders = CellDirectories {
+    let directories = CellDirectories {
         instances: world.file("instances"),
         outputs: world.file("outputs"),
         downloads: world.file("downloads"),
     };
     let user = WorkUser { guardian: world.executor.instances(), name: None };
     let volumes = Volumes { directory: world.file("volumes"), allowed: vec![], user };
-    Arc::new(HostCell::new(world.executor.instances(), folders, true, given.networks, volumes, None))
+    Arc::new(HostCell::new(world.executor.instances(), directories, true, given.networks, volumes, None))
 }
 
 /// The real driver for the instance.

@@ -74,8 +74,8 @@ fn network_of(process: &str) -> String {
 
 /// Waits until an instance serves, and returns its process.
 async fn up(machine: &Machine) -> Pid {
-    let folder = machine.world.file("instances").join(crate::instances::machine::ID.to_string());
-    crate::guardian_world::pid_in(&folder.join("up")).await
+    let directory = machine.world.file("instances").join(crate::instances::machine::ID.to_string());
+    crate::guardian_world::pid_in(&directory.join("up")).await
 }
 
 fn children(parent: Pid) -> Vec<Pid> {
@@ -105,9 +105,9 @@ fn ask(address: SocketAddr, question: &str) -> std::io::Result<String> {
     let mut caller = TcpStream::connect(address)?;
     caller.write_all(question.as_bytes())?;
     caller.shutdown(std::net::Shutdown::Write)?;
-    let mut answer = String::new();
-    caller.read_to_string(&mut answer)?;
-    Ok(answer)
+    let mut response = String::new();
+    caller.read_to_string(&mut response)?;
+    Ok(response)
 }
 
 /// The address under which the instance saw its last caller.

@@ -263,10 +263,10 @@ async fn output_is_followed_while_it_is_written() {
     let text = "echo first; while ! [ -e ../../go ]; do sleep 0.01; done; echo second; sleep 1000";
     let mut machine = Machine::new(unwatched(script(text))).await;
     machine.running().await;
-    let folder = crate::instances::machine::output_folder(&machine.world);
+    let directory = crate::instances::machine::output_directory(&machine.world);
     let read = || {
         let records =
-            capstan_guardian::output::read_from(&folder, Default::default(), u64::MAX).unwrap().records;
+            capstan_guardian::output::read_from(&directory, Default::default(), u64::MAX).unwrap().records;
         records.last().map(|record| record.text.clone())
     };
     until("the first line", || read().as_deref() == Some("first")).await;

@@ -44,7 +44,7 @@ pub(crate) async fn serve(archive: Vec<u8>) -> (String, Asked) {
                 connection.read_buf(&mut bytes).await.unwrap();
             }
             let body = bytes[head_end..].to_vec();
-            let answer = if head.starts_with("post") {
+            let response = if head.starts_with("post") {
                 b"HTTP/1.1 201 Created\r\nContent-Length: 0\r\nConnection: close\r\n\r\n".to_vec()
             } else if !head.starts_with("get /archive") {
                 b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\nConnection: close\r\n\r\n".to_vec()
@@ -58,19 +58,19 @@ pub(crate) async fn serve(archive: Vec<u8>) -> (String, Asked) {
                 [head.as_bytes(), &archive].concat()
             };
             noted.lock().unwrap().push((head, body));
-            connection.write_all(&answer).await.unwrap();
+            connection.write_all(&response).await.unwrap();
         }
     });
     (url, asked)
 }
 
 /// An archive with one file.
-pub(crate) fn archive(folder: &Path) -> Vec<u8> {
-    fs::write(folder.join("hello"), "hello from the archive\n").unwrap();
+pub(crate) fn archive(directory: &Path) -> Vec<u8> {
+    fs::write(directory.join("hello"), "hello from the archive\n").unwrap();
     let mut tar = Command::new("tar");
-    tar.arg("-czf").arg(folder.join("a.tgz")).arg("-C").arg(folder).arg("hello");
+    tar.arg("-czf").arg(directory.join("a.tgz")).arg("-C").arg(directory).arg("hello");
     assert!(tar.status().unwrap().success());
-    fs::read(folder.join("a.tgz")).unwrap()
+    fs::read(directory.join("a.tgz")).unwrap()
 }
 
 fn download(from: String, cache_key: &str) -> capstan_model::processes::lrp::action::Action {
@@ -90,8 +90,8 @@ fn serial(actions: impl IntoIterator<Item = capstan_model::processes::lrp::actio
 
 #[tokio::test]
 async fn an_archive_is_fetched_once_and_unpacked_each_time() {
-    let folder = tempfile::tempdir().unwrap();
-    let (url, asked) = serve(archive(folder.path())).await;
+    let directory = tempfile::tempdir().unwrap();
+    let (url, asked) = serve(archive(directory.path())).await;
     let mut world = World::new().await;
     for _ in 0..2 {
         let steps = [download(format!("{url}/archive"), "key"), script("cat app/files/hello; exit 5")];
@@ -104,7 +104,7 @@ async fn an_archive_is_fetched_once_and_unpacked_each_time() {
     assert_eq!(asked.len(), 2);
     assert!(asked[1].0.contains("if-none-match"), "{asked:?}");
     world.executor.shut_down().await.unwrap();
-    let output = crate::instances::machine::output_folder(&world);
+    let output = crate::instances::machine::output_directory(&world);
     let records = capstan_guardian::output::read_from(&output, Default::default(), u64::MAX).unwrap().records;
     let count = |text: &str| records.iter().filter(|record| record.text.starts_with(text)).count();
     assert_eq!(
@@ -131,9 +131,9 @@ async fn a_missing_or_invalid_archive_is_a_failure() {
 
 #[tokio::test]
 async fn an_archive_with_another_checksum_is_neither_unpacked_nor_cached() {
-    let folder = tempfile::tempdir().unwrap();
-    let (url, asked) = serve(archive(folder.path())).await;
-    let sum = Command::new("sha256sum").arg(folder.path().join("a.tgz")).output().unwrap().stdout;
+    let directory = tempfile::tempdir().unwrap();
+    let (url, asked) = serve(archive(directory.path())).await;
+    let sum = Command::new("sha256sum").arg(directory.path().join("a.tgz")).output().unwrap().stdout;
     let right = format!("sha256:{}", String::from_utf8_lossy(&sum[..64]));
     let wrong = format!("sha256:{}", "0".repeat(64));
     let mut world = World::new().await;

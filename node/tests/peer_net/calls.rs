@@ -16,14 +16,14 @@ use capstan_raft_store::peer::{Channel, PeerReply, PeerRequest, PeerService, Sna
 use futures::{StreamExt, stream::FuturesOrdered};
 use tokio::net::TcpListener;
 
-use crate::peer_net::ends::{A, B, End, PATIENCE, is_no_answer, is_unreachable, pair, raft, silent};
+use crate::peer_net::ends::{A, B, End, PATIENCE, is_no_response, is_unreachable, pair, raft, silent};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_are_answered_on_every_channel() {
     let (a, _b) = pair().await;
     for channel in Channel::ALL {
-        let answer = a.net.call(B, channel, PeerRequest::Append("x".into()), PATIENCE).await;
-        assert_eq!(answer, raft(b"x"), "{channel:?}");
+        let response = a.net.call(B, channel, PeerRequest::Append("x".into()), PATIENCE).await;
+        assert_eq!(response, raft(b"x"), "{channel:?}");
     }
 }
 
@@ -34,12 +34,12 @@ async fn raft_calls_arrive_in_the_order_they_were_first_polled() {
     // The other end holds back every third call. This must not delay the later ones.
     let payload = |i: u32| [if i.is_multiple_of(3) { b"h" } else { b"x" }, &i.to_be_bytes()[..]].concat();
     let mut calls: FuturesOrdered<_> = (0..CALLS).map(|i| a.append(B, payload(i))).collect();
-    let answers = tokio::spawn(async move {
-        let mut answers = Vec::new();
-        while let Some(answer) = calls.next().await {
-            answers.push(answer);
+    let responses = tokio::spawn(async move {
+        let mut responses = Vec::new();
+        while let Some(response) = calls.next().await {
+            responses.push(response);
         }
-        answers
+        responses
     });
     for i in 0..CALLS {
         assert_eq!(b.seen.recv().await, Some((A, PeerRequest::Append(payload(i).into()))));
@@ -49,7 +49,7 @@ async fn raft_calls_arrive_in_the_order_they_were_first_polled() {
         }
     }
     let expected: Vec<_> = (0..CALLS).map(|i| Ok(PeerReply::Raft(payload(i).into()))).collect();
-    assert!(answers.await.unwrap() == expected, "answers belong to their calls");
+    assert!(responses.await.unwrap() == expected, "answers belong to their calls");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -68,8 +68,8 @@ async fn a_call_is_given_up_at_its_deadline_and_the_connection_stays() {
     // The deadline is too short for making the connection as well.
     assert_eq!(a.append(B, "first").await, raft(b"first"));
     let request = PeerRequest::Append("held".into());
-    let answer = a.net.call(B, Channel::Raft, request, Duration::from_millis(50)).await;
-    assert!(is_no_answer(&answer), "{answer:?}");
+    let response = a.net.call(B, Channel::Raft, request, Duration::from_millis(50)).await;
+    assert!(is_no_response(&response), "{response:?}");
     b.service.held.notify_one();
     b.released.recv().await;
     assert_eq!(a.append(B, "x").await, raft(b"x"), "a late reply answers no other call");
@@ -79,10 +79,10 @@ async fn a_call_is_given_up_at_its_deadline_and_the_connection_stays() {
 async fn a_call_to_a_missing_peer_is_unreachable() {
     let (_silent, address) = silent();
     let a = End::start(A, "127.0.0.1:0", &[(B, address)]).await;
-    let answer = a.append(B, "x").await;
-    assert!(is_unreachable(&answer, "cannot connect"), "{answer:?}");
-    let answer = a.append(NodeId(9), "x").await;
-    assert!(is_unreachable(&answer, "its address is not known"), "{answer:?}");
+    let response = a.append(B, "x").await;
+    assert!(is_unreachable(&response, "cannot connect"), "{response:?}");
+    let response = a.append(NodeId(9), "x").await;
+    assert!(is_unreachable(&response, "its address is not known"), "{response:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -90,8 +90,8 @@ async fn a_silent_peer_is_unreachable_at_the_deadline() {
     let mute = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let a = End::start(A, "127.0.0.1:0", &[(B, mute.local_addr().unwrap())]).await;
     let request = PeerRequest::ReadIndex;
-    let answer = a.net.call(B, Channel::Forward, request, Duration::from_millis(50)).await;
-    assert!(is_unreachable(&answer, "no response within"), "{answer:?}");
+    let response = a.net.call(B, Channel::Forward, request, Duration::from_millis(50)).await;
+    assert!(is_unreachable(&response, "no response within"), "{response:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -128,11 +128,11 @@ async fn large_calls_pass_and_too_large_ones_are_refused_here() {
     let (a, _b) = pair().await;
     let large = Bytes::from(vec![7; 15 * 1024 * 1024]);
     assert!(a.append(B, large.clone()).await == Ok(PeerReply::Raft(large)));
-    let answer = a.append(B, vec![0; 16 * 1024 * 1024]).await;
-    assert!(is_unreachable(&answer, "the most is 16777216"), "{answer:?}");
+    let response = a.append(B, vec![0; 16 * 1024 * 1024]).await;
+    assert!(is_unreachable(&response, "the most is 16777216"), "{response:?}");
     let chunk = SnapshotStep::Chunk { transfer: 1, file: 2, offset: 3, bytes: vec![1; 1 << 20].into() };
-    let answer = a.net.call(B, Channel::Snapshot, PeerRequest::Snapshot(chunk), PATIENCE).await;
-    assert!(matches!(answer, Ok(PeerReply::Failed(_))));
+    let response = a.net.call(B, Channel::Snapshot, PeerRequest::Snapshot(chunk), PATIENCE).await;
+    assert!(matches!(response, Ok(PeerReply::Failed(_))));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -143,8 +143,8 @@ async fn after_the_peers_restart_calls_pass_again() {
     b.see(b"held").await;
     let address = b.address.to_string();
     b.net.close();
-    let answer = held.await.unwrap();
-    assert!(is_no_answer(&answer), "its bytes had left: {answer:?}");
+    let response = held.await.unwrap();
+    assert!(is_no_response(&response), "its bytes had left: {response:?}");
     let refused = b.append(A, "x").await;
     assert!(refused.is_err());
     drop(b);
@@ -165,7 +165,7 @@ async fn a_handler_outlives_the_connection_that_started_it() {
     let held = tokio::spawn(a.append(B, "held"));
     b.seen.recv().await;
     a.net.close();
-    assert!(is_no_answer(&held.await.unwrap()));
+    assert!(is_no_response(&held.await.unwrap()));
     b.service.held.notify_one();
     b.released.recv().await.expect("the handler ran to its end");
 }
@@ -200,8 +200,8 @@ async fn many_callers_share_one_connection() {
                     let payload =
                         Bytes::from([b"x", &(caller * CALLS + i).to_be_bytes()[..], &[0; 256]].concat());
                     let request = PeerRequest::Append(payload.clone());
-                    let answer = net.call(B, Channel::Forward, request, PATIENCE).await;
-                    assert_eq!(answer, Ok(PeerReply::Raft(payload)));
+                    let response = net.call(B, Channel::Forward, request, PATIENCE).await;
+                    assert_eq!(response, Ok(PeerReply::Raft(payload)));
                 }
             })
         })

@@ -11,7 +11,7 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
-use crate::peer_net::ends::{A, B, End, is_no_answer, pair, raft};
+use crate::peer_net::ends::{A, B, End, is_no_response, pair, raft};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invalid_frame_closes_only_its_connection() {
@@ -83,8 +83,8 @@ async fn a_byte_damaged_on_the_way_costs_the_connection_and_nothing_else() {
     // This byte is in the first call: the handshakes before it are much shorter.
     let proxy = damaging_proxy(b.address, 10_000).await;
     let a = End::start(A, "127.0.0.1:0", &[(B, proxy)]).await;
-    let answer = a.append(B, vec![b'x'; 20_000]).await;
-    assert!(is_no_answer(&answer), "{answer:?}");
+    let response = a.append(B, vec![b'x'; 20_000]).await;
+    assert!(is_no_response(&response), "{response:?}");
     assert!(b.seen.try_recv().is_err(), "a damaged call is not served");
     assert_eq!(a.append_until_answered(B, b"y").await, PeerReply::Raft("y".into()));
 }

@@ -119,7 +119,7 @@ impl PeerService for Echo {
 
     fn join(&self, request: JoinRequest) -> BoxFuture<'static, Result<JoinResult, JoinRefusal>> {
         let node = NodeId(3);
-        let answer = if self.has_removed(node) {
+        let response = if self.has_removed(node) {
             Err(JoinRefusal::Lasting("node 3 was removed".to_owned()))
         } else if self.enemies.lock().unwrap().contains(&node) {
             Err(JoinRefusal::Passing("no leader".to_owned()))
@@ -127,7 +127,7 @@ impl PeerService for Echo {
             self.joined.lock().unwrap().push(request);
             Ok(JoinResult { cluster: ClusterId(1), node, peers: members(), learner: false })
         };
-        futures::future::ready(answer).boxed()
+        futures::future::ready(response).boxed()
     }
 
     fn handle(&self, from: NodeId, request: PeerRequest) -> BoxFuture<'static, PeerReply> {
@@ -250,12 +250,12 @@ pub(crate) fn raft(bytes: &'static [u8]) -> Result<PeerReply, PeerError> {
     Ok(PeerReply::Raft(bytes.into()))
 }
 
-pub(crate) fn is_unreachable(answer: &Result<PeerReply, PeerError>, part: &str) -> bool {
-    matches!(answer, Err(PeerError::Unreachable { reason, .. }) if reason.contains(part))
+pub(crate) fn is_unreachable(response: &Result<PeerReply, PeerError>, part: &str) -> bool {
+    matches!(response, Err(PeerError::Unreachable { reason, .. }) if reason.contains(part))
 }
 
-pub(crate) fn is_no_answer(answer: &Result<PeerReply, PeerError>) -> bool {
-    matches!(answer, Err(PeerError::NoAnswer { .. }))
+pub(crate) fn is_no_response(response: &Result<PeerReply, PeerError>) -> bool {
+    matches!(response, Err(PeerError::NoAnswer { .. }))
 }
 
 /// An address at which nothing listens, as long as the socket lives.

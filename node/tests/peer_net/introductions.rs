@@ -13,8 +13,8 @@ use crate::peer_net::ends::{A, B, End, PATIENCE, identity, is_unreachable, pair,
 async fn a_refused_dialler_gets_the_reason() {
     let (a, mut b) = pair().await;
     b.service.enemies.lock().unwrap().push(A);
-    let answer = a.append(B, "x").await;
-    assert!(is_unreachable(&answer, "node 1 is no member"), "{answer:?}");
+    let response = a.append(B, "x").await;
+    assert!(is_unreachable(&response, "node 1 is no member"), "{response:?}");
     b.service.enemies.lock().unwrap().clear();
     assert_eq!(a.append_until_answered(B, b"y").await, PeerReply::Raft("y".into()));
     assert_eq!(b.seen.recv().await, Some((A, PeerRequest::Append("y".into()))), "x never arrived");
@@ -24,8 +24,8 @@ async fn a_refused_dialler_gets_the_reason() {
 async fn a_dialler_may_refuse_its_peer() {
     let (a, mut b) = pair().await;
     a.service.enemies.lock().unwrap().push(B);
-    let answer = a.append(B, "x").await;
-    assert!(is_unreachable(&answer, "node 2 is no member"), "{answer:?}");
+    let response = a.append(B, "x").await;
+    assert!(is_unreachable(&response, "node 2 is no member"), "{response:?}");
     assert!(b.seen.try_recv().is_err());
 }
 
@@ -33,8 +33,8 @@ async fn a_dialler_may_refuse_its_peer() {
 async fn another_node_than_the_dialled_one_is_refused() {
     let b = End::start(B, "127.0.0.1:0", &[]).await;
     let a = End::start(A, "127.0.0.1:0", &[(NodeId(3), b.address)]).await;
-    let answer = a.append(NodeId(3), "x").await;
-    assert!(is_unreachable(&answer, "node 2 responded where node 3 was dialled"), "{answer:?}");
+    let response = a.append(NodeId(3), "x").await;
+    assert!(is_unreachable(&response, "node 2 responded where node 3 was dialled"), "{response:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -43,8 +43,8 @@ async fn a_node_that_dials_itself_is_refused() {
     let address = listener.local_addr().unwrap();
     drop(listener);
     let a = End::start(A, &address.to_string(), &[(B, address)]).await;
-    let answer = a.append(B, "x").await;
-    assert!(is_unreachable(&answer, "same id"), "{answer:?}");
+    let response = a.append(B, "x").await;
+    assert!(is_unreachable(&response, "same id"), "{response:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -103,8 +103,8 @@ async fn a_removed_node_learns_who_says_that_it_was_removed() {
     let start = Instant::now();
     while a.service.removals.lock().unwrap().is_empty() {
         assert!(start.elapsed() < PATIENCE, "it does not learn of its removal");
-        let answer = a.append(B, "x").await;
-        assert!(is_unreachable(&answer, "node 1 is no member"), "{answer:?}");
+        let response = a.append(B, "x").await;
+        assert!(is_unreachable(&response, "node 1 is no member"), "{response:?}");
         tokio::task::yield_now().await;
     }
     let expected = (b.key, "node 1 is no member of the cluster, as far as node 2 knows".to_owned());
@@ -122,10 +122,10 @@ async fn before_the_cluster_knows_keys_nodes_prove_a_common_secret() {
     for (of_a, of_b, refused) in cases {
         let b = End::start_with(B, "127.0.0.1:0", &[], of_b).await;
         let a = End::start_with(A, "127.0.0.1:0", &[(B, b.address)], of_a).await;
-        let answer = a.append(B, "x").await;
+        let response = a.append(B, "x").await;
         match refused {
-            None => assert_eq!(answer, raft(b"x")),
-            Some(reason) => assert!(is_unreachable(&answer, reason), "{answer:?}"),
+            None => assert_eq!(response, raft(b"x")),
+            Some(reason) => assert!(is_unreachable(&response, reason), "{response:?}"),
         }
         // Later the keys are enough.
         for end in [&a, &b] {

@@ -62,8 +62,8 @@ async fn an_older_program_is_called_without_encryption_while_that_is_allowed() {
     let with_secret = End::start_with(A, "127.0.0.1:0", &[(B, address)], Some("s")).await;
     a.net.close();
     for end in [later, with_secret] {
-        let answer = end.append(B, "x").await;
-        assert!(is_unreachable(&answer, "it may run an older binary"), "{answer:?}");
+        let response = end.append(B, "x").await;
+        assert!(is_unreachable(&response, "it may run an older binary"), "{response:?}");
         assert!(end.service.met.lock().unwrap().is_empty());
     }
 }
@@ -75,11 +75,11 @@ async fn an_older_program_may_call_while_that_is_allowed() {
     let greet = async |end: &End| {
         let (mut socket, mut frames) = (TcpStream::connect(end.address).await.unwrap(), Frames::default());
         send(&mut socket, old_hello(B, Channel::Raft)).await;
-        let PeerMessage::V1(answer) = frames.receive(&mut socket).await.unwrap();
-        (socket, frames, answer)
+        let PeerMessage::V1(response) = frames.receive(&mut socket).await.unwrap();
+        (socket, frames, response)
     };
-    let (mut socket, mut frames, answer) = greet(&a).await;
-    assert_eq!(answer, old_hello(A, Channel::Raft));
+    let (mut socket, mut frames, response) = greet(&a).await;
+    assert_eq!(response, old_hello(A, Channel::Raft));
     let request = PeerRequest::Append("x".into());
     send(&mut socket, Message::Call { id: 7, deadline_ms: 10_000, request }).await;
     let reply = Message::Reply { id: 7, reply: PeerReply::Raft("x".into()) };
@@ -87,8 +87,8 @@ async fn an_older_program_may_call_while_that_is_allowed() {
 
     a.service.refuses_plain.store(true, Ordering::Relaxed);
     for end in [&a, &with_secret] {
-        let (_, _, answer) = greet(end).await;
-        let Message::Refused { reason } = answer else { panic!("{answer:?}") };
+        let (_, _, response) = greet(end).await;
+        let Message::Refused { reason } = response else { panic!("{response:?}") };
         assert!(reason.contains("accepts only encrypted connections"), "{reason}");
     }
 }

@@ -42,7 +42,8 @@ impl Provider {
             Kind::OidcProviderWithTls => ("oidc-provider", format!("https://{address}")),
             Kind::Glewlwyd => ("glewlwyd", format!("http://{address}/api/oidc")),
         };
-        let Some(installed) = cached_tool(name).filter(|folder| folder.join("installed").exists()) else {
+        let Some(installed) = cached_tool(name).filter(|directory| directory.join("installed").exists())
+        else {
             capstan_testing::skip(&format!("needs {name}"));
             return None;
         };

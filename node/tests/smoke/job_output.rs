@@ -30,10 +30,10 @@ const FOLLOW: JobOutputQuery = JobOutputQuery { follow: true, try_no: None, tail
 async fn begin(cluster: &mut Cluster, kind: &str) -> (String, String) {
     // Before that, nodes do not ask each other for the output of jobs.
     cluster.every_status("version 2 on every node", |status| status.version >= Some(2)).await;
-    let folder = cluster.directory.path().to_owned();
-    let script = folder.join("talkative.sh");
+    let directory = cluster.directory.path().to_owned();
+    let script = directory.join("talkative.sh");
     fs::write(&script, TALKATIVE).unwrap();
-    let args = json!({ "args": format!("{} {}", script.display(), folder.display()) });
+    let args = json!({ "args": format!("{} {}", script.display(), directory.display()) });
     let id = start(cluster, 1, kind, args).await;
     let client = cluster.node(1).client();
     let job = until("the job to run", async || {

@@ -114,8 +114,8 @@ async fn the_callback_of_a_task_is_called_until_it_succeeds() {
     }
     until("the end of a task that was resolved", async || {
         let path = "/v1/tasks/told";
-        let answer = Wire::to(cluster.running().http).call("GET", path, &[], b"").await.unwrap();
-        (answer.status == 404).then_some(())
+        let response = Wire::to(cluster.running().http).call("GET", path, &[], b"").await.unwrap();
+        (response.status == 404).then_some(())
     })
     .await;
     cluster.end().await;
@@ -130,8 +130,8 @@ async fn answer_one_call(listener: &TcpListener, status: &str) -> (String, Value
         let text = String::from_utf8_lossy(&bytes);
         let Some((head, body)) = text.split_once("\r\n\r\n") else { continue };
         if let Ok(body) = serde_json::from_str(body) {
-            let answer = format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
-            stream.write_all(answer.as_bytes()).await.unwrap();
+            let response = format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
+            stream.write_all(response.as_bytes()).await.unwrap();
             return (head.to_owned(), body);
         }
     }

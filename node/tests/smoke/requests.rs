@@ -130,15 +130,15 @@ echo finished
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_job_that_exits_with_0_at_a_drain_or_restart_runs_again() {
     let mut cluster = Cluster::start().await;
-    let folder = cluster.directory.path().to_owned();
+    let directory = cluster.directory.path().to_owned();
     let begun = async |id: &str, try_no: u32| {
         let wanted = format!("{id} {try_no}\n");
-        let has_begun = async || (fs::read_to_string(folder.join("begun")).ok()? == wanted).then_some(());
+        let has_begun = async || (fs::read_to_string(directory.join("begun")).ok()? == wanted).then_some(());
         until("the job to begin", has_begun).await;
     };
-    let script = folder.join("polite.sh");
+    let script = directory.join("polite.sh");
     fs::write(&script, POLITE).unwrap();
-    let args = json!({ "args": format!("{} {}", script.display(), folder.display()) });
+    let args = json!({ "args": format!("{} {}", script.display(), directory.display()) });
     let id = start(&mut cluster, 1, "held", args).await;
     begun(&id, 1).await;
     let drained = owner(&mut cluster, &id).await;
@@ -157,7 +157,7 @@ async fn a_job_that_exits_with_0_at_a_drain_or_restart_runs_again() {
         stopped.iter().filter(|entry| entry.name == "hold").map(|entry| (entry.state, entry.exit)).collect();
     assert_eq!(ends, [(State::Stopped, 0); 3]);
 
-    fs::write(folder.join("finish"), "").unwrap();
+    fs::write(directory.join("finish"), "").unwrap();
     // The drained node refuses new requests.
     let client = cluster.node(restarted).client();
     let retry = client.retry_request(&id, serde_json::Map::new()).await.unwrap();
@@ -224,10 +224,10 @@ struct Held {
 impl Held {
     async fn start(cluster: &mut Cluster, kind: &str) -> Self {
         let script = cluster.script("hold.sh");
-        let folder = cluster.directory.path().to_owned();
-        let args = format!("{} {}", script.display(), folder.display());
+        let directory = cluster.directory.path().to_owned();
+        let args = format!("{} {}", script.display(), directory.display());
         let id = start(cluster, 1, kind, json!({ "args": args })).await;
-        let pids = until("the job to start", async || fs::read_to_string(folder.join("pids")).ok()).await;
+        let pids = until("the job to start", async || fs::read_to_string(directory.join("pids")).ok()).await;
         let processes: Vec<_> = pids.split_whitespace().map(|pid| Path::new("/proc").join(pid)).collect();
         assert!(processes.len() == 2 && processes.iter().all(|process| process.exists()), "{processes:?}");
         let owner = owner(cluster, &id).await;

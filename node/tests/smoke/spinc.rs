@@ -114,12 +114,12 @@ impl Spinc {
         ];
         let text = body.map_or_else(Vec::new, |body| body.to_string().into_bytes());
         let sent = if text.is_empty() { &headers[..2] } else { &headers[..] };
-        let answer = self.0.call(method, path, sent, &text).await.unwrap();
-        assert!(matches!(answer.status, 200 | 201), "{method} {path}: {answer:?}");
+        let response = self.0.call(method, path, sent, &text).await.unwrap();
+        assert!(matches!(response.status, 200 | 201), "{method} {path}: {response:?}");
         assert!(asked.elapsed() < TIMEOUT, "{method} {path} took {:?}", asked.elapsed());
-        assert_eq!(answer.header("x-spincycle-version"), Some("2.1.1"));
-        assert_eq!(answer.header("content-encoding"), None, "answers are not compressed");
-        answer.body
+        assert_eq!(response.header("x-spincycle-version"), Some("2.1.1"));
+        assert_eq!(response.header("content-encoding"), None, "answers are not compressed");
+        response.body
     }
 
     async fn get<T: DeserializeOwned>(&mut self, path: &str) -> T {

@@ -14,11 +14,12 @@ pub(crate) struct Album(Option<PathBuf>);
 
 impl Album {
     pub(crate) fn open() -> Self {
-        let folder = env::var_os("CAPSTAN_SHOTS").filter(|folder| !folder.is_empty()).map(PathBuf::from);
-        if let Some(folder) = &folder {
-            fs::create_dir_all(folder).unwrap();
+        let directory =
+            env::var_os("CAPSTAN_SHOTS").filter(|directory| !directory.is_empty()).map(PathBuf::from);
+        if let Some(directory) = &directory {
+            fs::create_dir_all(directory).unwrap();
         }
-        Self(folder)
+        Self(directory)
     }
 
     pub(crate) fn is_wanted(&self) -> bool {
@@ -27,16 +28,17 @@ impl Album {
 
     /// Adds the picture of a state, such as `now-390-dark.png`.
     pub(crate) fn add(&self, state: &str, size: Size, theme: Theme, picture: &[u8]) {
-        if let Some(folder) = &self.0 {
+        if let Some(directory) = &self.0 {
             let name = format!("{state}-{}-{}.png", size.width(), theme.name());
-            fs::write(folder.join(name), picture).unwrap();
+            fs::write(directory.join(name), picture).unwrap();
         }
     }
 
     /// Adds lines to `problems.txt`. Several test programs may do that at the same time.
     pub(crate) fn note(&self, lines: &[String]) {
-        let Some(folder) = self.0.as_ref().filter(|_| !lines.is_empty()) else { return };
-        let mut file = File::options().create(true).append(true).open(folder.join("problems.txt")).unwrap();
+        let Some(directory) = self.0.as_ref().filter(|_| !lines.is_empty()) else { return };
+        let mut file =
+            File::options().create(true).append(true).open(directory.join("problems.txt")).unwrap();
         file.write_all((lines.join("\n") + "\n").as_bytes()).unwrap();
     }
 }

@@ -100,10 +100,10 @@ impl OnePage {
         // With `stale`, the node does not wait for other nodes.
         let path = format!("/ui/requests/{}{query}&consistency=stale", self.id);
         let begun = Instant::now();
-        let answer = self.wire.call("GET", &path, &[], b"").await.unwrap();
+        let response = self.wire.call("GET", &path, &[], b"").await.unwrap();
         let millis = begun.elapsed().as_secs_f64() * 1_000.0;
-        assert_eq!(answer.status, 200, "{}", answer.text());
-        (answer.body.len(), millis)
+        assert_eq!(response.status, 200, "{}", response.text());
+        (response.body.len(), millis)
     }
 }
 

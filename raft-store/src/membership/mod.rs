@@ -2,7 +2,7 @@
 
 pub(crate) mod admission;
 pub(crate) mod ballots;
-pub(crate) mod founding;
+pub(crate) mod bootstrap;
 pub(crate) mod heartbeat;
 pub(crate) mod known_peers;
 pub(crate) mod leadership;

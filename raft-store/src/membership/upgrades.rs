@@ -36,7 +36,7 @@ use crate::{
 pub(crate) const FILE: &str = "version";
 
 const EVERY: Duration = Duration::from_secs(1);
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A node that has not reported for longer may have gone back to its older program.
 const REPORTED_WITHIN: Duration = Duration::from_secs(5);
 /// Nodes that have sent heartbeats within this time must know the next version, even if they do not vote.
@@ -98,7 +98,7 @@ impl Upgrades {
         Ok(Self { disk, boot, own: Mutex::new(own), left_out, reports, planned })
     }
 
-    pub(crate) fn set_wish(&self, wish: UpgradeChoice) -> io::Result<()> {
+    pub(crate) fn set_choice(&self, wish: UpgradeChoice) -> io::Result<()> {
         let mut own = lock(&self.own);
         let changed = UpgradeReadiness { wish, ..own.clone() };
         if changed != *own {
@@ -156,9 +156,9 @@ pub(crate) async fn report(shared: Arc<NodeCore>, transport: Arc<dyn Transport>)
         });
         if let Some(leader) = leader {
             let request = PeerRequest::Ready(shared.upgrades.own_report());
-            match transport.call(leader, Channel::Heartbeat, request, ANSWER_TIMEOUT).await {
+            match transport.call(leader, Channel::Heartbeat, request, RESPONSE_TIMEOUT).await {
                 Ok(PeerReply::Ready(Ok(planned))) => *lock(&shared.upgrades.planned) = planned,
-                answer => tracing::debug!(?answer, "the leader did not take the report about versions"),
+                response => tracing::debug!(?response, "the leader did not take the report about versions"),
             }
         } else {
             // Without such a leader, no node plans the next version.
@@ -171,7 +171,7 @@ pub(crate) async fn report(shared: Arc<NodeCore>, transport: Arc<dyn Transport>)
     *lock(&shared.upgrades.planned) = None;
     // A wish that was made after the raise concerns the version after it.
     let is_fulfilled = was_below || lock(&shared.upgrades.own).wish == UpgradeChoice::Now;
-    if is_fulfilled && let Err(error) = shared.upgrades.set_wish(UpgradeChoice::Wait) {
+    if is_fulfilled && let Err(error) = shared.upgrades.set_choice(UpgradeChoice::Wait) {
         tracing::error!(%error, "cannot store that the cluster version was raised");
     }
 }

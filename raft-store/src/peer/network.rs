@@ -155,7 +155,7 @@ impl PeerNetwork {
 
     async fn snapshot_step(&self, step: SnapshotStep) -> Result<Option<Bytes>, StreamingError<TypeConfig>> {
         match self.send(PeerRequest::Snapshot(step), self.timing.snapshot_step).await {
-            Ok(PeerReply::Snapshot(answer)) => Ok(answer),
+            Ok(PeerReply::Snapshot(response)) => Ok(response),
             Ok(other) => Err(StreamingError::Network(NetworkError::from_string(unexpected(&other)))),
             Err(error) => Err(rpc_error(error).into()),
         }
@@ -184,8 +184,8 @@ impl PeerNetwork {
             }
         }
         let vote_and_meta = raft_wire::encode((vote, snapshot.meta));
-        let answer = self.snapshot_step(SnapshotStep::End { transfer, vote_and_meta }).await?;
-        let bytes = answer.ok_or_else(|| {
+        let response = self.snapshot_step(SnapshotStep::End { transfer, vote_and_meta }).await?;
+        let bytes = response.ok_or_else(|| {
             StreamingError::Network(NetworkError::from_string(
                 "the follower did not respond to the last step of the snapshot",
             ))
@@ -223,17 +223,17 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
     {
         let network = &*self;
         let in_flight = if buggify!("buggify: one append is under way") { 1 } else { APPENDS_IN_FLIGHT };
-        let answers = input.map(move |request| {
+        let responses = input.map(move |request| {
             let last = request.last_log_id();
-            network.append(request).map(move |answer| (last, answer))
+            network.append(request).map(move |response| (last, response))
         });
-        let answers = answers.buffered(in_flight).scan(false, |ended, (last, answer)| {
-            let is_complete = matches!(&answer, Ok(Ok(upto)) if *upto == last);
-            let item = (!*ended).then_some(answer);
+        let responses = responses.buffered(in_flight).scan(false, |ended, (last, response)| {
+            let is_complete = matches!(&response, Ok(Ok(upto)) if *upto == last);
+            let item = (!*ended).then_some(response);
             *ended = !is_complete;
             futures::future::ready(item)
         });
-        Box::pin(futures::future::ready(Ok(answers.boxed())))
+        Box::pin(futures::future::ready(Ok(responses.boxed())))
     }
 
     async fn vote(
@@ -253,11 +253,11 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         if self.ballots.may_ask(self.to) {
             let call = self.call(PeerRequest::PreVote(raft_wire::encode(rpc)), self.sync_timeout());
             // openraft would count a late grant for the next round.
-            let answer = within(self.timing.election_min, call).await;
+            let response = within(self.timing.election_min, call).await;
             // On a slow disk openraft starts a vote and the next pre-vote together, as two tasks. So the vote
             // may have started only after the first check.
             if self.ballots.may_ask(self.to) {
-                return answer;
+                return response;
             }
         }
         let reason = format!("a vote is still under way: no pre-vote is sent to node {}", self.to);

@@ -105,10 +105,10 @@ impl PeerService for Service {
                         let voting = shared.ballots.begin(Voter::This);
                         async move {
                             let candidate = rpc.vote;
-                            let answer = raft.vote(rpc).await;
+                            let response = raft.vote(rpc).await;
                             drop(voting);
-                            sometimes!("two candidates in one term", is_rival(&answer, &candidate));
-                            answer
+                            sometimes!("two candidates in one term", is_rival(&response, &candidate));
+                            response
                         }
                     };
                     raft_call(&bytes, vote).await
@@ -117,12 +117,12 @@ impl PeerService for Service {
                     let pre_vote = |rpc: VoteRequest<TypeConfig>| {
                         let raft = shared.raft.clone();
                         async move {
-                            let answer = raft.pre_vote(rpc).await;
+                            let response = raft.pre_vote(rpc).await;
                             sometimes!(
                                 "pre-vote denied",
-                                answer.as_ref().is_ok_and(|answer| !answer.vote_granted)
+                                response.as_ref().is_ok_and(|response| !response.vote_granted)
                             );
-                            answer
+                            response
                         }
                     };
                     raft_call(&bytes, pre_vote).await
@@ -190,7 +190,7 @@ where
             PeerReply::Failed(format!("undecodable raft message: {error}"))
         }
         Ok(message) => match handle(message).await {
-            Ok(answer) => PeerReply::Raft(raft_wire::encode(answer)),
+            Ok(response) => PeerReply::Raft(raft_wire::encode(response)),
             Err(error) => PeerReply::Failed(error.to_string()),
         },
     }
@@ -253,8 +253,8 @@ impl NodeCore {
         if has_entries {
             return appending.await;
         }
-        if let Poll::Ready(answer) = poll!(&mut appending) {
-            return answer;
+        if let Poll::Ready(response) = poll!(&mut appending) {
+            return response;
         }
         // Raft handles messages in order. So once it responds, the append has restarted its election timeout.
         let follows = self.raft.with_raft_state(move |state| *state.vote_ref() == sender).await;
@@ -262,7 +262,7 @@ impl NodeCore {
         let is_durable =
             flushed.is_some_and(|flushed| flushed.vote == sender && flushed.last_log_id >= replicated);
         match poll!(&mut appending) {
-            Poll::Ready(answer) => answer,
+            Poll::Ready(response) => response,
             Poll::Pending if is_durable && follows.is_ok_and(|follows| follows) => {
                 sometimes!("a heartbeat is answered before a sync has ended");
                 Ok(Ok(replicated))
@@ -309,9 +309,9 @@ impl NodeCore {
 }
 
 /// Whether a vote was refused because another candidate has it.
-fn is_rival<E>(answer: &Result<openraft::raft::VoteResponse<TypeConfig>, E>, candidate: &Vote) -> bool {
-    answer.as_ref().is_ok_and(|answer| {
-        let (mine, theirs) = (answer.vote.leader_id, candidate.leader_id);
+fn is_rival<E>(response: &Result<openraft::raft::VoteResponse<TypeConfig>, E>, candidate: &Vote) -> bool {
+    response.as_ref().is_ok_and(|response| {
+        let (mine, theirs) = (response.vote.leader_id, candidate.leader_id);
         mine.term == theirs.term && mine.voted_for != theirs.voted_for
     })
 }

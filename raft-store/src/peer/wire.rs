@@ -89,7 +89,7 @@ impl Serialize for PeerReply {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         match self {
             Self::Raft(bytes) => write(to, 0, bytes),
-            Self::Snapshot(answer) => write(to, 1, answer),
+            Self::Snapshot(response) => write(to, 1, response),
             Self::Forwarded(result) => write(to, 2, result),
             Self::ReadIndex(result) => write(to, 3, result),
             Self::Heartbeat(reply) => write(to, 4, reply),

@@ -121,8 +121,8 @@ mod tests {
 
     impl Confirm for ByHand {
         async fn confirm(&self) -> Result<u64, RoundError> {
-            let (answer, round) = oneshot::channel();
-            self.0.send(answer).expect("the test sees every round");
+            let (response, round) = oneshot::channel();
+            self.0.send(response).expect("the test sees every round");
             round.await.expect("the test ends every round")
         }
     }

@@ -63,14 +63,14 @@ impl Confirm for Rounds {
             _ => PeerRequest::ReadIndex,
         };
         let call = self.transport.call(leader, Channel::Forward, request, ROUND_TIMEOUT);
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
-            answer = call => answer,
+            response = call => response,
             () = new_leader::other_than(self.leader.clone(), leader) => {
                 return Err(RoundError::LeaderChanged);
             }
         };
-        match answer? {
+        match response? {
             PeerReply::ReadIndex(index) => Ok(index?),
             other => Err(ForwardError::Unknown { reason: network::unexpected(&other) }.into()),
         }
@@ -94,19 +94,19 @@ impl Rounds {
             let call = self.transport.call(voter, Channel::Forward, PeerRequest::GivenVote, ROUND_TIMEOUT);
             async move { (voter, call.await) }
         };
-        let mut answers: FuturesUnordered<_> = voters[..asked].iter().map(ask).collect();
+        let mut responses: FuturesUnordered<_> = voters[..asked].iter().map(ask).collect();
         let mut supporters = vec![];
         while !leader.has_quorum(self.node, &supporters) {
-            let answer = tokio::time::timeout(ASKS_ALL_AFTER, answers.next()).await;
-            if let Ok(Some((voter, Ok(PeerReply::GivenVote(Some(vote)))))) = answer
+            let response = tokio::time::timeout(ASKS_ALL_AFTER, responses.next()).await;
+            if let Ok(Some((voter, Ok(PeerReply::GivenVote(Some(vote)))))) = response
                 && leader.is_choice(vote)
             {
                 supporters.push(voter);
             } else if asked < voters.len() {
                 sometimes!("a read round asks all voters");
-                answers.extend(voters[asked..].iter().map(ask));
+                responses.extend(voters[asked..].iter().map(ask));
                 asked = voters.len();
-            } else if let Ok(None) = answer {
+            } else if let Ok(None) = response {
                 return Err(RoundError::NoQuorum);
             }
         }

@@ -146,8 +146,8 @@ mod tests {
     }
 
     /// A view at index 5 of an archive whose row `n` was written at index `n`, up to 9.
-    fn view(folder: &std::path::Path) -> View {
-        let disk: Arc<dyn Disk> = Arc::new(RocksDisk::open(folder).unwrap());
+    fn view(directory: &std::path::Path) -> View {
+        let disk: Arc<dyn Disk> = Arc::new(RocksDisk::open(directory).unwrap());
         let generation = generation::open(&disk, GenerationPointer::Nothing).unwrap();
         for index in 0..10 {
             let mut sink = RowSink::new(index);
@@ -166,8 +166,8 @@ mod tests {
 
     #[test]
     fn rows_from_after_the_view_are_left_out() {
-        let folder = tempfile::TempDir::new().unwrap();
-        let view = view(folder.path());
+        let directory = tempfile::TempDir::new().unwrap();
+        let view = view(directory.path());
         let seen: Vec<bool> = (0..10).map(|index| view.get(&key(index)).is_some()).collect();
         assert_eq!(seen, [true, true, true, true, true, true, false, false, false, false]);
         let keys = |rows: Vec<Row>| rows.into_iter().map(|(key, _)| u64::from(key[8])).collect::<Vec<_>>();

@@ -182,7 +182,7 @@ impl Member<'_> {
     async fn ask(&self, step: FetchStep) -> Result<SnapshotStep, String> {
         let request = PeerRequest::FetchSnapshot(step);
         match self.transport.call(self.node, Channel::Snapshot, request, self.step_timeout).await {
-            Ok(PeerReply::FetchedSnapshot(answer)) => answer,
+            Ok(PeerReply::FetchedSnapshot(response)) => response,
             Ok(other) => Err(unexpected(&other)),
             Err(PeerError::Unreachable { reason, .. } | PeerError::NoAnswer { reason, .. }) => Err(reason),
         }

@@ -292,16 +292,16 @@ impl ReplayedState {
 }
 
 /// Copies log, state and identity into a directory with the form of a data directory.
-fn keep(opened: &OpenStorage, live: &Generation, folder: &str) -> io::Result<()> {
+fn keep(opened: &OpenStorage, live: &Generation, directory: &str) -> io::Result<()> {
     let disk = opened.store.disk();
-    disk.remove_dir_all(folder)?;
-    disk.create_dir(folder)?;
-    opened.log.copy_to(&join(folder, LOG), &*disk)?;
-    generation::copy_into(live, folder)?;
-    let identity = join(folder, identity::FILE);
+    disk.remove_dir_all(directory)?;
+    disk.create_dir(directory)?;
+    opened.log.copy_to(&join(directory, LOG), &*disk)?;
+    generation::copy_into(live, directory)?;
+    let identity = join(directory, identity::FILE);
     disk.share(identity::FILE, &identity)?;
     disk.sync_file(&identity)?;
-    disk.sync_dir(folder)?;
+    disk.sync_dir(directory)?;
     disk.sync_dir("")
 }
 

@@ -10,11 +10,11 @@ use crate::{
 pub const IDENTITY: &str = identity::FILE;
 pub const LOG: &str = storage::LOG;
 /// The directory with the state.
-pub const STATE: &str = generation::FOLDER;
+pub const STATE: &str = generation::DIRECTORY;
 /// The file in [`STATE`] that names the live database. It is missing until the first start, or a restore, is
 /// complete.
 pub const STATE_POINTER: &str = generation::POINTER;
 
 /// Everything that the store writes.
 pub const ALL: [&str; 7] =
-    [IDENTITY, known_peers::FILE, upgrades::FILE, last_leader::FILE, LOG, STATE, snapshot::FOLDER];
+    [IDENTITY, known_peers::FILE, upgrades::FILE, last_leader::FILE, LOG, STATE, snapshot::DIRECTORY];

@@ -30,7 +30,7 @@ use crate::storage::{
 };
 
 /// The directory of all generations.
-pub(crate) const FOLDER: &str = "state";
+pub(crate) const DIRECTORY: &str = "state";
 /// The file that names the live one.
 pub(crate) const POINTER: &str = "CURRENT";
 
@@ -103,7 +103,7 @@ pub(crate) enum GenerationPointer {
 
 /// Reads the pointer. Fails if it is damaged or names a database that is missing.
 pub(crate) fn find(disk: &dyn Disk) -> io::Result<GenerationPointer> {
-    let pointer = join(FOLDER, POINTER);
+    let pointer = join(DIRECTORY, POINTER);
     if !disk.exists(&pointer)? {
         return Ok(GenerationPointer::Nothing);
     }
@@ -118,10 +118,10 @@ pub(crate) fn find(disk: &dyn Disk) -> io::Result<GenerationPointer> {
 
 /// Opens the live database, or creates the first one. Removes the remains of others after a crash.
 pub(crate) fn open(disk: &Arc<dyn Disk>, found: GenerationPointer) -> io::Result<Generation> {
-    disk.create_dir(FOLDER)?;
+    disk.create_dir(DIRECTORY)?;
     disk.sync_dir("")?;
     // An earlier process may have been killed between setting the pointer and making it durable.
-    disk.sync_dir(FOLDER)?;
+    disk.sync_dir(DIRECTORY)?;
     remove_others(&**disk, found)?;
     match found {
         GenerationPointer::Current(number) => Generation::open(disk, number),
@@ -139,9 +139,9 @@ pub(crate) fn remove_replaced(live: &Generation) -> io::Result<()> {
 }
 
 fn remove_others(disk: &dyn Disk, live: GenerationPointer) -> io::Result<()> {
-    for name in disk.list(FOLDER)? {
+    for name in disk.list(DIRECTORY)? {
         if name.parse().is_ok_and(|number| live != GenerationPointer::Current(number)) {
-            disk.remove_dir_all(&join(FOLDER, &name))?;
+            disk.remove_dir_all(&join(DIRECTORY, &name))?;
         }
     }
     Ok(())
@@ -149,7 +149,7 @@ fn remove_others(disk: &dyn Disk, live: GenerationPointer) -> io::Result<()> {
 
 /// Creates an empty database beside a damaged one. The pointer still names the damaged one.
 pub(crate) fn begin_anew(disk: &Arc<dyn Disk>) -> io::Result<Generation> {
-    let numbers = disk.list(FOLDER)?.into_iter().filter_map(|name| name.parse::<u64>().ok());
+    let numbers = disk.list(DIRECTORY)?.into_iter().filter_map(|name| name.parse::<u64>().ok());
     Generation::open(disk, numbers.max().unwrap_or(0) + 1)
 }
 
@@ -171,7 +171,7 @@ pub(crate) fn build(
         disk.sync_file(&copy)?;
     }
     disk.sync_dir(&path)?;
-    disk.sync_dir(FOLDER)?;
+    disk.sync_dir(DIRECTORY)?;
     let generation = Generation::open(disk, number)?;
     adjust(generation.engine())?;
     if capstan_model::mutant!("install-not-flushed") {
@@ -183,7 +183,7 @@ pub(crate) fn build(
 
 /// Creates the first database of a directory without a live one. It is live only after [`switch_to`].
 pub(crate) fn create(disk: &Arc<dyn Disk>) -> io::Result<Generation> {
-    disk.create_dir(FOLDER)?;
+    disk.create_dir(DIRECTORY)?;
     // An earlier attempt may have left one.
     disk.remove_dir_all(&path_of(1))?;
     disk.sync_dir("")?;
@@ -200,7 +200,7 @@ pub(crate) fn copy(
     let number = current.number + 1;
     disk.remove_dir_all(&path_of(number))?;
     copy_engine(&**disk, current.engine(), &path_of(number))?;
-    disk.sync_dir(FOLDER)?;
+    disk.sync_dir(DIRECTORY)?;
     let generation = Generation::open(disk, number)?;
     change(generation.engine())?;
     generation.engine().flush()?;
@@ -210,10 +210,10 @@ pub(crate) fn copy(
 /// Copies a database into a directory with the form of a data directory, where it is the live one.
 pub(crate) fn copy_into(generation: &Generation, directory: &str) -> io::Result<()> {
     let disk = &*generation.disk;
-    let folder = join(directory, FOLDER);
-    disk.create_dir(&folder)?;
+    let dir = join(directory, DIRECTORY);
+    disk.create_dir(&dir)?;
     copy_engine(disk, generation.engine(), &join(directory, &path_of(1)))?;
-    replace_file(disk, &folder, POINTER, &encode_pointer(1))
+    replace_file(disk, &dir, POINTER, &encode_pointer(1))
 }
 
 /// Copies an engine to a new directory, durably except for the directory's name.
@@ -227,8 +227,8 @@ pub(crate) fn copy_engine(disk: &dyn Disk, engine: &dyn Engine, path: &str) -> i
 
 /// Makes a generation the live one, durably. If this fails, a crash may leave either as the live one.
 pub(crate) fn switch_to(generation: &Generation) -> io::Result<()> {
-    generation.disk.sync_dir(FOLDER)?;
-    replace_file(&*generation.disk, FOLDER, POINTER, &encode_pointer(generation.number))
+    generation.disk.sync_dir(DIRECTORY)?;
+    replace_file(&*generation.disk, DIRECTORY, POINTER, &encode_pointer(generation.number))
 }
 
 pub(crate) fn encode_pointer(generation: u64) -> Bytes {
@@ -241,5 +241,5 @@ pub(crate) fn retire(generation: &Generation) {
 }
 
 fn path_of(number: u64) -> String {
-    join(FOLDER, &format!("{number:08}"))
+    join(DIRECTORY, &format!("{number:08}"))
 }

@@ -41,7 +41,7 @@ pub(crate) use self::{
 use crate::storage::engine::{Disk, join};
 
 /// The directory of all snapshots.
-pub(crate) const FOLDER: &str = "snapshots";
+pub(crate) const DIRECTORY: &str = "snapshots";
 /// The engine's directory in a snapshot's.
 const DB: &str = "db";
 /// The manifest in a snapshot's directory.
@@ -153,13 +153,13 @@ fn number_in(name: &str) -> Option<u64> {
 
 /// The complete snapshots of a stopped node, newest first. Changes nothing, and leaves damaged ones out.
 pub(crate) fn of_stopped(disk: &Arc<dyn Disk>) -> io::Result<Vec<SnapshotDir>> {
-    if !disk.exists(FOLDER)? {
+    if !disk.exists(DIRECTORY)? {
         return Ok(Vec::new());
     }
     let mut found = Vec::new();
-    for name in disk.list(FOLDER)? {
+    for name in disk.list(DIRECTORY)? {
         let Some(number) = number_in(&name) else { continue };
-        match SnapshotDir::open(disk, &join(FOLDER, &name), number) {
+        match SnapshotDir::open(disk, &join(DIRECTORY, &name), number) {
             Ok(snapshot) => found.push(snapshot),
             Err(error) if is_damaged(&error) => {}
             Err(error) => return Err(error),
@@ -187,14 +187,14 @@ impl Snapshots {
     /// Finds the complete snapshots, makes their names durable, and removes incomplete ones. Sets damaged
     /// ones aside: the caller checks whether state and log need them.
     pub(crate) fn open(disk: Arc<dyn Disk>) -> io::Result<Self> {
-        disk.create_dir(FOLDER)?;
+        disk.create_dir(DIRECTORY)?;
         disk.sync_dir("")?;
         // An earlier process may have been killed between a rename and making it durable.
-        disk.sync_dir(FOLDER)?;
+        disk.sync_dir(DIRECTORY)?;
         let (mut kept, damaged) = (Vec::new(), DamagedSnapshots::default());
         let mut next_number = 0;
-        for name in disk.list(FOLDER)? {
-            let path = join(FOLDER, &name);
+        for name in disk.list(DIRECTORY)? {
+            let path = join(DIRECTORY, &name);
             match number_in(&name) {
                 Some(number) => {
                     match SnapshotDir::open(&disk, &path, number) {
@@ -257,11 +257,11 @@ impl Snapshots {
     /// Gives a complete and durable directory its final name and offers it. Removes the oldest if there are too
     /// many.
     fn offer(&self, path: &str, manifest: Manifest, number: u64) -> io::Result<SnapshotHandle> {
-        let kept = join(FOLDER, &format!("{:020}-{number:06}", manifest.last_log_id.index()));
+        let kept = join(DIRECTORY, &format!("{:020}-{number:06}", manifest.last_log_id.index()));
         failpoint!("snapshot: not named");
         self.disk.rename(path, &kept)?;
         failpoint!("snapshot: name not durable");
-        self.disk.sync_dir(FOLDER)?;
+        self.disk.sync_dir(DIRECTORY)?;
         let snapshot = Arc::new(SnapshotDir::new(Arc::clone(&self.disk), kept, manifest, number));
         self.keep(Arc::clone(&snapshot));
         self.remove_old()?;
@@ -294,9 +294,9 @@ impl Snapshots {
     /// Renames the directory before it removes files. So a directory with a final name is complete, even after a
     /// crash at any point.
     fn remove(&self, path: &str, number: u64) -> io::Result<()> {
-        let doomed = join(FOLDER, &format!("removing-{number:06}"));
+        let doomed = join(DIRECTORY, &format!("removing-{number:06}"));
         self.disk.rename(path, &doomed)?;
-        self.disk.sync_dir(FOLDER)?;
+        self.disk.sync_dir(DIRECTORY)?;
         failpoint!("snapshot: not removed");
         self.disk.remove_dir_all(&doomed)
     }

@@ -13,9 +13,9 @@ const PATIENCE: Duration = Duration::from_millis(1);
 /// After this many vain waits in a row, the number of gatherings without a wait grows no more.
 const VAIN_MAX: u32 = 6;
 /// Looks in a row that find nothing new. After one, work often came late: 64 clients wrote 7 % less.
-const QUIET_LOOKS: u32 = 2;
+const QUIET_POLLS: u32 = 2;
 /// The most looks, in case new work never ends.
-const LOOKS_MAX: u32 = 64;
+const POLLS_MAX: u32 = 64;
 
 /// Waits for work that is likely to come. Clients that were answered together often call again together.
 ///
@@ -66,11 +66,11 @@ impl BatchDelay {
 /// tasks that were ready already. So without this, the first of many commands would travel alone.
 async fn let_tasks_add(queued: impl Fn() -> usize) {
     let (mut before, mut quiet) = (queued(), 0);
-    for _ in 0..LOOKS_MAX {
+    for _ in 0..POLLS_MAX {
         tokio::task::yield_now().await;
         let now = queued();
         quiet = if now > before { 0 } else { quiet + 1 };
-        if quiet == QUIET_LOOKS {
+        if quiet == QUIET_POLLS {
             return;
         }
         before = now;
@@ -156,6 +156,6 @@ mod tests {
     async fn endless_work_does_not_hold_it_up() {
         let queued = Cell::new(0);
         let_tasks_add(|| queued.replace(queued.get() + 1)).await;
-        assert_eq!(queued.get(), LOOKS_MAX as usize + 1);
+        assert_eq!(queued.get(), POLLS_MAX as usize + 1);
     }
 }

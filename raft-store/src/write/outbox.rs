@@ -125,11 +125,11 @@ impl Outbox {
     ) -> Result<CommittedReply, ProposeError> {
         let ProposeOptions { lane, author, idempotency, deadline, frees_space: _ } = options;
         let started = Instant::now();
-        let (id, answer) = self.enqueue(DecodedCommand { author, idempotency, command }, lane)?;
+        let (id, response) = self.enqueue(DecodedCommand { author, idempotency, command }, lane)?;
         self.ready.notify_one();
         tracing::debug!(parent: &tracing::debug_span!("command", %id), "proposed");
         let waiting = Withdraw { outbox: self, seq: id.seq };
-        match tokio::time::timeout(deadline, answer).await {
+        match tokio::time::timeout(deadline, response).await {
             Ok(outcome) => {
                 let outcome = outcome.expect("every waiting command that is removed gets an answer");
                 if outcome.is_ok() {

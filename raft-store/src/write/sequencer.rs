@@ -105,7 +105,7 @@ impl Sequencer {
 
     /// Appends a batch to the log, and waits until this node has applied it.
     pub(crate) async fn submit(&self, batch: Batch) -> Result<u64, ForwardError> {
-        let (answer, outcome) = oneshot::channel();
+        let (response, outcome) = oneshot::channel();
         {
             let mut queue = self.queue.lock().expect("no holder of this lock panics");
             if !batch.client.is_empty() {
@@ -117,7 +117,7 @@ impl Sequencer {
                 }
             }
             queue.client_commands += batch.client.len();
-            queue.batches.push_back((batch, answer));
+            queue.batches.push_back((batch, response));
         }
         self.ready.notify_one();
         outcome.await.unwrap_or_else(|_| Err(ForwardError::Unknown { reason: "the node is stopping".into() }))
@@ -126,9 +126,9 @@ impl Sequencer {
     /// Appends a new cluster version to the log if this node still leads in `term`, and waits until this node
     /// has applied it.
     pub(crate) async fn raise(&self, term: u64, raise: Raise) -> Result<u64, ForwardError> {
-        let (answer, outcome) = oneshot::channel();
+        let (response, outcome) = oneshot::channel();
         let raising = PendingRaise { term, raise: Box::new(raise) };
-        self.queue.lock().expect("no holder of this lock panics").raises.push_back((raising, answer));
+        self.queue.lock().expect("no holder of this lock panics").raises.push_back((raising, response));
         self.ready.notify_one();
         outcome.await.unwrap_or_else(|_| Err(ForwardError::Unknown { reason: "the node is stopping".into() }))
     }
@@ -145,11 +145,11 @@ impl Sequencer {
             let in_flight_max = if goes_ahead { ENTRIES_IN_FLIGHT } else { 1 };
             tokio::select! {
                 biased;
-                Some((outcome, answers, commands)) = in_flight.next() => {
+                Some((outcome, responses, commands)) = in_flight.next() => {
                     gathering.expect(on_their_way + self.queued());
                     on_their_way -= commands;
                     let answer = settle(outcome);
-                    for sender in answers {
+                    for sender in responses {
                         // An error means that the forwarding node does not wait any more.
                         let _: Result<_, _> = ReplySender::send(sender, answer.clone());
                     }
@@ -160,15 +160,15 @@ impl Sequencer {
                 gathering.wait(|| self.queued(), &self.ready).await;
             }
             while in_flight.len() < in_flight_max {
-                let Some((content, answers)) = self.next_content() else { break };
+                let Some((content, responses)) = self.next_content() else { break };
                 let commands = content.commands();
                 match writer.write(content).await {
                     Ok(outcome) => {
                         on_their_way += commands;
-                        in_flight.push(outcome.map(move |outcome| (outcome, answers, commands)).boxed());
+                        in_flight.push(outcome.map(move |outcome| (outcome, responses, commands)).boxed());
                     }
                     Err(error) => {
-                        for sender in answers {
+                        for sender in responses {
                             let _: Result<_, _> = ReplySender::send(sender, Err(error.clone()));
                         }
                     }
@@ -186,12 +186,12 @@ impl Sequencer {
     fn next_content(&self) -> Option<(Content, Vec<ReplySender>)> {
         let raising = {
             let raises = &mut self.queue.lock().expect("no holder of this lock panics").raises;
-            raises.retain(|(_, answer)| !answer.is_closed());
+            raises.retain(|(_, response)| !response.is_closed());
             raises.pop_front()
         };
         match raising {
-            Some((raising, answer)) => Some((Content::Raise(raising), vec![answer])),
-            None => self.gather().map(|(gathered, answers)| (Content::Commands(gathered), answers)),
+            Some((raising, response)) => Some((Content::Raise(raising), vec![response])),
+            None => self.gather().map(|(gathered, responses)| (Content::Commands(gathered), responses)),
         }
     }
 
@@ -202,24 +202,24 @@ impl Sequencer {
     fn gather(&self) -> Option<(EntryCommands, Vec<ReplySender>)> {
         let mut queue = self.queue.lock().expect("no holder of this lock panics");
         let mut gathered = EntryCommands::default();
-        let mut answers = Vec::new();
-        while let Some((batch, answer)) = queue.batches.front() {
-            let is_wanted = !answer.is_closed();
-            if is_wanted && !answers.is_empty() && !gathered.fits(batch) {
+        let mut responses = Vec::new();
+        while let Some((batch, response)) = queue.batches.front() {
+            let is_wanted = !response.is_closed();
+            if is_wanted && !responses.is_empty() && !gathered.fits(batch) {
                 break;
             }
-            let (batch, answer) = queue.batches.pop_front().expect("the queue has a front");
+            let (batch, response) = queue.batches.pop_front().expect("the queue has a front");
             queue.client_commands -= batch.client.len();
             sometimes!("batch given up before it was appended", !is_wanted);
             if is_wanted {
                 gathered.add(batch);
-                answers.push(answer);
+                responses.push(response);
                 if buggify!("buggify: one batch makes an entry") {
                     break;
                 }
             }
         }
-        (!answers.is_empty()).then_some((gathered, answers))
+        (!responses.is_empty()).then_some((gathered, responses))
     }
 }
 

@@ -282,14 +282,15 @@ impl AuthClient {
         let Some(SessionCode { code, .. }) = code else { return };
         let exchange = Call::new(Method::POST, SESSIONS).with_body(json!({ "code": code }).to_string());
         let mut other = self.shared.client(self.id + RACERS, self.rng.random());
-        let answers =
+        let responses =
             tokio::join!(self.post(&exchange, &Bearer::Nobody), other.post(&exchange, &Bearer::Nobody));
         let opened = |response: Response<Bytes>| {
             let session: SessionCreated = serde_json::from_slice(response.body()).ok()?;
             let (id, _) = session.token.split_once('.')?;
             Some(Known { id: id.parse().ok()?, index: index_of(&response)?, text: session.token })
         };
-        let sessions: Vec<Known> = [answers.0, answers.1].into_iter().flatten().filter_map(opened).collect();
+        let sessions: Vec<Known> =
+            [responses.0, responses.1].into_iter().flatten().filter_map(opened).collect();
         if sessions.len() > 1 {
             let found = format!("a code of token {} opened {sessions:?}", token.id);
             self.shared.calls.oracle().violated("a code opens one session", found);

@@ -224,13 +224,13 @@ impl NewLife {
                 let request = Request::get("/cluster/v1/events").header("Last-Event-ID", last.to_string());
                 let request = request.body(Bytes::new()).expect("its parts are legal");
                 match self.world.machines.net.open(node, request, PATIENCE).await {
-                    Ok(Opened::Whole(answer)) if answer.status() == StatusCode::GONE => return Ok(()),
+                    Ok(Opened::Whole(response)) if response.status() == StatusCode::GONE => return Ok(()),
                     Ok(Opened::GoesOn(head, _)) => {
                         let found = format!("behind {last}: {}", head.status());
                         return Err(("no stream of the old cluster resumes in the new one", found));
                     }
                     // The node is busy.
-                    Ok(Opened::Whole(answer)) => answered = answer.status().to_string(),
+                    Ok(Opened::Whole(response)) => answered = response.status().to_string(),
                     Err(_) => {}
                 }
             }

@@ -13,7 +13,7 @@ use capstan_model::{
     machine::state::State,
     sometimes,
 };
-use capstan_node::net::blobs::FOLDER;
+use capstan_node::net::blobs::DIRECTORY;
 use capstan_raft_store::engine::Disk;
 use tokio::time::{Instant, sleep};
 
@@ -35,7 +35,7 @@ fn durable(world: &World, node: Place) -> Arc<dyn Disk> {
 }
 
 fn has(disk: &dyn Disk, blob: BlobId) -> bool {
-    disk.read(&format!("{FOLDER}/{blob}/data"), 0, usize::MAX)
+    disk.read(&format!("{DIRECTORY}/{blob}/data"), 0, usize::MAX)
         .is_ok_and(|content| BlobId::of(blob.request, &content) == blob)
 }
 
@@ -123,7 +123,8 @@ pub(crate) async fn settle(world: &World) {
     }
     let start = Instant::now();
     loop {
-        let list = |node: &Place| machines.machine(*node).blob_disk.handle().list(FOLDER).unwrap_or_default();
+        let list =
+            |node: &Place| machines.machine(*node).blob_disk.handle().list(DIRECTORY).unwrap_or_default();
         let (state, files) = (oracle.committed_state(), Vec::from_iter(servers.iter().flat_map(list)));
         if state.blobs.count() == 0 && files.is_empty() {
             return;

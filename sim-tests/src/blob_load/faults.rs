@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use capstan_model::{blobs::BlobId, ids::NodeId, sometimes};
-use capstan_node::net::blobs::FOLDER;
+use capstan_node::net::blobs::DIRECTORY;
 use rand::{
     RngExt, SeedableRng,
     rngs::SmallRng,
@@ -35,7 +35,7 @@ pub(super) async fn strike(world: World, damaged: Damaged, seed: u64) {
         match (rng.random_range(0..10), held.choose(&mut rng)) {
             (0..2, Some(blob)) => {
                 damaged.borrow_mut().insert((node, *blob));
-                disk.flip_below(&format!("{FOLDER}/{blob}"), &mut rng);
+                disk.flip_below(&format!("{DIRECTORY}/{blob}"), &mut rng);
             }
             (2, Some(blob)) => delete(&world, &damaged, node, *blob),
             (3..5, _) => _ = timeout(Duration::from_secs(3), cut_power_after_copy(&world)).await,
@@ -74,7 +74,7 @@ async fn cut_power_after_copy(world: &World) {
                     .machine(node)
                     .blob_disk
                     .handle()
-                    .exists(&format!("{FOLDER}/{blob}"))
+                    .exists(&format!("{DIRECTORY}/{blob}"))
                     .unwrap_or(false);
                 if has_copy
                     && *uploaders.entry(blob).or_insert(node) != node
@@ -115,5 +115,5 @@ pub(super) async fn thin_out(world: World, damaged: Damaged, seed: u64) {
 
 fn delete(world: &World, damaged: &Damaged, node: Place, blob: BlobId) {
     damaged.borrow_mut().insert((node, blob));
-    _ = world.machines.machine(node).blob_disk.handle().remove_dir_all(&format!("{FOLDER}/{blob}"));
+    _ = world.machines.machine(node).blob_disk.handle().remove_dir_all(&format!("{DIRECTORY}/{blob}"));
 }

@@ -19,8 +19,8 @@ pub(super) struct SerialDisk(RocksDisk);
 struct SerialEngine(Arc<dyn Engine>);
 
 impl SerialDisk {
-    pub(super) fn open(folder: &Path) -> io::Result<Arc<dyn Disk>> {
-        Ok(Arc::new(Self(RocksDisk::open(folder)?)))
+    pub(super) fn open(directory: &Path) -> io::Result<Arc<dyn Disk>> {
+        Ok(Arc::new(Self(RocksDisk::open(directory)?)))
     }
 }
 
@@ -133,8 +133,8 @@ mod tests {
 
     #[test]
     fn a_sync_has_ended_when_its_call_returns() {
-        let folder = tempfile::tempdir().unwrap();
-        let engine = SerialDisk::open(folder.path()).unwrap().open_engine("log", EngineKind::Log).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let engine = SerialDisk::open(directory.path()).unwrap().open_engine("log", EngineKind::Log).unwrap();
         let is_synced = Arc::new(AtomicBool::new(false));
         let seen = Arc::clone(&is_synced);
         engine.sync(Box::new(move |result| seen.store(result.is_ok(), Ordering::Relaxed)));

@@ -60,7 +60,7 @@ impl Nodes {
             let (workflows, job_types) = (Arc::new(specs.clone()), Arc::new(jobs.clone()));
             apis.push(Api::new(ApiParts { workflows, job_types, ..parts }));
         }
-        cluster.node(1).set_wish(UpgradeChoice::Now)?;
+        cluster.node(1).set_choice(UpgradeChoice::Now)?;
         until("all nodes are ready and have the newest version", || {
             let mut nodes = NODES.map(|node| cluster.node(node));
             nodes.all(|node| node.readiness().is_ready() && node.view().state().version() == versions::NEWEST)
@@ -100,13 +100,13 @@ impl Nodes {
     /// Starts a request, and returns the number of its jobs.
     async fn start_request(&self, number: usize, body: Bytes) -> anyhow::Result<u64> {
         let call = Request::post("/api/v1/requests").header(CONTENT_TYPE, "application/json");
-        let answer = self.call(number, call.body(body)?).await?;
-        Ok(serde_json::from_slice::<spin_cycle::Request>(&answer)?.total_jobs)
+        let response = self.call(number, call.body(body)?).await?;
+        Ok(serde_json::from_slice::<spin_cycle::Request>(&response)?.total_jobs)
     }
 
     async fn call(&self, number: usize, request: Request<Bytes>) -> anyhow::Result<Bytes> {
-        let answer = self.apis[number % self.apis.len()].call(request).await;
-        let (status, body) = (answer.status(), answer.into_body());
+        let response = self.apis[number % self.apis.len()].call(request).await;
+        let (status, body) = (response.status(), response.into_body());
         ensure!(status.is_success(), "a node answered {status}: {}", String::from_utf8_lossy(&body));
         Ok(body)
     }

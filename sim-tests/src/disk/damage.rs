@@ -47,9 +47,9 @@ impl SimDisk {
     }
 
     /// Flips one bit of a file in a directory, if it has any.
-    pub(crate) fn flip_below(&self, folder: &str, rng: &mut SmallRng) {
+    pub(crate) fn flip_below(&self, directory: &str, rng: &mut SmallRng) {
         let files = &mut self.lock().files;
-        if let Some(path) = pick(&files.files_below(folder), rng) {
+        if let Some(path) = pick(&files.files_below(directory), rng) {
             files.flip(path, rng);
         }
     }

@@ -388,9 +388,9 @@ mod tests {
     fn a_folder_of_another_disk_takes_the_place_of_ones_own() {
         let disk = |content: &[u8]| {
             let mut files = Files::new();
-            for folder in ["a", "a/b", "c"] {
-                files.create_dir(folder).expect("created");
-                files.write(&format!("{folder}/f"), content).expect("written");
+            for directory in ["a", "a/b", "c"] {
+                files.create_dir(directory).expect("created");
+                files.write(&format!("{directory}/f"), content).expect("written");
             }
             files
         };

@@ -24,17 +24,17 @@ impl Tailers {
             let path = format!("/cluster/v1/events?consistency=stale&limit={PAGE_LEN}&before={before}");
             let request = Request::get(path).header(ACCEPT, "application/json").body(Bytes::new());
             let request = request.expect("its parts are legal");
-            let Ok(answer) = self.net.http(node, request, PATIENCE).await else { return };
-            if matches!(answer.status(), StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS) {
+            let Ok(response) = self.net.http(node, request, PATIENCE).await else { return };
+            if matches!(response.status(), StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS) {
                 return;
             }
             let violated = |found: String| {
                 let found = format!("node {node} lists before {before:?}: {found}");
                 self.oracle.violated("past events are those of the streams", found);
             };
-            let page = serde_json::from_slice::<EventPage>(answer.body()).ok();
-            let Some((index, page)) = index_of(&answer).zip(page) else {
-                return violated(format!("{} {:?}", answer.status(), answer.body()));
+            let page = serde_json::from_slice::<EventPage>(response.body()).ok();
+            let Some((index, page)) = index_of(&response).zip(page) else {
+                return violated(format!("{} {:?}", response.status(), response.body()));
             };
             let rest = self.oracle.with_event_log(|log| {
                 let end = left.unwrap_or_else(|| log.behind_index(index));

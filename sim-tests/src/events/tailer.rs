@@ -101,7 +101,7 @@ impl Tailer {
                 self.follow(node, pieces).await;
             }
             Ok(Opened::GoesOn(head, _)) => self.odd(&format!("a stream with {}", head.status())),
-            Ok(Opened::Whole(answer)) => self.refused(node, behind, &answer),
+            Ok(Opened::Whole(response)) => self.refused(node, behind, &response),
             Err(_) => {}
         }
     }
@@ -179,23 +179,23 @@ impl Tailer {
         self.remembered.push(id);
     }
 
-    fn refused(&mut self, node: Place, behind: Option<EventId>, answer: &Response<Bytes>) {
-        match (answer.status(), behind) {
+    fn refused(&mut self, node: Place, behind: Option<EventId>, response: &Response<Bytes>) {
+        match (response.status(), behind) {
             (StatusCode::GONE, Some(behind)) => {
                 sometimes!("a stream cannot resume, because its next events are deleted");
-                if let Some(index) = self.index_of(answer) {
+                if let Some(index) = self.index_of(response) {
                     self.see(node, Step::Gone { behind, index });
                 }
                 self.last = None;
                 self.tailers.places.borrow_mut()[self.number].follows = false;
             }
             (StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS, _) => {}
-            (status, _) => self.odd(&format!("{status} {:?} behind {behind:?}", answer.body())),
+            (status, _) => self.odd(&format!("{status} {:?} behind {behind:?}", response.body())),
         }
     }
 
-    fn index_of<T>(&self, answer: &Response<T>) -> Option<u64> {
-        let index = answer.headers().get(INDEX_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
+    fn index_of<T>(&self, response: &Response<T>) -> Option<u64> {
+        let index = response.headers().get(INDEX_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
         if index.is_none() {
             self.odd("an answer without its index");
         }

@@ -84,7 +84,7 @@ pub(super) const KINDS: &[Kind] = &[
 /// The most voters of a larger cluster, by the default setting.
 const VOTERS_MAX: usize = 5;
 /// The pause between two looks at a node.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A node is down for this long before it reads its data again.
 const READS_AGAIN_AFTER: Duration = Duration::from_millis(500);
 /// A node in a healed cluster replaces damaged data within this time, beside an election.
@@ -176,7 +176,7 @@ pub(crate) async fn await_repairs(world: &World, elections: Duration) {
                 machines.oracle.violated("a node replaces its damaged state by itself", found);
                 break;
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         machines.end_repair(node);
         // The node has not read the damaged row yet, so it may stop for it at any time.
@@ -281,7 +281,7 @@ impl Strike {
         };
         let joined = async {
             while !has_joined() {
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         if tokio::time::timeout(self.lasts, joined).await.is_err() || !self.may_damage(node) {

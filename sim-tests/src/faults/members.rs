@@ -24,7 +24,7 @@ const DOWN: Duration = Duration::from_millis(250);
 /// The longest time of a sync while the voters change, in milliseconds.
 const SYNC_MS: u64 = 400;
 /// The pause between two looks for a learner.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A cluster of one node gets this many learners before any of them votes.
 const FIRST_LEARNERS: usize = 2;
 /// The log gets new entries this long after a learner has received its last one.
@@ -217,7 +217,7 @@ impl Strike {
         let machines = &self.world.machines;
         let is_outvoted = || matches!(&*machines.oracle.voters(), [voters] if voters.len() > FIRST_LEARNERS);
         while !is_outvoted() {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         let founder = self.resolve(Target::Node(1));
         self.reaches(founder, "the clock of a founder is wrong, and others vote");
@@ -240,7 +240,7 @@ impl Strike {
             if let Some(newest) = admitted.last().filter(|_| admitted.len() >= count) {
                 return newest.0;
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

@@ -92,7 +92,9 @@ impl Moment {
             Self::Truncation => (&[truncating], 6_000),
             Self::Install => (&[switching], 12_000),
             Self::Read => (&[of_reads], 9_000),
-            Self::Drain => (&[drained, all_drained, without_room, for_moments, leaves, silent_cell], 8_000),
+            Self::Drain => {
+                (&[drained, all_drained, without_room, for_moments, leaves, unreachable_cell], 8_000)
+            }
             Self::Pause => (&[retrying, killed_runner, killed], 5_000),
             Self::Clock => (&[leads_alone, may_lead, wall_off], 7_000),
             Self::Members => (&[of_members, of_members, of_members, killed, deposed], 7_000),
@@ -101,13 +103,13 @@ impl Moment {
             Self::Versions => (&[of_versions, of_versions, killed, powerless], 6_000),
             Self::Backups => (&[killed, deposed, snapshot, at_snapshot, powerless, spoilt], 6_000),
             Self::Restarts => {
-                (&[restart, restart, restart, stays_away, away, killed, deposed, silent_cell], 7_000)
+                (&[restart, restart, restart, stays_away, away, killed, deposed, unreachable_cell], 7_000)
             }
-            Self::Updates => (&[killed, deposed, long_drain, long_drain, silent_cell, restart], 8_000),
+            Self::Updates => (&[killed, deposed, long_drain, long_drain, unreachable_cell, restart], 8_000),
             Self::Volumes => (
                 &[
-                    silent_cell,
-                    silent_cell,
+                    unreachable_cell,
+                    unreachable_cell,
                     muted,
                     muted,
                     drained,
@@ -302,7 +304,7 @@ fn for_moments(draw: &mut Draw) -> Fault {
     Fault::Staged(StagedFault::DrainedForMoments(draw.target(), ms))
 }
 
-fn silent_cell(draw: &mut Draw) -> Fault {
+fn unreachable_cell(draw: &mut Draw) -> Fault {
     let over_ms = draw.rng.random_range(-400..1_500);
     Fault::Staged(StagedFault::CellSilent(draw.target(), over_ms, draw.rng.random_bool(0.3)))
 }

@@ -152,12 +152,12 @@ impl NetworkFault {
             Self::Truncate(p) => vec![Rule::Truncate(p)],
             Self::HalfOpen(target) => vec![Rule::HalfOpen(strike.resolve(target))],
             Self::Bandwidth(bytes) => vec![Rule::Bandwidth(bytes)],
-            Self::WrongPeer(dialled, answers) => {
-                let (dialled, answers) = (strike.resolve(dialled), strike.resolve(answers));
-                if dialled == answers {
+            Self::WrongPeer(dialled, responses) => {
+                let (dialled, responses) = (strike.resolve(dialled), strike.resolve(responses));
+                if dialled == responses {
                     return;
                 }
-                strike.misroute(dialled, Stranger::Node(answers))
+                strike.misroute(dialled, Stranger::Node(responses))
             }
             Self::OtherCluster(target) => strike.misroute(strike.resolve(target), Stranger::OtherCluster),
             Self::ClientsApart(target) => apart(&[CLIENTS], &[strike.resolve(target)]),

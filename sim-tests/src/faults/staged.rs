@@ -28,7 +28,7 @@ const PATIENCE_OF_LEAVING: Duration = Duration::from_secs(15);
 /// A process that runs for this long is still running when its node begins to leave.
 const LONG_RUN: Duration = Duration::from_secs(1);
 /// The pause between two checks whether something was committed.
-const LOOK_EVERY: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The number of short drains in a row.
 const MOMENTS: u32 = 10;
 /// A node that is silent for this much longer than the limit has been declared lost.
@@ -170,7 +170,9 @@ impl StagedFault {
             Self::TruncationOnSlowDisk(ms) => {
                 strike.slow_after_truncation(Duration::from_millis(ms), Loss::Power).await;
             }
-            Self::TruncationAppliedUnsynced => strike.slow_after_truncation(LOOK_EVERY, Loss::Process).await,
+            Self::TruncationAppliedUnsynced => {
+                strike.slow_after_truncation(POLL_INTERVAL, Loss::Process).await;
+            }
             Self::InstallStruck(target, place, blow) => {
                 let node = strike.resolve(target);
                 strike.send_away(node).await;
@@ -332,7 +334,7 @@ impl Strike {
         let left = tokio::task::spawn_local(operator::leave(self.clone(), node));
         let told = async {
             while !is_leaving() {
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         if tokio::time::timeout(DOWN * 8, told).await.is_ok() {

@@ -209,11 +209,11 @@ impl Drivers for SimDrivers {
         let net = NetInfo {
             address: self.address().to_string().into(),
             ports: shown.collect(),
-            door: definition
+            tunnel_port: definition
                 .sandbox
                 .network
                 .as_ref()
-                .map(|_| TunnelPort { port: 1, ticket: instance.instance_guid.to_be_bytes() }),
+                .map(|_| TunnelPort { port: 1, token: instance.instance_guid.to_be_bytes() }),
             ..NetInfo::default()
         };
         Ok(DrivenUnit { driver, net: Arc::new(net) })
@@ -288,7 +288,7 @@ impl SimDriver {
         order: impl FnOnce(oneshot::Sender<T>) -> Order,
     ) -> BoxFuture<'static, Result<T, GuardianGone>> {
         let guid = self.guid;
-        self.line.ask(|answer| Message::Unit(guid, order(answer)))
+        self.line.ask(|response| Message::Unit(guid, order(response)))
     }
 }
 
@@ -321,7 +321,7 @@ impl Driver for SimDriver {
         let number = ProcessNo(self.last_number.fetch_add(1, Ordering::Relaxed) + 1);
         let (end, ended) = oneshot::channel();
         let start = Box::new(UnitStart { options: self.options(&process), number, process, end });
-        let answered = self.ask(|answer| Order::Start(start, answer));
+        let answered = self.ask(|response| Order::Start(start, response));
         async move {
             let executed = ready(answered.await.map_err(|_| DriverError::Process(lost()))??).boxed();
             let end = ended.map(|end| end.unwrap_or_else(|_| ProcessEnd::Failed(lost()))).boxed();
@@ -359,7 +359,7 @@ impl Driver for SimDriver {
     fn say(&self, _: &str, _: Stream, _: &str, _: Option<StepId>, _: Option<OutputEvent>) {}
 
     fn since(&self, step: StepId) -> BoxFuture<'_, Duration> {
-        self.ask(|answer| Order::Since(step.0, answer)).map(Result::unwrap_or_default).boxed()
+        self.ask(|response| Order::Since(step.0, response)).map(Result::unwrap_or_default).boxed()
     }
 
     /// Ignores the port and the path of the check: a program is healthy if it accepts connections.

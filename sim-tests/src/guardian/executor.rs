@@ -116,7 +116,7 @@ impl Executor for SimExecutor {
     fn start(&self, spec: StartSpec) -> BoxFuture<'static, Result<StartOutcome, StartRefused>> {
         let key = spec.key;
         let reports = Arc::clone(&self.reports);
-        let asked = self.line.ask(|answer| Message::Start(spec, answer));
+        let asked = self.line.ask(|response| Message::Start(spec, response));
         async move {
             match asked.await? {
                 StartResponse::Started => Ok(StartOutcome::Now),
@@ -169,7 +169,7 @@ impl Executor for SimExecutor {
     }
 
     fn output(&self, key: ProcessKey, after: OutputPlace) -> BoxFuture<'static, Vec<OutputPiece>> {
-        let asked = self.line.ask(|answer| Message::Output(key, after.stdout, answer));
+        let asked = self.line.ask(|response| Message::Output(key, after.stdout, response));
         asked.map(|tail| Vec::from_iter(tail.unwrap_or_default())).boxed()
     }
 

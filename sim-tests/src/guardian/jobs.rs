@@ -42,8 +42,8 @@ impl Guardian {
         let ProcessKey::Try(key) = spec.key else {
             unreachable!("calls are not simulated");
         };
-        if let Err(answer) = self.register.vacant(&spec.key) {
-            return answer;
+        if let Err(response) = self.register.vacant(&spec.key) {
+            return response;
         }
         let Some(owner) = self.owner else { return StartResponse::NotBegun };
         if self.purges() || !self.has_lease() {

@@ -101,8 +101,8 @@ impl Line {
         &self,
         question: impl FnOnce(oneshot::Sender<T>) -> Message,
     ) -> BoxFuture<'static, Result<T, GuardianGone>> {
-        let (answer, answered) = oneshot::channel();
-        self.tell(question(answer));
+        let (response, answered) = oneshot::channel();
+        self.tell(question(response));
         answered.map(|answered| answered.map_err(|_| GuardianGone)).boxed()
     }
 }

@@ -313,9 +313,9 @@ impl Child {
     }
 }
 
-fn answer<T>(to: oneshot::Sender<T>, answer: T) {
+fn answer<T>(to: oneshot::Sender<T>, response: T) {
     // The caller may be gone.
-    let _ = to.send(answer);
+    let _ = to.send(response);
 }
 
 /// The keys of all processes of an instance.

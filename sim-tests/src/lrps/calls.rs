@@ -89,7 +89,7 @@ impl LrpClient {
         for attempt in 1..=ATTEMPTS_MAX {
             let is_twice = has_key && self.rng.borrow_mut().random_bool(TWICE_ODDS);
             let sent = || call.request(key.as_deref());
-            let answer = if is_twice {
+            let response = if is_twice {
                 match join(self.attempt(self.node(), sent()), self.attempt(self.node(), sent())).await {
                     (Answer::Response(one), Answer::Response(other)) => {
                         self.compare(&one, &other);
@@ -102,15 +102,15 @@ impl LrpClient {
             } else {
                 self.attempt(self.node(), sent()).await
             };
-            match answer {
+            match response {
                 Answer::Response(_) => {
                     sometimes!(
                         "a repeated call about an LRP gets an answer after an unknown outcome",
                         is_open
                     );
-                    return (answer, attempt == 1 && !is_twice);
+                    return (response, attempt == 1 && !is_twice);
                 }
-                Answer::Unknown if !has_key => return (answer, true),
+                Answer::Unknown if !has_key => return (response, true),
                 Answer::Unknown => is_open = true,
                 Answer::NotDone => {}
             }

@@ -16,7 +16,7 @@ use crate::{rollout_load::waits, world::World};
 /// The log GUID of the LRPs of scenarios. In a restored cluster, no case is left to remove them.
 pub(crate) const OF_SCENARIO: &str = "scenario";
 /// The pause between two looks.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The cleaner waits this long for a response.
 const PATIENCE: Duration = Duration::from_secs(3);
 
@@ -33,7 +33,7 @@ pub(crate) async fn clean(world: World) {
                 call(&world, Method::POST, &format!("/cluster/v1/lrps/{}/promote", desired.guid)).await;
             }
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -42,8 +42,8 @@ pub(crate) async fn call(world: &World, method: Method, path: &str) {
     for through in world.serving() {
         let call = Request::builder().method(method.clone()).uri(path).body(Bytes::new());
         let call = call.expect("its parts are legal");
-        let answer = world.machines.net.http(through, call, PATIENCE).await;
-        if answer.is_ok_and(|answer| answer.status().is_success()) {
+        let response = world.machines.net.http(through, call, PATIENCE).await;
+        if response.is_ok_and(|response| response.status().is_success()) {
             return;
         }
     }

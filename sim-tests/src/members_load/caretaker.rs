@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::{console, faults, net::Place, world::World};
 
 /// The pause between two looks.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A removed node that can be reached ends by itself within this time.
 const ENDS_WITHIN: Duration = Duration::from_secs(15);
 
@@ -41,7 +41,7 @@ pub(crate) async fn take_care(world: World) {
                 _ => {}
             }
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

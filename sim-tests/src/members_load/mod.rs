@@ -41,7 +41,7 @@ pub(crate) const LEARNER_ODDS: f64 = 0.15;
 /// A replaced node is removed at the latest after this time, even if no other node has its vote yet.
 const REPLACED_WITHIN: Duration = Duration::from_secs(40);
 /// The pause between two looks at the cluster.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The load of the operators.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -245,13 +245,13 @@ impl Operator {
         let votes = || self.world.machines.oracle.voters().iter().any(|voters| voters.contains(&node));
         let moved = async {
             while votes() {
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         let has_moved = tokio::time::timeout(REPLACED_WITHIN, moved).await.is_ok();
         sometimes!("the vote of a lost node moves to the machine that replaces it", has_moved);
         while !caretaker::remove_lost(&self.world, node).await {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         self.is_one_lost.set(false);
     }

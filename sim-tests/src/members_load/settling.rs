@@ -18,7 +18,7 @@ const CHANGED_WITHIN: Duration = Duration::from_secs(10);
 /// reported for ten seconds, and votes may move several times.
 const SETTLED_WITHIN: Duration = Duration::from_secs(90);
 /// The pause between two looks.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Waits until a healed cluster has the members and the voters that its operators want. `elections` is the
 /// time for the election of a leader.
@@ -55,7 +55,7 @@ pub(crate) async fn settle(world: &World, elections: Duration) {
         if start.elapsed() > SETTLED_WITHIN + elections {
             return oracle.violated("a healed cluster gets the voters that it should have", found);
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -171,9 +171,9 @@ impl Net {
         let introduction =
             Introduction { identity: this.identity(), key: Some(key), newest, address: Some(address) };
         other.services.peers.admit(&introduction).map_err(|error| error.to_string())?;
-        let answer = other.introduction(false);
-        answer.identity.check_dialled(NodeId(to)).map_err(|error| error.to_string())?;
-        this.admit(&answer).map_err(|error| error.to_string())
+        let response = other.introduction(false);
+        response.identity.check_dialled(NodeId(to)).map_err(|error| error.to_string())?;
+        this.admit(&response).map_err(|error| error.to_string())
     }
 }
 

@@ -71,11 +71,11 @@ impl Net {
     {
         let Some((to, arrives_after)) = self.way_in(address) else { return Err(NotJoined::Unanswered) };
         tokio::time::sleep(arrives_after).await;
-        let (answer, answered) = oneshot::channel();
+        let (response, answered) = oneshot::channel();
         let services = self.lock().stations.get(&to).and_then(|station| station.services.clone());
         let services = services.ok_or(NotJoined::Unanswered)?;
         // The machine may have given up.
-        self.give(to, Box::new(move || Box::pin(decide(services).map(|joined| drop(answer.send(joined))))));
+        self.give(to, Box::new(move || Box::pin(decide(services).map(|joined| drop(response.send(joined))))));
         let answered = tokio::time::timeout(PATIENCE, answered).await;
         let Ok(Ok(joined)) = answered else { return Err(NotJoined::Unanswered) };
         let Some(arrives_after) = self.passes(to, CLIENTS, Leg::Answer) else {

@@ -95,9 +95,9 @@ impl Browser {
                 self.note(None);
             }
             Ok(Opened::GoesOn(head, _)) => self.odd(&open, &format!("a stream with {}", head.status())),
-            Ok(Opened::Whole(answer)) => match answer.status() {
+            Ok(Opened::Whole(response)) => match response.status() {
                 StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS => {}
-                status => self.odd(&open, &format!("{status} {:?}", answer.body())),
+                status => self.odd(&open, &format!("{status} {:?}", response.body())),
             },
             Err(_) => {}
         }

@@ -33,7 +33,7 @@ const CHANGED_WITHIN: Duration = Duration::from_secs(5);
 /// The time in which the pages of a drained node end.
 const ENDED_WITHIN: Duration = Duration::from_secs(15);
 /// The pause between two looks at the browsers.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The load of the browsers.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -131,7 +131,7 @@ impl Browsers {
             if Instant::now() > deadline {
                 return self.oracle.violated("browsers of a healed cluster have pages", format!("{all:?}"));
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -157,7 +157,7 @@ impl Browsers {
         let ends = || !self.open.borrow().iter().flatten().any(|open| open.node == node);
         let deadline = Instant::now() + ENDED_WITHIN;
         while !ends() && Instant::now() < deadline {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         if !ends() {
             self.oracle.violated("the open pages of a drained node end", format!("node {node}"));
@@ -171,14 +171,14 @@ impl Browsers {
         let deadline = Instant::now() + ENDED_WITHIN;
         loop {
             let request = Request::post(&path).body(Bytes::new()).expect("its parts are legal");
-            let answer = self.net.http(node, request, PATIENCE).await;
-            if answer.is_ok_and(|answer| answer.status() == StatusCode::ACCEPTED) {
+            let response = self.net.http(node, request, PATIENCE).await;
+            if response.is_ok_and(|response| response.status() == StatusCode::ACCEPTED) {
                 return;
             }
             if Instant::now() > deadline {
                 return self.oracle.violated("a healed cluster serves writes", format!("not {path}"));
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -187,10 +187,10 @@ impl Browsers {
     async fn document(&self, node: Place, path: &str) -> Option<(u64, String)> {
         let request = Request::get(path).header("Accept", "text/html").body(Bytes::new());
         let request = request.expect("its parts are legal");
-        let answer = self.net.http(node, request, PATIENCE).await.ok()?;
-        let index = crate::calls::index_of(&answer)?;
-        let text = String::from_utf8_lossy(answer.body()).into_owned();
-        match answer.status() {
+        let response = self.net.http(node, request, PATIENCE).await.ok()?;
+        let index = crate::calls::index_of(&response)?;
+        let text = String::from_utf8_lossy(response.body()).into_owned();
+        match response.status() {
             // A request may be deleted before its page is read.
             StatusCode::OK | StatusCode::NOT_FOUND => Some((index, text)),
             StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS => None,

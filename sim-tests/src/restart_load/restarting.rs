@@ -21,7 +21,7 @@ use crate::{
 /// A mishap waits this long for its moment.
 const WAITS: Duration = Duration::from_secs(5);
 /// The pause between two looks for that moment, which lasts for some milliseconds.
-const LOOK_EVERY: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// Longer than the cluster waits for the cell of a node that has joined again.
 const AWAITED: Duration = Duration::from_secs(11);
 /// The pause before a supervisor starts a killed node again.
@@ -204,6 +204,6 @@ async fn start(world: &World, node: Place, down: Duration) {
 
 async fn until(holds: impl Fn() -> bool) {
     while !holds() {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

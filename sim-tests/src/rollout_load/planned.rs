@@ -27,7 +27,7 @@ use crate::calls::{Answer, Call};
 /// the pauses before the next step of the cluster.
 const LONGER_MAX: Duration = Duration::from_secs(30);
 /// The pause between two looks at the state.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The state in which an update stops changing instances.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,7 +98,7 @@ impl RolloutClient {
             if let Some(end) = end(&self.state(), guid) {
                 return Some(end);
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         None
     }
@@ -118,7 +118,7 @@ impl RolloutClient {
         sometimes!("a plan foresees an instance without a cell", end == Some(End::Unplaced));
         self.write(Call::new(Method::DELETE, format!("/v1/desired_lrps/{guid}"))).await;
         while self.state().lrps.groups_of(id).next().is_some() {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

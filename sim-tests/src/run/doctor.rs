@@ -61,10 +61,10 @@ async fn statuses(world: &World) -> Vec<ClusterStatus> {
     let mut statuses = Vec::new();
     for node in net.nodes() {
         let request = Request::get("/cluster/v1/status").body(Bytes::new()).expect("its parts are legal");
-        if let Ok(answer) = net.http(node, request, PATIENCE).await
-            && answer.status() == StatusCode::OK
+        if let Ok(response) = net.http(node, request, PATIENCE).await
+            && response.status() == StatusCode::OK
         {
-            statuses.push(serde_json::from_slice(answer.body()).expect("the status of a node"));
+            statuses.push(serde_json::from_slice(response.body()).expect("the status of a node"));
         }
     }
     sometimes!("the doctor examines a healthy cluster", statuses.len() == net.nodes().len());

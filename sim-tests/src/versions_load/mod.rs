@@ -33,7 +33,7 @@ const REPLACED_WITHIN: Duration = Duration::from_millis(300);
 /// which versions they know.
 const RAISED_WITHIN: Duration = Duration::from_secs(15);
 /// The pause between two looks at the version.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The programs of the nodes, and the operators that replace them.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -143,7 +143,7 @@ pub(crate) fn install(world: &World, node: Place, newest: u32, loss: Loss) {
 pub(crate) async fn wish(world: &World, node: Place, wish: UpgradeChoice) {
     if !has_old_program(world, node) {
         // If its disk has failed, the node stops by itself.
-        console::at(world, node, move |handle| async move { handle.set_wish(wish) }).await;
+        console::at(world, node, move |handle| async move { handle.set_choice(wish) }).await;
     }
 }
 
@@ -204,6 +204,6 @@ pub(crate) async fn settle(world: &World, elections: Duration) {
             return world.machines.oracle.violated("a version that all nodes know is raised", found);
         }
         wish(world, serving[0], UpgradeChoice::Now).await;
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -47,7 +47,7 @@ const LRPS: [(&str, Kind, &str); 7] = [
 ];
 /// An operator waits this long for the users of a volume to stop.
 const STOPS_WITHIN: Duration = Duration::from_secs(5);
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -111,7 +111,7 @@ pub(crate) async fn operate(world: World, load: VolumeLoad, seed: u64) {
 pub(crate) async fn move_spares(world: World) {
     let machines = &world.machines;
     loop {
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
         let state = machines.oracle.committed_state();
         let Some(leader) = machines.leader().filter(|_| state.allows(versions::V4)) else { continue };
         for node in machines.net.nodes().map(NodeId) {
@@ -231,7 +231,7 @@ impl VolumeClient {
             for guid in &users.lrps {
                 self.remove(guid.as_str()).await;
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 

@@ -139,7 +139,7 @@ impl NodeParts {
             Ok(started) => started,
             Err(error) => return self.did_not_start(&error),
         };
-        self.wish_for_newest(&handle);
+        self.choose_newest(&handle);
         let watcher = self.watcher();
         // A real node starts in the same order.
         let keeps = self.has_service && handle.view().state().allows(versions::UPDATES);
@@ -279,11 +279,11 @@ impl NodeParts {
     }
 
     /// A new cluster gets the newest version at once, except in runs that are about versions.
-    fn wish_for_newest(&self, handle: &ClusterHandle) {
+    fn choose_newest(&self, handle: &ClusterHandle) {
         let is_old = handle.view().state().version() < versions::NEWEST;
         if self.node == 1 && is_old && !self.ground.versions.is_on() {
             // If the disk has failed, the node stops by itself.
-            let _ = handle.set_wish(UpgradeChoice::Now);
+            let _ = handle.set_choice(UpgradeChoice::Now);
         }
     }
 

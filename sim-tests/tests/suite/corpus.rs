@@ -17,7 +17,7 @@ use capstan_sim_tests::{
 
 #[test]
 fn plans_that_once_failed_pass() {
-    let plans = corpus::read(&corpus::folder()).expect("the corpus is readable");
+    let plans = corpus::read(&corpus::directory()).expect("the corpus is readable");
     assert!(!plans.is_empty(), "the corpus is not empty");
     for (path, plan) in plans {
         let report = run(&plan);

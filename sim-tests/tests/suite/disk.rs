@@ -50,8 +50,8 @@ impl Answer {
     }
 
     /// A response whose errors callers do not distinguish.
-    fn plain<T>(result: io::Result<T>, answer: impl FnOnce(T) -> Self) -> Self {
-        result.map_or(Self::Failed(None), answer)
+    fn plain<T>(result: io::Result<T>, response: impl FnOnce(T) -> Self) -> Self {
+        result.map_or(Self::Failed(None), response)
     }
 
     fn done(result: io::Result<()>) -> Self {
@@ -287,12 +287,12 @@ fn file_operation() -> impl Strategy<Value = FileOperation> {
     ]
 }
 
-fn is_folder(disk: &dyn Disk, path: &str) -> bool {
+fn is_directory(disk: &dyn Disk, path: &str) -> bool {
     disk.list(path).is_ok()
 }
 
 fn is_file(disk: &dyn Disk, path: &str) -> bool {
-    disk.exists(path).is_ok_and(|exists| exists) && !is_folder(disk, path)
+    disk.exists(path).is_ok_and(|exists| exists) && !is_directory(disk, path)
 }
 
 /// Whether a file stands where the path needs a directory.
@@ -331,30 +331,31 @@ fn perform_on_files(disk: &dyn Disk, operation: &FileOperation) -> Option<Answer
         CreateDir(at) => Answer::done(disk.create_dir(path(at))),
         List(at) => Answer::of(disk.list(path(at)), Answer::Names),
         Exists(at) => Answer::of(disk.exists(path(at)), Answer::Flag),
-        Len(at) | Read(at, ..) if is_folder(disk, path(at)) => return None,
+        Len(at) | Read(at, ..) if is_directory(disk, path(at)) => return None,
         Len(at) => Answer::of(disk.file_len(path(at)), Answer::Number),
         Read(at, offset, len) => {
             Answer::of(disk.read(path(at), *offset, *len), |bytes| Answer::Value(Some(bytes)))
         }
         Write(at, bytes) => Answer::done(disk.write(path(at), bytes)),
         Append(at, bytes) => Answer::done(disk.append(path(at), bytes)),
-        SyncFile(at) if is_folder(disk, path(at)) => return None,
+        SyncFile(at) if is_directory(disk, path(at)) => return None,
         SyncFile(at) => Answer::done(disk.sync_file(path(at))),
         SyncDir(at) if is_file(disk, path(at)) => return None,
         SyncDir(at) => Answer::done(disk.sync_dir(path(at))),
         Rename(from, to) => {
             let (from, to) = (path(from), path(to));
-            let folder =
-                |path: &str| path.rsplit_once('/').map_or(String::new(), |(folder, _)| folder.to_owned());
-            let is_replacing = is_folder(disk, to) || (is_folder(disk, from) && is_file(disk, to));
-            if folder(from) != folder(to) || is_replacing {
+            let directory = |path: &str| {
+                path.rsplit_once('/').map_or(String::new(), |(directory, _)| directory.to_owned())
+            };
+            let is_replacing = is_directory(disk, to) || (is_directory(disk, from) && is_file(disk, to));
+            if directory(from) != directory(to) || is_replacing {
                 return None;
             }
             Answer::done(disk.rename(from, to))
         }
         Share(from, to) => {
             let (from, to) = (path(from), path(to));
-            if is_folder(disk, from) || disk.exists(to).is_ok_and(|exists| exists) {
+            if is_directory(disk, from) || disk.exists(to).is_ok_and(|exists| exists) {
                 return None;
             }
             Answer::done(disk.share(from, to))
@@ -377,8 +378,8 @@ fn simulated<T>(work: impl Future<Output = T>) -> T {
     })
 }
 
-fn rocks(folder: &Path) -> Arc<dyn Disk> {
-    Arc::new(RocksDisk::open(folder).expect("a disk"))
+fn rocks(directory: &Path) -> Arc<dyn Disk> {
+    Arc::new(RocksDisk::open(directory).expect("a disk"))
 }
 
 proptest! {
@@ -387,8 +388,8 @@ proptest! {
     #[test]
     fn an_engine_answers_as_rocksdb_does(operations in proptest::collection::vec(engine_operation(), 1..80)) {
         simulated(async {
-            let folder = TempDir::new().expect("a folder");
-            let mut real = Engines::new(rocks(folder.path()));
+            let directory = TempDir::new().expect("a folder");
+            let mut real = Engines::new(rocks(directory.path()));
             let mut simulated = Engines::new(SimDisk::new(1).handle());
             for operation in [&[EngineOperation::Open { at: 0 }], &operations[..]].concat() {
                 let expected = real.perform(&operation).await;
@@ -401,13 +402,13 @@ proptest! {
 
     #[test]
     fn files_are_as_on_a_real_file_system(operations in proptest::collection::vec(file_operation(), 1..120)) {
-        let folder = TempDir::new().expect("a folder");
+        let directory = TempDir::new().expect("a folder");
         let disk = SimDisk::new(1);
-        let (mut real, mut simulated) = (rocks(folder.path()), disk.handle());
+        let (mut real, mut simulated) = (rocks(directory.path()), disk.handle());
         for operation in &operations {
             if let FileOperation::Restart = operation {
                 disk.crash(capstan_sim_tests::disk::Loss::Process);
-                (real, simulated) = (rocks(folder.path()), disk.handle());
+                (real, simulated) = (rocks(directory.path()), disk.handle());
                 continue;
             }
             let expected = perform_on_files(&*real, operation);

@@ -11,8 +11,8 @@ use capstan_sim_tests::mutants;
 /// The crates with planted bugs, beside the simulator.
 const CRATES: [&str; 5] = ["crates/model", "raft-store", "api", "node", "crates/backup"];
 
-fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(folder).expect("the folder is there") {
+fn sources(directory: &Path, found: &mut Vec<PathBuf>) {
+    for entry in fs::read_dir(directory).expect("the folder is there") {
         let path = entry.expect("the folder can be read").path();
         if path.is_dir() {
             sources(&path, found);

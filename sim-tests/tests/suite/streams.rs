@@ -27,7 +27,7 @@ async fn open(world: &World, node: Place, behind: Option<&str>) -> Pieces {
         let request = request.body(Bytes::new()).expect("its parts are legal");
         match world.machines.net.open(node, request, PATIENCE).await {
             Ok(Opened::GoesOn(head, pieces)) if head.status() == StatusCode::OK => return pieces,
-            Ok(Opened::Whole(answer)) if answer.status() == StatusCode::SERVICE_UNAVAILABLE => {
+            Ok(Opened::Whole(response)) if response.status() == StatusCode::SERVICE_UNAVAILABLE => {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
             other => panic!("no stream began: {other:?}"),

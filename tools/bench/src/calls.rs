@@ -54,14 +54,14 @@ impl NodeCaller {
 impl Caller for NodeCaller {
     async fn call(&mut self) -> anyhow::Result<()> {
         let path = path(&self.workload.key());
-        let answer = match self.kind {
+        let response = match self.kind {
             Kind::Write => self.http.succeed(Method::PUT, &path, self.workload.value()).await,
             Kind::Read => {
                 let value = self.http.succeed(Method::GET, &path, Bytes::new()).await;
                 value.inspect(|value| debug_assert_eq!(value.len(), workload::VALUE_BYTES))
             }
         };
-        answer.map(drop)
+        response.map(drop)
     }
 }
 

@@ -103,12 +103,12 @@ impl Cluster {
         files: &[(&str, impl AsRef<[u8]>)],
     ) -> anyhow::Result<Self> {
         let scratch = Scratch::below(&args.data)?;
-        let folder = scratch.path().join("specs");
-        fs::create_dir(&folder)?;
+        let directory = scratch.path().join("specs");
+        fs::create_dir(&directory)?;
         for (name, content) in files {
-            fs::write(folder.join(name), content)?;
+            fs::write(directory.join(name), content)?;
         }
-        Self::start_in(scratch, args, &["--specs".as_ref(), folder.as_os_str()]).await
+        Self::start_in(scratch, args, &["--specs".as_ref(), directory.as_os_str()]).await
     }
 
     async fn start_in(scratch: Scratch, args: &ClusterArgs, more: &[&OsStr]) -> anyhow::Result<Self> {

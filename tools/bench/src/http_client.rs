@@ -47,22 +47,22 @@ impl HttpClient {
         path: &str,
         body: Bytes,
     ) -> anyhow::Result<(StatusCode, Bytes)> {
-        let answer = match tokio::time::timeout(TIMEOUT, self.exchange(method, path, &body)).await {
-            Ok(answer) => answer,
+        let response = match tokio::time::timeout(TIMEOUT, self.exchange(method, path, &body)).await {
+            Ok(response) => response,
             Err(_late) => Err(anyhow::anyhow!("no answer within {TIMEOUT:?}")),
         };
-        if answer.is_err() {
+        if response.is_err() {
             self.socket = None;
             self.received.clear();
         }
-        answer.with_context(|| format!("http://{}{path}", self.address))
+        response.with_context(|| format!("http://{}{path}", self.address))
     }
 
     /// Like [`Self::call`], but any status except a success is an error.
     pub(crate) async fn succeed(&mut self, method: Method, path: &str, body: Bytes) -> anyhow::Result<Bytes> {
-        let (status, answer) = self.call(method, path, body).await?;
-        ensure!(status.is_success(), "{status}: {}", String::from_utf8_lossy(&answer));
-        Ok(answer)
+        let (status, response) = self.call(method, path, body).await?;
+        ensure!(status.is_success(), "{status}: {}", String::from_utf8_lossy(&response));
+        Ok(response)
     }
 
     async fn exchange(
@@ -120,16 +120,17 @@ impl Head {
     /// Returns `None` if the head is incomplete.
     fn parse(received: &[u8]) -> anyhow::Result<Option<Self>> {
         let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
-        let mut answer = httparse::Response::new(&mut headers);
-        let httparse::Status::Complete(bytes) = answer.parse(received)? else { return Ok(None) };
-        let status = StatusCode::from_u16(answer.code.context("an answer has a status")?)?;
-        let length = answer.headers.iter().find(|header| header.name.eq_ignore_ascii_case("content-length"));
+        let mut response = httparse::Response::new(&mut headers);
+        let httparse::Status::Complete(bytes) = response.parse(received)? else { return Ok(None) };
+        let status = StatusCode::from_u16(response.code.context("an answer has a status")?)?;
+        let length =
+            response.headers.iter().find(|header| header.name.eq_ignore_ascii_case("content-length"));
         let body_bytes = match length {
             Some(length) => std::str::from_utf8(length.value)?.parse()?,
             None if status == StatusCode::NO_CONTENT => 0,
             None => bail!("the answer ({status}) has no Content-Length"),
         };
-        Ok(Some(Self { status, bytes, body_bytes, closes: closes(answer.headers) }))
+        Ok(Some(Self { status, bytes, body_bytes, closes: closes(response.headers) }))
     }
 }
 
@@ -178,8 +179,8 @@ mod tests {
             calls
         });
         for _ in 0..2 {
-            let answer = client.succeed(Method::PUT, "/a", Bytes::from_static(b"body!")).await.unwrap();
-            assert_eq!(answer, "hello");
+            let response = client.succeed(Method::PUT, "/a", Bytes::from_static(b"body!")).await.unwrap();
+            assert_eq!(response, "hello");
         }
         let calls = server.await.unwrap();
         assert!(calls[1].starts_with("PUT /a HTTP/1.1\r\nHost: 127.0.0.1:"), "{}", calls[1]);

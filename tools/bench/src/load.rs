@@ -148,10 +148,10 @@ async fn drive(mut caller: impl Caller, window: Arc<Window>) -> Tally {
     let mut tally = Tally { latency_us: histogram(), errors: 0, example: None };
     let mut sent = Instant::now();
     while window.ends_after(sent) {
-        let answer = caller.call().await;
+        let response = caller.call().await;
         let answered = Instant::now();
         let counts = window.from <= answered && window.ends_after(answered);
-        match answer {
+        match response {
             Ok(()) if counts => {
                 let micros = u64::try_from((answered - sent).as_micros()).unwrap_or(u64::MAX);
                 tally.latency_us.saturating_record(micros);

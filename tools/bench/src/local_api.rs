@@ -16,12 +16,12 @@ pub(crate) fn new(cluster: &ClusterHandle) -> Api {
 
 /// Any status except a success is an error.
 pub(crate) async fn call(api: &Api, request: Request<Bytes>) -> anyhow::Result<Response<Bytes>> {
-    let answer = api.call(request).await;
+    let response = api.call(request).await;
     ensure!(
-        answer.status().is_success(),
+        response.status().is_success(),
         "answered {}: {}",
-        answer.status(),
-        String::from_utf8_lossy(answer.body())
+        response.status(),
+        String::from_utf8_lossy(response.body())
     );
-    Ok(answer)
+    Ok(response)
 }

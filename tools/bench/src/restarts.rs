@@ -127,10 +127,11 @@ pub(crate) async fn run(args: &RestartsArgs) -> anyhow::Result<()> {
 
 /// The instances that still have the process of an earlier response, with their newest answers.
 fn unchanged(before: &BTreeMap<u32, Answer>, now: &BTreeMap<u32, Answer>) -> BTreeMap<u32, Answer> {
-    let is_same = |index: &u32, answer: &Answer| before.get(index).is_some_and(|old| old.pid == answer.pid);
+    let is_same =
+        |index: &u32, response: &Answer| before.get(index).is_some_and(|old| old.pid == response.pid);
     now.iter()
-        .filter(|(index, answer)| is_same(index, answer))
-        .map(|(index, answer)| (*index, *answer))
+        .filter(|(index, response)| is_same(index, response))
+        .map(|(index, response)| (*index, *response))
         .collect()
 }
 

@@ -50,7 +50,11 @@ pub(crate) async fn start(scratch: &Scratch, count: u64) -> anyhow::Result<Vec<S
 }
 
 /// Like [`start`], with any clock, and in a directory that may already have the data of the stores.
-pub(crate) async fn start_on(folder: &Path, count: u64, clock: Arc<dyn Clock>) -> anyhow::Result<Vec<Store>> {
+pub(crate) async fn start_on(
+    directory: &Path,
+    count: u64,
+    clock: Arc<dyn Clock>,
+) -> anyhow::Result<Vec<Store>> {
     let mut listeners = BTreeMap::new();
     for id in 1..=count {
         listeners.insert(NodeId(id), TcpListener::bind("127.0.0.1:0").await?);
@@ -61,7 +65,7 @@ pub(crate) async fn start_on(folder: &Path, count: u64, clock: Arc<dyn Clock>) -
     }
     let mut nodes = Vec::new();
     for (id, listener) in listeners {
-        let data = folder.join(format!("n{id}"));
+        let data = directory.join(format!("n{id}"));
         let key = Arc::new(NodeKey::load_or_create(&data)?);
         let own_address: Arc<str> = addresses[&id].as_str().into();
         let net = PeerNet::new(PeerNetOptions {

@@ -17,18 +17,18 @@ fn corpus() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus")
 }
 
-fn names(folder: &Path) -> BTreeSet<String> {
-    let entries = fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
+fn names(directory: &Path) -> BTreeSet<String> {
+    let entries = fs::read_dir(directory).unwrap_or_else(|error| panic!("{}: {error}", directory.display()));
     entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
 }
 
 #[test]
 fn no_input_of_the_corpus_breaks_its_target() {
     for target in TARGETS.iter().filter(|target| target.can_run()) {
-        let folder = corpus().join(target.name);
-        for name in names(&folder) {
+        let directory = corpus().join(target.name);
+        for name in names(&directory) {
             println!("{}/{name}", target.name);
-            (target.run)(&fs::read(folder.join(name)).unwrap());
+            (target.run)(&fs::read(directory.join(name)).unwrap());
         }
     }
 }
@@ -54,13 +54,13 @@ fn every_target_can_run() {
 #[test]
 fn the_corpus_holds_every_seed_as_it_is_now() {
     for target in TARGETS {
-        let folder = corpus().join(target.name);
+        let directory = corpus().join(target.name);
         let seeds = (target.seeds)();
         for seed in &seeds {
-            let kept = fs::read(folder.join(format!("{SEED}{}", seed.name))).ok();
+            let kept = fs::read(directory.join(format!("{SEED}{}", seed.name))).ok();
             assert_eq!(kept.as_ref(), Some(&seed.bytes), "{}: run `cargo run -p capstan-fuzz`", seed.name);
         }
-        let kept = names(&folder).iter().filter(|name| name.starts_with(SEED)).count();
+        let kept = names(&directory).iter().filter(|name| name.starts_with(SEED)).count();
         assert_eq!(
             kept,
             seeds.len(),

@@ -48,7 +48,7 @@ impl Invariant for MembersAreUnique {
         for (sent, (command, reply)) in committed.sent.iter().zip(&committed.commands) {
             let found = match (command, reply) {
                 (Command::NodeJoined(joined), Ok(_)) => self.joined(joined.node()),
-                (Command::Members(command), Ok(answer)) => self.accepted(index, sent, command, answer),
+                (Command::Members(command), Ok(response)) => self.accepted(index, sent, command, response),
                 (Command::Workers(command), Ok(output)) => self.of_workers(sent, command, output),
                 _ => Ok(()),
             };
@@ -108,9 +108,9 @@ impl MembersAreUnique {
         index: u64,
         sent: &Sent,
         command: &MembersCommand,
-        answer: &CommandOutput,
+        response: &CommandOutput,
     ) -> Result<(), &'static str> {
-        match (command, answer) {
+        match (command, response) {
             (MembersCommand::Invite(invite), CommandOutput::Invited { id }) => {
                 self.invited(sent, *id, Kind::Server, invite.uses);
             }

@@ -209,8 +209,8 @@ impl Transport for Wire {
                 return Ok(PeerReply::IsEmpty(false));
             }
             let served = tokio::spawn(there.service.handle(from, request));
-            let answer = tokio::time::timeout(deadline, served).await;
-            match answer {
+            let response = tokio::time::timeout(deadline, served).await;
+            match response {
                 Ok(Ok(reply)) if !net.is_cut(to, from) => Ok(reply),
                 _ => Err(PeerError::NoAnswer { node: to, reason: "the answer was lost".to_owned() }),
             }
@@ -276,7 +276,7 @@ pub type OpenDisk = fn(&Path) -> io::Result<Arc<dyn Disk>>;
 pub struct Cluster {
     pub net: Arc<Net>,
     open_disk: OpenDisk,
-    folders: BTreeMap<u64, TempDir>,
+    directories: BTreeMap<u64, TempDir>,
     machines: BTreeMap<u64, Machine>,
     /// Counts the keys that were made.
     keys: u8,
@@ -288,7 +288,7 @@ pub struct Cluster {
 impl Cluster {
     /// Three directories, and no running node.
     pub fn down() -> Self {
-        Self::down_on(|folder| Ok(Arc::new(RocksDisk::open(folder)?)))
+        Self::down_on(|directory| Ok(Arc::new(RocksDisk::open(directory)?)))
     }
 
     /// As [`Self::down`], with other disks.
@@ -298,7 +298,7 @@ impl Cluster {
         Self {
             net: Arc::default(),
             open_disk,
-            folders: [1, 2, 3].map(|node| (node, TempDir::new().expect("a folder"))).into(),
+            directories: [1, 2, 3].map(|node| (node, TempDir::new().expect("a folder"))).into(),
             machines: [1, 2, 3].map(|node| (node, machine(node))).into(),
             keys: 3,
             up: BTreeMap::new(),
@@ -375,7 +375,7 @@ impl Cluster {
         let parts = NodeEnvironment {
             clock: Arc::clone(&self.clock) as Arc<dyn Clock>,
             entropy: Arc::new(Counted(AtomicU64::new(self.starts))),
-            disk: (self.open_disk)(self.folders[&node].path()).expect("a folder"),
+            disk: (self.open_disk)(self.directories[&node].path()).expect("a folder"),
             transport: Arc::new(Wire {
                 net: Arc::clone(&self.net),
                 from: NodeId(node),
@@ -400,12 +400,12 @@ impl Cluster {
         let address = self.machines[&node].address.clone();
         let key = self.new_key();
         self.machines.insert(node, Machine { key, address });
-        self.folders.insert(node, TempDir::new().expect("a folder"));
+        self.directories.insert(node, TempDir::new().expect("a folder"));
     }
 
     /// Replaces the directory of a stopped node with an earlier copy.
     pub fn roll_back(&mut self, node: u64, copy: TempDir) {
-        self.folders.insert(node, copy);
+        self.directories.insert(node, copy);
     }
 
     /// Gives a stopped node another address.
@@ -426,19 +426,19 @@ impl Cluster {
         let newest = versions::NEWEST;
         let request = JoinRequest { invitation, hash, key, address: address.as_str().into(), newest };
         let joined = self.service(through).join(request).await.map_err(|refusal| refusal.to_string())?;
-        let folder = TempDir::new().expect("a folder");
-        let disk = RocksDisk::open(folder.path()).expect("a folder");
+        let directory = TempDir::new().expect("a folder");
+        let disk = RocksDisk::open(directory.path()).expect("a folder");
         identity::adopt(&disk, &joined, DiskId(u128::from(self.keys))).expect("the folder is empty");
         let node = joined.node.0;
         self.machines.insert(node, Machine { key, address });
-        self.folders.insert(node, folder);
+        self.directories.insert(node, directory);
         self.up(node).await;
         Ok(node)
     }
 
     /// The data directory of a node.
-    pub fn folder(&self, node: u64) -> &Path {
-        self.folders[&node].path()
+    pub fn directory(&self, node: u64) -> &Path {
+        self.directories[&node].path()
     }
 
     fn new_key(&mut self) -> KeyHash {

@@ -43,7 +43,7 @@ pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Respon
     let (table, stale_for) = newest(api, head, None, &wanted).await?;
     let visible = VisibleObjects::new(api.parts.cluster.view().state(), &head.caller(), Operation::Endpoints);
     // A large cluster has hundreds of thousands of names.
-    let response = busy::elsewhere(move || all(&table, &visible, stale_for, wanted.format)).await;
+    let response = busy::run_blocking(move || all(&table, &visible, stale_for, wanted.format)).await;
     Ok(response.map_err(ArchiveError::Task)?)
 }
 

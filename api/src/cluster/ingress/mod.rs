@@ -51,7 +51,7 @@ pub(crate) async fn configuration(api: &Context, head: &RequestHead<'_>) -> Resu
     {
         api.proxy_polls.note(index);
     }
-    let response = busy::elsewhere(move || {
+    let response = busy::run_blocking(move || {
         let body = traefik::configuration(view.state(), &served, is_managed);
         at_index(response::json(StatusCode::OK, &body), view.index())
     });
@@ -63,7 +63,7 @@ pub(crate) async fn configuration(api: &Context, head: &RequestHead<'_>) -> Resu
 pub(crate) async fn list_routes(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     let visible = VisibleObjects::objects(&view, head);
-    let response = busy::elsewhere(move || {
+    let response = busy::run_blocking(move || {
         let (state, sites) = (view.state(), Sites::of(view.state()));
         let all = routes::all(&state.lrps)
             .filter(|(desired, _)| visible.has(ObjectKind::Lrp, desired.guid.as_str()))

@@ -33,7 +33,7 @@ pub(super) async fn plan(
         return Err(ProposeError::NotYet { since, version }.into());
     }
     // An LRP may have thousands of instances, and the plan simulates the replacement of each.
-    let planned = busy::elsewhere(move || planned(view.state(), &apply, image)).await;
+    let planned = busy::run_blocking(move || planned(view.state(), &apply, image)).await;
     Ok(match planned.map_err(ArchiveError::from)? {
         Ok(plan) => at_index(response::json(StatusCode::OK, &plan), index),
         Err(rejection) => refused(api, rejection, index),

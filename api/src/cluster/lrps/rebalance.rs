@@ -43,7 +43,7 @@ pub(crate) async fn rebalance(
     };
     let (only, index) = (process_guid.map(known).transpose()?, view.index());
     // The plan compares every instance with the cells.
-    let planned = busy::elsewhere(move || auction::rebalance(view.state(), only.as_ref())).await;
+    let planned = busy::run_blocking(move || auction::rebalance(view.state(), only.as_ref())).await;
     let planned = planned.map_err(ArchiveError::from)?;
     if planned.is_empty() {
         return Ok(at_index(response::json(StatusCode::ACCEPTED, &Rebalanced::default()), index));

@@ -42,7 +42,7 @@ pub(crate) async fn change(api: &Context, body: &[u8]) -> Result<Response, ApiEr
     let to = next(version, cluster.upgrade().as_ref(), wish, &without, &api.names())?;
     if to > version {
         cluster.leave_out(without);
-        let stored = runtime::spawn_blocking(move || cluster.set_wish(wish)).await.flatten();
+        let stored = runtime::spawn_blocking(move || cluster.set_choice(wish)).await.flatten();
         stored.map_err(MemberRefusal::ChoiceNotStored)?;
     }
     let changed = VersionChanged { version, to, held: wish == UpgradeChoice::Hold && to > version };

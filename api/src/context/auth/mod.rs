@@ -39,10 +39,10 @@ use crate::{
 pub(crate) fn identify(
     state: &State,
     access: &Access,
-    surface: ApiFamily,
+    api_family: ApiFamily,
     head: &RequestHead<'_>,
 ) -> Result<Identity, InputError> {
-    let is_receptor = surface == ApiFamily::Receptor;
+    let is_receptor = api_family == ApiFamily::Receptor;
     if is_receptor && let Some(name) = access.configured_caller(head) {
         return known(state, head, name, Credential::Receptor);
     }

@@ -9,7 +9,7 @@ const ADMITTED_AFTER: Duration = Duration::from_secs(1);
 const STOPPED_AFTER: Duration = Duration::from_secs(35);
 
 /// The wait after a refusal by a drained node, which only an operator can undrain.
-const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(60);
+const REPOLL_AFTER: Duration = Duration::from_secs(60);
 
 /// This node takes no new requests, but other nodes do.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -39,7 +39,7 @@ impl ClosedReason {
     pub(crate) fn retry_after(&self) -> Duration {
         match self {
             Self::Stopping => STOPPED_AFTER,
-            Self::Drained(_) | Self::Held => LOOK_AGAIN_AFTER,
+            Self::Drained(_) | Self::Held => REPOLL_AFTER,
             Self::Starting => ADMITTED_AFTER,
         }
     }

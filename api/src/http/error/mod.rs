@@ -112,13 +112,13 @@ impl ApiError {
     /// The response of an API, with a body that `write` makes of the status, the code and the message.
     pub(crate) fn render(
         &self,
-        surface: ApiFamily,
+        api_family: ApiFamily,
         names: &MachineNames,
         write: impl FnOnce(StatusCode, &'static str, String) -> Response,
     ) -> Response {
         let mut verdict = self.verdict();
         let is_for_browser = matches!(self, Self::Input(InputError::Browser(_)));
-        let knows_403 = !matches!(surface, ApiFamily::SpinCycle | ApiFamily::Receptor);
+        let knows_403 = !matches!(api_family, ApiFamily::SpinCycle | ApiFamily::Receptor);
         let hides_403 = verdict.status == StatusCode::FORBIDDEN && !knows_403 && !is_for_browser;
         if hides_403 {
             verdict.status = StatusCode::UNAUTHORIZED;
@@ -137,7 +137,7 @@ impl ApiError {
                 headers.insert(RETRY_AFTER, HeaderValue::from(self.retry_after().as_secs()));
             }
             StatusCode::UNAUTHORIZED => {
-                headers.insert(WWW_AUTHENTICATE, surface.challenge());
+                headers.insert(WWW_AUTHENTICATE, api_family.challenge());
             }
             _ => {}
         }

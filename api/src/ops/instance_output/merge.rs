@@ -33,7 +33,7 @@ use super::to_wire;
 use crate::{
     context::{
         ports::{InstanceOutput, OutputFrom, OutputStream, ReadOutput},
-        streams::LOOK_EVERY,
+        streams::POLL_INTERVAL,
     },
     http::error::{ArchiveError, OutputError},
 };
@@ -135,7 +135,7 @@ impl Merge {
 
     /// The time to leave between two polls.
     pub(crate) fn poll_interval(&self) -> Duration {
-        LOOK_EVERY.max(POLL_PER_SOURCE * u32::try_from(self.sources.len()).unwrap_or(u32::MAX))
+        POLL_INTERVAL.max(POLL_PER_SOURCE * u32::try_from(self.sources.len()).unwrap_or(u32::MAX))
     }
 
     /// Adds the sources of new instances, drops those that have ended, and asks all others for new lines.

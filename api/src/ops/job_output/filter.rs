@@ -101,7 +101,7 @@ impl LineFilter {
             (excerpts, Some(spent + begun.elapsed()), found)
         };
         let found;
-        (self.excerpts, self.spent, found) = busy::elsewhere(search).await?;
+        (self.excerpts, self.spent, found) = busy::run_blocking(search).await?;
         Ok(found)
     }
 }

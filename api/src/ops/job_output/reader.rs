@@ -120,7 +120,7 @@ impl TryReader {
                 self.take_line_limit();
                 Ok(PollOutcome::Open)
             }
-            TryStage::Running { node, holder } => Ok(self.look_at_node((node, holder), view, to).await?),
+            TryStage::Running { node, holder } => Ok(self.poll_node((node, holder), view, to).await?),
             TryStage::Ended => {
                 let found = archive::read(view.clone(), move |view| {
                     let origin = model::origin_of_try(view, request, job, try_no)?;
@@ -151,7 +151,7 @@ impl TryReader {
         }
     }
 
-    async fn look_at_node(
+    async fn poll_node(
         &mut self,
         (node, holder): (NodeId, RequestId),
         view: &View,

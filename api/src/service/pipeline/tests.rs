@@ -14,8 +14,8 @@ use crate::http::{
     error::{CreateError, closed::ClosedReason},
 };
 
-fn error_response(error: &ApiError, surface: ApiFamily) -> Response {
-    super::error_response(error, surface, &MachineNames::default())
+fn error_response(error: &ApiError, api_family: ApiFamily) -> Response {
+    super::error_response(error, api_family, &MachineNames::default())
 }
 
 fn name() -> VariableName {
@@ -65,8 +65,8 @@ fn each_outcome_has_its_status() {
     ];
     for (error, status, retry_after) in cases {
         let shown = error.to_string();
-        for surface in [ApiFamily::Cluster, ApiFamily::SpinCycle, ApiFamily::Receptor] {
-            let response = error_response(&error, surface);
+        for api_family in [ApiFamily::Cluster, ApiFamily::SpinCycle, ApiFamily::Receptor] {
+            let response = error_response(&error, api_family);
             assert_eq!(response.status().as_u16(), status, "{shown}");
             assert_eq!(response.headers().contains_key(RETRY_AFTER), retry_after, "{shown}");
         }
@@ -92,9 +92,12 @@ fn a_closed_node_gives_the_reason_and_retry_after() {
 #[test]
 fn a_browser_is_refused_with_403_everywhere() {
     let refusal = browsers::BrowserRefusal::UnknownHost { host: "a.example".to_owned() };
-    for surface in [ApiFamily::Cluster, ApiFamily::SpinCycle, ApiFamily::Receptor] {
+    for api_family in [ApiFamily::Cluster, ApiFamily::SpinCycle, ApiFamily::Receptor] {
         // A browser would respond to a 401 with a password prompt.
-        assert_eq!(error_response(&ApiError::from(InputError::from(refusal.clone())), surface).status(), 403);
+        assert_eq!(
+            error_response(&ApiError::from(InputError::from(refusal.clone())), api_family).status(),
+            403
+        );
     }
 }
 
@@ -129,13 +132,13 @@ fn each_surface_has_its_own_shapes() {
 
 #[test]
 fn a_401_shows_whether_only_a_role_is_missing() {
-    for surface in [ApiFamily::SpinCycle, ApiFamily::Receptor] {
+    for api_family in [ApiFamily::SpinCycle, ApiFamily::Receptor] {
         let denied =
             Denial { caller: "ann".into(), operation: Operation::Start, because: DeniedBecause::Strict };
         for (error, expected) in
             [(InputError::Denied(denied), Some("denied")), (NotAuthenticated::NoSuchToken.into(), None)]
         {
-            let response = error_response(&error.into(), surface);
+            let response = error_response(&error.into(), api_family);
             let code = response.headers().get(headers::CODE).map(|code| code.to_str().unwrap());
             assert_eq!((response.status().as_u16(), code), (401, expected));
         }

@@ -55,8 +55,8 @@ async fn breaking_node() -> String {
 }
 
 /// The names and texts of all files in a directory.
-fn files(folder: &Path) -> Vec<(String, String)> {
-    let files = fs::read_dir(folder).unwrap().map(|entry| {
+fn files(directory: &Path) -> Vec<(String, String)> {
+    let files = fs::read_dir(directory).unwrap().map(|entry| {
         let entry = entry.unwrap();
         (entry.file_name().into_string().unwrap(), fs::read_to_string(entry.path()).unwrap())
     });
@@ -73,20 +73,20 @@ fn pair(name: &str, text: &str) -> (String, String) {
 async fn a_backup_comes_from_a_follower_and_replaces_the_file_at_once() {
     let second = node(vec![ok(BACKUP, "all of it")]).await;
     let first = node(vec![status(&second)]).await;
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("capstan.backup");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("capstan.backup");
     fs::write(&file, "older").unwrap();
-    fs::write(folder.path().join("capstan.backup.part"), "left by an interrupted command").unwrap();
+    fs::write(directory.path().join("capstan.backup.part"), "left by an interrupted command").unwrap();
     let ran = run(&first, &["backup", "save", file.to_str().unwrap()]).await;
     assert_eq!(ran.exit, Exit::Done, "{}", ran.err);
-    assert_eq!(files(folder.path()), [pair("capstan.backup", "all of it")]);
+    assert_eq!(files(directory.path()), [pair("capstan.backup", "all of it")]);
     assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600, "only its owner reads it");
 }
 
 #[tokio::test]
 async fn a_fifo_or_a_symlink_is_written_through_and_never_replaced() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = |name: &str| folder.path().join(name);
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name);
     let save = async |name: &str| {
         let node = node(vec![ok(STALE, "all of it")]).await;
         run(&node, &["backup", "save", "--stale", path(name).to_str().unwrap()]).await
@@ -123,14 +123,14 @@ async fn the_given_node_takes_the_backup_if_the_follower_does_not() {
 
 #[tokio::test]
 async fn an_interrupted_transfer_leaves_the_older_backup() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("capstan.backup");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("capstan.backup");
     fs::write(&file, "older").unwrap();
     let line = ["backup", "save", file.to_str().unwrap(), "--stale"];
     let ran = run(&breaking_node().await, &line).await;
     assert_eq!(ran.exit, Exit::Unavailable, "{}", ran.err);
     assert!(ran.err.contains("next: run the command again"), "{}", ran.err);
-    assert_eq!(files(folder.path()), [pair("capstan.backup", "older")]);
+    assert_eq!(files(directory.path()), [pair("capstan.backup", "older")]);
 }
 
 #[tokio::test]
@@ -172,8 +172,8 @@ fn backup(rows: &[(Table, &str)]) -> Vec<u8> {
 
 #[tokio::test]
 async fn inspect_shows_the_origin_and_counts_objects() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("capstan.backup");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("capstan.backup");
     let rows = [(Table::Variable, "a"), (Table::Variable, "b"), (Table::FinishedRequest, "c")];
     fs::write(&file, backup(&rows)).unwrap();
     let line = ["backup", "inspect", file.to_str().unwrap()];
@@ -198,8 +198,8 @@ async fn inspect_shows_the_origin_and_counts_objects() {
 
 #[tokio::test]
 async fn verify_accepts_only_an_intact_backup() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("capstan.backup");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("capstan.backup");
     let line = ["backup", "verify", file.to_str().unwrap()];
     let ran = run("", &line).await;
     assert!(ran.exit == Exit::Refused && ran.err.contains("No such file"), "{}", ran.err);

@@ -16,7 +16,7 @@ use crate::{
     options::{CallOptions, Output},
 };
 
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, clap::Args)]
 pub struct Evacuate {
@@ -73,7 +73,7 @@ async fn wait_until_empty(
     let mut evacuation = Evacuation::new(node);
     let empty = async {
         while !evacuation.poll(client, console).await? {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     };

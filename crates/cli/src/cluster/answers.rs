@@ -40,26 +40,27 @@ impl HasStatus for ClusterStatus {
 /// The status of each node. Nodes that do not respond here are asked through one that does: a firewall, a load
 /// balancer or a certificate may let this machine reach only that one.
 pub(super) async fn statuses(options: &CallOptions) -> Result<Vec<NodeResponse>, Failure> {
-    let mut answers = of_all_nodes(options, |client| async move { client.cluster_status().await }).await?;
-    let statuses = statuses_of(&answers);
-    let Some(best) = doctor::best(&statuses) else { return Ok(answers) };
+    let mut responses = of_all_nodes(options, |client| async move { client.cluster_status().await }).await?;
+    let statuses = statuses_of(&responses);
+    let Some(best) = doctor::best(&statuses) else { return Ok(responses) };
     let missing = best.nodes.iter().filter(|node| statuses.iter().all(|status| status.node_id != node.id));
     let missing: BTreeMap<u64, String> = missing.map(|node| (node.id, node.http.clone())).collect();
-    let through = answers.iter().find(|answer| answer.result.is_ok() && answer.node_id == Some(best.node_id));
-    let Some(through) = through.filter(|_| !missing.is_empty()) else { return Ok(answers) };
+    let through =
+        responses.iter().find(|response| response.result.is_ok() && response.node_id == Some(best.node_id));
+    let Some(through) = through.filter(|_| !missing.is_empty()) else { return Ok(responses) };
     // The first release lacks this call. After any error the nodes keep the errors of their own calls.
     let views = options.client_of(&through.address)?.nodes().await.unwrap_or_default();
     for NodeView { id, status, .. } in views {
         if let (Some(address), Some(status)) = (missing.get(&id), status) {
-            answers.retain(|answer| answer.node_id != Some(id));
-            let place = answers.partition_point(|answer| answer.node_id < Some(id));
-            answers.insert(
+            responses.retain(|response| response.node_id != Some(id));
+            let place = responses.partition_point(|response| response.node_id < Some(id));
+            responses.insert(
                 place,
                 NodeResponse { address: address.clone(), node_id: Some(id), result: Ok(status) },
             );
         }
     }
-    Ok(answers)
+    Ok(responses)
 }
 
 /// Makes a call to all nodes. The responses are in the order of the ids.
@@ -71,16 +72,16 @@ where
     T: HasStatus,
     F: Future<Output = Result<T, CallError>> + Send + 'static,
 {
-    let mut answers = call_all(options, options.nodes(), &call).await?;
-    let others = addresses_not_called(&answers);
-    answers.extend(call_all(options, others, &call).await?);
-    name_silent_nodes(&mut answers);
+    let mut responses = call_all(options, options.nodes(), &call).await?;
+    let others = addresses_not_called(&responses);
+    responses.extend(call_all(options, others, &call).await?);
+    name_unreachable_nodes(&mut responses);
     // A context may have the addresses of nodes that were removed after the login.
-    if options.has_stored_nodes() && answers.iter().any(|answer| answer.result.is_ok()) {
-        answers.retain(|answer| answer.node_id.is_some());
+    if options.has_stored_nodes() && responses.iter().any(|response| response.result.is_ok()) {
+        responses.retain(|response| response.node_id.is_some());
     }
-    answers.sort_by(|a, b| (a.node_id, &a.address).cmp(&(b.node_id, &b.address)));
-    Ok(answers)
+    responses.sort_by(|a, b| (a.node_id, &a.address).cmp(&(b.node_id, &b.address)));
+    Ok(responses)
 }
 
 async fn call_all<T, F>(
@@ -94,10 +95,10 @@ where
 {
     let mut calls = JoinSet::new();
     for address in addresses {
-        let answer = call(options.client_of(&address)?);
+        let response = call(options.client_of(&address)?);
         calls.spawn(async move {
-            let result = answer.await;
-            let node_id = result.as_ref().ok().map(|answer| answer.status().node_id);
+            let result = response.await;
+            let node_id = result.as_ref().ok().map(|response| response.status().node_id);
             NodeResponse { address, node_id, result }
         });
     }
@@ -105,10 +106,10 @@ where
 }
 
 /// The addresses of nodes that other nodes name, and that were not called yet.
-fn addresses_not_called<T: HasStatus>(answers: &[NodeResponse<T>]) -> Vec<String> {
-    let statuses = statuses_of(answers);
+fn addresses_not_called<T: HasStatus>(responses: &[NodeResponse<T>]) -> Vec<String> {
+    let statuses = statuses_of(responses);
     let answered: BTreeSet<u64> = statuses.iter().map(|status| status.node_id).collect();
-    let tried: BTreeSet<&str> = answers.iter().map(|answer| answer.address.as_str()).collect();
+    let tried: BTreeSet<&str> = responses.iter().map(|response| response.address.as_str()).collect();
     let known = statuses.iter().flat_map(|status| &status.nodes);
     let missing: BTreeSet<&str> = known
         .filter(|node| !answered.contains(&node.id))
@@ -119,19 +120,19 @@ fn addresses_not_called<T: HasStatus>(answers: &[NodeResponse<T>]) -> Vec<String
 }
 
 /// Fills in the ids of silent nodes from the responses of the others.
-fn name_silent_nodes<T: HasStatus>(answers: &mut [NodeResponse<T>]) {
-    let known: BTreeMap<String, u64> = statuses_of(answers)
+fn name_unreachable_nodes<T: HasStatus>(responses: &mut [NodeResponse<T>]) {
+    let known: BTreeMap<String, u64> = statuses_of(responses)
         .into_iter()
         .flat_map(|status| &status.nodes)
         .map(|node| (node.http.clone(), node.id))
         .collect();
-    for answer in answers.iter_mut().filter(|answer| answer.node_id.is_none()) {
-        answer.node_id = known.get(&answer.address).copied();
+    for response in responses.iter_mut().filter(|response| response.node_id.is_none()) {
+        response.node_id = known.get(&response.address).copied();
     }
 }
 
-pub(super) fn statuses_of<T: HasStatus>(answers: &[NodeResponse<T>]) -> Vec<&ClusterStatus> {
-    answers.iter().filter_map(|answer| Some(answer.result.as_ref().ok()?.status())).collect()
+pub(super) fn statuses_of<T: HasStatus>(responses: &[NodeResponse<T>]) -> Vec<&ClusterStatus> {
+    responses.iter().filter_map(|response| Some(response.result.as_ref().ok()?.status())).collect()
 }
 
 /// The failure of a command that got the status of no node. A refusal says more than an unreachable address.

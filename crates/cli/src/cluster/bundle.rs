@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// The directory in the archive.
-const FOLDER: &str = "capstan-support";
+const DIRECTORY: &str = "capstan-support";
 
 #[derive(Debug, clap::Args)]
 pub struct Bundle {
@@ -41,10 +41,11 @@ pub(super) async fn run(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let answers = answers::of_all_nodes(options, |client| async move { client.node_bundle().await }).await?;
+    let responses =
+        answers::of_all_nodes(options, |client| async move { client.node_bundle().await }).await?;
     // By node id and by address.
     let (mut nodes, mut failures) = (BTreeMap::new(), BTreeMap::new());
-    for NodeResponse { address, result, .. } in answers {
+    for NodeResponse { address, result, .. } in responses {
         match result {
             Ok(bundle) => drop(nodes.insert(bundle.status.node_id, bundle)),
             Err(error) => drop(failures.insert(address, error)),
@@ -91,12 +92,12 @@ fn archive(nodes: &BTreeMap<u64, NodeBundle>, failures: &BTreeMap<String, String
         let seconds = u64::try_from(time.unix_nanos() / 1_000_000_000).unwrap_or(0);
         newest = newest.max(seconds);
         for (name, text) in [("about.json", &about), ("metrics.txt", metrics), ("log.txt", log)] {
-            let path = format!("{FOLDER}/node-{node}/{name}");
+            let path = format!("{DIRECTORY}/node-{node}/{name}");
             add(&mut archive, &path, text.as_bytes(), seconds)?;
         }
     }
     let failures: String = failures.iter().map(|(address, error)| format!("{address}: {error}\n")).collect();
-    add(&mut archive, &format!("{FOLDER}/no-answer.txt"), failures.as_bytes(), newest)?;
+    add(&mut archive, &format!("{DIRECTORY}/no-answer.txt"), failures.as_bytes(), newest)?;
     archive.into_inner()?.finish()
 }
 

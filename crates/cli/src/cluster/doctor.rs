@@ -131,8 +131,8 @@ fn render(findings: &[Finding], nodes: usize, console: &mut Console) -> Result<(
 
 /// Names a node of the cluster that did not respond. Skips addresses without a known node, because the default
 /// addresses may have none.
-fn note_silent(answer: &NodeResponse, all: &[NodeResponse], console: &mut Console) -> Result<(), Failure> {
-    let NodeResponse { node_id: Some(node), result: Err(error), .. } = answer else { return Ok(()) };
+fn note_silent(response: &NodeResponse, all: &[NodeResponse], console: &mut Console) -> Result<(), Failure> {
+    let NodeResponse { node_id: Some(node), result: Err(error), .. } = response else { return Ok(()) };
     let node = statuses_of(all).first().map_or_else(|| node.to_string(), |status| status.name_of(*node));
     let reason = answers::reason(error);
     let text = format!("node {node} was not checked, because it did not respond: {reason}");

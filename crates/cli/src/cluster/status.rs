@@ -22,18 +22,18 @@ use crate::{
 };
 
 pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
-    let answers = answers::statuses(options).await?;
+    let responses = answers::statuses(options).await?;
     match options.output {
         Output::Json => {
-            let nodes: Vec<Value> = answers.iter().map(as_json).collect();
+            let nodes: Vec<Value> = responses.iter().map(as_json).collect();
             console.json(&json!({ "nodes": nodes }))?;
         }
-        Output::Table => render(&answers, console)?,
+        Output::Table => render(&responses, console)?,
     }
-    if answers.iter().any(|answer| answer.result.is_ok()) {
+    if responses.iter().any(|response| response.result.is_ok()) {
         return Ok(());
     }
-    Err(answers::nobody(answers))
+    Err(answers::nobody(responses))
 }
 
 fn as_json(NodeResponse { address, node_id, result }: &NodeResponse) -> Value {
@@ -43,12 +43,12 @@ fn as_json(NodeResponse { address, node_id, result }: &NodeResponse) -> Value {
     }
 }
 
-fn render(answers: &[NodeResponse], console: &mut Console) -> Result<(), Failure> {
-    let statuses = statuses_of(answers);
+fn render(responses: &[NodeResponse], console: &mut Console) -> Result<(), Failure> {
+    let statuses = statuses_of(responses);
     let Some(newest) = statuses.iter().copied().max_by_key(|status| (status.term, status.leader_id)) else {
-        let table = node_table(answers, None);
+        let table = node_table(responses, None);
         console.line(table.render(console))?;
-        return render_remarks(answers, console);
+        return render_remarks(responses, console);
     };
     let leader =
         statuses.iter().copied().find(|s| s.state == Role::Leader && Some(s.node_id) == newest.leader_id);
@@ -67,13 +67,13 @@ fn render(answers: &[NodeResponse], console: &mut Console) -> Result<(), Failure
         console.line(format!("workers  {}", worker_line(informed)))?;
     }
     console.line("")?;
-    let table = node_table(answers, leader);
+    let table = node_table(responses, leader);
     console.line(table.render(console))?;
-    render_remarks(answers, console)
+    render_remarks(responses, console)
 }
 
-fn render_remarks(answers: &[NodeResponse], console: &mut Console) -> Result<(), Failure> {
-    for remark in remarks(answers) {
+fn render_remarks(responses: &[NodeResponse], console: &mut Console) -> Result<(), Failure> {
+    for remark in remarks(responses) {
         console.line(format!("{} {remark}", console.painted(Shade::Bad, "!")))?;
     }
     Ok(())
@@ -143,8 +143,8 @@ fn worker_line(informed: &ClusterStatus) -> String {
 }
 
 /// One line for each server. SEEN and SKEW come from the leader, which alone receives heartbeats.
-fn node_table(answers: &[NodeResponse], leader: Option<&ClusterStatus>) -> Table {
-    let nodes = statuses_of(answers).into_iter().flat_map(|status| &status.nodes);
+fn node_table(responses: &[NodeResponse], leader: Option<&ClusterStatus>) -> Table {
+    let nodes = statuses_of(responses).into_iter().flat_map(|status| &status.nodes);
     let names: BTreeMap<u64, &str> =
         nodes.filter_map(|node| Some((node.id, node.name.as_deref()?))).collect();
     let header = [
@@ -163,11 +163,12 @@ fn node_table(answers: &[NodeResponse], leader: Option<&ClusterStatus>) -> Table
         "READY",
     ];
     let mut table = Table::with(&header, &["NAME"], !names.is_empty());
-    for answer in answers {
-        let seen = leader.and_then(|leader| leader.nodes.iter().find(|node| Some(node.id) == answer.node_id));
-        let id = Cell::maybe(answer.node_id);
-        let address = Cell::text(&answer.address);
-        let cells = match &answer.result {
+    for response in responses {
+        let seen =
+            leader.and_then(|leader| leader.nodes.iter().find(|node| Some(node.id) == response.node_id));
+        let id = Cell::maybe(response.node_id);
+        let address = Cell::text(&response.address);
+        let cells = match &response.result {
             Ok(status) => vec![
                 id,
                 address,
@@ -186,7 +187,7 @@ fn node_table(answers: &[NodeResponse], leader: Option<&ClusterStatus>) -> Table
             Err(error) => vec![id, address, Cell::text(outcome(error)).shaded(Shade::Bad)],
         };
         let cells = cells.into_iter().chain(iter::repeat_with(|| Cell::text(""))).take(header.len());
-        table.row_with(cells, answer.node_id.and_then(|id| names.get(&id)).map(|name| [Cell::text(name)]));
+        table.row_with(cells, response.node_id.and_then(|id| names.get(&id)).map(|name| [Cell::text(name)]));
     }
     table
 }
@@ -213,13 +214,13 @@ fn specs_cell(status: &ClusterStatus) -> Cell {
 }
 
 /// Problems for the operator, each with its node.
-fn remarks(answers: &[NodeResponse]) -> Vec<String> {
-    let best = doctor::best(&statuses_of(answers));
+fn remarks(responses: &[NodeResponse]) -> Vec<String> {
+    let best = doctor::best(&statuses_of(responses));
     let node = |id: u64| format!("node {}", best.map_or_else(|| id.to_string(), |best| best.name_of(id)));
     let mut remarks = Vec::new();
-    for answer in answers {
-        let who = answer.node_id.map_or_else(|| answer.address.clone(), node);
-        match &answer.result {
+    for response in responses {
+        let who = response.node_id.map_or_else(|| response.address.clone(), node);
+        match &response.result {
             Ok(status) => {
                 remarks.extend(status.not_ready.iter().map(|reason| format!("{who}: not ready: {reason}")));
                 let errors =

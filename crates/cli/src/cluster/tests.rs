@@ -264,15 +264,15 @@ async fn a_support_bundle_has_a_folder_for_each_node() {
         })
     });
     let first = node(vec![bundle(1, &json!(known))]).await;
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("support.tar.gz");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("support.tar.gz");
     let ran = run(&first, &["cluster", "bundle", file.to_str().unwrap()]).await;
     assert!(ran.exit == Exit::Done && ran.out.ends_with(" about 2 nodes\n"), "{}{}", ran.out, ran.err);
     assert!(ran.err.starts_with(&format!("no response from {dead}: ")), "{}", ran.err);
 
-    let unpacked = Command::new("tar").arg("-xzf").arg(&file).arg("-C").arg(folder.path()).status();
+    let unpacked = Command::new("tar").arg("-xzf").arg(&file).arg("-C").arg(directory.path()).status();
     assert!(unpacked.unwrap().success());
-    let text = |name: &str| fs::read_to_string(folder.path().join("capstan-support").join(name)).unwrap();
+    let text = |name: &str| fs::read_to_string(directory.path().join("capstan-support").join(name)).unwrap();
     assert_eq!((text("node-1/log.txt"), text("node-2/log.txt")), ("node 1\n".into(), "node 2\n".into()));
     assert_eq!(text("node-2/metrics.txt"), "capstan_up 1\n");
     let about: Value = serde_json::from_str(&text("node-1/about.json")).unwrap();

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::{failure::Failure, options::CallOptions};
 
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The status that the leader reports, because it alone receives heartbeats. If it responds neither
 /// directly nor through another node, that of the other node.
@@ -46,10 +46,10 @@ pub(crate) async fn until(
             }
             others = status.nodes.into_iter().map(|node| node.http).collect();
         }
-        if started.elapsed() + LOOK_EVERY >= patience {
+        if started.elapsed() + POLL_INTERVAL >= patience {
             return Ok(false);
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -102,7 +102,7 @@ async fn first(client: &Client, name: &str) -> Result<EndpointList, CallError> {
         Err(error) if error.code() == Some("too_stale") => {
             client.endpoints(name, EndpointQuery::default()).await
         }
-        answer => answer,
+        response => response,
     }
 }
 

@@ -18,7 +18,7 @@ use capstan_model::processes::lrp::{
 
 use super::{
     desire::note_not_enforced,
-    given::{GivenLrp, ManifestFlags},
+    manifest_flags::{GivenLrp, ManifestFlags},
     settle::wait_and_show,
     wait::Wait,
     words,

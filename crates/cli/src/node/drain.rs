@@ -18,7 +18,7 @@ use crate::{
     options::{CallOptions, Output},
 };
 
-pub(super) const LOOK_EVERY: Duration = Duration::from_millis(250);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, clap::Args)]
 pub struct Drain {
@@ -47,12 +47,12 @@ pub(super) async fn drain(
 ) -> Result<(), Failure> {
     let client = options.client()?;
     let node = NamedNode::resolve(&client, &drain.node).await?;
-    let answer = client.drain_node(node.id, true).await.map_err(about_node)?;
-    note_pinned(&answer, console)?;
+    let response = client.drain_node(node.id, true).await.map_err(about_node)?;
+    note_pinned(&response, console)?;
     if drain.wait {
         wait_until_empty(&client, &node, drain.wait_max, console).await?;
     }
-    print(&node, &answer, options, console, if drain.wait { "is drained" } else { "is being drained" })?;
+    print(&node, &response, options, console, if drain.wait { "is drained" } else { "is being drained" })?;
     if !drain.wait && options.output == Output::Table {
         console.note(&format!("next: capstan node drain {node} --wait to follow it"))?;
     }
@@ -66,24 +66,24 @@ pub(super) async fn undrain(
 ) -> Result<(), Failure> {
     let client = options.client()?;
     let node = NamedNode::resolve(&client, &undrain.node).await?;
-    let answer = client.drain_node(node.id, false).await.map_err(about_node)?;
+    let response = client.drain_node(node.id, false).await.map_err(about_node)?;
     let result = match client.machine(&node.id.to_string()).await.map(|machine| machine.state) {
         Ok(MachineState::Up) => "takes work again",
         Ok(_) => "is undrained, but not up; it takes work once it is back",
         Err(_) => "is undrained",
     };
-    print(&node, &answer, options, console, result)
+    print(&node, &response, options, console, result)
 }
 
 fn print(
     node: &NamedNode,
-    answer: &NodeDrain,
+    response: &NodeDrain,
     options: &CallOptions,
     console: &mut Console,
     what: &str,
 ) -> Result<(), Failure> {
     match options.output {
-        Output::Json => console.json(answer)?,
+        Output::Json => console.json(response)?,
         Output::Table => console.line(format!("node {node} {what}"))?,
     }
     Ok(())
@@ -111,7 +111,7 @@ async fn wait_until_empty(
     let empty = async {
         loop {
             match evacuation.poll(client, console).await {
-                Ok(false) => tokio::time::sleep(LOOK_EVERY).await,
+                Ok(false) => tokio::time::sleep(POLL_INTERVAL).await,
                 // The node has no cell.
                 Err(Failure::Message(Message { exit: Exit::NotFound, .. })) => return Ok(()),
                 ended => return ended.map(drop),
@@ -145,6 +145,6 @@ async fn until_handed_over(
             }
             _ => {}
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

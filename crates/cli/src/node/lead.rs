@@ -23,14 +23,14 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let client = options.client()?;
     let node = NamedNode::resolve(&client, &lead.node).await?;
-    let answer = client.lead_node(node.id).await.map_err(about_node)?;
+    let response = client.lead_node(node.id).await.map_err(about_node)?;
     if !view::until(options, options.timeout, |status| Ok(status.leader_id == Some(node.id))).await? {
         let waited = humantime::format_duration(options.timeout);
         let message = format!("node {node} does not lead after {waited}");
         return Err(Failure::new(Exit::Unknown, message, "capstan cluster status shows the leader"));
     }
     match options.output {
-        Output::Json => console.json(&answer)?,
+        Output::Json => console.json(&response)?,
         Output::Table => console.line(format!("node {node} leads"))?,
     }
     Ok(())

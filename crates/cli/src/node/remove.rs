@@ -11,7 +11,7 @@ use capstan_client::{
     words::count,
 };
 
-use super::{about_node, drain::LOOK_EVERY, machine};
+use super::{about_node, drain::POLL_INTERVAL, machine};
 use crate::{
     cluster::view,
     console::Console,
@@ -157,7 +157,7 @@ fn line(input: &mut dyn Read) -> io::Result<String> {
 async fn wait_until_forgotten(client: &Client, node: &NamedNode, wait_max: Duration) -> Result<(), Failure> {
     let forgotten = async {
         while machine(client, node.id).await?.is_some() {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     };

@@ -212,11 +212,11 @@ async fn a_person_confirms_a_removal() {
     };
     let replies = || vec![removed.clone(), with_members(&[member(1, true), member(2, true)])];
     let line = ["node", "remove", "2", "--lost"];
-    for (answer, exit, out) in
+    for (response, exit, out) in
         [("y\n", Exit::Done, "removed node 2\n"), ("\n", Exit::Refused, ""), ("", Exit::Refused, "")]
     {
-        let ran = run_with_input(answer, terminal, &node(replies()).await, &line).await;
-        assert_eq!((&*ran.out, ran.exit), (out, exit), "{answer:?}: {}", ran.err);
+        let ran = run_with_input(response, terminal, &node(replies()).await, &line).await;
+        assert_eq!((&*ran.out, ran.exit), (out, exit), "{response:?}: {}", ran.err);
         assert!(ran.err.contains("remove node 2 for ever? [y/N] "), "{}", ran.err);
     }
     let line = ["node", "remove", "2", "--lost", "--yes"];

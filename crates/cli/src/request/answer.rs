@@ -40,13 +40,13 @@ pub(crate) fn read(input: &mut dyn Read, mut shown: Option<&mut dyn Write>) -> i
             return Ok(if line.text.is_empty() { PromptInput::End } else { line.finish() });
         }
         line.waiting.extend_from_slice(&chunk[..count]);
-        let answer = line.take();
+        let response = line.take();
         if let Some(shown) = &mut shown {
             shown.write_all(&std::mem::take(&mut line.echo))?;
             shown.flush()?;
         }
-        if let Some(answer) = answer {
-            return Ok(answer);
+        if let Some(response) = response {
+            return Ok(response);
         }
     }
 }
@@ -140,8 +140,8 @@ mod tests {
         let none: Box<dyn Read> = Box::new(io::empty());
         let mut keys = pieces.iter().fold(none, |before, piece| Box::new(before.chain(piece.as_bytes())));
         let mut shown = Vec::new();
-        let answer = read(&mut keys, Some(&mut shown)).unwrap();
-        (answer, String::from_utf8(shown).unwrap())
+        let response = read(&mut keys, Some(&mut shown)).unwrap();
+        (response, String::from_utf8(shown).unwrap())
     }
 
     fn text(text: &str) -> PromptInput {
@@ -152,8 +152,8 @@ mod tests {
     fn long_and_pasted_texts_arrive_whole() {
         let long = "x".repeat(20_000);
         assert_eq!(entered(&[&long, "\r"]), (text(&long), long));
-        let (answer, shown) = entered(&["\x1b[200~{\r\n \"a\":\t1\r}\n\x1b[2", "01~", "\r"]);
-        assert_eq!(answer, text("{\n \"a\":\t1\n}"));
+        let (response, shown) = entered(&["\x1b[200~{\r\n \"a\":\t1\r}\n\x1b[2", "01~", "\r"]);
+        assert_eq!(response, text("{\n \"a\":\t1\n}"));
         assert!(!shown.contains('\x1b'), "{shown:?}");
     }
 

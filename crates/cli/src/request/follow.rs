@@ -29,8 +29,8 @@ use super::{
 use crate::{console::Console, failure::Failure, options::Output, text::escape};
 
 /// The time between two looks at the running jobs doubles from the first value to the second.
-const LOOK_FIRST: Duration = Duration::from_millis(15);
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The log may be large. The pause before the next read is this many times as long as the last read.
 const LOG_PAUSE: u32 = 10;
 /// Up to so many tries, the log is small enough to be read before each new step.
@@ -120,7 +120,7 @@ pub(super) async fn run(
         steps: Steps::default(),
     };
     follower.show_ended(console).await?;
-    let (mut look_at, mut pause, mut is_over) = (Instant::now(), LOOK_FIRST, false);
+    let (mut look_at, mut pause, mut is_over) = (Instant::now(), FIRST_POLL_INTERVAL, false);
     loop {
         console.flush()?;
         tokio::select! {
@@ -134,7 +134,7 @@ pub(super) async fn run(
                     looked => looked?,
                 };
                 look_at = Instant::now() + pause;
-                pause = (pause * 2).min(LOOK_EVERY);
+                pause = (pause * 2).min(POLL_INTERVAL);
             }
             // The request has ended, and so have all streams.
             else => break,

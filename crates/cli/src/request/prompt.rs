@@ -40,12 +40,12 @@ pub(super) fn complete(
             write!(console.err, "{}=", escape::line(&arg.name))?;
             console.err.flush()?;
             let shown: Option<&mut dyn Write> = if keys.is_some() { Some(&mut console.err) } else { None };
-            let answer = answer::read(&mut console.input, shown)?;
+            let response = answer::read(&mut console.input, shown)?;
             // With single keys the terminal does not show the enter key. The end of the input is not a line.
-            if keys.is_some() || answer == PromptInput::End {
+            if keys.is_some() || response == PromptInput::End {
                 writeln!(console.err)?;
             }
-            match answer {
+            match response {
                 PromptInput::Text(text) if text.is_empty() => {}
                 PromptInput::Text(text) => break text,
                 PromptInput::End => return Err(not_entered(&entry.name, &arg.name)),

@@ -30,8 +30,8 @@ pub struct Wait {
 }
 
 /// The pause between two looks at the request doubles from the first value to the second.
-const LOOK_AGAIN_MIN: Duration = Duration::from_millis(50);
-const LOOK_AGAIN_MAX: Duration = Duration::from_secs(1);
+const REPOLL_MIN: Duration = Duration::from_millis(50);
+const REPOLL_MAX: Duration = Duration::from_secs(1);
 
 /// The status of a job that waits for a person.
 const WAITS_FOR_PERSON: [&str; 2] = ["(paused)", "(waiting for approval)"];
@@ -88,7 +88,7 @@ async fn follow(
     progress: &mut Progress,
     console: &mut Console,
 ) -> Result<Request, Failure> {
-    let mut pause = LOOK_AGAIN_MIN;
+    let mut pause = REPOLL_MIN;
     let mut seen = false;
     let mut counted = None;
     loop {
@@ -102,7 +102,7 @@ async fn follow(
             Err(failure) => return Err(failure),
         }
         tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(LOOK_AGAIN_MAX);
+        pause = (pause * 2).min(REPOLL_MAX);
     }
 }
 

@@ -28,9 +28,9 @@ sequences:
 ";
 
 fn specs(text: &str) -> tempfile::TempDir {
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("a.yaml"), text).unwrap();
-    folder
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("a.yaml"), text).unwrap();
+    directory
 }
 
 async fn spec(words: &[&str]) -> crate::testing::Ran {
@@ -39,17 +39,17 @@ async fn spec(words: &[&str]) -> crate::testing::Ran {
 
 #[tokio::test]
 async fn lint_accepts_valid_specs() {
-    let folder = specs(GOOD);
-    let ran = spec(&["lint", folder.path().to_str().unwrap()]).await;
+    let directory = specs(GOOD);
+    let ran = spec(&["lint", directory.path().to_str().unwrap()]).await;
     let summary = "0 errors, 0 warnings; all specs are valid (1 sequence)\n";
     assert_eq!((&*ran.out, &*ran.err, ran.exit), ("", summary, Exit::Done));
 }
 
 #[tokio::test]
 async fn files_that_are_not_read_are_named() {
-    let folder = specs(GOOD);
-    std::fs::write(folder.path().join("b.yaml.txt"), GOOD).unwrap();
-    let path = folder.path().to_str().unwrap();
+    let directory = specs(GOOD);
+    std::fs::write(directory.path().join("b.yaml.txt"), GOOD).unwrap();
+    let path = directory.path().to_str().unwrap();
     let ran = spec(&["lint", path]).await;
     assert!(ran.err.starts_with("ignored, since specs are *.yaml or *.yml: b.yaml.txt\n"), "{}", ran.err);
     assert_eq!(ran.exit, Exit::Done);
@@ -72,8 +72,8 @@ sequences:
 
 #[tokio::test]
 async fn lint_groups_findings_by_sequence_and_numbers_them() {
-    let folder = specs(BAD);
-    let path = folder.path().to_str().unwrap();
+    let directory = specs(BAD);
+    let path = directory.path().to_str().unwrap();
     let ran = spec(&["lint", path]).await;
     let expected = "a.yaml: one
   Errors
@@ -105,8 +105,8 @@ a.yaml: two
 
 #[tokio::test]
 async fn lint_of_some_sequences_still_fails_for_the_others() {
-    let folder = specs(BAD);
-    let path = folder.path().to_str().unwrap();
+    let directory = specs(BAD);
+    let path = directory.path().to_str().unwrap();
     let ran = spec(&["lint", path, "--sequences", "two"]).await;
     assert!(ran.out.contains("N25") && !ran.out.contains("G4"), "{}", ran.out);
     let summary = format!(
@@ -121,9 +121,9 @@ async fn lint_of_some_sequences_still_fails_for_the_others() {
 
 #[tokio::test]
 async fn one_file_may_name_request_types_of_others() {
-    let folder = specs("steps: {b: {request: backup}}\n");
+    let directory = specs("steps: {b: {request: backup}}\n");
     for (path, exit) in
-        [(folder.path().join("a.yaml"), Exit::Done), (folder.path().to_owned(), Exit::Refused)]
+        [(directory.path().join("a.yaml"), Exit::Done), (directory.path().to_owned(), Exit::Refused)]
     {
         let ran = spec(&["lint", path.to_str().unwrap()]).await;
         assert!(ran.out.contains("there is no request type 'backup'"), "{}", ran.out);
@@ -133,8 +133,8 @@ async fn one_file_may_name_request_types_of_others() {
 
 #[tokio::test]
 async fn warnings_count_when_strict() {
-    let folder = specs(&GOOD.replace("deps: []", "dep: []"));
-    let path = folder.path().to_str().unwrap();
+    let directory = specs(&GOOD.replace("deps: []", "dep: []"));
+    let path = directory.path().to_str().unwrap();
     let ran = spec(&["lint", path]).await;
     assert_eq!((&*ran.err, ran.exit), ("0 errors, 1 warning; 1 sequence\n", Exit::Done));
     let ran = spec(&["lint", path, "--strict"]).await;
@@ -144,8 +144,8 @@ async fn warnings_count_when_strict() {
 
 #[tokio::test]
 async fn one_file_without_specs_is_read_as_steps() {
-    let folder = specs("on: push\n");
-    let ran = spec(&["lint", folder.path().join("a.yaml").to_str().unwrap()]).await;
+    let directory = specs("on: push\n");
+    let ran = spec(&["lint", directory.path().join("a.yaml").to_str().unwrap()]).await;
     assert!(ran.out.contains("unknown key 'on'") && !ran.out.contains("no request specs"), "{}", ran.out);
     assert_eq!(ran.exit, Exit::Refused);
 }
@@ -162,14 +162,14 @@ async fn nothing_to_lint_is_a_failure() {
 
 #[tokio::test]
 async fn lint_checks_the_args_that_job_types_need() {
-    let folder = specs(&GOOD.replace("expected: duration", "expected: durations"));
-    let path = folder.path().to_str().unwrap();
+    let directory = specs(&GOOD.replace("expected: duration", "expected: durations"));
+    let path = directory.path().to_str().unwrap();
     let ran = spec(&["lint", path]).await;
     let finding = "arg 'duration', which job type 'sleep' needs, is not among 'args'; 'durations' is [J2]";
     assert!(ran.out.contains(finding), "{}", ran.out);
     // Without a jobs directory a type may be a plugin; with one all are known.
-    let folder = specs(&GOOD.replace("type: sleep", "type: host/stop"));
-    let path = folder.path().to_str().unwrap();
+    let directory = specs(&GOOD.replace("type: sleep", "type: host/stop"));
+    let path = directory.path().to_str().unwrap();
     assert_eq!(spec(&["lint", path]).await.exit, Exit::Done);
     let ran = spec(&["lint", path, "--jobs", path]).await;
     assert!(ran.out.contains("[J1]"), "{}", ran.out);
@@ -178,8 +178,8 @@ async fn lint_checks_the_args_that_job_types_need() {
 
 #[tokio::test]
 async fn graph_lists_jobs_in_a_possible_order() {
-    let folder = specs(GOOD);
-    let path = folder.path().to_str().unwrap();
+    let directory = specs(GOOD);
+    let path = directory.path().to_str().unwrap();
     let ran = spec(&["graph", "nap", "--specs", path, "--arg", "ms=5"]).await;
     let lines: Vec<String> =
         ran.out.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
@@ -194,16 +194,16 @@ async fn graph_lists_jobs_in_a_possible_order() {
 
 #[tokio::test]
 async fn graph_names_the_missing_arg() {
-    let folder = specs(GOOD);
-    let ran = spec(&["graph", "nap", "--specs", folder.path().to_str().unwrap()]).await;
+    let directory = specs(GOOD);
+    let ran = spec(&["graph", "nap", "--specs", directory.path().to_str().unwrap()]).await;
     assert!(ran.err.contains("ms"), "{}", ran.err);
     assert_eq!(ran.exit, Exit::Refused);
 }
 
 #[tokio::test]
 async fn an_unknown_job_type_suggests_the_plugins() {
-    let folder = specs(&GOOD.replace("type: sleep", "type: host/stop"));
-    let path = folder.path().to_str().unwrap();
+    let directory = specs(&GOOD.replace("type: sleep", "type: host/stop"));
+    let path = directory.path().to_str().unwrap();
     let ran = spec(&["graph", "nap", "--specs", path, "--arg", "ms=5"]).await;
     assert!(ran.err.contains("unknown job type") && ran.err.contains("--jobs DIR"), "{}", ran.err);
     let ran = spec(&["graph", "nap", "--specs", path, "--arg", "ms=5", "--jobs", path]).await;
@@ -238,8 +238,8 @@ fn nothing_there() -> Reply {
 
 #[tokio::test]
 async fn push_shows_the_changes_and_names_the_old_version() {
-    let folder = specs(GOOD);
-    let path = folder.path().to_str().unwrap();
+    let directory = specs(GOOD);
+    let path = directory.path().to_str().unwrap();
     let before = content(1, V1, &GOOD.replace("retry: 2", "retry: 1"));
     // The call is found only if it has the header.
     let if_match = "if-match: \"1111111111111111111111111111111111111111111111111111111111111111\"";
@@ -253,8 +253,8 @@ async fn push_shows_the_changes_and_names_the_old_version() {
 
 #[tokio::test]
 async fn the_first_push_expects_no_specs() {
-    let folder = specs(GOOD);
-    let path = folder.path().to_str().unwrap();
+    let directory = specs(GOOD);
+    let path = directory.path().to_str().unwrap();
     let node = node(vec![nothing_there(), ok("if-none-match: *", pushed(V1))]).await;
     let ran = run(&node, &["spec", "push", path, "--yes", "-o", "json"]).await;
     let printed: serde_json::Value = serde_json::from_str(&ran.out).unwrap();
@@ -263,8 +263,8 @@ async fn the_first_push_expects_no_specs() {
 
 #[tokio::test]
 async fn unchanged_specs_are_not_pushed() {
-    let folder = specs(GOOD);
-    let path = folder.path().to_str().unwrap();
+    let directory = specs(GOOD);
+    let path = directory.path().to_str().unwrap();
     let node = node(vec![ok("GET /cluster/v1/specs/current", content(1, V1, GOOD))]).await;
     let ran = run(&node, &["spec", "push", path]).await;
     assert_eq!(
@@ -275,22 +275,22 @@ async fn unchanged_specs_are_not_pushed() {
 
 #[tokio::test]
 async fn specs_with_errors_are_not_pushed() {
-    let folder = specs(BAD);
-    let ran = run("127.0.0.1:1", &["spec", "push", folder.path().to_str().unwrap(), "--yes"]).await;
+    let directory = specs(BAD);
+    let ran = run("127.0.0.1:1", &["spec", "push", directory.path().to_str().unwrap(), "--yes"]).await;
     assert!(ran.out.contains("[G4]") && ran.err.contains("nothing was pushed"), "{} {}", ran.out, ran.err);
     assert_eq!(ran.exit, Exit::Refused);
 }
 
 #[tokio::test]
 async fn push_asks_for_confirmation_only_at_a_terminal() {
-    let folder = specs(GOOD);
-    let path = folder.path().to_str().unwrap();
+    let directory = specs(GOOD);
+    let path = directory.path().to_str().unwrap();
     let terminal = Terminal { input: true, err: true, ..Terminal::default() };
-    for (answer, exit) in [("y\n", Exit::Done), ("n\n", Exit::Refused), ("", Exit::Refused)] {
+    for (response, exit) in [("y\n", Exit::Done), ("n\n", Exit::Refused), ("", Exit::Refused)] {
         let node = node(vec![nothing_there(), ok("PUT /cluster/v1/specs", pushed(V1))]).await;
-        let ran = run_with_input(answer, terminal, &node, &["spec", "push", path]).await;
+        let ran = run_with_input(response, terminal, &node, &["spec", "push", path]).await;
         assert!(ran.err.contains("Push this? 1 file changed. [y/N] "), "{}", ran.err);
-        assert_eq!(ran.exit, exit, "{answer:?}: {}", ran.err);
+        assert_eq!(ran.exit, exit, "{response:?}: {}", ran.err);
     }
     let node = node(vec![nothing_there()]).await;
     let ran = run(&node, &["spec", "push", path]).await;
@@ -300,11 +300,11 @@ async fn push_asks_for_confirmation_only_at_a_terminal() {
 
 #[tokio::test]
 async fn a_push_after_another_change_is_refused() {
-    let folder = specs(GOOD);
+    let directory = specs(GOOD);
     let body = format!(r#"{{"code":"specs_mismatch","message":"the request specs are at version {V2}"}}"#);
     let moved = Reply { call: "PUT /cluster/v1/specs", status: "412 Precondition Failed", body };
     let node = node(vec![nothing_there(), moved]).await;
-    let ran = run(&node, &["spec", "push", folder.path().to_str().unwrap(), "--yes"]).await;
+    let ran = run(&node, &["spec", "push", directory.path().to_str().unwrap(), "--yes"]).await;
     assert!(ran.err.contains("next: capstan spec ls shows the newer version"), "{}", ran.err);
     assert_eq!(ran.exit, Exit::Refused);
 }
@@ -337,8 +337,8 @@ async fn versions_are_listed_shown_and_compared() {
 
     let ran = run(&node, &["spec", "diff", "--from", "1111", "--to", "current"]).await;
     assert!(ran.out.contains("-        retry: 2\n+        retry: 5\n"), "{}", ran.out);
-    let folder = specs(&changed);
-    let ran = run(&node, &["spec", "diff", folder.path().to_str().unwrap()]).await;
+    let directory = specs(&changed);
+    let ran = run(&node, &["spec", "diff", directory.path().to_str().unwrap()]).await;
     assert_eq!((&*ran.out, &*ran.err), ("", "no difference\n"));
 }
 

@@ -33,8 +33,8 @@ pub struct Create {
 }
 
 /// The pause between two looks at the task doubles from the first value to the second.
-const LOOK_AGAIN_MIN: Duration = Duration::from_millis(50);
-const LOOK_AGAIN_MAX: Duration = Duration::from_secs(1);
+const REPOLL_MIN: Duration = Duration::from_millis(50);
+const REPOLL_MAX: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(
     create: &Create,
@@ -76,7 +76,7 @@ pub(super) async fn run(
 
 /// Looks at the task until it ends. Errors of an unavailable cluster do not end the wait.
 pub(crate) async fn until_ended(client: &Client, guid: &str) -> Result<Task, Failure> {
-    let mut pause = LOOK_AGAIN_MIN;
+    let mut pause = REPOLL_MIN;
     loop {
         match client.task(guid).await.map_err(|error| about_task(error, guid)) {
             Ok(task) if matches!(task.state, TaskState::Completed | TaskState::Resolving) => return Ok(task),
@@ -85,7 +85,7 @@ pub(crate) async fn until_ended(client: &Client, guid: &str) -> Result<Task, Fai
             Err(failure) => return Err(failure),
         }
         tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(LOOK_AGAIN_MAX);
+        pause = (pause * 2).min(REPOLL_MAX);
     }
 }
 

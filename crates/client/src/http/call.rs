@@ -206,22 +206,22 @@ impl Client {
         attempts: &mut Attempts,
     ) -> Option<Result<HttpResponse, CallError>> {
         let address = shown(node.url);
-        let answer =
+        let response =
             match self.send(call, node, left.min(self.options.attempt_timeout) + call.extra_time).await {
-                Ok(answer) => answer,
-                Err(no_answer) => {
-                    attempts.note_no_answer(address, no_answer);
+                Ok(response) => response,
+                Err(no_response) => {
+                    attempts.note_no_response(address, no_response);
                     return None;
                 }
             };
-        let verdict = if call.target == Target::Node { Verdict::Final } else { verdict(answer.status) };
+        let verdict = if call.target == Target::Node { Verdict::Final } else { verdict(response.status) };
         if verdict != Verdict::Final {
-            attempts.note_refused(answer, verdict);
+            attempts.note_refused(response, verdict);
             return None;
         }
         self.nodes.prefer(node);
-        let wanted = answer.status.is_success() || call.target == Target::Node;
-        Some(if wanted { Ok(answer) } else { Err(answer.refusal()) })
+        let wanted = response.status.is_success() || call.target == Target::Node;
+        Some(if wanted { Ok(response) } else { Err(response.refusal()) })
     }
 
     async fn send(
@@ -231,9 +231,9 @@ impl Client {
         timeout: Duration,
     ) -> Result<HttpResponse, NoResponse> {
         let request = self.prepared(call, node).timeout(timeout);
-        let response = request.send().await.map_err(|e| no_answer(&e))?;
+        let response = request.send().await.map_err(|e| no_response(&e))?;
         let (status, headers) = (response.status(), response.headers().clone());
-        let body = response.bytes().await.map_err(|e| no_answer(&e))?;
+        let body = response.bytes().await.map_err(|e| no_response(&e))?;
         Ok(HttpResponse { status, headers, body, address: shown(node.url) })
     }
 
@@ -280,8 +280,8 @@ impl Client {
 }
 
 impl Attempts {
-    pub(super) fn note_no_answer(&mut self, address: String, no_answer: NoResponse) {
-        let failure = match no_answer {
+    pub(super) fn note_no_response(&mut self, address: String, no_response: NoResponse) {
+        let failure = match no_response {
             NoResponse::BeforeSending(failure) => failure,
             NoResponse::AfterSending(failure) => {
                 self.uncertain = true;
@@ -291,15 +291,15 @@ impl Attempts {
         self.tried.push(Tried { address, failure });
     }
 
-    pub(super) fn note_refused(&mut self, answer: HttpResponse, verdict: Verdict) {
+    pub(super) fn note_refused(&mut self, response: HttpResponse, verdict: Verdict) {
         if verdict == Verdict::MayHaveHappened {
             self.uncertain = true;
-            self.location = answer.header(&header::LOCATION).or(self.location.take());
+            self.location = response.header(&header::LOCATION).or(self.location.take());
         }
-        let (message, _) = answer.message();
-        let failure = format!("{message} (HTTP {})", answer.status.as_u16());
-        self.tried.push(Tried { address: answer.address.clone(), failure });
-        self.refusal = Some(answer.refusal());
+        let (message, _) = response.message();
+        let failure = format!("{message} (HTTP {})", response.status.as_u16());
+        self.tried.push(Tried { address: response.address.clone(), failure });
+        self.refusal = Some(response.refusal());
     }
 
     pub(super) fn only_unreachable(&self) -> bool {
@@ -372,7 +372,7 @@ pub(super) fn verdict(status: StatusCode) -> Verdict {
     }
 }
 
-pub(super) fn no_answer(error: &reqwest::Error) -> NoResponse {
+pub(super) fn no_response(error: &reqwest::Error) -> NoResponse {
     let failure = if error.is_timeout() && !error.is_connect() {
         "no response in time".to_owned()
     } else {
@@ -435,13 +435,13 @@ mod tests {
             ("", "Not Found", None),
         ];
         for (body, message, code) in cases {
-            let answer = HttpResponse {
+            let response = HttpResponse {
                 status: StatusCode::NOT_FOUND,
                 headers: HeaderMap::new(),
                 body: Bytes::from_static(body.as_bytes()),
                 address: String::new(),
             };
-            assert_eq!(answer.message(), (message.to_owned(), code.map(str::to_owned)), "{body:?}");
+            assert_eq!(response.message(), (message.to_owned(), code.map(str::to_owned)), "{body:?}");
         }
     }
 }

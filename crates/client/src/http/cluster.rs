@@ -56,9 +56,9 @@ impl Client {
             let mut call = HttpRequest::read("/cluster/v1/lrps".to_owned(), ReadOptions::default());
             call.query.extend(only_problems.then(|| ("problem", "true".to_owned())));
             call.query.extend(after.map(|after| ("after", after)));
-            let answer = self.call(&call).await?;
-            summaries.extend(answer.json::<Vec<LrpSummary>>()?);
-            after = answer.header(&next_header());
+            let response = self.call(&call).await?;
+            summaries.extend(response.json::<Vec<LrpSummary>>()?);
+            after = response.header(&next_header());
             if after.is_none() {
                 return Ok(summaries);
             }
@@ -86,7 +86,7 @@ impl Client {
     pub async fn ready(&self) -> Result<Ready, CallError> {
         let mut call = HttpRequest::new(Method::GET, "/ready".to_owned(), Repeat::Harmless);
         call.target = Target::Node;
-        let answer = self.call(&call).await?;
-        Ok(Ready { ready: answer.status.is_success(), detail: answer.message().0 })
+        let response = self.call(&call).await?;
+        Ok(Ready { ready: response.status.is_success(), detail: response.message().0 })
     }
 }

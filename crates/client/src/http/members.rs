@@ -104,6 +104,6 @@ impl Client {
     }
 }
 
-fn text(answer: &HttpResponse) -> String {
-    String::from_utf8_lossy(&answer.body).into_owned()
+fn text(response: &HttpResponse) -> String {
+    String::from_utf8_lossy(&response.body).into_owned()
 }

@@ -10,7 +10,7 @@ use super::{
     Client,
     address::shown,
     call::{
-        Attempts, HttpRequest, HttpResponse, NoResponse, PAUSE_MAX, PAUSE_MIN, Verdict, no_answer, verdict,
+        Attempts, HttpRequest, HttpResponse, NoResponse, PAUSE_MAX, PAUSE_MIN, Verdict, no_response, verdict,
     },
     error::{CallError, Tried},
 };
@@ -89,11 +89,11 @@ impl Client {
                 let response = match sent {
                     Ok(Ok(response)) => response,
                     Ok(Err(error)) => {
-                        attempts.note_no_answer(address, no_answer(&error));
+                        attempts.note_no_response(address, no_response(&error));
                         continue;
                     }
                     Err(_) => {
-                        attempts.note_no_answer(
+                        attempts.note_no_response(
                             address,
                             NoResponse::AfterSending("no response in time".to_owned()),
                         );

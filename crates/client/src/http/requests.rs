@@ -55,9 +55,9 @@ impl Client {
     ) -> Result<RequestPage, CallError> {
         let mut call = HttpRequest::read("/api/v1/requests".to_owned(), options);
         call.query.extend(filter.to_query());
-        let answer = self.call(&call).await?;
-        let found: Option<Vec<Request>> = answer.json()?;
-        Ok(RequestPage { requests: found.unwrap_or_default(), next: answer.header(&next_header()) })
+        let response = self.call(&call).await?;
+        let found: Option<Vec<Request>> = response.json()?;
+        Ok(RequestPage { requests: found.unwrap_or_default(), next: response.header(&next_header()) })
     }
 
     /// Reads a request with its args and job chain. The status is 404 if there is none.

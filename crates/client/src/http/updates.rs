@@ -43,8 +43,8 @@ impl Client {
             call.query.push(("request", request.to_owned()));
             call.query.extend(job.map(|job| ("job", job.to_owned())));
         }
-        let answer = self.call(&call.only_if(if_version)).await?;
-        Ok((answer.json()?, not_enforced(&answer)))
+        let response = self.call(&call.only_if(if_version)).await?;
+        Ok((response.json()?, not_enforced(&response)))
     }
 
     /// Shows the effect that a manifest would have now, and changes nothing.

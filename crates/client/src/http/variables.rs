@@ -59,8 +59,12 @@ pub struct VariableQuery {
 impl Client {
     /// Reads a variable. The status is 404 if there is none.
     pub async fn get_variable(&self, name: &str, options: ReadOptions) -> Result<Variable, CallError> {
-        let answer = self.call(&HttpRequest::read(path(name)?, options)).await?;
-        Ok(Variable { revision: revision(&answer).unwrap_or(0), index: answer.index(), value: answer.body })
+        let response = self.call(&HttpRequest::read(path(name)?, options)).await?;
+        Ok(Variable {
+            revision: revision(&response).unwrap_or(0),
+            index: response.index(),
+            value: response.body,
+        })
     }
 
     /// Writes a variable.
@@ -76,12 +80,12 @@ impl Client {
         let mut call = conditional(Method::PUT, path(name)?, precondition);
         call.body = value.into();
         call.headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
-        let answer = self.call(&call).await?;
-        let put: VariablePut = answer.json()?;
+        let response = self.call(&call).await?;
+        let put: VariablePut = response.json()?;
         Ok(Written {
             revision: put.revision,
-            created: answer.status == StatusCode::CREATED,
-            index: answer.index(),
+            created: response.status == StatusCode::CREATED,
+            index: response.index(),
         })
     }
 
@@ -129,8 +133,8 @@ fn conditional(method: Method, path: String, precondition: Precondition) -> Http
     call
 }
 
-fn revision(answer: &HttpResponse) -> Option<u64> {
-    answer.header(&header::ETAG)?.trim_matches('"').parse().ok()
+fn revision(response: &HttpResponse) -> Option<u64> {
+    response.header(&header::ETAG)?.trim_matches('"').parse().ok()
 }
 
 fn path(name: &str) -> Result<String, CallError> {

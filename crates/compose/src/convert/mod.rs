@@ -105,7 +105,7 @@ struct Converter<'a> {
     name: &'a str,
     root: &'a Node,
     /// The paths of cells that services may mount.
-    folders: Vec<String>,
+    directories: Vec<String>,
     /// Whether the manifests must be those of 0.3.0, without [`Extras`].
     is_classic: bool,
 }
@@ -119,8 +119,8 @@ pub(crate) fn secret_prefix(project: &str) -> String {
 pub(crate) fn project(loader: &Loader<'_>, document: &Document, is_classic: bool) -> Project {
     let Document { name, profiles, root } = document;
     let mut project = Project { name: name.clone(), ..Project::default() };
-    let mut converter = Converter { loader, name, root, folders: Vec::new(), is_classic };
-    converter.folders = converter.top_level(&mut project);
+    let mut converter = Converter { loader, name, root, directories: Vec::new(), is_classic };
+    converter.directories = converter.top_level(&mut project);
     let all = converter.entries_of(root, "services");
     if !(1..=SERVICES_MAX).contains(&all.len()) {
         let text = format!("a project has 1 to {SERVICES_MAX} services, but this has {}", all.len());
@@ -152,7 +152,7 @@ pub(crate) fn project(loader: &Loader<'_>, document: &Document, is_classic: bool
 impl<'a> Converter<'a> {
     /// Returns the paths of cells that services may mount.
     fn top_level(&self, project: &mut Project) -> Vec<String> {
-        let mut folders = mounts::TIME_ZONE_PATHS.map(str::to_owned).to_vec();
+        let mut directories = mounts::TIME_ZONE_PATHS.map(str::to_owned).to_vec();
         let read = self.fields(self.root, |key, field| match key {
             "name" | "services" => Ok(()),
             "volumes" | "networks" | "secrets" | "configs" => field.entries().map(drop),
@@ -161,7 +161,7 @@ impl<'a> Converter<'a> {
                 match key {
                     "cell" => project.home = Some((field.string()?, field.at.clone())),
                     "folders" if field.strings()?.iter().all(|path| path.starts_with('/')) => {
-                        folders.extend(field.strings()?);
+                        directories.extend(field.strings()?);
                     }
                     "folders" => return Err(field.must_be("a list of absolute paths")),
                     _ => return Err(unsupported(field)),
@@ -171,7 +171,7 @@ impl<'a> Converter<'a> {
             _ => Err(unsupported(field)),
         });
         self.loader.findings.keep(read);
-        folders
+        directories
     }
 
     fn services(&self, nodes: &[&'a Node], project: &mut Project) -> Vec<Service> {

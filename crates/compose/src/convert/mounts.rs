@@ -159,7 +159,7 @@ impl<'a> Converter<'a> {
     }
 
     fn is_listed(&self, path: &Path) -> bool {
-        self.folders.iter().any(|folder| path.starts_with(folder))
+        self.directories.iter().any(|directory| path.starts_with(directory))
     }
 
     /// The volumes for the local paths of all services.

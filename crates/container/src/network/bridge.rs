@@ -154,7 +154,7 @@ impl Neighbours {
 /// Only instances with a unique address join bridges.
 fn id_of(launch: &Launch) -> Option<PeerId> {
     let membership = launch.network.as_ref()?;
-    membership.address.and(membership.door.as_ref()).map(PeerId::of)
+    membership.address.and(membership.tunnel_port.as_ref()).map(PeerId::of)
 }
 
 pub(super) fn device(number: usize) -> String {

@@ -108,14 +108,14 @@ impl Resolver {
         response.metadata.recursion_desired = query.metadata.recursion_desired;
         response.metadata.recursion_available = true;
         response.add_query(question.clone());
-        if let Some(mut answers) = self.look_up(&name, question) {
-            answers.retain(|answer| answer.record_type() == question.query_type());
-            if !is_tcp && answers.len() > ANSWERS {
+        if let Some(mut responses) = self.look_up(&name, question) {
+            responses.retain(|answer| answer.record_type() == question.query_type());
+            if !is_tcp && responses.len() > ANSWERS {
                 response.metadata.truncation = true;
-                answers.truncate(ANSWERS);
+                responses.truncate(ANSWERS);
             }
             response.add_answers(
-                answers
+                responses
                     .into_iter()
                     .map(|answer| Record::from_rdata(question.name().clone(), TTL_SECS, answer)),
             );

@@ -3,7 +3,7 @@
 //! | traffic | passes through |
 //! |---|---|
 //! | to other members of its networks | the [`router`] and a [`tunnel`], or a [`bridge`] within the cell |
-//! | to and from members without an address | a [`door`] |
+//! | to and from members without an address | a [`tunnel_port`] |
 //! | to other hosts | [`slirp`] |
 //! | from other hosts | [`ports`], which keep the caller's address |
 //! | DNS | [`dns`] |
@@ -13,7 +13,6 @@
 
 mod bridge;
 mod dns;
-mod door;
 mod inside;
 mod names;
 mod packet;
@@ -27,6 +26,7 @@ mod slirp;
 #[cfg(test)]
 mod tests;
 mod tunnel;
+mod tunnel_port;
 mod udp;
 
 use std::{
@@ -156,7 +156,7 @@ impl Network {
             runtime.spawn(accept_all(asynchronous(sockets.calls)?, permits, move |stream, _| {
                 let router = Arc::clone(&router);
                 async move {
-                    let server = door::call(&stream, &router).await;
+                    let server = tunnel_port::call(&stream, &router).await;
                     relay::pass(stream, server).await;
                 }
             }));
@@ -177,7 +177,7 @@ impl Network {
 fn id_of(membership: &Membership) -> io::Result<PeerId> {
     let random = || Some(PeerId::from_secret(generate(&SystemRandom::new()).ok()?.expose()));
     membership
-        .door
+        .tunnel_port
         .as_ref()
         .map(PeerId::of)
         .or_else(random)

@@ -17,11 +17,11 @@ pub(super) struct Names {
     own_names: Vec<String>,
     /// Whether a name of one network hides the same name of later ones.
     is_ranked: bool,
-    doors: BTreeMap<String, Vec<TunnelPort>>,
+    tunnel_ports: BTreeMap<String, Vec<TunnelPort>>,
     instances: BTreeMap<Ipv4Addr, Instance>,
     given: BTreeMap<Ipv4Addr, NameLookup>,
     /// The names whose instances have had no addresses, as those that 0.3.0 started.
-    behind_doors: BTreeSet<String>,
+    behind_tunnel_ports: BTreeSet<String>,
     has_news: bool,
     turn: usize,
 }
@@ -36,16 +36,16 @@ struct NameLookup {
 
 impl Names {
     pub(super) fn new(range: AddressRange, own: Ipv4Addr, own_names: Vec<String>, is_ranked: bool) -> Self {
-        let (doors, instances, given, behind_doors) = Default::default();
+        let (tunnel_ports, instances, given, behind_tunnel_ports) = Default::default();
         Self {
             range,
             own,
             own_names,
             is_ranked,
-            doors,
+            tunnel_ports,
             instances,
             given,
-            behind_doors,
+            behind_tunnel_ports,
             has_news: false,
             turn: 0,
         }
@@ -53,13 +53,13 @@ impl Names {
 
     /// Replaces the members by those of these networks.
     pub(super) fn load(&mut self, files: impl Iterator<Item = NetworkFile>) {
-        (self.doors, self.instances) = Default::default();
+        (self.tunnel_ports, self.instances) = Default::default();
         for NetworkFile::V1 { mut names, mut instances } in files {
-            let is_visible = |name: &String| !self.is_ranked || !self.doors.contains_key(name);
+            let is_visible = |name: &String| !self.is_ranked || !self.tunnel_ports.contains_key(name);
             names.retain(|name, _| is_visible(name));
             instances.iter_mut().for_each(|instance| instance.names.retain(is_visible));
-            for (name, doors) in names {
-                self.doors.entry(name.to_ascii_lowercase()).or_default().extend(doors);
+            for (name, tunnel_ports) in names {
+                self.tunnel_ports.entry(name.to_ascii_lowercase()).or_default().extend(tunnel_ports);
             }
             // A container without an address of its own calls only doors.
             for instance in instances.into_iter().filter(|_| self.own != self.range.common()) {
@@ -67,7 +67,8 @@ impl Names {
                 known.and_modify(|known| known.names.extend_from_slice(&instance.names)).or_insert(instance);
             }
         }
-        self.behind_doors = self.doors.keys().filter(|name| self.is_behind_doors(name)).cloned().collect();
+        self.behind_tunnel_ports =
+            self.tunnel_ports.keys().filter(|name| self.is_behind_tunnel_ports(name)).cloned().collect();
     }
 
     pub(super) fn instances(&self) -> impl Iterator<Item = &Instance> {
@@ -80,7 +81,7 @@ impl Names {
 
     /// The names of LRPs hide those of single instances.
     fn named(&self, name: &str) -> Vec<&Instance> {
-        let is_of_lrp = self.doors.contains_key(name);
+        let is_of_lrp = self.tunnel_ports.contains_key(name);
         let has_name = |it: &&Instance| {
             if is_of_lrp {
                 it.names.iter().any(|known| known == name)
@@ -99,9 +100,9 @@ impl Names {
 
     /// Empty unless a network has the name, which must be in lower case.
     pub(super) fn resolve(&mut self, name: &str) -> Vec<Ipv4Addr> {
-        let (is_of_lrp, mut found) = (self.doors.contains_key(name), self.named(name));
+        let (is_of_lrp, mut found) = (self.tunnel_ports.contains_key(name), self.named(name));
         let is_listed =
-            !is_of_lrp || found.iter().all(|it| it.is_listed) && !self.behind_doors.contains(name);
+            !is_of_lrp || found.iter().all(|it| it.is_listed) && !self.behind_tunnel_ports.contains(name);
         found.retain(|_| is_listed);
         found.sort_by_key(|it| (&it.host, it.address != self.own, !it.is_serving));
         found.dedup_by(|a, b| a.host == b.host);
@@ -120,7 +121,7 @@ impl Names {
         for (address, host) in &found {
             // Whoever has asked for one instance must not reach another.
             let is_of_instance =
-                |known: &NameLookup| known.host == *host && !self.doors.contains_key(&known.name);
+                |known: &NameLookup| known.host == *host && !self.tunnel_ports.contains_key(&known.name);
             if host.is_some() && self.given.get(address).is_some_and(is_of_instance) {
                 continue;
             }
@@ -140,7 +141,7 @@ impl Names {
         let rank = |address| match self.given.get(&address) {
             Some(meaning) if meaning.name == name => Some((0, address)),
             None => Some((1, address)),
-            Some(meaning) => (!self.doors.contains_key(&meaning.name)).then_some((2, address)),
+            Some(meaning) => (!self.tunnel_ports.contains_key(&meaning.name)).then_some((2, address)),
         };
         self.range.of_names().filter_map(rank).min().map(|(_, address)| address)
     }
@@ -178,18 +179,18 @@ impl Names {
     }
 
     /// A name stays so while it has no instance, because the relay waits for the next one.
-    fn is_behind_doors(&self, name: &String) -> bool {
+    fn is_behind_tunnel_ports(&self, name: &String) -> bool {
         let named = self.instances().filter(|it| it.names.contains(name));
-        let tickets: BTreeSet<_> = named.map(|it| it.door.ticket).collect();
-        self.doors[name].iter().any(|door| !tickets.contains(&door.ticket))
-            || tickets.is_empty() && self.behind_doors.contains(name)
+        let tokens: BTreeSet<_> = named.map(|it| it.tunnel_port.token).collect();
+        self.tunnel_ports[name].iter().any(|tunnel_port| !tokens.contains(&tunnel_port.token))
+            || tokens.is_empty() && self.behind_tunnel_ports.contains(name)
     }
 
-    /// The addresses whose connections have to pass through [`super::door::call`].
+    /// The addresses whose connections have to pass through [`super::tunnel_port::call`].
     pub(super) fn relayed(&self) -> BTreeSet<Ipv4Addr> {
         let free = self.given.iter().filter(|(address, _)| self.holder(**address).is_none());
         let relayed = free.filter(|(_, meaning)| {
-            self.own == self.range.common() || self.behind_doors.contains(&meaning.name)
+            self.own == self.range.common() || self.behind_tunnel_ports.contains(&meaning.name)
         });
         relayed.map(|(address, _)| *address).collect()
     }
@@ -200,10 +201,11 @@ impl Names {
     }
 
     /// The doors behind an address, each time with another one first. `None` if no name has the address.
-    pub(super) fn doors_at(&mut self, address: Ipv4Addr) -> Option<Vec<TunnelPort>> {
-        let mut doors = self.doors.get(&self.given.get(&address)?.name).cloned().unwrap_or_default();
-        self.rotate(&mut doors);
-        Some(doors)
+    pub(super) fn listeners_at(&mut self, address: Ipv4Addr) -> Option<Vec<TunnelPort>> {
+        let mut tunnel_ports =
+            self.tunnel_ports.get(&self.given.get(&address)?.name).cloned().unwrap_or_default();
+        self.rotate(&mut tunnel_ports);
+        Some(tunnel_ports)
     }
 
     fn rotate<T>(&mut self, list: &mut [T]) {

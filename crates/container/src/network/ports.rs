@@ -13,7 +13,7 @@ use tokio::{
     sync::Semaphore,
 };
 
-use super::{BACKLOG, door, inside::NetworkNamespace, router::Router, tunnel, udp};
+use super::{BACKLOG, inside::NetworkNamespace, router::Router, tunnel, tunnel_port, udp};
 use crate::{
     Sockets,
     failure::{Context, with_remedy},
@@ -26,21 +26,21 @@ pub(super) enum PortTarget {
     Tcp(u16),
     Udp(u16),
     /// For callers with this ticket.
-    Door([u8; 16]),
+    Tunnel([u8; 16]),
 }
 
 pub(super) fn all(launch: &Launch) -> impl Iterator<Item = (SocketAddr, PortTarget)> {
-    let door = launch.network.as_ref().and_then(|network| network.door).map(|door| {
+    let tunnel_port = launch.network.as_ref().and_then(|network| network.tunnel_port).map(|tunnel_port| {
         // Another machine may translate the address that callers use.
-        let address: IpAddr = match door.address {
+        let address: IpAddr = match tunnel_port.address {
             address if address.is_loopback() => address,
             IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
             IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
         };
-        (SocketAddr::new(address, door.port), PortTarget::Door(door.ticket))
+        (SocketAddr::new(address, tunnel_port.port), PortTarget::Tunnel(tunnel_port.token))
     });
     let target = |udp| if udp { PortTarget::Udp } else { PortTarget::Tcp };
-    launch.ports.iter().map(move |port| (port.listen, target(port.udp)(port.inside))).chain(door)
+    launch.ports.iter().map(move |port| (port.listen, target(port.udp)(port.inside))).chain(tunnel_port)
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -115,9 +115,9 @@ pub(super) fn serve(
                     async move { inside.connect(caller, server.port()).await }
                 }));
             }
-            PortTarget::Door(ticket) => {
+            PortTarget::Tunnel(token) => {
                 tokio::spawn(accept_all(asynchronous(socket.into())?, permits(), move |stream, caller| {
-                    admit(stream, caller, ticket, inside.clone(), router.clone())
+                    admit(stream, caller, token, inside.clone(), router.clone())
                 }));
             }
         }
@@ -128,17 +128,17 @@ pub(super) fn serve(
 async fn admit(
     mut stream: TcpStream,
     caller: IpAddr,
-    ticket: [u8; 16],
+    token: [u8; 16],
     inside: NetworkNamespace,
     router: Option<Arc<Router>>,
 ) {
-    let server = match door::read_port(&mut stream, ticket).await {
+    let server = match tunnel_port::read_port(&mut stream, token).await {
         Some(tunnel::PORT) => match router.zip(tunnel::accept(&mut stream).await) {
             Some((router, peer)) => return router.link(stream, peer).await,
             None => None,
         },
         Some(port) => match inside.connect(caller, port).await {
-            Ok(server) => door::confirm(&mut stream).await.and(Some(server)),
+            Ok(server) => tunnel_port::confirm(&mut stream).await.and(Some(server)),
             Err(_) => None,
         },
         None => None,

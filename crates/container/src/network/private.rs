@@ -22,7 +22,7 @@ use tokio::{
     sync::Semaphore,
 };
 
-use super::{door, files, inside::NetworkNamespace, ports::asynchronous};
+use super::{files, inside::NetworkNamespace, ports::asynchronous, tunnel_port};
 use crate::{
     enter,
     failure::Context,
@@ -46,10 +46,10 @@ impl PrivateNetwork {
         guest: &mut Launch,
     ) -> io::Result<Self> {
         let range = guest.range;
-        let membership = |address, door| Membership {
+        let membership = |address, tunnel_port| Membership {
             file: file.clone(),
             names: Vec::new(),
-            door,
+            tunnel_port,
             address: Some(address),
             further: Vec::new(),
             ranked: Vec::new(),
@@ -63,15 +63,23 @@ impl PrivateNetwork {
         let addresses = (1..).map(|number| range.of_guest(number)).filter(|address| *address != taken);
         let (mut ports, mut instances) = (Vec::new(), Vec::new());
         for (member, address) in members.zip(addresses) {
-            let (name, (port, door)) = (member.name.clone(), reserve_door()?);
-            member.network = Some(membership(address, Some(door)));
+            let (name, (port, tunnel_port)) = (member.name.clone(), reserve_tunnel_port()?);
+            member.network = Some(membership(address, Some(tunnel_port)));
             guest.extras.extra_hosts.insert(name.clone(), vec![address.to_string()]);
             ports.push(port);
             // The alias hides an LRP with this name in the guest's other networks.
             let (names, host, alias) = (vec![name.clone()], name.clone(), name);
-            instances.push(Instance { address, door, names, host, alias, is_serving: true, is_listed: true });
+            instances.push(Instance {
+                address,
+                tunnel_port,
+                names,
+                host,
+                alias,
+                is_serving: true,
+                is_listed: true,
+            });
         }
-        let names = instances.iter().map(|member| (member.host.clone(), vec![member.door])).collect();
+        let names = instances.iter().map(|member| (member.host.clone(), vec![member.tunnel_port])).collect();
         fs::write(file, serde_json::to_vec(&NetworkFile::V1 { names, instances })?)?;
         Ok(Self { _ports: ports })
     }
@@ -80,7 +88,7 @@ impl PrivateNetwork {
 /// Serves the ports on the `localhost` of a guest, in the current runtime.
 pub(super) fn forward(forwards: &[Forward], inside: &NetworkNamespace, connections: usize) -> io::Result<()> {
     let permits = Arc::new(Semaphore::new(connections));
-    for &Forward { local, door, port } in forwards {
+    for &Forward { local, tunnel_port, port } in forwards {
         let listeners = inside.run(move || {
             let own = TcpListener::bind((Ipv4Addr::LOCALHOST, local))
                 .cannot(format_args!("listen on port {local}"))?;
@@ -88,27 +96,29 @@ pub(super) fn forward(forwards: &[Forward], inside: &NetworkNamespace, connectio
             Ok([own].into_iter().chain(TcpListener::bind((Ipv6Addr::LOCALHOST, local))))
         });
         for listener in listeners? {
-            let pass =
-                move |stream, _| async move { relay::pass(stream, door::knock(door, port).await).await };
+            let pass = move |stream, _| async move {
+                relay::pass(stream, tunnel_port::knock(tunnel_port, port).await).await;
+            };
             tokio::spawn(accept_all(asynchronous(listener)?, Arc::clone(&permits), pass));
         }
     }
     Ok(())
 }
 
-fn reserve_door() -> io::Result<(TcpSocket, TunnelPort)> {
+fn reserve_tunnel_port() -> io::Result<(TcpSocket, TunnelPort)> {
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;
     socket.bind((Ipv4Addr::LOCALHOST, 0).into())?;
-    let ticket = generate(&SystemRandom::new()).map_err(|_| io::Error::other("no random numbers"))?.expose();
-    let door = TunnelPort { address: Ipv4Addr::LOCALHOST.into(), port: socket.local_addr()?.port(), ticket };
-    Ok((socket, door))
+    let token = generate(&SystemRandom::new()).map_err(|_| io::Error::other("no random numbers"))?.expose();
+    let tunnel_port =
+        TunnelPort { address: Ipv4Addr::LOCALHOST.into(), port: socket.local_addr()?.port(), token };
+    Ok((socket, tunnel_port))
 }
 
 impl Launch {
     /// Connects to a port of the container, through its door.
     pub async fn connect(&self, port: u16) -> Option<TcpStream> {
-        door::knock(self.network.as_ref()?.door?, port).await
+        tunnel_port::knock(self.network.as_ref()?.tunnel_port?, port).await
     }
 
     /// Moves this process into the network of the container, with its names. The process keeps its user and the files

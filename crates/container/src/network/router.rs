@@ -111,10 +111,10 @@ impl Router {
     pub(super) fn names<T>(&self, ask: impl FnOnce(&mut Names) -> T) -> T {
         let mut state = self.state();
         state.reload();
-        let answer = ask(&mut state.routes.names);
+        let response = ask(&mut state.routes.names);
         state.is_dirty |= state.routes.names.take_news();
         self.refresh(&mut state);
-        answer
+        response
     }
 
     /// Whether it has passed on all packets.
@@ -255,7 +255,8 @@ impl Router {
     }
 
     fn dial(self: &Arc<Self>, state: &mut State, id: PeerId) {
-        let Some((door, address)) = state.routes.instance(id).map(|it| (it.door, it.address)) else {
+        let Some((tunnel_port, address)) = state.routes.instance(id).map(|it| (it.tunnel_port, it.address))
+        else {
             return self.forget(state, id);
         };
         if !state.dialing.insert(id) {
@@ -263,7 +264,7 @@ impl Router {
         }
         let router = Arc::clone(self);
         tokio::spawn(async move {
-            match tunnel::open(door, (router.id, router.inside.address)).await {
+            match tunnel::open(tunnel_port, (router.id, router.inside.address)).await {
                 Some(stream) => Arc::clone(&router).link(stream, (id, address)).await,
                 None => router.change(|state| state.lose(id)),
             }

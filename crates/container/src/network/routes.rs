@@ -29,8 +29,8 @@ const CALLS: usize = 10_000;
 pub(super) struct PeerId(pub(super) [u8; 5]);
 
 impl PeerId {
-    pub(super) fn of(door: &TunnelPort) -> Self {
-        Self::from_secret(door.ticket)
+    pub(super) fn of(tunnel_port: &TunnelPort) -> Self {
+        Self::from_secret(tunnel_port.token)
     }
 
     /// It reveals only 40 of the 128 bits.
@@ -79,7 +79,7 @@ impl Routes {
     }
 
     pub(super) fn instance(&self, id: PeerId) -> Option<&Instance> {
-        self.names.instances().find(|instance| PeerId::of(&instance.door) == id)
+        self.names.instances().find(|instance| PeerId::of(&instance.tunnel_port) == id)
     }
 
     pub(super) fn bound(&self, flow: Flow) -> Option<PeerId> {
@@ -148,7 +148,7 @@ impl Routes {
             is_new && *id != first && self.linked.contains_key(id) && self.instance(*id).is_none()
         });
         members
-            .map(|instance| PeerId::of(&instance.door))
+            .map(|instance| PeerId::of(&instance.tunnel_port))
             .filter(|id| !self.down.contains(id))
             .chain(stopping)
     }
@@ -187,13 +187,13 @@ impl Routes {
 
     /// Tasks, steps and instances that stop are known only by their tunnels.
     fn holder(&self, address: Ipv4Addr) -> Option<PeerId> {
-        let listed = self.names.holder(address).map(|instance| PeerId::of(&instance.door));
+        let listed = self.names.holder(address).map(|instance| PeerId::of(&instance.tunnel_port));
         listed.or_else(|| self.linked.iter().find(|(_, own)| **own == address).map(|(id, _)| *id))
     }
 
     fn targets(&self, address: Ipv4Addr) -> Vec<PeerId> {
         let targets =
-            self.names.targets(address, |instance| !self.down.contains(&PeerId::of(&instance.door)));
-        targets.into_iter().map(|instance| PeerId::of(&instance.door)).collect()
+            self.names.targets(address, |instance| !self.down.contains(&PeerId::of(&instance.tunnel_port)));
+        targets.into_iter().map(|instance| PeerId::of(&instance.tunnel_port)).collect()
     }
 }

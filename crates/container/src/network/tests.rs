@@ -14,27 +14,28 @@ fn address(number: u8) -> Ipv4Addr {
     Ipv4Addr::new(172, 17, 2, number)
 }
 
-fn door(number: u8) -> TunnelPort {
-    TunnelPort { address: Ipv4Addr::LOCALHOST.into(), port: number.into(), ticket: [number; 16] }
+fn tunnel_port(number: u8) -> TunnelPort {
+    TunnelPort { address: Ipv4Addr::LOCALHOST.into(), port: number.into(), token: [number; 16] }
 }
 
 fn id(number: u8) -> PeerId {
-    PeerId::of(&door(number))
+    PeerId::of(&tunnel_port(number))
 }
 
 /// The instances of `web`: number, index, and whether it serves.
 fn load(routes: &mut Routes, instances: &[(u8, u8, bool)], is_listed: bool) {
-    let doors = instances.iter().filter(|it| it.2).map(|it| door(it.0)).collect();
+    let tunnel_ports = instances.iter().filter(|it| it.2).map(|it| tunnel_port(it.0)).collect();
     let instances = instances.iter().map(|&(number, index, is_serving)| Instance {
         address: address(number),
-        door: door(number),
+        tunnel_port: tunnel_port(number),
         names: vec!["web".into()],
         host: format!("web-{index}"),
         alias: String::new(),
         is_serving,
         is_listed,
     });
-    let file = NetworkFile::V1 { names: [("web".into(), doors)].into(), instances: instances.collect() };
+    let file =
+        NetworkFile::V1 { names: [("web".into(), tunnel_ports)].into(), instances: instances.collect() };
     routes.names.load([file].into_iter());
 }
 
@@ -141,7 +142,8 @@ fn the_name_of_an_instance_leads_to_no_other_replica() {
 fn a_name_stays_behind_doors_until_an_instance_has_an_address() {
     let mut routes = routes_of("task");
     routes.names.load(
-        [NetworkFile::V1 { names: [("web".into(), vec![door(1)])].into(), instances: vec![] }].into_iter(),
+        [NetworkFile::V1 { names: [("web".into(), vec![tunnel_port(1)])].into(), instances: vec![] }]
+            .into_iter(),
     );
     let name = routes.names.resolve("web")[0];
     load(&mut routes, &[], true);
@@ -154,8 +156,9 @@ fn a_name_stays_behind_doors_until_an_instance_has_an_address() {
 fn a_name_keeps_its_address_until_another_needs_it() {
     let mut names = routes_of("me").names;
     let load = |names: &mut Names, numbers: std::ops::Range<usize>| {
-        let doors = numbers.map(|number| (format!("N{number}"), vec![door(1), door(2)])).collect();
-        names.load([NetworkFile::V1 { names: doors, instances: vec![] }].into_iter());
+        let tunnel_ports =
+            numbers.map(|number| (format!("N{number}"), vec![tunnel_port(1), tunnel_port(2)])).collect();
+        names.load([NetworkFile::V1 { names: tunnel_ports, instances: vec![] }].into_iter());
     };
     let last_byte = |names: &mut Names, number: usize| {
         names.resolve(&format!("n{number}")).first().map(|it| it.octets()[3])
@@ -167,20 +170,22 @@ fn a_name_keeps_its_address_until_another_needs_it() {
     assert_eq!([254, 7, 0].map(|number| last_byte(&mut names, number)), [Some(1), Some(8), None]);
 
     assert_eq!(names.relayed().len(), 254);
-    let first_port = |_| names.doors_at(Ipv4Addr::new(172, 17, 1, 8)).unwrap()[0].port;
+    let first_port = |_| names.listeners_at(Ipv4Addr::new(172, 17, 1, 8)).unwrap()[0].port;
     assert_eq!((0..8).map(first_port).collect::<BTreeSet<_>>().len(), 2);
-    assert_eq!(names.doors_at(address(9)), None);
+    assert_eq!(names.listeners_at(address(9)), None);
 }
 
 #[test]
 fn a_name_of_the_first_network_hides_that_of_another_project() {
-    let file =
-        |number| NetworkFile::V1 { names: [("db".into(), vec![door(number)])].into(), instances: vec![] };
+    let file = |number| NetworkFile::V1 {
+        names: [("db".into(), vec![tunnel_port(number)])].into(),
+        instances: vec![],
+    };
     for (is_ranked, count) in [(true, 1), (false, 2)] {
         let mut names = Names::new(AddressRange::default(), address(9), Vec::new(), is_ranked);
         names.load([file(1), file(2)].into_iter());
         let found = names.resolve("db")[0];
-        let doors = names.doors_at(found).unwrap();
-        assert!(doors.len() == count && doors.contains(&door(1)), "{doors:?}");
+        let tunnel_ports = names.listeners_at(found).unwrap();
+        assert!(tunnel_ports.len() == count && tunnel_ports.contains(&tunnel_port(1)), "{tunnel_ports:?}");
     }
 }

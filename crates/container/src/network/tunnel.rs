@@ -1,7 +1,7 @@
 //! Carries the IP packets between two containers over one TCP connection, so cells need no further open ports, and
 //! one of them may be behind NAT.
 //!
-//! The caller asks a [`door`] for port 0. It then sends its id and its address, and both sides send packets, each after
+//! The caller asks a [`tunnel_port`] for port 0. It then sends its id and its address, and both sides send packets, each after
 //! its length in two bytes, big-endian. Launchers of different releases call each other, so this never changes.
 
 use std::{convert::Infallible, io, net::Ipv4Addr, sync::Arc};
@@ -14,7 +14,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::{door, routes::PeerId};
+use super::{routes::PeerId, tunnel_port};
 use crate::{relay, request::TunnelPort};
 
 pub(super) const PORT: u16 = 0;
@@ -31,8 +31,8 @@ pub(super) struct Tunnel {
     room: Arc<Semaphore>,
 }
 
-pub(super) async fn open(door: TunnelPort, (id, address): (PeerId, Ipv4Addr)) -> Option<TcpStream> {
-    let mut stream = door::knock(door, PORT).await?;
+pub(super) async fn open(tunnel_port: TunnelPort, (id, address): (PeerId, Ipv4Addr)) -> Option<TcpStream> {
+    let mut stream = tunnel_port::knock(tunnel_port, PORT).await?;
     stream.write_all(&[&id.0[..], &address.octets()].concat()).await.ok()?;
     Some(stream)
 }
@@ -45,13 +45,13 @@ pub(super) fn give_up_after_silence(stream: &TcpStream) {
 
 /// Returns the id and the address of the caller.
 pub(super) async fn accept(stream: &mut TcpStream) -> Option<(PeerId, Ipv4Addr)> {
-    door::confirm(stream).await?;
+    tunnel_port::confirm(stream).await?;
     let mut id = PeerId(Default::default());
     let greeting = async {
         stream.read_exact(&mut id.0).await?;
         stream.read_u32().await
     };
-    let address = timeout(door::GREETING_WAIT, greeting).await.ok()?.ok()?;
+    let address = timeout(tunnel_port::GREETING_WAIT, greeting).await.ok()?.ok()?;
     Some((id, Ipv4Addr::from_bits(address))).filter(|(_, address)| address.is_private())
 }
 

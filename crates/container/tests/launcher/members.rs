@@ -29,10 +29,10 @@ pub(super) fn inside<T: Send>(launcher: &Process, work: impl FnOnce() -> T + Sen
 fn instance(name: &str, number: u8) -> Instance {
     Instance {
         address: Ipv4Addr::new(172, if number < 10 { 17 } else { 30 }, 2, number),
-        door: TunnelPort {
+        tunnel_port: TunnelPort {
             address: ADDRESS.parse().unwrap(),
             port: 9000 + u16::from(number),
-            ticket: [number; 16],
+            token: [number; 16],
         },
         names: vec![name.into()],
         host: format!("{name}-1"),
@@ -51,7 +51,7 @@ fn launch(cell: &Cell, instance: &Instance, networks: &[&str]) -> Launch {
     launch.network = Some(Membership {
         file: cell.at(networks[0]),
         names: instance.names.clone(),
-        door: Some(instance.door),
+        tunnel_port: Some(instance.tunnel_port),
         address: Some(instance.address),
         ranked: Vec::new(),
         further: networks[1..].iter().map(|network| cell.at(network)).collect(),
@@ -63,7 +63,10 @@ fn launch(cell: &Cell, instance: &Instance, networks: &[&str]) -> Launch {
 fn publish(cell: &Cell, network: &str, members: &[&Instance]) {
     let mut names = BTreeMap::<_, Vec<_>>::new();
     for member in members {
-        names.entry(member.names[0].clone()).or_default().extend(member.is_serving.then_some(member.door));
+        names
+            .entry(member.names[0].clone())
+            .or_default()
+            .extend(member.is_serving.then_some(member.tunnel_port));
     }
     let instances = members.iter().copied().filter(|member| !member.host.is_empty()).cloned().collect();
     fs::write(cell.at("new"), serde_json::to_vec(&NetworkFile::V1 { names, instances }).unwrap()).unwrap();

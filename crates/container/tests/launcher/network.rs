@@ -118,20 +118,20 @@ fn resolver(listen: &str, address: Ipv4Addr) -> SocketAddr {
 fn members_without_addresses_call_each_other_by_name_and_strangers_are_refused() {
     let Some(cell) = Cell::new(NOBODY) else { return };
     let file = cell.at("network.json");
-    let door = |port, byte| TunnelPort { address: ADDRESS.parse().unwrap(), port, ticket: [byte; 16] };
-    let publish = |doors: Vec<TunnelPort>| {
-        let names = [("db_1".to_owned(), doors), ("web".to_owned(), vec![])].into();
+    let tunnel_port = |port, byte| TunnelPort { address: ADDRESS.parse().unwrap(), port, token: [byte; 16] };
+    let publish = |tunnel_ports: Vec<TunnelPort>| {
+        let names = [("db_1".to_owned(), tunnel_ports), ("web".to_owned(), vec![])].into();
         fs::write(cell.at("new"), serde_json::to_vec(&NetworkFile::V1 { names, instances: vec![] }).unwrap())
             .unwrap();
         fs::rename(cell.at("new"), &file).unwrap();
     };
     resolver("127.0.0.1:53", Ipv4Addr::new(192, 0, 2, 1));
     let node = resolver("127.0.0.1:0", Ipv4Addr::new(192, 0, 2, 2));
-    let member = |name: &str, door| Launch {
+    let member = |name: &str, tunnel_port| Launch {
         network: Some(Membership {
             file: file.clone(),
             names: vec![name.into()],
-            door: Some(door),
+            tunnel_port: Some(tunnel_port),
             address: None,
             ranked: Vec::new(),
             further: vec![],
@@ -139,7 +139,7 @@ fn members_without_addresses_call_each_other_by_name_and_strangers_are_refused()
         cluster_dns: Some((node, "capstan".into())),
         ..cell.launch(name, SERVER)
     };
-    let _web = cell.start(&member("web", door(9001, 1)));
+    let _web = cell.start(&member("web", tunnel_port(9001, 1)));
     publish(vec![]);
     let names =
         "for name in DB_1 web a.capstan notcapstan; do nslookup -type=a $name | grep '^Address: '; done";
@@ -150,14 +150,14 @@ fn members_without_addresses_call_each_other_by_name_and_strangers_are_refused()
     assert_eq!(cell.run("web", over_tcp), "172 17 1 1\n");
 
     // The call waits for an instance, and passes over doors that are gone or have another ticket.
-    let _db = cell.start(&member("db_1", door(9002, 2)));
+    let _db = cell.start(&member("db_1", tunnel_port(9002, 2)));
     let mut caller = cell.spawn(cell.enter("web", "wget -qO- http://db_1/cgi-bin/who").invocation());
     until("the call", || cell.run("web", "netstat -tn").contains("172.17.1.1:80").then_some(()));
-    publish(vec![door(9003, 3), door(9001, 2), door(9002, 2)]);
+    publish(vec![tunnel_port(9003, 3), tunnel_port(9001, 2), tunnel_port(9002, 2)]);
     assert_eq!(caller.line(), "db_1 10.9.0.1");
     assert_eq!(cell.run("web", "wget -qO- http://web/cgi-bin/who"), "web 172.17.0.100\n");
 
-    let knock = |ticket: u8| call((ADDRESS, 9002), &[&[ticket; 16], &[0, 80][..], REQUEST].concat());
+    let knock = |token: u8| call((ADDRESS, 9002), &[&[token; 16], &[0, 80][..], REQUEST].concat());
     assert_eq!(knock(2).unwrap(), "db_1 10.9.0.1");
     assert_eq!(knock(1), Err(ErrorKind::ConnectionReset));
 }

@@ -85,13 +85,13 @@ impl InstanceClient {
     pub async fn start(&self, spec: InstanceSpec) -> Result<InstanceStarted, InstanceRefused> {
         let process = spec.process;
         let id = self.0.next_question();
-        let answer = self.0.start_by(id, &ToGuardian::StartInInstance { id, spec })?;
+        let response = self.0.start_by(id, &ToGuardian::StartInInstance { id, spec })?;
         let (watcher, started) = Watcher::new();
         // Before the response: the end may come first.
         self.0.waiting().in_instances.insert(process, watcher);
-        let refused = match answer.await {
+        let refused = match response.await {
             Ok(StartResponse::Started) => return Ok(started),
-            Ok(answer) => refusal(answer, process),
+            Ok(response) => refusal(response, process),
             Err(gone) => StartRefused::from(gone).into(),
         };
         self.0.waiting().in_instances.remove(&process);
@@ -161,8 +161,8 @@ impl InstanceClient {
     ///
     /// # Errors
     /// A file cannot be removed.
-    pub fn remove(&self, folder: &Path) -> io::Result<()> {
-        self.0.remove(folder)
+    pub fn remove(&self, directory: &Path) -> io::Result<()> {
+        self.0.remove(directory)
     }
 
     pub fn is_gone(&self) -> bool {
@@ -188,8 +188,8 @@ impl Watcher {
     }
 }
 
-fn refusal(answer: StartResponse, process: InstanceProcess) -> InstanceRefused {
-    match answer {
+fn refusal(response: StartResponse, process: InstanceProcess) -> InstanceRefused {
+    match response {
         StartResponse::NotBegun => StartRefused::NotBegun.into(),
         StartResponse::LeaseOver => StartRefused::LeaseOver.into(),
         StartResponse::EarlierProcessesAlive => StartRefused::EarlierProcessesAlive.into(),

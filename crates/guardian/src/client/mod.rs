@@ -122,7 +122,7 @@ impl Client {
         directory: Option<PathBuf>,
     ) -> Result<Result<PathBuf, NotIsolated>, GuardianGone> {
         match self.ask(|id| ToGuardian::Isolate { id, user, directory }).await? {
-            GuardianReply::Isolated(answer) => Ok(answer),
+            GuardianReply::Isolated(response) => Ok(response),
             other => unreachable!("asked to isolate work, answered {other:?}"),
         }
     }
@@ -132,9 +132,9 @@ impl Client {
     ///
     /// # Errors
     /// A file cannot be removed.
-    pub fn remove(&self, folder: &Path) -> io::Result<()> {
-        if let Some(aside) = self.remove_or_rename(folder)? {
-            self.order(&ToGuardian::Remove { folder: aside });
+    pub fn remove(&self, directory: &Path) -> io::Result<()> {
+        if let Some(aside) = self.remove_or_rename(directory)? {
+            self.order(&ToGuardian::Remove { directory: aside });
         }
         Ok(())
     }
@@ -143,12 +143,12 @@ impl Client {
     ///
     /// # Errors
     /// A file cannot be removed.
-    pub fn remove_or_rename(&self, folder: &Path) -> io::Result<Option<PathBuf>> {
-        match scratch::remove_tree(folder) {
+    pub fn remove_or_rename(&self, directory: &Path) -> io::Result<Option<PathBuf>> {
+        match scratch::remove_tree(directory) {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                 let aside =
-                    folder.with_file_name(format!("ended-{}-{}", BootTime::now().0, self.next_question()));
-                fs::rename(folder, &aside)?;
+                    directory.with_file_name(format!("ended-{}-{}", BootTime::now().0, self.next_question()));
+                fs::rename(directory, &aside)?;
                 Ok(Some(aside))
             }
             removed => removed.map(|()| None),
@@ -290,7 +290,7 @@ impl Client {
         let client = self.clone();
         Ok(async move {
             match client.answer_to(id, frame).await? {
-                GuardianReply::Start(answer) => Ok(answer),
+                GuardianReply::Start(response) => Ok(response),
                 other => unreachable!("asked to start, answered {other:?}"),
             }
         })

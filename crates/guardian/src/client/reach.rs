@@ -22,12 +22,12 @@ use crate::{
 
 /// The longest wait for a response. The guardian first ends the jobs of an earlier node, and may have to
 /// continue with a new program.
-const ANSWER_MAX: Duration = Duration::from_secs(30);
+const RESPONSE_MAX: Duration = Duration::from_secs(30);
 /// The time for a guardian to return after a crash, which leaves its socket behind. A supervisor may start
 /// the node first. With a guardian of its own, the node would then keep the service from starting.
 const RETURN_MAX: Duration = Duration::from_secs(5);
 /// The time between two attempts to connect while the guardian starts again.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The reason that a service cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -40,7 +40,7 @@ pub enum ServiceError {
     #[error(
         "the guardian at {} has not responded for {} s: stop the other node that uses this directory, or run \
          systemctl restart capstan-guardian",
-        path.display(), ANSWER_MAX.as_secs()
+        path.display(), RESPONSE_MAX.as_secs()
     )]
     Silent { path: PathBuf },
 }
@@ -78,7 +78,7 @@ impl Guardian {
         let data = data.canonicalize().map_err(failed)?;
         let program = ProgramId::at(program).map_err(failed)?;
         let began = Instant::now();
-        let deadline = began + ANSWER_MAX;
+        let deadline = began + RESPONSE_MAX;
         // A service that has accepted a connection returns, even if it does not listen for a moment.
         let mut is_known = false;
         while Instant::now() < deadline {
@@ -95,7 +95,7 @@ impl Guardian {
                     | io::ErrorKind::ConnectionRefused
                     | io::ErrorKind::ConnectionReset
                     | io::ErrorKind::BrokenPipe
-                    | io::ErrorKind::UnexpectedEof => thread::sleep(LOOK_EVERY),
+                    | io::ErrorKind::UnexpectedEof => thread::sleep(POLL_INTERVAL),
                     io::ErrorKind::WouldBlock => break,
                     _ => return Err(failed(error)),
                 },
@@ -118,9 +118,9 @@ fn greet(
     let wait = deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
     socket.set_read_timeout(Some(wait))?;
     socket.write_all(&program.to_hello())?;
-    let answer = HelloReply::read(&socket)?;
+    let response = HelloReply::read(&socket)?;
     socket.set_read_timeout(None)?;
-    Ok((socket, answer))
+    Ok((socket, response))
 }
 
 #[cfg(test)]
@@ -137,11 +137,14 @@ mod tests {
             assert!(reached.unwrap().is_none());
             began.elapsed()
         };
-        assert!(reach(ANSWER_MAX) < ANSWER_MAX, "without a socket, the node does not wait");
+        assert!(reach(RESPONSE_MAX) < RESPONSE_MAX, "without a socket, the node does not wait");
         drop(socket::listen(data.path()).unwrap());
         let return_max = Duration::from_millis(50);
         assert!(reach(return_max) >= return_max);
         clean_up(data.path()).unwrap();
-        assert!(reach(ANSWER_MAX) < ANSWER_MAX, "`clean_up` removes the socket, so the node does not wait");
+        assert!(
+            reach(RESPONSE_MAX) < RESPONSE_MAX,
+            "`clean_up` removes the socket, so the node does not wait"
+        );
     }
 }

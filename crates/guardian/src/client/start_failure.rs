@@ -56,8 +56,9 @@ fn file_of(program: &str, directory: &str) -> PathBuf {
     if program.contains('/') {
         return Path::new(directory).join(program);
     }
-    let folders = env::var_os("PATH").unwrap_or_default();
-    let found = env::split_paths(&folders).map(|folder| folder.join(program)).find(|file| file.is_file());
+    let directories = env::var_os("PATH").unwrap_or_default();
+    let found =
+        env::split_paths(&directories).map(|directory| directory.join(program)).find(|file| file.is_file());
     found.unwrap_or_default()
 }
 
@@ -137,7 +138,7 @@ mod tests {
 
     #[test]
     fn the_cause_comes_from_the_file() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let cases: [(&[u8], Errno, Option<&str>); 7] = [
             (
                 b"#!/bin/sh\r\necho\r\n",
@@ -154,7 +155,7 @@ mod tests {
             (b"#!/bin/sh\n", Errno::ENOMEM, None),
         ];
         for (text, errno, expected) in cases {
-            let program = folder.path().join("script");
+            let program = directory.path().join("script");
             fs::write(&program, text).unwrap();
             let cause = cause(&program, errno as i32);
             let cause = cause.map(|cause| cause.replace(&program.display().to_string(), "PROGRAM"));
@@ -164,7 +165,7 @@ mod tests {
             };
             assert!(matches, "{:?}, {errno}: {cause:?}", String::from_utf8_lossy(text));
         }
-        assert_eq!(cause(&folder.path().join("none"), Errno::ENOENT as i32), None);
-        assert_eq!(cause(folder.path(), Errno::EACCES as i32), None);
+        assert_eq!(cause(&directory.path().join("none"), Errno::ENOENT as i32), None);
+        assert_eq!(cause(directory.path(), Errno::EACCES as i32), None);
     }
 }

@@ -69,8 +69,8 @@ impl EventLoop {
     /// Reports the instances that have ended.
     pub(super) fn settle_instances(&mut self) -> io::Result<()> {
         let has_orphans = self.instances.have_lost_keeper() && self.has_orphans()?;
-        for answer in self.instances.take_ended(has_orphans) {
-            self.send(&answer);
+        for response in self.instances.take_ended(has_orphans) {
+            self.send(&response);
         }
         Ok(())
     }

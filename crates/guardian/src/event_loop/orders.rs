@@ -122,7 +122,7 @@ impl EventLoop {
             ToGuardian::LimitLogs { bytes_max } => self.spool.set_budget(bytes_max),
             ToGuardian::WriteLog { key, pieces } => self.spool.write_whole(key, pieces),
             ToGuardian::FlushLogs { id } => self.spool.begin_flush(id),
-            ToGuardian::Remove { folder } => WorkIdentity::remove(self.defaults.work.as_ref(), folder),
+            ToGuardian::Remove { directory } => WorkIdentity::remove(self.defaults.work.as_ref(), directory),
             ToGuardian::StopInstance { id, instance, grace } => {
                 let kill_at = BootTime::now().after(grace);
                 if let Some(answer) = self.instances.stop(instance, id, kill_at) {
@@ -135,8 +135,8 @@ impl EventLoop {
     /// Starts a process of a job. If it cannot be made, reports its end before the response.
     fn start(&mut self, spec: StartSpec) -> StartResponse {
         let key = spec.key;
-        if let Err(answer) = self.register.vacant(&key) {
-            return answer;
+        if let Err(response) = self.register.vacant(&key) {
+            return response;
         }
         let Some(incarnation) = self.incarnation else {
             return StartResponse::NotBegun;
@@ -184,9 +184,9 @@ impl EventLoop {
         if let Some(service) = &mut self.service {
             service.note_instance_run();
         }
-        let (answer, events) = self.instances.start(&mut self.keepers, &self.defaults, &incarnation, spec);
+        let (response, events) = self.instances.start(&mut self.keepers, &self.defaults, &incarnation, spec);
         events.iter().for_each(|event| self.send(event));
-        answer
+        response
     }
 
     /// Takes the lock, unless another guardian has it.

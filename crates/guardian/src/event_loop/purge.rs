@@ -184,8 +184,8 @@ impl EventLoop {
     fn finish_purge(&mut self, spared: PurgeExemption) {
         self.purge = None;
         if spared >= PurgeExemption::Tries {
-            for answer in self.instances.clear() {
-                self.send(&answer);
+            for response in self.instances.clear() {
+                self.send(&response);
             }
         }
         for next in mem::take(&mut self.after_purge) {

@@ -216,7 +216,7 @@ impl Instance {
             let kept = match &spec.output {
                 Output::Held => PipeSink::Tail(Tail::default()),
                 Output::Files(to) => {
-                    self.outputs.insert(to.folder.clone());
+                    self.outputs.insert(to.directory.clone());
                     PipeSink::Files(recorder.feed(to.clone(), kind))
                 }
             };
@@ -383,7 +383,7 @@ impl Instance {
     /// answer.
     pub(crate) fn close(self, recorder: &Recorder) -> Vec<QuestionId> {
         drop(self.streams);
-        self.outputs.into_iter().for_each(|folder| recorder.close(folder));
+        self.outputs.into_iter().for_each(|directory| recorder.close(directory));
         if let Some(cgroup) = self.cgroup {
             cgroup.remove();
         }
@@ -415,7 +415,7 @@ impl Instance {
         ProgramPlan {
             parent: Pid::this().as_raw(),
             open_files: spec.open_files.map_or(defaults.open_files, |most| (most, most)),
-            scratch: spec.folder.clone().into(),
+            scratch: spec.home.clone().into(),
             removes_scratch: false,
             directory: spec.directory.clone().unwrap_or_default().into(),
             user: defaults.user_of_instance(spec).unwrap_or_default().into(),

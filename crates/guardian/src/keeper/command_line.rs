@@ -41,10 +41,11 @@ impl CommandLine {
             environment.iter().map(|(name, value)| (&**name, &**value)).collect();
         let is_searched = !words[0].as_encoded_bytes().contains(&b'/');
         let paths = if is_searched {
-            let folders = env::split_paths(environment.get(OsStr::new("PATH")).copied().unwrap_or_default());
-            let folders =
-                folders.map(|folder| if folder.as_os_str().is_empty() { ".".into() } else { folder });
-            folders.map(|folder| c_string(folder.join(&words[0]))).collect::<Result<_, _>>()?
+            let directories =
+                env::split_paths(environment.get(OsStr::new("PATH")).copied().unwrap_or_default());
+            let directories = directories
+                .map(|directory| if directory.as_os_str().is_empty() { ".".into() } else { directory });
+            directories.map(|directory| c_string(directory.join(&words[0]))).collect::<Result<_, _>>()?
         } else {
             vec![c_string(&words[0])?]
         };

@@ -75,23 +75,24 @@ impl ProgramPlan {
     /// Leaves the scratch directory to the node, when nothing of the program is alive. Returns whether it was
     /// removed instead. Most jobs write no files, and the node would need another thread to find that out.
     pub(super) fn release_scratch(&self) -> bool {
-        let folder = Path::new(&self.scratch);
+        let directory = Path::new(&self.scratch);
         if let Isolation::Job { status } = &self.isolation {
             // The node reports a result that it cannot read.
-            let _ = hand_back(folder);
+            let _ = hand_back(directory);
             let _ = fs::remove_file(status);
         }
-        self.removes_scratch && fs::remove_dir(folder).is_ok()
+        self.removes_scratch && fs::remove_dir(directory).is_ok()
     }
 }
 
 /// Gives the scratch directory and the result of an isolated job to the node, whatever modes the job has set.
-fn hand_back(folder: &Path) -> io::Result<()> {
-    let (job, node) = (fs::metadata(folder)?.uid(), Some(geteuid().as_raw()));
-    chown(folder, node, None)?;
-    fs::set_permissions(folder, Permissions::from_mode(0o700))?;
+fn hand_back(directory: &Path) -> io::Result<()> {
+    let (job, node) = (fs::metadata(directory)?.uid(), Some(geteuid().as_raw()));
+    chown(directory, node, None)?;
+    fs::set_permissions(directory, Permissions::from_mode(0o700))?;
     let flags = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK;
-    let result = File::options().read(true).custom_flags(flags.bits()).open(folder.join(scratch::RESULT))?;
+    let result =
+        File::options().read(true).custom_flags(flags.bits()).open(directory.join(scratch::RESULT))?;
     let metadata = result.metadata()?;
     // A hard link may lead to a file that the job wants to keep, or to one of another user.
     if metadata.is_file() && metadata.uid() == job && metadata.nlink() == 1 {

@@ -46,16 +46,16 @@ pub struct Page {
 ///
 /// # Errors
 /// The directory cannot be read.
-pub fn exists(folder: &Path) -> io::Result<bool> {
-    Ok(!segments::list(folder)?.is_empty())
+pub fn exists(directory: &Path) -> io::Result<bool> {
+    Ok(!segments::list(directory)?.is_empty())
 }
 
 /// Finds the first line that matches, or the end. Reads the newest files first, and no more than needed.
 ///
 /// # Errors
 /// The files cannot be read. A missing directory has no lines.
-pub fn find(folder: &Path, query: &Query) -> io::Result<Cursor> {
-    find_where(folder, query, |_| Ok(true))
+pub fn find(directory: &Path, query: &Query) -> io::Result<Cursor> {
+    find_where(directory, query, |_| Ok(true))
 }
 
 /// As [`find`], but `tail` counts only the lines that `is_wanted` accepts.
@@ -63,18 +63,18 @@ pub fn find(folder: &Path, query: &Query) -> io::Result<Cursor> {
 /// # Errors
 /// As [`find`], and the first error of `is_wanted`.
 pub fn find_where(
-    folder: &Path,
+    directory: &Path,
     query: &Query,
     mut is_wanted: impl FnMut(&OutputRecord) -> io::Result<bool>,
 ) -> io::Result<Cursor> {
-    let numbers = segments::list(folder)?;
+    let numbers = segments::list(directory)?;
     if let (Some(first), None, None) = (numbers.first(), query.since, query.tail) {
         return Ok(Cursor { segment: *first, offset: 0 });
     }
     let mut left = query.tail.unwrap_or(u64::MAX);
     let mut found = None;
     for number in numbers.iter().rev() {
-        let Some(lines) = Lines::open(folder, Cursor { segment: *number, offset: 0 })? else { continue };
+        let Some(lines) = Lines::open(directory, Cursor { segment: *number, offset: 0 })? else { continue };
         let lines: Vec<Line> = lines.collect::<io::Result<_>>()?;
         let end = lines.last().map_or(0, |line| line.end);
         found.get_or_insert(Cursor { segment: *number, offset: end });
@@ -99,12 +99,12 @@ pub fn find_where(
 ///
 /// # Errors
 /// The files cannot be read.
-pub fn read_from(folder: &Path, from: Cursor, bytes_max: u64) -> io::Result<Page> {
+pub fn read_from(directory: &Path, from: Cursor, bytes_max: u64) -> io::Result<Page> {
     let mut page = Page { records: Vec::new(), next: from, is_last: true };
     let mut bytes = 0;
-    for number in segments::list(folder)?.into_iter().filter(|number| *number >= from.segment) {
+    for number in segments::list(directory)?.into_iter().filter(|number| *number >= from.segment) {
         let start = if number == from.segment { from } else { Cursor { segment: number, offset: 0 } };
-        let Some(lines) = Lines::open(folder, start)? else { continue };
+        let Some(lines) = Lines::open(directory, start)? else { continue };
         page.next = start;
         for line in lines {
             if bytes >= bytes_max {
@@ -134,8 +134,8 @@ struct Line {
 
 impl Lines {
     /// `None` if the file is gone.
-    fn open(folder: &Path, from: Cursor) -> io::Result<Option<Self>> {
-        let mut file = match File::open(segments::path(folder, from.segment)) {
+    fn open(directory: &Path, from: Cursor) -> io::Result<Option<Self>> {
+        let mut file = match File::open(segments::path(directory, from.segment)) {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error),
@@ -182,8 +182,8 @@ mod tests {
         records.iter().map(|record| record.at.0).collect()
     }
 
-    fn all(folder: &Path) -> Page {
-        read_from(folder, Cursor::default(), u64::MAX).unwrap()
+    fn all(directory: &Path) -> Page {
+        read_from(directory, Cursor::default(), u64::MAX).unwrap()
     }
 
     /// Files of five lines each.
@@ -195,13 +195,13 @@ mod tests {
 
     #[test]
     fn lines_are_read_back_by_time_and_number() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut writer = Writer::open(folder.path(), bounds(100)).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let mut writer = Writer::open(directory.path(), bounds(100)).unwrap();
         (10..40).for_each(|number| writer.append(&record(number)).unwrap());
         let read = |since: Option<u64>, tail| {
             let query = Query { since: since.map(Timestamp), tail, stream: None };
-            let from = find(folder.path(), &query).unwrap();
-            numbers(&read_from(folder.path(), from, u64::MAX).unwrap().records)
+            let from = find(directory.path(), &query).unwrap();
+            numbers(&read_from(directory.path(), from, u64::MAX).unwrap().records)
         };
         assert_eq!(read(None, None), (10..40).collect::<Vec<_>>());
         assert_eq!(read(Some(27), None), (27..40).collect::<Vec<_>>());
@@ -215,28 +215,28 @@ mod tests {
 
     #[test]
     fn the_last_lines_of_a_stream_are_counted_without_the_other() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut writer = Writer::open(folder.path(), bounds(100)).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let mut writer = Writer::open(directory.path(), bounds(100)).unwrap();
         for number in 10..40 {
             let stream = if number % 10 == 0 { Stream::Stderr } else { Stream::Stdout };
             writer.append(&OutputRecord { stream, ..record(number) }).unwrap();
         }
         let first = |tail| {
             let query = Query { since: None, stream: Some(Stream::Stderr), tail: Some(tail) };
-            let from = find(folder.path(), &query).unwrap();
-            read_from(folder.path(), from, u64::MAX).unwrap().records.first().map(|record| record.at.0)
+            let from = find(directory.path(), &query).unwrap();
+            read_from(directory.path(), from, u64::MAX).unwrap().records.first().map(|record| record.at.0)
         };
         assert_eq!([0, 1, 2, 3, 4].map(first), [None, Some(30), Some(20), Some(10), Some(10)]);
     }
 
     #[test]
     fn pages_are_bounded_and_meet() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut writer = Writer::open(folder.path(), bounds(100)).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let mut writer = Writer::open(directory.path(), bounds(100)).unwrap();
         (10..40).for_each(|number| writer.append(&record(number)).unwrap());
         let (mut seen, mut next, mut pages) = (Vec::new(), Cursor::default(), 0);
         loop {
-            let page = read_from(folder.path(), next, 40).unwrap();
+            let page = read_from(directory.path(), next, 40).unwrap();
             assert!((1..=3).contains(&page.records.len()), "{page:?}");
             seen.extend(numbers(&page.records));
             (next, pages) = (page.next, pages + 1);
@@ -246,60 +246,60 @@ mod tests {
         }
         assert_eq!(seen, (10..40).collect::<Vec<_>>());
         assert!(pages >= 10, "{pages}");
-        let nothing = read_from(folder.path(), next, 40).unwrap();
+        let nothing = read_from(directory.path(), next, 40).unwrap();
         assert_eq!(nothing, Page { records: vec![], next, is_last: true });
     }
 
     #[test]
     fn the_oldest_files_go_first() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut writer = Writer::open(folder.path(), bounds(3)).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let mut writer = Writer::open(directory.path(), bounds(3)).unwrap();
         (10..40).for_each(|number| writer.append(&record(number)).unwrap());
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 3);
-        assert_eq!(numbers(&all(folder.path()).records), (25..40).collect::<Vec<_>>());
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 3);
+        assert_eq!(numbers(&all(directory.path()).records), (25..40).collect::<Vec<_>>());
     }
 
     #[test]
     fn old_files_go_when_a_new_one_is_begun() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let mut writer =
-            Writer::open(folder.path(), Bounds { age_max: Duration::ZERO, ..bounds(100) }).unwrap();
+            Writer::open(directory.path(), Bounds { age_max: Duration::ZERO, ..bounds(100) }).unwrap();
         (10..40).for_each(|number| writer.append(&record(number)).unwrap());
-        let left = numbers(&all(folder.path()).records);
+        let left = numbers(&all(directory.path()).records);
         assert_eq!(left.last(), Some(&39));
         assert!(left.len() < 30, "{left:?}");
     }
 
     #[test]
     fn a_reader_follows_across_files() {
-        let folder = tempfile::tempdir().unwrap();
-        let missing = folder.path().join("missing");
+        let directory = tempfile::tempdir().unwrap();
+        let missing = directory.path().join("missing");
         let mut cursor = find(&missing, &Query { tail: Some(5), ..Query::default() }).unwrap();
         assert_eq!(all(&missing).records, []);
         assert!(!exists(&missing).unwrap());
-        let mut writer = Writer::open(folder.path(), bounds(100)).unwrap();
+        let mut writer = Writer::open(directory.path(), bounds(100)).unwrap();
         let mut seen = Vec::new();
         for number in 10..40 {
             writer.append(&record(number)).unwrap();
             if number % 7 == 0 {
-                let page = read_from(folder.path(), cursor, u64::MAX).unwrap();
+                let page = read_from(directory.path(), cursor, u64::MAX).unwrap();
                 seen.extend(numbers(&page.records));
                 cursor = page.next;
             }
         }
-        seen.extend(numbers(&read_from(folder.path(), cursor, u64::MAX).unwrap().records));
+        seen.extend(numbers(&read_from(directory.path(), cursor, u64::MAX).unwrap().records));
         assert_eq!(seen, (10..40).collect::<Vec<_>>());
     }
 
     #[test]
     fn a_line_cut_short_by_a_crash_spoils_no_other() {
-        let folder = tempfile::tempdir().unwrap();
-        Writer::open(folder.path(), bounds(100)).unwrap().append(&record(10)).unwrap();
-        let path = segments::path(folder.path(), 1);
+        let directory = tempfile::tempdir().unwrap();
+        Writer::open(directory.path(), bounds(100)).unwrap().append(&record(10)).unwrap();
+        let path = segments::path(directory.path(), 1);
         fs::OpenOptions::new().append(true).open(path).unwrap().write_all(b"11 out AP").unwrap();
-        let page = all(folder.path());
+        let page = all(directory.path());
         assert_eq!(numbers(&page.records), [10]);
-        Writer::open(folder.path(), bounds(100)).unwrap().append(&record(12)).unwrap();
-        assert_eq!(numbers(&read_from(folder.path(), page.next, u64::MAX).unwrap().records), [12]);
+        Writer::open(directory.path(), bounds(100)).unwrap().append(&record(12)).unwrap();
+        assert_eq!(numbers(&read_from(directory.path(), page.next, u64::MAX).unwrap().records), [12]);
     }
 }

@@ -26,8 +26,8 @@ impl Default for Bounds {
 }
 
 /// The numbers of the files, oldest first; none if the directory is missing.
-pub(super) fn list(folder: &Path) -> io::Result<Vec<u64>> {
-    let entries = match fs::read_dir(folder) {
+pub(super) fn list(directory: &Path) -> io::Result<Vec<u64>> {
+    let entries = match fs::read_dir(directory) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         Err(error) => return Err(error),
@@ -41,17 +41,17 @@ pub(super) fn list(folder: &Path) -> io::Result<Vec<u64>> {
     Ok(numbers)
 }
 
-pub(super) fn path(folder: &Path, number: u64) -> PathBuf {
-    folder.join(format!("{number:010}.log"))
+pub(super) fn path(directory: &Path, number: u64) -> PathBuf {
+    directory.join(format!("{number:010}.log"))
 }
 
 /// Removes files beyond the bounds, but never the newest.
-pub(super) fn trim(folder: &Path, bounds: &Bounds, now: SystemTime) -> io::Result<()> {
-    let numbers = list(folder)?;
+pub(super) fn trim(directory: &Path, bounds: &Bounds, now: SystemTime) -> io::Result<()> {
+    let numbers = list(directory)?;
     let Some((_, closed)) = numbers.split_last() else { return Ok(()) };
     let too_many = numbers.len().saturating_sub(bounds.segments_max);
     for (place, number) in closed.iter().enumerate() {
-        let path = path(folder, *number);
+        let path = path(directory, *number);
         let is_old = || {
             let written = fs::metadata(&path)?.modified()?;
             io::Result::Ok(now.duration_since(written).is_ok_and(|age| age > bounds.age_max))
@@ -70,22 +70,22 @@ pub(super) fn trim(folder: &Path, bounds: &Bounds, now: SystemTime) -> io::Resul
 /// A file or directory cannot be read or removed. A missing `root` is not an error.
 pub fn remove_old(root: &Path, age_max: Duration) -> io::Result<()> {
     let now = SystemTime::now();
-    for lrp in folders(root)? {
-        for index in folders(&lrp)? {
+    for lrp in directories(root)? {
+        for index in directories(&lrp)? {
             let last_file = list(&index)?.last().map(|number| path(&index, *number));
             let written = fs::metadata(last_file.as_ref().unwrap_or(&index))?.modified()?;
             if now.duration_since(written).is_ok_and(|age| age > age_max) {
                 fs::remove_dir_all(&index)?;
             }
         }
-        if folders(&lrp)?.is_empty() {
+        if directories(&lrp)?.is_empty() {
             fs::remove_dir(&lrp)?;
         }
     }
     Ok(())
 }
 
-fn folders(root: &Path) -> io::Result<Vec<PathBuf>> {
+fn directories(root: &Path) -> io::Result<Vec<PathBuf>> {
     let entries = match fs::read_dir(root) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,

@@ -16,7 +16,7 @@ use super::{
 /// lines before a power cut are not worth that time.
 #[derive(Debug)]
 pub struct Writer {
-    folder: PathBuf,
+    directory: PathBuf,
     bounds: Bounds,
     current: Segment,
 }
@@ -36,11 +36,11 @@ impl Writer {
     ///
     /// # Errors
     /// The directory cannot be made, or its files cannot be written.
-    pub fn open(folder: &Path, bounds: Bounds) -> io::Result<Self> {
-        fs::create_dir_all(folder)?;
-        let number = segments::list(folder)?.last().copied().unwrap_or(1);
-        let current = Segment::open(folder, number)?;
-        Ok(Self { folder: folder.to_owned(), bounds, current })
+    pub fn open(directory: &Path, bounds: Bounds) -> io::Result<Self> {
+        fs::create_dir_all(directory)?;
+        let number = segments::list(directory)?.last().copied().unwrap_or(1);
+        let current = Segment::open(directory, number)?;
+        Ok(Self { directory: directory.to_owned(), bounds, current })
     }
 
     /// # Errors
@@ -59,16 +59,16 @@ impl Writer {
         let age = now.duration_since(self.current.begun).unwrap_or_default();
         let is_full = self.current.bytes >= self.bounds.segment_bytes;
         if is_full || (self.current.bytes > 0 && age > self.bounds.age_max / 4) {
-            self.current = Segment::open(&self.folder, self.current.number + 1)?;
-            segments::trim(&self.folder, &self.bounds, now)?;
+            self.current = Segment::open(&self.directory, self.current.number + 1)?;
+            segments::trim(&self.directory, &self.bounds, now)?;
         }
         Ok(())
     }
 }
 
 impl Segment {
-    fn open(folder: &Path, number: u64) -> io::Result<Self> {
-        let path = segments::path(folder, number);
+    fn open(directory: &Path, number: u64) -> io::Result<Self> {
+        let path = segments::path(directory, number);
         let mut file = OpenOptions::new().create(true).append(true).open(&path)?;
         let metadata = file.metadata()?;
         let bytes = metadata.len();

@@ -115,18 +115,18 @@ mod tests {
         let refused = HelloReply::Refused("no".to_owned());
         let cases: [(HelloReply, &[u8]); 2] =
             [(HelloReply::Ready, &[0, 0, 0]), (refused, &[1, 2, 0, b'n', b'o'])];
-        for (answer, bytes) in cases {
+        for (response, bytes) in cases {
             let mut written = Vec::new();
-            answer.write(&mut written).unwrap();
+            response.write(&mut written).unwrap();
             assert_eq!(written, bytes);
-            assert_eq!(HelloReply::read(&*written).unwrap(), answer);
+            assert_eq!(HelloReply::read(&*written).unwrap(), response);
         }
     }
 
     #[test]
     fn files_differ_and_links_to_a_file_do_not() {
-        let folder = tempfile::tempdir().unwrap();
-        let [one, other, link] = ["one", "other", "link"].map(|name| folder.path().join(name));
+        let directory = tempfile::tempdir().unwrap();
+        let [one, other, link] = ["one", "other", "link"].map(|name| directory.path().join(name));
         fs::write(&one, "same").unwrap();
         fs::write(&other, "same").unwrap();
         std::os::unix::fs::symlink(&one, &link).unwrap();

@@ -71,8 +71,9 @@ pub struct InstanceSpec {
     /// Variables beside the usual ones. The guardian sets its own after them.
     pub env: Vec<(String, String)>,
     /// The directory of the instance, an absolute path. Made if it is missing.
-    pub folder: PathBuf,
-    /// The working directory. A relative one is below the directory; `None` is the directory itself.
+    #[serde(rename = "folder")]
+    pub home: PathBuf,
+    /// The working directory. A relative one is below `home`; `None` is `home` itself.
     pub directory: Option<PathBuf>,
     /// The user of the process; `None` is that of the guardian.
     pub user: Option<String>,
@@ -131,7 +132,8 @@ pub enum Output {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Destination {
     /// The directory of the output, an absolute path.
-    pub folder: PathBuf,
+    #[serde(rename = "folder")]
+    pub directory: PathBuf,
     pub source: String,
     /// The version of the LRP. Without it, lines have the format of 0.3.0.
     pub version: Option<u32>,

@@ -84,7 +84,10 @@ pub enum ToGuardian {
     /// directory. It comes before [`ToGuardian::Begin`], and [`ToNode::Isolated`] is the reply.
     Isolate { id: QuestionId, user: String, directory: Option<PathBuf> },
     /// Removes the directory of an isolated try or instance, whose files the node may not remove.
-    Remove { folder: PathBuf },
+    Remove {
+        #[serde(rename = "folder")]
+        directory: PathBuf,
+    },
     /// Sets the budget for the logs of all tries.
     LimitLogs { bytes_max: u64 },
     /// Waits until the logs have the output that was read so far. [`ToNode::LogsFlushed`] is the reply.

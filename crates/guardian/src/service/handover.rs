@@ -83,8 +83,8 @@ mod tests {
 
     #[test]
     fn many_files_arrive_in_their_order_with_their_locks() {
-        let folder = tempfile::tempdir().unwrap();
-        let locked = File::create(folder.path().join("lock")).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let locked = File::create(directory.path().join("lock")).unwrap();
         locked.lock().unwrap();
         let pipes: Vec<_> = (0..FILES_MAX).map(|_| pipe().unwrap()).collect();
         let mut handed = OutgoingFiles::default();
@@ -95,7 +95,7 @@ mod tests {
         drop((sender, locked));
         let mut received = InheritedFiles::of(&receiver).unwrap();
 
-        let other = File::open(folder.path().join("lock")).unwrap();
+        let other = File::open(directory.path().join("lock")).unwrap();
         let lock = received.take(lock).unwrap();
         assert!(other.try_lock().is_err(), "the lock stays while the file is open");
         drop(lock);

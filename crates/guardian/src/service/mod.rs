@@ -5,12 +5,12 @@
 //!
 //! | module | does |
 //! |---|---|
-//! | [`door`] | receives nodes |
+//! | [`node_listener`] | receives nodes |
 //! | [`origin`] | finds the file of a newer program |
 //! | [`upgrade`], [`state`], [`handover`] | continue with that program in the same process |
 
-mod door;
 pub(crate) mod handover;
+mod node_listener;
 mod origin;
 pub(crate) mod state;
 pub(crate) mod upgrade;
@@ -33,8 +33,8 @@ use nix::{
 use serde::{Deserialize, Serialize};
 
 use self::{
-    door::{Caller, NodeListener},
     handover::{Handle, InheritedFiles, OutgoingFiles},
+    node_listener::{Caller, NodeListener},
     origin::GuardianCommand,
     upgrade::Restart,
 };
@@ -51,7 +51,7 @@ pub const NODE_WAIT: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub(crate) struct Service {
-    door: NodeListener,
+    node_listener: NodeListener,
     data: PathBuf,
     origin: GuardianCommand,
     node_wait: Duration,
@@ -87,13 +87,14 @@ impl Service {
     /// # Errors
     /// The directory cannot be used.
     pub(crate) fn listen(data: &Path, node_wait: Duration) -> io::Result<Self> {
-        let (origin, door) = (GuardianCommand::of_this_process()?, NodeListener::new(socket::listen(data)?));
-        Ok(Self { door, data: data.to_owned(), origin, node_wait, wait_until: None, rest: None })
+        let (origin, node_listener) =
+            (GuardianCommand::of_this_process()?, NodeListener::new(socket::listen(data)?));
+        Ok(Self { node_listener, data: data.to_owned(), origin, node_wait, wait_until: None, rest: None })
     }
 
     pub(crate) fn save<'a>(&'a self, files: &mut OutgoingFiles<'a>) -> SavedService {
         SavedService {
-            listener: files.add(self.door.as_fd()),
+            listener: files.add(self.node_listener.as_fd()),
             origin: self.origin.clone(),
             node_wait: self.node_wait,
             wait_until: self.wait_until,
@@ -104,23 +105,23 @@ impl Service {
     /// The listener was not handed over.
     pub(crate) fn restore(data: &Path, saved: SavedService, files: &mut InheritedFiles) -> io::Result<Self> {
         let SavedService { listener, origin, node_wait, wait_until } = saved;
-        let door = NodeListener::new(UnixListener::from(files.take(listener)?));
-        Ok(Self { door, data: data.to_owned(), origin, node_wait, wait_until, rest: None })
+        let node_listener = NodeListener::new(UnixListener::from(files.take(listener)?));
+        Ok(Self { node_listener, data: data.to_owned(), origin, node_wait, wait_until, rest: None })
     }
 
     /// The descriptor to read from while no node is connected.
     pub(crate) fn interest(&self) -> Option<BorrowedFd<'_>> {
-        self.door.interest()
+        self.node_listener.interest()
     }
 
     /// The next moment at which something is due.
     pub(crate) fn due_at(&self) -> Option<BootTime> {
-        self.wait_until.into_iter().chain(self.door.due_at()).min()
+        self.wait_until.into_iter().chain(self.node_listener.due_at()).min()
     }
 
     /// Returns true once when the instances have to end, because no node has begun in time.
     pub(crate) fn tick(&mut self, now: BootTime) -> bool {
-        self.door.tick(now);
+        self.node_listener.tick(now);
         self.wait_until.take_if(|at| *at <= now).is_some()
     }
 
@@ -154,7 +155,7 @@ impl Service {
 
     /// Receives the next caller without waiting. Refuses a caller that it cannot serve.
     pub(crate) fn receive(&mut self, now: BootTime) -> Option<NodeConnection> {
-        let Caller { socket, hello } = self.door.receive(now)?;
+        let Caller { socket, hello } = self.node_listener.receive(now)?;
         match self.program_for(&socket, &hello) {
             Ok(None) => Some(NodeConnection::Node(socket)),
             Ok(Some(program)) => Some(NodeConnection::Newer { node: socket, program }),

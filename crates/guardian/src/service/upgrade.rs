@@ -110,8 +110,8 @@ fn confirms(program: &File, question: &str, state: &File) -> io::Result<bool> {
 /// The response of a program to [`CAN_READ`]. A program that a signal ended has given none: the machine may be
 /// out of memory. Instances end only if the program itself refuses their state.
 fn answer_of(status: ExitStatus) -> io::Result<bool> {
-    let no_answer = || io::Error::other(format!("the new binary did not respond: {status}"));
-    status.code().map(|code| code == 0).ok_or_else(no_answer)
+    let no_response = || io::Error::other(format!("the new binary did not respond: {status}"));
+    status.code().map(|code| code == 0).ok_or_else(no_response)
 }
 
 /// A service that starts from its beginning, with another program.
@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn only_an_exit_code_is_an_answer() {
-        let answer = |status| answer_of(ExitStatus::from_raw(status)).ok();
-        assert_eq!([0, 70 << 8, 9].map(answer), [Some(true), Some(false), None]);
+        let response = |status| answer_of(ExitStatus::from_raw(status)).ok();
+        assert_eq!([0, 70 << 8, 9].map(response), [Some(true), Some(false), None]);
     }
 }

@@ -160,11 +160,11 @@ mod tests {
 
         fn apply(&mut self, command: &AuthCommand) -> Result<CommandOutput, Rejection> {
             let state = State { auth: self.auth.clone(), ..State::default() };
-            let (answer, events) = handle(&state, self.now, command)?;
+            let (response, events) = handle(&state, self.now, command)?;
             let mut sink = RowSink::new(1);
             events.iter().for_each(|event| self.auth.evolve(event, &mut sink));
             crate::auth::check(&self.auth).unwrap();
-            Ok(answer)
+            Ok(response)
         }
 
         fn code(&mut self, code: u16, by: u16) -> Result<CommandOutput, Rejection> {

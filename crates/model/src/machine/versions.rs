@@ -95,11 +95,11 @@ pub fn next(
     let to = required.iter().map(newest_of).min().unwrap_or(newest).max(current + 1);
     let missing: Vec<NodeId> = required.iter().copied().filter(|node| newest_of(node) < to).collect();
 
-    let with_wish = |wish| {
+    let with_choice = |wish| {
         known.iter().filter(move |ready| ready.wish == wish).map(|ready| ready.node).collect::<Vec<_>>()
     };
-    let wanted_now = with_wish(UpgradeChoice::Now);
-    let held_by = if wanted_now.is_empty() { with_wish(UpgradeChoice::Hold) } else { vec![] };
+    let wanted_now = with_choice(UpgradeChoice::Now);
+    let held_by = if wanted_now.is_empty() { with_choice(UpgradeChoice::Hold) } else { vec![] };
     let at = if !missing.is_empty() || !held_by.is_empty() {
         None
     } else if wanted_now.is_empty() {

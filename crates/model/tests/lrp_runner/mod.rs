@@ -272,7 +272,7 @@ impl Runner {
         let mut text = String::new();
         for (_, reply) in &applied.replies {
             match reply {
-                Ok(answer) => writeln!(text, "{answer:?}").unwrap(),
+                Ok(response) => writeln!(text, "{response:?}").unwrap(),
                 Err(rejection) => writeln!(text, "refused: {rejection}").unwrap(),
             }
         }
@@ -381,8 +381,8 @@ impl Runner {
 fn net(instance: InstanceKey, host_port: u16) -> Arc<NetInfo> {
     let address = Arc::from(format!("10.0.0.{}", instance.cell.node));
     let ports = vec![PortMapping { container_port: 8080, host_port }];
-    let door = TunnelPort { port: u16::try_from(instance.instance_guid).unwrap(), ticket: [7; 16] };
-    Arc::new(NetInfo { address, ports, door: Some(door), is_idle: false })
+    let tunnel_port = TunnelPort { port: u16::try_from(instance.instance_guid).unwrap(), token: [7; 16] };
+    Arc::new(NetInfo { address, ports, tunnel_port: Some(tunnel_port), is_idle: false })
 }
 
 fn key_of(instance: &Instance, cell: Incarnation) -> InstanceKey {

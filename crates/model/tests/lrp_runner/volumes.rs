@@ -95,9 +95,9 @@ impl Runner {
     pub(super) fn network(&self, name: &str) -> String {
         let mut text = String::new();
         for (name, peers) in network::members(&self.replica.state.lrps, name) {
-            let doors: Vec<_> =
-                peers.iter().map(|peer| format!("{}:{}", peer.address, peer.door.port)).collect();
-            writeln!(text, "{name}: {doors:?}").unwrap();
+            let tunnel_ports: Vec<_> =
+                peers.iter().map(|peer| format!("{}:{}", peer.address, peer.tunnel_port.port)).collect();
+            writeln!(text, "{name}: {tunnel_ports:?}").unwrap();
         }
         if text.is_empty() { "none\n".to_owned() } else { text }
     }

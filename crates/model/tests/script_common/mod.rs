@@ -26,9 +26,9 @@ impl FromStr for IncarnationArg {
 
 /// Runs every script of a directory under `tests`, and fails if one of them does. Scripts of numbered cases of a
 /// reference are printed as a table: number, result, script.
-pub(crate) fn run_all<R: goldenscript::Runner + Default>(folder: &str) {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests").join(folder);
-    let scripts = std::fs::read_dir(folder).expect("a folder of scripts");
+pub(crate) fn run_all<R: goldenscript::Runner + Default>(directory: &str) {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests").join(directory);
+    let scripts = std::fs::read_dir(directory).expect("a folder of scripts");
     let mut paths: Vec<_> = scripts.map(|file| file.expect("a readable folder").path()).collect();
     paths.sort();
     assert!(!paths.is_empty());

@@ -46,14 +46,14 @@ pub(crate) fn finish<D: FnMut() -> JobId>(
     mut pick: impl FnMut(&mut VecDeque<CreateCall>) -> Vec<CreateCall>,
 ) -> Result<BuiltRequest, String> {
     let mut out = VecDeque::new();
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     loop {
-        match builder.step(std::mem::take(&mut answers)) {
+        match builder.step(std::mem::take(&mut responses)) {
             BuildProgress::Done(built) => return Ok(*built),
             BuildProgress::Refused(error) => return Err(error.to_string()),
             BuildProgress::Need(calls) => out.extend(calls),
         }
-        answers.extend(pick(&mut out).into_iter().map(play_create));
+        responses.extend(pick(&mut out).into_iter().map(play_create));
     }
 }
 

@@ -53,7 +53,7 @@ pub(crate) enum Command {
         error: Option<String>,
         /// Whether the job could not start.
         #[arg(key)]
-        unmade: Option<bool>,
+        not_started: Option<bool>,
         #[arg(key)]
         stdout: Option<String>,
         /// The length of a stdout of noise.

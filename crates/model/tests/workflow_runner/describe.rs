@@ -102,7 +102,7 @@ pub(crate) fn name_of(request: RequestId) -> String {
 
 pub(crate) fn describe_reply(reply: &Reply) -> String {
     match reply {
-        Ok(answer) => format!("{answer:?}"),
+        Ok(response) => format!("{response:?}"),
         Err(rejection) => format!("refused: {rejection}"),
     }
 }

@@ -90,7 +90,7 @@ impl goldenscript::Runner for Runner {
                 try_no,
                 exit,
                 error,
-                unmade,
+                not_started,
                 stdout,
                 stdout_bytes,
                 data,
@@ -100,7 +100,7 @@ impl goldenscript::Runner for Runner {
                 id.epoch = epoch.map_or(id.epoch, Epoch);
                 id.incarnation = by.as_ref().map_or(id.incarnation, |by| by.0);
                 let mut report = report(end.0, Timestamp(self.next_secs() * 1_000_000_000));
-                if *unmade == Some(true) {
+                if *not_started == Some(true) {
                     (report.started_at, report.finished_at) = (Timestamp::ZERO, Timestamp::ZERO);
                 }
                 report.exit = exit.unwrap_or(0);

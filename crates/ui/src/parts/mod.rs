@@ -18,9 +18,9 @@ mod action;
 mod ansi;
 mod bar;
 mod heading;
-mod look;
 mod notice;
 mod output;
+mod status_style;
 mod time;
 
 pub(crate) use self::time::{COUNTED, ms_between};
@@ -29,8 +29,8 @@ pub use self::{
     ansi::plain,
     bar::bar,
     heading::{Tab, find, head, tabs},
-    look::{StatusStyle, badge, icon},
     notice::{command, copy_link, empty, failure, problem},
     output::{OutputLine, coloured, output, output_with_search},
+    status_style::{StatusStyle, badge, icon},
     time::{at, clock, counted, duration, since, took, until},
 };

@@ -22,8 +22,11 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
     }
     let is_last_loss = up.len() == majority;
     let stalled = seen.best.members.iter().filter_map(|member| Some((member.id, stalled(seen, member)?)));
-    let silent =
-        seen.best.nodes.iter().filter_map(|node| Some((node.id, silent_node(seen, node, is_last_loss)?)));
+    let silent = seen
+        .best
+        .nodes
+        .iter()
+        .filter_map(|node| Some((node.id, unreachable_node(seen, node, is_last_loss)?)));
     // One finding for each node. That of a stalled node comes last and replaces the other: it has the cause.
     let failed: BTreeMap<u64, Finding> = silent.chain(stalled).collect();
     let unchecked = unchecked(seen, &failed);
@@ -98,7 +101,7 @@ fn no_leader(seen: &Observations<'_>, up: &[u64]) -> Finding {
 }
 
 /// A node that has stopped reporting to the leader.
-fn silent_node(seen: &Observations<'_>, node: &NodeStatus, is_last_loss: bool) -> Option<Finding> {
+fn unreachable_node(seen: &Observations<'_>, node: &NodeStatus, is_last_loss: bool) -> Option<Finding> {
     let id = node.id;
     if !seen.is_led() || seen::reports(node) {
         return None;

@@ -38,7 +38,7 @@ use crate::{
     work::{
         cell::{
             CellTools,
-            counted::CellMetrics,
+            counters::CellMetrics,
             healing::Healer,
             plan::{CellAction, Unit, UnitStage, plan},
             preparation::{Preparation, Preparations},
@@ -57,7 +57,7 @@ use crate::{
 };
 
 /// The wait before another look while the cell is not announced, or has kept units. Otherwise it needs no timer.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+const REPOLL_AFTER: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
@@ -160,7 +160,7 @@ impl Cell {
             self.tend_volumes(ctx);
         }
         if (self.is_announcing || !knows_all_units) && !std::mem::replace(&mut self.has_timer, true) {
-            ctx.run_later(LOOK_AGAIN, |cell, ctx| {
+            ctx.run_later(REPOLL_AFTER, |cell, ctx| {
                 cell.has_timer = false;
                 cell.reconcile(ctx);
             });
@@ -373,7 +373,9 @@ impl Cell {
         let (names, stop): (Vec<_>, _) = (names.collect(), stop.clone());
         let (drivers, reporter) = (Arc::clone(&self.cell.drivers), self.reporter.clone());
         async move {
-            if let Some(instance) = instance.filter(|instance| !continues && instance.net.door.is_some()) {
+            if let Some(instance) =
+                instance.filter(|instance| !continues && instance.net.tunnel_port.is_some())
+            {
                 let attached =
                     stop.run_until_cancelled(reporter.attach(&instance, drivers.address_pool())).await;
                 attached.ok_or_else(|| OpenError::Failed("cancelled".to_owned()))??;

@@ -33,14 +33,14 @@ const REPLACED_A_SECOND: u32 = 200;
 /// or drains make it noticeable.
 const REST_FACTOR: u32 = 9;
 /// A shorter look needs no rest.
-const SHORT_LOOK: Duration = Duration::from_millis(1);
+const SHORT_POLL: Duration = Duration::from_millis(1);
 /// A look may also be slow because the process was paused.
 const REST_MAX: Duration = Duration::from_millis(500);
 /// The longest sleep. Changes that are due earlier end it.
-const LOOK_EVERY: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The sleep before an early look in simulations.
-const LOOK_EARLY: Duration = Duration::from_secs(1);
+const EARLY_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The delay of a late convergence in simulations. A silent cell may report again in that time.
 const PUT_OFF: Duration = Duration::from_secs(1);
@@ -126,7 +126,7 @@ fn pause_after(replaced: u32, open_cells: usize) -> Duration {
 fn next_due(state: &State, at: Timestamp) -> Duration {
     let due = [convergence::next_due(state, at), task::convergence::next_due(state), state.auth.next_end()];
     let first = due.into_iter().flatten().min();
-    first.map_or(LOOK_EVERY, |first| first.since(at).min(LOOK_EVERY))
+    first.map_or(POLL_INTERVAL, |first| first.since(at).min(POLL_INTERVAL))
 }
 
 /// Commands that remove rows beyond the limits in the settings, at most one of each kind.
@@ -200,17 +200,17 @@ impl Converger {
         // The search for old rows below waits for the disk, and has a timer of its own.
         let took = self.tools.clock.monotonic().saturating_sub(now);
         self.rests_until =
-            now + if took < SHORT_LOOK { Duration::ZERO } else { (took * REST_FACTOR).min(REST_MAX) };
+            now + if took < SHORT_POLL { Duration::ZERO } else { (took * REST_FACTOR).min(REST_MAX) };
         if now >= self.trims_from {
             match trims(view, at) {
                 Ok(trims) if trims.is_empty() => {
                     let is_early = buggify!("buggify: old events are looked for early");
-                    self.trims_from = now + if is_early { LOOK_EARLY } else { LOOK_EVERY };
+                    self.trims_from = now + if is_early { EARLY_POLL_INTERVAL } else { POLL_INTERVAL };
                 }
                 Ok(trims) => commands.extend(trims),
                 Err(error) => {
                     tracing::error!(%error, "cannot look for old events and requests");
-                    self.trims_from = now + LOOK_EVERY;
+                    self.trims_from = now + POLL_INTERVAL;
                 }
             }
         }

@@ -183,9 +183,9 @@ mod tests {
             (vec![Ok(503), missing(), Ok(200)], false, 2),
         ];
         for (statuses, is_answered, count) in cases {
-            let answers = Answers { statuses: Mutex::new(statuses.clone()), calls: Mutex::default() };
-            assert_eq!(call_back(&answers, &task).await, is_answered, "{statuses:?}");
-            let calls = answers.calls.into_inner().unwrap();
+            let responses = Answers { statuses: Mutex::new(statuses.clone()), calls: Mutex::default() };
+            assert_eq!(call_back(&responses, &task).await, is_answered, "{statuses:?}");
+            let calls = responses.calls.into_inner().unwrap();
             assert_eq!(calls.len(), count, "{statuses:?}");
             let body = r#"{"annotation":"note","created_at":7,"failed":true,"failure_reason":"why","result":"","task_guid":"some-task"}"#;
             assert!(calls.iter().all(|(url, sent)| url == "http://there/" && sent == body), "{calls:?}");

@@ -24,9 +24,9 @@ use capstan_raft_store::handle::{ChangeError, LeadError, ProposeError, ProposeOp
 
 use crate::{actors::Tools, work::jobs::lrp};
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A new cluster is founded just after its first election, and its users wait for the newest version.
-const EARLY_LOOKS: [Duration; 3] =
+const EARLY_POLLS: [Duration; 3] =
     [Duration::from_millis(20), Duration::from_millis(80), Duration::from_millis(300)];
 /// A younger cluster raises its version without a backup, because it has hardly any data yet.
 const NEW_FOR: Duration = Duration::from_secs(600);
@@ -243,9 +243,9 @@ impl Actor for Steward {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         self.reconcile(ctx);
-        ctx.run_interval(LOOK_EVERY, Self::reconcile);
+        ctx.run_interval(POLL_INTERVAL, Self::reconcile);
         if self.tools.cluster.view().state().version() == versions::FIRST {
-            for after in EARLY_LOOKS {
+            for after in EARLY_POLLS {
                 ctx.run_later(after, Self::reconcile);
             }
         }

@@ -27,7 +27,7 @@ use crate::{
 
 /// The time between looks without a hint. A full mailbox drops hints, and in an idle cluster no other hint
 /// follows.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
@@ -111,7 +111,7 @@ impl Actor for Owner {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         self.reconcile(&ChangedRequests::All);
-        ctx.run_interval(LOOK_EVERY, |owner, _ctx| owner.reconcile(&ChangedRequests::All));
+        ctx.run_interval(POLL_INTERVAL, |owner, _ctx| owner.reconcile(&ChangedRequests::All));
     }
 }
 

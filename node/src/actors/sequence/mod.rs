@@ -195,7 +195,7 @@ impl Sequence {
             let node = words::machine(id.incarnation.node, Some(&tools.host.link.assignment().name));
             let reason = format!("no job type {} on node {node}", job.job_type);
             self.held.insert(key, hold(Stage::Reporting));
-            return self.ended(key, Outcome::unmade(&reason), ctx);
+            return self.ended(key, Outcome::not_started(&reason), ctx);
         };
         if stop_requested && !capstan_model::mutant!("stop-not-checked-at-start") {
             sometimes!("a try is stopped before it is started");
@@ -292,19 +292,19 @@ impl Sequence {
         let (start, actor, alarm) = (self.tools.host.executor.start(spec), ctx.address(), self.alarm.clone());
         actix::spawn(async move {
             let _alarm = alarm;
-            let answer = start.await;
+            let response = start.await;
             // If this actor has stopped, the next one repeats the start with the same key.
-            let _ = actor.send(SequenceMessage::StartAnswered(key, answer)).await;
+            let _ = actor.send(SequenceMessage::StartAnswered(key, response)).await;
         });
     }
 
     fn start_answered(
         &mut self,
         key: TryKey,
-        answer: Result<StartOutcome, StartRefused>,
+        response: Result<StartOutcome, StartRefused>,
         ctx: &mut Context<Self>,
     ) {
-        match answer {
+        match response {
             Ok(StartOutcome::Now | StartOutcome::Before(ProcessStatus::Running)) => {
                 failpoint!("try: started");
             }
@@ -317,7 +317,7 @@ impl Sequence {
                 self.reconcile(&[key.job], ctx);
             }
             Err(refused @ StartRefused::TooLarge { .. }) => {
-                self.ended(key, Outcome::unmade(&refused.to_string()), ctx);
+                self.ended(key, Outcome::not_started(&refused.to_string()), ctx);
             }
             Err(refused) => {
                 sometimes!("a start is refused for a passing reason");
@@ -400,7 +400,7 @@ impl Handler<SequenceMessage> for Sequence {
             }
             SequenceMessage::Prepared(key, prepared) => self.prepared(key, prepared, ctx),
             SequenceMessage::ChildRefused(key, reason) => self.ended(key, Outcome::refused(reason), ctx),
-            SequenceMessage::StartAnswered(key, answer) => self.start_answered(key, answer, ctx),
+            SequenceMessage::StartAnswered(key, response) => self.start_answered(key, response, ctx),
             SequenceMessage::Reported(key) => self.reconcile(&[key.job], ctx),
             SequenceMessage::Woken(key) => {
                 // After a pause it may wait again.

@@ -9,7 +9,7 @@ use capstan_model::{processes::lrp::sandbox::MountOrigin, requests::steps::StepR
 use super::prepare::Obstacle;
 use crate::{
     actors::host::HostTools,
-    work::cell::{counted::CellMetrics, report::Reporter, volumes},
+    work::cell::{counters::CellMetrics, report::Reporter, volumes},
 };
 
 /// `None` if the step needs no cgroup.

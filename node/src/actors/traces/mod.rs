@@ -40,7 +40,7 @@ const SPANS: Metric = Metric::counter(
 );
 pub(crate) const METRICS: &[Metric] = &[SPANS];
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest pause while the collector does not respond.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The most events of one step.
@@ -55,7 +55,7 @@ pub(crate) async fn export(cluster: ClusterHandle, collector: String) {
     let place = EventCursor::after_all(cluster.view().state(), cluster.node_id());
     let mut exporter = Exporter { cluster, collector, place, sent, refused };
     loop {
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
         if let Err(reason) = exporter.catch_up().await {
             warn!(reason, "cannot read finished requests for traces: trying again");
             sleep(PAUSE_MAX).await;
@@ -108,7 +108,7 @@ impl Exporter {
 
     /// Retries with exponential backoff until the collector has taken or refused the spans.
     async fn send(&self, spans: &[Value]) {
-        let (url, count, mut pause) = (self.collector.url(), spans.len() as u64, LOOK_EVERY);
+        let (url, count, mut pause) = (self.collector.url(), spans.len() as u64, POLL_INTERVAL);
         loop {
             match self.collector.post(spans::body(self.cluster.node_id(), spans), count).await {
                 ExportOutcome::Final { refused, message } => {
@@ -126,7 +126,7 @@ impl Exporter {
                     return self.refused.increment(refused);
                 }
                 ExportOutcome::Retry { reason, after } => {
-                    if pause == LOOK_EVERY {
+                    if pause == POLL_INTERVAL {
                         warn!(url, reason, "cannot send traces: trying again");
                     }
                     pause = (pause * 2).min(PAUSE_MAX);

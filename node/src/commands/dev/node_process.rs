@@ -185,7 +185,7 @@ async fn wait_until_ready(place: &MachineLayout) {
             return;
         }
     };
-    while !client.ready().await.is_ok_and(|answer| answer.ready) {
+    while !client.ready().await.is_ok_and(|response| response.ready) {
         sleep(CALL_EVERY).await;
     }
 }

@@ -40,15 +40,15 @@ const BACKUP_EVERY_MAX: Duration = Duration::from_secs(365 * 24 * 3_600);
 const LOG_KEPT_FOR_BACKUPS: u64 = 16 * 1024;
 
 /// Turns settings into a configuration, or returns a message for each problem.
-pub(super) fn check(mut settings: Settings, wishes: &StartFlags) -> Result<Config, Vec<String>> {
+pub(super) fn check(mut settings: Settings, flags: &StartFlags) -> Result<Config, Vec<String>> {
     let mut problems = Vec::new();
     directories(&mut settings, &mut problems);
     let mut voters = voters(&settings.voter, &mut problems);
-    let (start, directory) = start(&settings, &voters, wishes, &mut problems);
-    let mut doubts = Vec::from_iter(start.as_ref().and_then(|start| wishes.unmet(start)).map(str::to_owned));
+    let (start, directory) = start(&settings, &voters, flags, &mut problems);
+    let mut doubts = Vec::from_iter(start.as_ref().and_then(|start| flags.unmet(start)).map(str::to_owned));
     let is_worker = start.as_ref().is_some_and(Start::is_worker);
     if is_worker {
-        doubts.extend(worker::drop_server_settings(&mut settings, wishes));
+        doubts.extend(worker::drop_server_settings(&mut settings, flags));
         voters.clear();
     }
     for (name, value, least) in settings.numbers() {
@@ -61,7 +61,7 @@ pub(super) fn check(mut settings: Settings, wishes: &StartFlags) -> Result<Confi
     // Only configured voters need a secret. The cluster recognises all other nodes by their keys.
     let is_voter = me.is_some() || start.is_none() && !voters.is_empty();
     let [http_listen, peer_listen] = listeners(&settings, me, is_voter, &mut problems);
-    let is_open = |address: &SocketAddr| !address.ip().is_loopback() && !wishes.insecure;
+    let is_open = |address: &SocketAddr| !address.ip().is_loopback() && !flags.insecure;
     if let Some(address) = peer_listen.filter(is_open)
         && is_voter
         && settings.peer.secret.is_none()
@@ -117,7 +117,7 @@ pub(super) fn check(mut settings: Settings, wishes: &StartFlags) -> Result<Confi
     else {
         return Err([problems, doubts].concat());
     };
-    let invitation = wishes.join.clone().or(directory.join);
+    let invitation = flags.join.clone().or(directory.join);
     // A server ignores a worker token: any worker knows it, and could use it to pose as a server.
     let invitation = invitation.filter(|token| token.is_worker == is_worker);
     let of_token = invitation.iter().flat_map(|token| token.addresses.clone());
@@ -168,19 +168,19 @@ fn directories(settings: &mut Settings, problems: &mut Vec<String>) {
 fn start(
     settings: &Settings,
     voters: &[Voter],
-    wishes: &StartFlags,
+    flags: &StartFlags,
     problems: &mut Vec<String>,
 ) -> (Option<Start>, Directory) {
     let id = settings.node.id.map(NodeId);
     let is_voter = voters.iter().any(|voter| Some(voter.id) == id);
-    let has_token = wishes.join.is_some()
+    let has_token = flags.join.is_some()
         || settings.node.data.as_ref().is_some_and(|data| data.join(JOIN_WANTED).exists());
     let is_worker = settings.node.data.as_ref().is_some_and(|data| data.join(worker_identity::FILE).exists());
-    let is_decided = is_voter && !is_worker && !wishes.found && !has_token && wishes.restore.is_none();
+    let is_decided = is_voter && !is_worker && !flags.found && !has_token && flags.restore.is_none();
     let read = settings.node.data.as_deref().filter(|_| !is_decided).map(Directory::read);
     let read = read.transpose().map_err(|error| error.to_string());
     let started = read.map(Option::unwrap_or_default).and_then(|directory| {
-        let start = Start::choose(id, voters, &directory, wishes).map_err(|error| error.to_string())?;
+        let start = Start::choose(id, voters, &directory, flags).map_err(|error| error.to_string())?;
         Ok((Some(start), directory))
     });
     started.unwrap_or_else(|problem| {
@@ -288,12 +288,12 @@ fn cell(given: &CellSettings, address: Option<&str>, problems: &mut Vec<String>)
 
 /// Checks the paths of a cell. Processes with other working directories use them.
 fn cell_paths(given: &CellSettings, data: Option<&Path>, problems: &mut Vec<String>) {
-    let folders = given.folders.iter().map(|path| ("cell.folders", path));
+    let directories = given.folders.iter().map(|path| ("cell.folders", path));
     let devices = given.devices.iter().map(|path| ("cell.devices", path));
     let volumes = given.volumes.iter().map(|path| ("cell.volumes", path));
     let auth_file = given.auth_file.iter().map(|path| ("cell.auth_file", path));
     for (name, path) in
-        folders.chain(devices).chain(volumes).chain(auth_file).filter(|(_, path)| !path.is_absolute())
+        directories.chain(devices).chain(volumes).chain(auth_file).filter(|(_, path)| !path.is_absolute())
     {
         problems.push(format!("{name}: \"{}\" is not an absolute path", path.display()));
     }

@@ -6,7 +6,7 @@ use crate::config::{settings::Settings, start::StartFlags};
 
 /// Resets the settings that only servers use, and returns a message if any was set. They do not keep a worker
 /// from starting, because servers and workers often share one file.
-pub(super) fn drop_server_settings(settings: &mut Settings, wishes: &StartFlags) -> Option<String> {
+pub(super) fn drop_server_settings(settings: &mut Settings, flags: &StartFlags) -> Option<String> {
     fn was_set<T: Default + PartialEq>(setting: &mut T) -> bool {
         take(setting) != T::default()
     }
@@ -26,7 +26,7 @@ pub(super) fn drop_server_settings(settings: &mut Settings, wishes: &StartFlags)
         ("backup.*", was_set(&mut settings.backup)),
         ("log.access", was_set(&mut settings.log.access)),
         ("timing.*", was_set(&mut settings.timing)),
-        ("--insecure", wishes.insecure),
+        ("--insecure", flags.insecure),
     ];
     let names: Vec<_> = given.into_iter().filter_map(|(name, is_set)| is_set.then_some(name)).collect();
     let names = names.join(", ");

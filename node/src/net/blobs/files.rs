@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// In the data directory.
-pub const FOLDER: &str = "blobs";
+pub const DIRECTORY: &str = "blobs";
 const PART: &str = ".part";
 /// One sync of a whole large file would stall the syncs of the Raft log.
 const SYNC_EVERY_BYTES: u64 = 4 * 1024 * 1024;
@@ -68,7 +68,7 @@ impl BlobFiles {
     /// Ignores other files. The names are durable only after [`Self::sync_names`].
     pub(super) fn list(&self) -> Result<BlobListing, FileError> {
         let (_changing, mut listing) = (self.lock(), BlobListing::default());
-        for name in if self.disk.exists(FOLDER)? { self.disk.list(FOLDER)? } else { Vec::new() } {
+        for name in if self.disk.exists(DIRECTORY)? { self.disk.list(DIRECTORY)? } else { Vec::new() } {
             match name.strip_suffix(PART) {
                 Some(name) => listing.partial.extend(name.parse::<BlobId>().ok()),
                 None => listing.complete.extend(name.parse::<BlobId>().ok()),
@@ -78,7 +78,7 @@ impl BlobFiles {
     }
 
     pub(super) fn sync_names(&self) -> Result<(), FileError> {
-        self.disk.sync_dir(FOLDER)?;
+        self.disk.sync_dir(DIRECTORY)?;
         Ok(self.disk.sync_dir("")?)
     }
 
@@ -149,7 +149,7 @@ impl BlobFiles {
             return Ok(written);
         }
         if offset == 0 {
-            disk.create_dir(FOLDER)?;
+            disk.create_dir(DIRECTORY)?;
             disk.remove_dir_all(&part)?;
             disk.create_dir(&part)?;
         }
@@ -180,7 +180,7 @@ impl BlobFiles {
         self.disk.remove_dir_all(&part)?;
         if self.disk.exists(&path(blob))? {
             self.disk.rename(&path(blob), &part)?;
-            self.disk.sync_dir(FOLDER)?;
+            self.disk.sync_dir(DIRECTORY)?;
             self.disk.remove_dir_all(&part)?;
         }
         Ok(())
@@ -207,7 +207,7 @@ impl BlobFiles {
 }
 
 fn path(blob: BlobId) -> String {
-    format!("{FOLDER}/{blob}")
+    format!("{DIRECTORY}/{blob}")
 }
 
 fn checksum(chunk: &[u8]) -> [u8; 8] {

@@ -38,7 +38,7 @@ use tokio::sync::watch;
 use self::files::{BlobFiles, FileError};
 pub use self::{
     client::{BlobCaller, BlobSource, ImageFiles, get, put, put_image},
-    files::FOLDER,
+    files::DIRECTORY,
 };
 pub use crate::net::calls::BlobReply;
 use crate::net::calls::{COPY_BLOB, PUT_BLOB, PeerCall, READ_BLOB};
@@ -202,7 +202,7 @@ impl BlobStore {
                 FileError::Full { missing_bytes } => BlobError::DiskFull { server, missing_bytes },
                 FileError::Mismatch => BlobError::Mismatch,
                 FileError::Io(error) => {
-                    BlobError::Io(format!("server {server} cannot use its directory {FOLDER}: {error}"))
+                    BlobError::Io(format!("server {server} cannot use its directory {DIRECTORY}: {error}"))
                 }
             }
         })

@@ -60,18 +60,18 @@ pub fn answer(table: Option<&EndpointTable>, message: &[u8], transport: Transpor
 
 /// If the message is too long, leaves out its additional records, and then some of its answers. The remaining
 /// answers are the same each time, because proxies would take other ones for new instances.
-fn encode(mut answer: Message, size_max: u16, transport: Transport) -> Result<Vec<u8>, ProtoError> {
-    let (bytes, header) = write(&answer, Order::Random, size_max)?;
+fn encode(mut response: Message, size_max: u16, transport: Transport) -> Result<Vec<u8>, ProtoError> {
+    let (bytes, header) = write(&response, Order::Random, size_max)?;
     if !header.metadata.truncation {
         return Ok(bytes);
     }
-    answer.additionals.clear();
-    let (_, header) = write(&answer, Order::Fixed, size_max - EDNS_BYTES)?;
+    response.additionals.clear();
+    let (_, header) = write(&response, Order::Fixed, size_max - EDNS_BYTES)?;
     let fitting = usize::from(header.counts.answers);
     // Resolvers that see this ask again over TCP. An answer over TCP is the longest that they can get.
-    answer.metadata.truncation = transport == Transport::Udp && fitting < answer.answers.len();
-    answer.answers.truncate(fitting);
-    write(&answer, Order::Random, size_max).map(|(bytes, _)| bytes)
+    response.metadata.truncation = transport == Transport::Udp && fitting < response.answers.len();
+    response.answers.truncate(fitting);
+    write(&response, Order::Random, size_max).map(|(bytes, _)| bytes)
 }
 
 /// The order of the answers in a message.
@@ -83,22 +83,22 @@ enum Order {
 }
 
 /// Writes as many records as there is room for. The header has their numbers, and whether some are missing.
-fn write(answer: &Message, order: Order, size_max: u16) -> Result<(Vec<u8>, Header), ProtoError> {
-    let mut answers: Vec<AnswerRecord<'_>> = answer.answers.iter().map(AnswerRecord).collect();
+fn write(response: &Message, order: Order, size_max: u16) -> Result<(Vec<u8>, Header), ProtoError> {
+    let mut responses: Vec<AnswerRecord<'_>> = response.answers.iter().map(AnswerRecord).collect();
     if order == Order::Random {
-        answers.shuffle(&mut rand::rng());
+        responses.shuffle(&mut rand::rng());
     }
     let mut bytes = Vec::new();
     let header = {
         let mut encoder = BinEncoder::new(&mut bytes);
         encoder.set_max_size(size_max);
         emit_message_parts(
-            &answer.metadata,
-            &mut answer.queries.iter(),
-            &mut answers.iter(),
-            &mut answer.authorities.iter(),
-            &mut answer.additionals.iter(),
-            answer.edns.as_ref(),
+            &response.metadata,
+            &mut response.queries.iter(),
+            &mut responses.iter(),
+            &mut response.authorities.iter(),
+            &mut response.additionals.iter(),
+            response.edns.as_ref(),
             None,
             &mut encoder,
         )?

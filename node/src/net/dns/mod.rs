@@ -143,9 +143,9 @@ async fn serve_udp(socket: Arc<UdpSocket>, lists: Lists) {
                 continue;
             }
         };
-        if let Some(answer) = lists.answer(&query[..length], Transport::Udp).await {
+        if let Some(response) = lists.answer(&query[..length], Transport::Udp).await {
             // The client may be gone. It asks again if it still needs the answer.
-            let _ = socket.send_to(&answer, client).await;
+            let _ = socket.send_to(&response, client).await;
         }
     }
 }
@@ -196,7 +196,7 @@ async fn make_room(open: &mut Vec<Connection>) {
 async fn answer_next(stream: &mut TcpStream, lists: &Lists) -> io::Result<()> {
     let mut query = vec![0; stream.read_u16().await?.into()];
     stream.read_exact(&mut query).await?;
-    let answer = lists.answer(&query, Transport::Tcp).await.ok_or(io::ErrorKind::InvalidData)?;
-    let length = u16::try_from(answer.len()).map_err(io::Error::other)?;
-    stream.write_all(&[length.to_be_bytes().as_slice(), &answer].concat()).await
+    let response = lists.answer(&query, Transport::Tcp).await.ok_or(io::ErrorKind::InvalidData)?;
+    let length = u16::try_from(response.len()).map_err(io::Error::other)?;
+    stream.write_all(&[length.to_be_bytes().as_slice(), &response].concat()).await
 }

@@ -137,15 +137,15 @@ fn services_have_the_ports_of_instances_and_the_addresses_of_their_cells() {
         [("_http", [61_001, 61_003]), ("_8080", [61_001, 61_003]), ("_9090", [61_002, 61_004])]
     {
         let name = format!("{port}._tcp.web.capstan.");
-        let answer = ask(&table, &name, RecordType::SRV);
+        let response = ask(&table, &name, RecordType::SRV);
         let targets = ["ip-10-0-0-11.capstan.", "ip-fd00--11.capstan."];
         let expected: Vec<_> = numbers
             .iter()
             .zip(targets)
             .map(|(number, target)| format!("{name} 1 1 {number} {target}"))
             .collect();
-        assert_eq!(shown(&answer.answers), expected);
-        assert_eq!(shown(&answer.additionals), cells);
+        assert_eq!(shown(&response.answers), expected);
+        assert_eq!(shown(&response.additionals), cells);
     }
     // Resolvers may ask for these names later.
     let asked = [(cells[0], RecordType::A), (cells[1], RecordType::AAAA)];
@@ -154,12 +154,12 @@ fn services_have_the_ports_of_instances_and_the_addresses_of_their_cells() {
         assert_eq!(shown(&ask(&table, name, kind).answers), [cell]);
     }
     let odd = table_of("ip-10-0-0-12", TWO);
-    let answer = ask(&odd, "ip-10-0-0-12.capstan.", RecordType::A);
-    assert_eq!(shown(&answer.answers), ["ip-10-0-0-12.capstan. 10.0.0.12"], "the name belongs to a cell");
+    let response = ask(&odd, "ip-10-0-0-12.capstan.", RecordType::A);
+    assert_eq!(shown(&response.answers), ["ip-10-0-0-12.capstan. 10.0.0.12"], "the name belongs to a cell");
     let named = self::table(&[("db7.example", &[(8080, 61_001)])]);
-    let answer = ask(&named, "_http._tcp.web.capstan.", RecordType::SRV);
-    assert_eq!(shown(&answer.answers), ["_http._tcp.web.capstan. 1 1 61001 db7.example."]);
-    assert_eq!(answer.additionals.len(), 0);
+    let response = ask(&named, "_http._tcp.web.capstan.", RecordType::SRV);
+    assert_eq!(shown(&response.answers), ["_http._tcp.web.capstan. 1 1 61001 db7.example."]);
+    assert_eq!(response.additionals.len(), 0);
 }
 
 #[test]
@@ -176,10 +176,10 @@ fn resolvers_keep_a_negative_answer_briefly() {
         (&busy, "_http._udp.web.capstan.", RecordType::SRV, ResponseCode::NXDomain),
         (&busy, "a.web.capstan.", RecordType::A, ResponseCode::NXDomain),
     ] {
-        let answer = ask(table, name, kind);
-        assert_eq!((answer.metadata.response_code, answer.answers.len()), (code, 0), "{name}");
-        assert!(answer.metadata.authoritative);
-        let [authority] = &*answer.authorities else { panic!("{name} has no SOA record") };
+        let response = ask(table, name, kind);
+        assert_eq!((response.metadata.response_code, response.answers.len()), (code, 0), "{name}");
+        assert!(response.metadata.authoritative);
+        let [authority] = &*response.authorities else { panic!("{name} has no SOA record") };
         assert_eq!((authority.ttl, authority.record_type()), (2, RecordType::SOA));
     }
     assert_eq!(ask(&busy, "capstan.", RecordType::SOA).answers.len(), 1);
@@ -277,9 +277,9 @@ fn an_answer_over_tcp_is_never_cut() {
         let table = table_of(&guid, &[(cell, &ports)]);
         let mut query = query(&format!("_8080._tcp.{guid}.capstan."), RecordType::SRV);
         query.set_edns(Edns::new());
-        let answer = ask_over(Transport::Tcp, Some(&table), &query);
-        assert!(!answer.metadata.truncation && answer.edns.is_some(), "resolvers refuse such an answer");
-        assert!(answer.answers.len() >= least, "{}", answer.answers.len());
+        let response = ask_over(Transport::Tcp, Some(&table), &query);
+        assert!(!response.metadata.truncation && response.edns.is_some(), "resolvers refuse such an answer");
+        assert!(response.answers.len() >= least, "{}", response.answers.len());
     }
 }
 
@@ -305,13 +305,13 @@ async fn a_server_answers_over_udp_and_tcp_as_long_as_it_follows_the_cluster() {
     let framed = [u16::try_from(query.len()).unwrap().to_be_bytes().as_slice(), &query].concat();
     let mut codes = async || {
         udp.send(&query).await.unwrap();
-        let mut answer = vec![0; 512];
-        let length = udp.recv(&mut answer).await.unwrap();
-        let over_udp = Message::from_vec(&answer[..length]).unwrap();
+        let mut response = vec![0; 512];
+        let length = udp.recv(&mut response).await.unwrap();
+        let over_udp = Message::from_vec(&response[..length]).unwrap();
         tcp.write_all(&framed).await.unwrap();
-        let mut answer = vec![0; tcp.read_u16().await.unwrap().into()];
-        tcp.read_exact(&mut answer).await.unwrap();
-        let over_tcp = Message::from_vec(&answer).unwrap();
+        let mut response = vec![0; tcp.read_u16().await.unwrap().into()];
+        tcp.read_exact(&mut response).await.unwrap();
+        let over_tcp = Message::from_vec(&response).unwrap();
         [over_udp.metadata.response_code, over_tcp.metadata.response_code]
     };
     assert_eq!(codes().await, [ResponseCode::ServFail; 2]);

@@ -30,22 +30,22 @@ const UNUSED: i32 = 60;
 const WEIGHT: u16 = 1;
 
 /// Answers a question. `table` is the newest one, or `None` if the node does not know it yet.
-pub(super) fn look_up(table: Option<&EndpointTable>, question: &Query, answer: &mut Message) {
+pub(super) fn look_up(table: Option<&EndpointTable>, question: &Query, response: &mut Message) {
     let labels = labels_of(question);
     let labels: Vec<&str> = labels.iter().map(String::as_str).collect();
     let is_transfer = matches!(question.query_type(), RecordType::AXFR | RecordType::IXFR);
     let ([name @ .., ZONE], DNSClass::IN, false) = (&*labels, question.query_class(), is_transfer) else {
-        answer.metadata.response_code = ResponseCode::Refused;
+        response.metadata.response_code = ResponseCode::Refused;
         return;
     };
     let Some(table) = table else {
-        answer.metadata.response_code = ResponseCode::ServFail;
+        response.metadata.response_code = ResponseCode::ServFail;
         return;
     };
-    answer.metadata.authoritative = true;
+    response.metadata.authoritative = true;
     let found = data(table, name);
     if found.is_none() {
-        answer.metadata.response_code = ResponseCode::NXDomain;
+        response.metadata.response_code = ResponseCode::NXDomain;
     }
     let asked = question.query_type();
     let records = found.unwrap_or_default().into_iter();
@@ -53,15 +53,15 @@ pub(super) fn look_up(table: Option<&EndpointTable>, question: &Query, answer: &
     let is_wanted = |record: &Record| asked == RecordType::ANY || record.record_type() == asked;
     let mut records: Vec<_> = records.filter(is_wanted).collect();
     if records.is_empty() {
-        answer.add_authority(Record::from_rdata(full_name(""), TTL, authority(table)));
+        response.add_authority(Record::from_rdata(full_name(""), TTL, authority(table)));
         return;
     }
     records.truncate(RECORDS_MAX);
     let cells: BTreeSet<IpAddr> = records.iter().filter_map(cell_of).collect();
     for address in cells.into_iter().take(RECORDS_MAX - records.len()) {
-        answer.add_additional(Record::from_rdata(name_of(address), TTL, data_of(address)));
+        response.add_additional(Record::from_rdata(name_of(address), TTL, data_of(address)));
     }
-    answer.answers = records;
+    response.answers = records;
 }
 
 /// The name of the list that a question needs; `None` if it needs none.

@@ -192,7 +192,7 @@ impl Link {
         drop(calls);
         for PendingReply { sent, reply } in waiting.into_values() {
             let error =
-                if sent { self.no_answer(reason.to_owned()) } else { self.unreachable(reason.to_owned()) };
+                if sent { self.no_response(reason.to_owned()) } else { self.unreachable(reason.to_owned()) };
             let _ = reply.send(Err(error));
         }
     }
@@ -201,7 +201,7 @@ impl Link {
         PeerError::Unreachable { node: self.peer, reason }
     }
 
-    fn no_answer(&self, reason: String) -> PeerError {
+    fn no_response(&self, reason: String) -> PeerError {
         PeerError::NoAnswer { node: self.peer, reason }
     }
 
@@ -233,11 +233,11 @@ impl CallHandle {
     pub(super) async fn answer(mut self, deadline: Duration) -> Result<PeerReply, PeerError> {
         match tokio::time::timeout(deadline, &mut self.reply).await {
             Ok(Ok(answer)) => answer,
-            Ok(Err(_dropped)) => Err(self.link.no_answer("the connection was dropped".to_owned())),
+            Ok(Err(_dropped)) => Err(self.link.no_response("the connection was dropped".to_owned())),
             Err(_late) => {
                 let reason = format!("no response within {:.1} s", deadline.as_secs_f64());
                 if self.link.forget(self.id) {
-                    Err(self.link.no_answer(reason))
+                    Err(self.link.no_response(reason))
                 } else {
                     Err(self.link.unreachable(reason))
                 }
@@ -351,13 +351,13 @@ mod tests {
         let mut frames = frame::Frames::default();
         frames.trust();
         let mut socket = &out[..];
-        for (i, (ticket, _)) in tickets.iter().enumerate() {
+        for (i, (handle, _)) in tickets.iter().enumerate() {
             let PeerMessage::V1(Message::Call { id, request, .. }) =
                 frames.receive(&mut socket).await.unwrap()
             else {
                 panic!("not a call");
             };
-            assert_eq!((id, request), (ticket.id, append(i)));
+            assert_eq!((id, request), (handle.id, append(i)));
         }
     }
 }

@@ -178,11 +178,11 @@ impl PeerNetState {
     ) -> Result<link::CallHandle, PeerError> {
         let this = self.running().map_err(|reason| PeerError::Unreachable { node: to, reason })?;
         let link = self.link(to, channel);
-        let (ticket, needs) = link.start(request, deadline)?;
+        let (handle, needs) = link.start(request, deadline)?;
         if needs == DialNeed::Dialler {
             self.runtime.spawn(dialer::run(link, Arc::clone(self), this));
         }
-        Ok(ticket)
+        Ok(handle)
     }
 
     /// This node, if it makes calls now.
@@ -214,12 +214,12 @@ impl Transport for PeerNet {
         let shared = Arc::clone(&self.0);
         async move {
             let started = Instant::now();
-            let answer = shared.start(to, channel, request, deadline)?.answer(deadline).await?;
+            let response = shared.start(to, channel, request, deadline)?.answer(deadline).await?;
             // The calls of this channel are short, and need no disk.
             if channel == Channel::Heartbeat {
                 dialer::ROUND_TRIP.as_histogram(&[&to.to_string()]).record(started.elapsed());
             }
-            Ok(answer)
+            Ok(response)
         }
         .boxed()
     }

@@ -115,8 +115,8 @@ mod tests {
 
     #[test]
     fn a_node_keeps_its_key() {
-        let folder = tempfile::tempdir().unwrap();
-        let data = folder.path().join("data");
+        let directory = tempfile::tempdir().unwrap();
+        let data = directory.path().join("data");
         let key = NodeKey::load_or_create(&data).unwrap();
         let again = NodeKey::load_or_create(&data).unwrap();
         assert_eq!((again.hash(), again.pkcs8()), (key.hash(), key.pkcs8()));

@@ -22,12 +22,12 @@ use tokio::{
 };
 use tracing::warn;
 
-use super::{Backups, folder::BackupDirectory};
+use super::{Backups, directory::BackupDirectory};
 
 const WRITE_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) struct Changes {
-    folder: BackupDirectory,
+    dir: BackupDirectory,
     cluster: ClusterHandle,
     backups: Backups,
     /// The last entry in the files.
@@ -44,11 +44,11 @@ struct OpenLog {
 
 impl OpenLog {
     /// Begins a file. It replaces one of the same name, which an interrupted attempt has left.
-    fn begin(folder: &BackupDirectory, beginning: FileHeader) -> io::Result<Self> {
-        let path = folder.log(beginning.after);
+    fn begin(dir: &BackupDirectory, beginning: FileHeader) -> io::Result<Self> {
+        let path = dir.log(beginning.after);
         let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&path)?;
         file.write_all(&beginning.encode())?;
-        folder.sync()?;
+        dir.sync()?;
         Ok(Self { file, path, begun: Instant::now() })
     }
 
@@ -63,8 +63,8 @@ impl OpenLog {
 }
 
 impl Changes {
-    pub(super) fn new(folder: BackupDirectory, cluster: ClusterHandle, backups: Backups) -> Self {
-        Self { folder, cluster, backups, last: 0, open: None }
+    pub(super) fn new(dir: BackupDirectory, cluster: ClusterHandle, backups: Backups) -> Self {
+        Self { dir, cluster, backups, last: 0, open: None }
     }
 
     /// Writes changes for as long as the node runs.
@@ -89,8 +89,8 @@ impl Changes {
 
     /// The last entry that an earlier start has written; 0 if there is none.
     async fn last_written(&self) -> u64 {
-        let folder = self.folder.clone();
-        let last = spawn_blocking(move || match folder.logs()?.pop_last() {
+        let dir = self.dir.clone();
+        let last = spawn_blocking(move || match dir.logs()?.pop_last() {
             Some((after, path)) => last_of(&path).map(|last| last.unwrap_or(after)),
             None => Ok(0),
         });
@@ -134,13 +134,13 @@ impl Changes {
 
     async fn write(&mut self, entries: EncodedEntries) -> io::Result<()> {
         let open = self.open.take();
-        let (folder, after) = (self.folder.clone(), self.last);
+        let (dir, after) = (self.dir.clone(), self.last);
         let cluster = self.cluster.cluster_id().ok_or_else(|| io::Error::other("there is no cluster"))?;
         let last = entries.last;
         let written = spawn_blocking(move || {
             let mut open = match open {
                 Some(open) => open,
-                None => OpenLog::begin(&folder, FileHeader { cluster, after })?,
+                None => OpenLog::begin(&dir, FileHeader { cluster, after })?,
             };
             open.file.write_all(&entries.bytes)?;
             open.file.sync_data()?;
@@ -184,24 +184,24 @@ mod tests {
     #[test]
     fn a_file_without_a_whole_entry_begins_again() {
         let directory = tempfile::tempdir().unwrap();
-        let folder = BackupDirectory::new(directory.path().to_owned(), ClusterId(1), NodeId(1));
+        let dir = BackupDirectory::new(directory.path().to_owned(), ClusterId(1), NodeId(1));
         let beginning = FileHeader { cluster: ClusterId(1), after: 7 };
-        let path = folder.log(7);
+        let path = dir.log(7);
         for end in [&b""[..], b"\x07\0\0", b"\x01\0\0\0x", b"\0\0\0\0\0\0"] {
-            OpenLog::begin(&folder, beginning).unwrap().file.write_all(end).unwrap();
+            OpenLog::begin(&dir, beginning).unwrap().file.write_all(end).unwrap();
             assert_eq!(last_of(&path).unwrap(), None, "{end:?}");
         }
         for damaged in ["", "CAPSTAN", "something else"] {
             fs::write(&path, damaged).unwrap();
             assert_eq!(last_of(&path).unwrap(), None, "{damaged}");
         }
-        last_of(&folder.log(8)).unwrap_err();
+        last_of(&dir.log(8)).unwrap_err();
     }
 
     #[test]
     fn a_file_that_another_program_has_taken_away_is_noticed() {
         let directory = tempfile::tempdir().unwrap();
-        let folder = BackupDirectory::new(directory.path().to_owned(), ClusterId(1), NodeId(1));
+        let dir = BackupDirectory::new(directory.path().to_owned(), ClusterId(1), NodeId(1));
         let changes: [fn(&mut OpenLog) -> io::Result<()>; 5] = [
             |open| fs::remove_file(&open.path),
             |open| fs::rename(&open.path, open.path.with_extension("1")),
@@ -213,7 +213,7 @@ mod tests {
             |open| fs::write(&open.path, "").and_then(|()| open.file.write_all(b"more")),
         ];
         for (number, change) in changes.into_iter().enumerate() {
-            let mut open = OpenLog::begin(&folder, FileHeader { cluster: ClusterId(1), after: 7 }).unwrap();
+            let mut open = OpenLog::begin(&dir, FileHeader { cluster: ClusterId(1), after: 7 }).unwrap();
             assert!(open.is_in_place().unwrap());
             change(&mut open).unwrap();
             assert!(!open.is_in_place().unwrap_or(false), "{number}");

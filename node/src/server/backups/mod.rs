@@ -4,12 +4,12 @@
 //! for this, and there are several copies. A failure never stops the node: it tries again, and raises an
 //! alarm.
 //!
-//! * `folder`: the names of the files, and the deletion of old ones.
+//! * `dir`: the names of the files, and the deletion of old ones.
 //! * `save`: one backup, which is verified before it gets its name.
 //! * `changes`: the log entries that this node applies, for restores to a point in time.
 
 mod changes;
-mod folder;
+mod directory;
 mod save;
 
 use std::{
@@ -28,8 +28,8 @@ use tokio::{
 };
 use tracing::{info, warn};
 
-pub(super) use self::folder::first_needed;
-use self::{changes::Changes, folder::BackupDirectory};
+pub(super) use self::directory::first_needed;
+use self::{changes::Changes, directory::BackupDirectory};
 use crate::{actors::BackupFirst, config::BackupSettings, os::clock::SystemClock};
 
 const AGE: Metric = Metric::gauge(
@@ -49,7 +49,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(60);
 /// The longest time for which a raise of the cluster version waits for a backup. A directory that fails must
 /// not prevent the raise for ever.
 const FIRST_WITHIN: Duration = Duration::from_secs(600);
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The backups that this node makes. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -148,15 +148,15 @@ impl Backups {
 
     /// Makes backups for as long as the node runs.
     pub(super) async fn follow(self, cluster: ClusterHandle, keys: Arc<dyn SecretKeys>) {
-        let folder = self.folder_of(&cluster).await;
+        let dir = self.directory_of(&cluster).await;
         tokio::spawn(self.clone().report_age());
         if self.0.has_log {
-            tokio::spawn(Changes::new(folder.clone(), cluster.clone(), self.clone()).follow());
+            tokio::spawn(Changes::new(dir.clone(), cluster.clone(), self.clone()).follow());
         }
         if self.0.has_log && self.0.has_keys {
             tokio::spawn(self.clone().follow_key(cluster.clone()));
         }
-        let mut due = Instant::now() + self.until_due(&folder).await;
+        let mut due = Instant::now() + self.until_due(&dir).await;
         loop {
             let is_failing = self.progress().failure.is_some();
             if is_failing {
@@ -169,7 +169,7 @@ impl Backups {
                 let _ = timeout_at(due, self.0.wanted.notified()).await;
             }
             let now = SystemClock.wall();
-            let saved = save::save(&cluster, keys.for_backup(&cluster, self.0.has_keys), &folder, now).await;
+            let saved = save::save(&cluster, keys.for_backup(&cluster, self.0.has_keys), &dir, now).await;
             let pause = match saved {
                 Ok(header) => {
                     info!(index = header.index, directory = %self.directory().display(), "made a backup");
@@ -185,25 +185,25 @@ impl Backups {
                 }
             };
             due = Instant::now() + pause;
-            if let Err(error) = folder.clone().remove_old(self.0.keep, now).await {
+            if let Err(error) = dir.clone().remove_old(self.0.keep, now).await {
                 warn!(%error, "cannot delete old backups");
             }
         }
     }
 
     /// The files of this node, once it has a cluster.
-    async fn folder_of(&self, cluster: &ClusterHandle) -> BackupDirectory {
+    async fn directory_of(&self, cluster: &ClusterHandle) -> BackupDirectory {
         loop {
             if let Some(id) = cluster.cluster_id() {
                 return BackupDirectory::new(self.directory().to_owned(), id, cluster.node_id());
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
     /// The time until the next backup. The last one may be that of an earlier start.
-    async fn until_due(&self, folder: &BackupDirectory) -> Duration {
-        let backups = folder.clone().backups().await.unwrap_or_default();
+    async fn until_due(&self, dir: &BackupDirectory) -> Duration {
+        let backups = dir.clone().backups().await.unwrap_or_default();
         let now = SystemClock.wall();
         let Some(newest) = backups.into_keys().rfind(|made_at| *made_at <= now) else {
             return Duration::ZERO;
@@ -217,7 +217,7 @@ impl Backups {
         let current = || cluster.view().state().secrets.current_key();
         let mut known = current();
         loop {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
             if std::mem::replace(&mut known, current()) != known {
                 self.0.wanted.notify_one();
             }
@@ -227,7 +227,7 @@ impl Backups {
     async fn report_age(self) {
         loop {
             AGE.as_gauge(&[]).set(self.age(SystemClock.wall()).as_secs_f64());
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 

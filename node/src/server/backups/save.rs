@@ -16,7 +16,7 @@ use capstan_raft_store::{
 };
 use tokio::{sync::mpsc::Receiver, task::spawn_blocking};
 
-use super::folder::BackupDirectory;
+use super::directory::BackupDirectory;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SaveError {
@@ -33,30 +33,30 @@ pub(super) enum SaveError {
 pub(super) async fn save(
     cluster: &ClusterHandle,
     keys: impl Future<Output = Vec<Key>>,
-    folder: &BackupDirectory,
+    dir: &BackupDirectory,
     now: Timestamp,
 ) -> Result<Header, SaveError> {
     // This comes before the snapshot, which is expensive, and useless if the directory takes no file.
-    let (folder, part) = (folder.clone(), folder.part());
+    let (dir, part) = (dir.clone(), dir.part());
     let path = part.clone();
     let opened = spawn_blocking(move || open_part(&path).map(drop)).await.map_err(io::Error::other).flatten();
     opened.map_err(|source| SaveError::Write { path: part.clone(), source })?;
     let Backup { header, pieces } = cluster.backup_with(Consistency::Linearizable, keys).await?;
-    let written = spawn_blocking(move || write(&folder, pieces, now)).await.map_err(io::Error::other);
+    let written = spawn_blocking(move || write(&dir, pieces, now)).await.map_err(io::Error::other);
     written.unwrap_or_else(|source| Err(SaveError::Write { path: part, source }))?;
     Ok(header)
 }
 
 fn write(
-    folder: &BackupDirectory,
+    dir: &BackupDirectory,
     pieces: Receiver<io::Result<Bytes>>,
     now: Timestamp,
 ) -> Result<(), SaveError> {
-    let (part, path) = (folder.part(), folder.backup(now));
+    let (part, path) = (dir.part(), dir.backup(now));
     let unwritable = |source| SaveError::Write { path: part.clone(), source };
     let draft = write_part(&part, pieces).map_err(unwritable)?;
     verify(File::open(&part).map_err(unwritable)?)?;
-    let named = draft.rename(&path).and_then(|()| folder.sync());
+    let named = draft.rename(&path).and_then(|()| dir.sync());
     named.map_err(|source| SaveError::Write { path, source })
 }
 
@@ -93,10 +93,10 @@ mod tests {
     #[test]
     fn only_a_verified_backup_gets_its_name() {
         let directory = tempfile::tempdir().unwrap();
-        let folder = BackupDirectory::new(directory.path().to_owned(), ClusterId(1), NodeId(1));
-        let unusable = write(&folder, pieces([Ok("CAPSTAN"), Ok(" BACKUP 1\n")]), Timestamp::ZERO);
+        let dir = BackupDirectory::new(directory.path().to_owned(), ClusterId(1), NodeId(1));
+        let unusable = write(&dir, pieces([Ok("CAPSTAN"), Ok(" BACKUP 1\n")]), Timestamp::ZERO);
         assert!(matches!(unusable, Err(SaveError::Unusable(_))), "{unusable:?}");
-        let broken = write(&folder, pieces([Ok("CAPSTAN"), Err(io::Error::other("x"))]), Timestamp::ZERO);
+        let broken = write(&dir, pieces([Ok("CAPSTAN"), Err(io::Error::other("x"))]), Timestamp::ZERO);
         assert!(matches!(broken, Err(SaveError::Write { .. })), "{broken:?}");
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0, "nothing is left of them");
     }

@@ -28,7 +28,7 @@ use crate::{
     },
     config::telemetry::{self, Metrics},
     net::{peer, tls},
-    work::cell::counted,
+    work::cell::counters,
 };
 
 const MIB: f64 = 1_048_576.0;
@@ -92,7 +92,7 @@ fn of_node() -> impl Iterator<Item = &'static Metric> {
         auctioneer::METRICS,
         backups::METRICS,
         converger::METRICS,
-        counted::METRICS,
+        counters::METRICS,
         peer::METRICS,
         OF_STORE,
         standing::OF_NODE,
@@ -243,9 +243,9 @@ those that deserve an alarm.
     #[test]
     fn alerts_and_dashboard_use_only_metrics_that_exist() {
         let known: BTreeSet<&str> = of_cluster().chain(of_node()).map(|metric| metric.name).collect();
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/monitoring");
+        let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/monitoring");
         for file in ["alerts.yaml", "dashboard.json"] {
-            let text = fs::read_to_string(folder.join(file)).unwrap();
+            let text = fs::read_to_string(directory.join(file)).unwrap();
             let used = named_in(&text);
             assert!(!used.is_empty(), "{file} has metrics");
             let unknown: Vec<_> = used.difference(&known).collect();

@@ -19,7 +19,7 @@ const ANNOUNCEMENT: Duration = Duration::from_secs(2);
 /// Time for stopping jobs, handing over their requests, and starting instances elsewhere. It is longer than a
 /// job may take to stop after SIGTERM.
 const HANDOVER: Duration = Duration::from_secs(12);
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Announces that this server leaves, and waits until it has no requests, nothing that could run elsewhere, and
 /// no leadership. After the time limit, other nodes take over the rest as from a lost node.
@@ -108,7 +108,7 @@ async fn unacknowledged(cluster: &ClusterHandle) {
     let mut lease = cluster.lease();
     while cluster.is_acknowledged() {
         // The channel reports renewals of the lease, not its end.
-        let _ = timeout(LOOK_EVERY, lease.changed()).await;
+        let _ = timeout(POLL_INTERVAL, lease.changed()).await;
     }
 }
 

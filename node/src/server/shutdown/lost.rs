@@ -10,12 +10,12 @@ use std::{convert::Infallible, io, os::unix::process::CommandExt, process::Comma
 use capstan_model::placement::assignment::IncarnationStatus;
 use capstan_raft_store::handle::ClusterHandle;
 
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Waits until the state of this server has its incarnation as lost. A worker learns that from its connection.
 pub async fn declared(cluster: ClusterHandle) {
     let me = cluster.incarnation();
-    let mut looks = tokio::time::interval(LOOK_EVERY);
+    let mut looks = tokio::time::interval(POLL_INTERVAL);
     loop {
         looks.tick().await;
         if IncarnationStatus::of(cluster.view().state(), me).is_lost {

@@ -140,19 +140,19 @@ fn add_data(top: &Path, found: &mut SpecFiles) -> Result<(), UnreadableDirectory
 }
 
 /// Adds the files of a directory; `within` is its path within the directory.
-fn collect(folder: &Path, within: &Path, found: &mut SpecFiles) -> Result<(), UnreadableDirectory> {
+fn collect(directory: &Path, within: &Path, found: &mut SpecFiles) -> Result<(), UnreadableDirectory> {
     let failed = |path: &Path, source| UnreadableDirectory { path: path.to_owned(), source };
     // Kubernetes mounts a volume with its files in a directory, a link `..data` to that directory, and links to
     // each file.
-    let volume = folder.join("..data").canonicalize().ok().filter(|data| {
-        let folder = folder.canonicalize().ok();
-        data.is_dir() && folder.is_some_and(|folder| data.parent() == Some(&folder))
+    let volume = directory.join("..data").canonicalize().ok().filter(|data| {
+        let directory = directory.canonicalize().ok();
+        data.is_dir() && directory.is_some_and(|directory| data.parent() == Some(&directory))
     });
     if let Some(data) = &volume {
         collect(data, within, found)?;
     }
-    for entry in fs::read_dir(folder).map_err(|source| failed(folder, source))? {
-        let entry = entry.map_err(|source| failed(folder, source))?;
+    for entry in fs::read_dir(directory).map_err(|source| failed(directory, source))? {
+        let entry = entry.map_err(|source| failed(directory, source))?;
         let (path, name) = (entry.path(), entry.file_name());
         let file_type = entry.file_type().map_err(|source| failed(&path, source))?;
         if volume.is_some() && (file_type.is_symlink() || name.as_encoded_bytes().starts_with(b"..")) {

@@ -193,8 +193,8 @@ mod tests {
             ("rsrsra".to_owned(), false),
             ("s".repeat(10) + "a", false),
         ];
-        for (answers, is_admitted) in cases {
-            let next = RefCell::new(answers.chars());
+        for (responses, is_admitted) in cases {
+            let next = RefCell::new(responses.chars());
             let asked = until_admitted(async || {
                 let (address, reason) = ("a:1".to_owned(), "no".to_owned());
                 match next.borrow_mut().next().expect("the last one admits it") {
@@ -204,7 +204,7 @@ mod tests {
                     _ => Ok(()),
                 }
             });
-            assert_eq!(asked.await.is_ok(), is_admitted, "{answers}");
+            assert_eq!(asked.await.is_ok(), is_admitted, "{responses}");
         }
     }
 

@@ -64,11 +64,11 @@ pub(crate) struct PreparedNode {
     pub(crate) cell: Option<CellTools>,
     pub(crate) guardian_end: GuardianEnd,
     /// Passes addresses and credentials to `lrp/…` jobs.
-    pub(crate) surface: watch::Sender<lrp::ApiClientConfig>,
+    pub(crate) api_config: watch::Sender<lrp::ApiClientConfig>,
     pub(super) peer_listener: TcpListener,
     /// Responds to the messages of other nodes to the store.
     pub(crate) store_service: Arc<dyn PeerService>,
-    pub(super) doors: ApiListeners,
+    pub(super) api_listeners: ApiListeners,
     pub(super) shown: ProcessViews,
     pub(crate) hangup: Signal,
 }
@@ -94,12 +94,12 @@ impl Preparation {
     ) -> Result<Option<PreparedNode>, ServerError> {
         let Self { config, listeners, key, guardian, shown } = self;
         let hangup = signal(SignalKind::hangup()).map_err(ServerError::system("listen to signals"))?;
-        let (doors, peer_listener) = listeners.on_runtime().map_err(ServerError::system("listen"))?;
-        let on_loopback = doors.loopback.as_ref().and_then(|listener| listener.local_addr().ok());
-        let surface = watch::Sender::new(lrp::ApiClientConfig::of(&config, on_loopback));
+        let (api_listeners, peer_listener) = listeners.on_runtime().map_err(ServerError::system("listen"))?;
+        let on_loopback = api_listeners.loopback.as_ref().and_then(|listener| listener.local_addr().ok());
+        let api_config = watch::Sender::new(lrp::ApiClientConfig::of(&config, on_loopback));
         let mut job_types = JobTypes::built_in();
-        job_types.reach_lrps(surface.subscribe());
-        let opened = Host::open(&config, guardian, job_types, doors.dns.as_ref(), stop).await?;
+        job_types.reach_lrps(api_config.subscribe());
+        let opened = Host::open(&config, guardian, job_types, api_listeners.dns.as_ref(), stop).await?;
         let Some((host, guardian_end)) = opened else { return Ok(None) };
 
         let Some(member) = member(&config, shares, &key, stop).await? else {
@@ -135,7 +135,7 @@ impl Preparation {
         let node = OpenNode { config, member, key, host, net, cluster, is_new };
         let begin = async {
             node.may_start()?;
-            node.raise_version_if_founding()?;
+            node.raise_version_if_bootstrapping()?;
             node.log_opened();
             let keeps =
                 node.host.executor.has_inheritance() && node.cluster.view().state().allows(versions::UPDATES);
@@ -152,10 +152,10 @@ impl Preparation {
             node,
             cell,
             guardian_end,
-            surface,
+            api_config,
             peer_listener,
             store_service,
-            doors,
+            api_listeners,
             shown,
             hangup,
         }))

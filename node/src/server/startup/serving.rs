@@ -48,7 +48,7 @@ use crate::{
         error::ServerError,
         health::Health,
         http::ServeCondition,
-        jobs_surface::JobApiAccess,
+        job_api_access::JobApiAccess,
         machine::Machine,
         metrics::Page,
         open_node::OpenNode,
@@ -71,8 +71,17 @@ impl PreparedNode {
         systemd: Systemd,
         vital: &watch::Sender<Option<WatchdogTargets>>,
     ) -> Result<RunningNode<Server>, ServerError> {
-        let Self { node, cell, guardian_end, surface, peer_listener, store_service, doors, shown, hangup } =
-            self;
+        let Self {
+            node,
+            cell,
+            guardian_end,
+            api_config,
+            peer_listener,
+            store_service,
+            api_listeners,
+            shown,
+            hangup,
+        } = self;
         let (config, cluster) = (&node.config, &node.cluster);
         cluster.begin_reports();
         tokio::spawn(lease::follow(cluster.lease(), Arc::clone(&node.host.executor) as _));
@@ -104,8 +113,9 @@ impl PreparedNode {
         let service = ServerService { store: store_service, dispatcher: dispatcher.clone() };
         node.net.serve_with(peer_listener, Arc::new(service), Some(workers));
         // This must begin before the first job starts.
-        let surface = JobApiAccess::new(&config.data, cluster.clone(), Arc::new(SystemEntropy), surface);
-        tokio::spawn(surface.follow());
+        let api_config =
+            JobApiAccess::new(&config.data, cluster.clone(), Arc::new(SystemEntropy), api_config);
+        tokio::spawn(api_config.follow());
         let backups = Backups::new(&config.settings.backup);
         let tools = tools(&node, cell.clone(), backups.clone(), &handlers);
         let actors = ActorThread::start(async || actors::run(tools).await);
@@ -134,7 +144,7 @@ impl PreparedNode {
         let tls = Some(certificates(&node, certificate));
         let options = HttpOptions { connections_max: shares.callers, drain_max: HTTP_DRAIN, tls };
         let (stop_http, stopped) = watch::channel(false);
-        let http = tokio::spawn(doors.serve(api, opening(&node), options, stopped, systemd)).fuse();
+        let http = tokio::spawn(api_listeners.serve(api, opening(&node), options, stopped, systemd)).fuse();
         let link = Arc::new(ServerLink::new(
             cluster.clone(),
             Arc::new(keyring.clone()),
@@ -227,7 +237,7 @@ fn api(
 ) -> Api {
     let config = &node.config;
     let metrics = Page::new(Arc::clone(&shown.metrics), node.cluster.clone(), Arc::clone(health));
-    let Dispatcher { tries, folders, guardian, sampler, drivers, sessions, .. } = own;
+    let Dispatcher { tries, directories, guardian, sampler, drivers, sessions, .. } = own;
     let transport = server.gateway.transport(Arc::new(node.net.clone()));
     let transport: Arc<dyn Transport> = Arc::new(WithRequestIds { transport, cluster: node.cluster.clone() });
     let (me, transport) = (node.member.node, || Arc::clone(&transport));
@@ -240,7 +250,7 @@ fn api(
         workflows: Arc::new(shown.specs.clone()),
         job_types: Arc::new(node.host.job_types.clone()),
         live_status: Arc::clone(&tries) as _,
-        output: Arc::new(Outputs { folders, me, transport: transport(), has_tags }),
+        output: Arc::new(Outputs { directories, me, transport: transport(), has_tags }),
         job_output: tries,
         instance_usage: Arc::new(Usages { guardian, sampler, me, transport: transport() }),
         exec: Arc::new(AllSessions { own: sessions, me, transport: transport() }),

@@ -50,7 +50,7 @@ impl UnitDefinition<'_> {
             extras: extras.clone(),
             is_idle: !action.is_image_command(),
             network: sandbox.network.clone(),
-            door: None,
+            tunnel_port: None,
             publish: publish.iter().map(port).collect(),
         });
         let file = |File { path, content, mode }: &File| FileContent {

@@ -22,7 +22,7 @@ struct Mount {
     version: Version,
     /// The group at the top of the mount; in a container it is the container's own.
     top: PathBuf,
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,7 +42,7 @@ impl Mount {
             _ => return None,
         };
         let mut places = mount.split(' ').skip(3).map(|path| path.replace("\\040", " "));
-        Some(Self { version, top: places.next()?.into(), folder: places.next()?.into() })
+        Some(Self { version, top: places.next()?.into(), directory: places.next()?.into() })
     }
 
     /// The smallest limit from the group of this process up to the top of the mount.
@@ -50,7 +50,7 @@ impl Mount {
         let own = groups.lines().find_map(|line| self.version.group_in(line))?;
         // If the group is not below the top of the mount, only the top shows a limit.
         let below = own.strip_prefix(&self.top).unwrap_or(Path::new(""));
-        let top = root.join(self.folder.strip_prefix("/").unwrap_or(&self.folder));
+        let top = root.join(self.directory.strip_prefix("/").unwrap_or(&self.directory));
         let shown = below.ancestors().map(|group| top.join(group).join(self.version.file()));
         shown.filter_map(|file| limit_bytes(&fs::read_to_string(file).ok()?)).min()
     }

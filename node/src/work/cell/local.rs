@@ -83,7 +83,7 @@ struct HostDrivers {
 /// The parts of this machine that an instance or a task has for itself.
 struct Allocation {
     ports: PortLease,
-    door: Option<TunnelPortLease>,
+    tunnel_port: Option<TunnelPortLease>,
     /// Whether its host processes have their own network.
     own_network: bool,
     /// The number of its last process, if the guardian has kept it.
@@ -119,14 +119,14 @@ pub struct CellMachine {
 pub fn tools(config: &CellSettings, machine: CellMachine, kept: Vec<KeptInstance>) -> io::Result<CellTools> {
     let CellMachine { address, data, work, guardian: host, unlimited, volumes, images } = machine;
     let in_data = CellDirectories::of(&data);
-    let folders = work.as_ref().map_or_else(|| in_data.clone(), |work| in_data.with_work_in(work));
+    let directories = work.as_ref().map_or_else(|| in_data.clone(), |work| in_data.with_work_in(work));
     let address = resolve(&address)?;
     let networks = if config.netns { Networks::own(address) } else { Networks::Machine };
     let schemes = images.iter().map(|_| IMAGE_SCHEME.into()).collect();
-    let cell = HostCell::new(host.clone(), folders.clone(), config.allow_root, networks, volumes, images);
-    let kept = continuable(&host, &folders, kept)?;
-    let remove = |folder: &Path| Handle::current().block_on(cell.remove(folder.to_owned()));
-    folders.clean_up(Bounds::default().age_max, &kept, remove)?;
+    let cell = HostCell::new(host.clone(), directories.clone(), config.allow_root, networks, volumes, images);
+    let kept = continuable(&host, &directories, kept)?;
+    let remove = |directory: &Path| Handle::current().block_on(cell.remove(directory.to_owned()));
+    directories.clean_up(Bounds::default().age_max, &kept, remove)?;
     if work.is_some() {
         // They are left from the time before the work was isolated.
         host.remove(&in_data.instances)?;
@@ -144,17 +144,24 @@ pub fn tools(config: &CellSettings, machine: CellMachine, kept: Vec<KeptInstance
     }
     let place = |kept: ResumableInstance| {
         let ResumableInstance {
-            id, ports: mappings, own_network, door, last_number, stop_rules, crash, ..
+            id,
+            ports: mappings,
+            own_network,
+            tunnel_port,
+            last_number,
+            stop_rules,
+            crash,
+            ..
         } = kept;
-        let door = door.map(|(host, ticket)| TunnelPortLease {
+        let tunnel_port = tunnel_port.map(|(host, token)| TunnelPortLease {
             port: ports.retake(vec![PortMapping { container: 0, host }]),
-            ticket,
+            token,
         });
         (
             id.0,
             Allocation {
                 ports: ports.retake(mappings),
-                door,
+                tunnel_port,
                 own_network,
                 last_number: Some(last_number),
                 stop_rules,
@@ -194,11 +201,11 @@ pub fn tools(config: &CellSettings, machine: CellMachine, kept: Vec<KeptInstance
 /// another directory before the work was isolated.
 fn continuable(
     host: &InstanceClient,
-    folders: &CellDirectories,
+    directories: &CellDirectories,
     kept: Vec<KeptInstance>,
 ) -> io::Result<Vec<ResumableInstance>> {
     let mut continuable = Vec::new();
-    let is_here = |kept: &ResumableInstance| kept.last_number == 0 || folders.instance(kept.id).exists();
+    let is_here = |kept: &ResumableInstance| kept.last_number == 0 || directories.instance(kept.id).exists();
     for kept in kept {
         if let Some(kept) = ResumableInstance::read(&kept).filter(is_here) {
             continuable.push(kept);
@@ -244,7 +251,10 @@ impl Drivers for HostDrivers {
         let id = InstanceId(instance.instance_guid);
         let Definition { rootfs, action, sandbox, publish, .. } = definition;
         let place = self.place(id, &definition.ports, sandbox.network.is_some())?;
-        let door = place.door.as_ref().map(|door| TunnelPort { port: door.host_port(), ticket: door.ticket });
+        let tunnel_port = place
+            .tunnel_port
+            .as_ref()
+            .map(|tunnel_port| TunnelPort { port: tunnel_port.host_port(), token: tunnel_port.token });
         let parts = Parts {
             work: UnitDefinition { guid: key.guid.as_str(), rootfs, action, sandbox, publish },
             output: output_name(key.guid.as_str(), key.index),
@@ -258,7 +268,7 @@ impl Drivers for HostDrivers {
         let shown =
             |port: &PortMapping| actual::PortMapping { container_port: port.container, host_port: port.host };
         let ports = instance.environment.ports.iter().map(shown).collect();
-        let net = NetInfo { address: self.address.to_string().into(), ports, door, is_idle: false };
+        let net = NetInfo { address: self.address.to_string().into(), ports, tunnel_port, is_idle: false };
         Ok(DrivenUnit { driver: self.driver(instance), net: Arc::new(net) })
     }
 
@@ -334,7 +344,8 @@ impl Drivers for HostDrivers {
 
     fn evict(&self, directory: &Path, reason: &str) -> bool {
         let is_it = |guid: &u128| {
-            self.cell.folders.instance(InstanceId(*guid)) == directory && !self.irreplaceable.contains(guid)
+            self.cell.directories.instance(InstanceId(*guid)) == directory
+                && !self.irreplaceable.contains(guid)
         };
         let guid = self.drivers.lock().expect("no holder panics").keys().copied().find(is_it);
         guid.and_then(|guid| self.find(guid)).is_some_and(|driver| driver.evict(reason))
@@ -364,7 +375,7 @@ impl Drivers for HostDrivers {
             .values()
             .filter_map(|it| Some(it.upgrade()?.output.clone()))
             .collect();
-        self.cell.folders.expire_output(age_max, running.iter().map(PathBuf::as_path))
+        self.cell.directories.expire_output(age_max, running.iter().map(PathBuf::as_path))
     }
 
     fn address_pool(&self) -> Range<u32> {
@@ -433,16 +444,17 @@ impl HostDrivers {
     }
 
     /// The place that the guardian has kept for an instance or a task, or a new one with these ports.
-    fn place(&self, id: InstanceId, ports: &[u16], has_door: bool) -> Result<Allocation, DriverError> {
+    fn place(&self, id: InstanceId, ports: &[u16], has_tunnel_port: bool) -> Result<Allocation, DriverError> {
         if let Some(place) = self.take_kept(id.0) {
             return Ok(place);
         }
         let lease = |ports| self.ports.lease(ports);
-        let door = has_door.then(|| lease(&[0])).transpose()?;
-        let door = door.map(|port| TunnelPortLease { port, ticket: SystemEntropy.u128().to_le_bytes() });
+        let tunnel_port = has_tunnel_port.then(|| lease(&[0])).transpose()?;
+        let tunnel_port =
+            tunnel_port.map(|port| TunnelPortLease { port, token: SystemEntropy.u128().to_le_bytes() });
         Ok(Allocation {
             ports: lease(ports)?,
-            door,
+            tunnel_port,
             own_network: self.networks != Networks::Machine,
             last_number: None,
             stop_rules: None,
@@ -452,7 +464,7 @@ impl HostDrivers {
 
     fn describe(&self, id: InstanceId, parts: Parts<'_>) -> Result<Instance, DriverError> {
         let Parts { work, output, identity, env, mut resources, place } = parts;
-        let Allocation { ports, door, own_network, last_number, .. } = place;
+        let Allocation { ports, tunnel_port, own_network, last_number, .. } = place;
         let mut contents = work.contents(self.address)?;
         let mut environment =
             Environment { identity, env, address: self.address, ports: ports.ports().to_vec(), inside: None };
@@ -467,7 +479,7 @@ impl HostDrivers {
                 if self.limits_cpu {
                     resources.cpu_millis = std::mem::take(&mut container.extras.cpu_millis);
                 }
-                container.door = door;
+                container.tunnel_port = tunnel_port;
                 environment.inside = contents.sockets.is_empty().then(|| self.range().common());
             }
             None if !own_network => bind_fixed_ports(&mut environment, work.publish),

@@ -1,7 +1,7 @@
 //! The node as a host of instances and tasks.
 //!
 //! * `plan` lists the steps for the actor of the cell.
-//! * `report` reports the events to the cluster, and `counted` has the metrics.
+//! * `report` reports the events to the cluster, and `counters` has the metrics.
 //! * `healing` restarts crashed instances without the servers. `preparation` pulls the images of updates.
 //! * `volumes` decides when the directories of volumes are created and deleted; [`transfers`] copies them.
 //! * [`Shutdown`] stops all instances and tasks before the node ends.
@@ -10,7 +10,7 @@
 
 pub mod capacity;
 mod contents;
-pub(crate) mod counted;
+pub(crate) mod counters;
 mod group_limit;
 pub(crate) mod healing;
 pub mod local;

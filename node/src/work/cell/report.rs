@@ -23,7 +23,7 @@ use tokio::{
     time::sleep,
 };
 
-use super::counted::CellMetrics;
+use super::counters::CellMetrics;
 use crate::{
     net::link::Link,
     work::instance::{driver::DriverError, observation::Observation},
@@ -78,7 +78,7 @@ impl Reporter {
     /// Gets the address of an instance that needs one.
     pub(crate) async fn attach(&self, subject: &Subject, pool: Range<u32>) -> Result<(), DriverError> {
         let (key, instance_guid) = (subject.key.clone(), subject.instance.instance_guid);
-        let Some(door) = subject.net.door else { return Ok(()) };
+        let Some(tunnel_port) = subject.net.tunnel_port else { return Ok(()) };
         let is_missing = || {
             self.link
                 .assignment()
@@ -86,7 +86,7 @@ impl Reporter {
                 .get(&instance_guid)
                 .is_some_and(|it| it.address == Address::Missing)
         };
-        let attach = Box::new(Attach { cell: Arc::clone(&subject.net.address), door, pool });
+        let attach = Box::new(Attach { cell: Arc::clone(&subject.net.address), tunnel_port, pool });
         self.commit(HostReport::Attach { key, instance_guid, attach }, is_missing).await;
         if is_missing() { Err(DriverError::NoAddress) } else { Ok(()) }
     }

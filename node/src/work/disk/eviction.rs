@@ -145,7 +145,7 @@ impl DiskKeeper {
         let kept = Vec::from_iter(
             kept.iter().filter_map(ResumableInstance::read).filter(|it| !it.is_irreplaceable()),
         );
-        let directories = Vec::from_iter(kept.iter().map(|it| self.folders.instance(it.id)));
+        let directories = Vec::from_iter(kept.iter().map(|it| self.directories.instance(it.id)));
         let (sizes, inode_bytes) =
             (self.measure(&directories, COUNT_MAX).await?, bytes_per_scarce_inode(&self.work));
         let largest = kept.iter().zip(sizes).max_by_key(|(_, size)| size.weight(inode_bytes));
@@ -158,7 +158,7 @@ impl DiskKeeper {
     }
 
     fn running(&self) -> Vec<PathBuf> {
-        entries(&self.folders.instances).chain(entries(&scratch::root(&self.work))).collect()
+        entries(&self.directories.instances).chain(entries(&scratch::root(&self.work))).collect()
     }
 
     fn free_inodes(&self) -> u64 {

@@ -36,7 +36,7 @@ pub struct DiskKeeper {
     /// The work directory, or the data directory if work is not isolated.
     pub(crate) work: PathBuf,
     pub(crate) volumes: PathBuf,
-    pub(crate) folders: CellDirectories,
+    pub(crate) directories: CellDirectories,
     pub(crate) caches: CacheStore,
     /// `None` without `cell.images`.
     pub(crate) images: Option<Store>,

@@ -118,10 +118,10 @@ impl DiskKeeper {
         }
         let guardian = self.executor.instances();
         let Ok(kept) = guardian.kept().await else { return };
-        let ended = entries(&self.folders.instances)
-            .filter(|path| !kept.iter().any(|it| self.folders.instance(it.id) == *path));
-        for folder in Vec::from_iter(ended) {
-            report(self.remove_at_start(folder).await);
+        let ended = entries(&self.directories.instances)
+            .filter(|path| !kept.iter().any(|it| self.directories.instance(it.id) == *path));
+        for directory in Vec::from_iter(ended) {
+            report(self.remove_at_start(directory).await);
         }
         let shortage = |space: Space, _| {
             let bytes = wanted(space);
@@ -130,9 +130,9 @@ impl DiskKeeper {
         self.sweep(None, 0, shortage).await;
     }
 
-    async fn remove_at_start(&self, folder: PathBuf) -> io::Result<()> {
+    async fn remove_at_start(&self, directory: PathBuf) -> io::Result<()> {
         let guardian = self.executor.instances();
-        spawn_blocking(move || guardian.remove(&folder)).await?
+        spawn_blocking(move || guardian.remove(&directory)).await?
     }
 
     /// Whether the disk of the data directory or of the work directory has less than its reserve.
@@ -154,7 +154,7 @@ impl DiskKeeper {
         };
         if let Some(SpaceShortage { free_bytes, urgent_bytes }) = of_work {
             let unused_for = if urgent_bytes.is_some() { URGENT_UNUSED_MIN } else { UNUSED_MIN };
-            report(delete_oldest(self.folders.cached_downloads(), UNUSED_MIN, free_bytes).await);
+            report(delete_oldest(self.directories.cached_downloads(), UNUSED_MIN, free_bytes).await);
             let (images, caches) = (self.images.clone(), self.caches.clone());
             report(
                 self.delegate(DiskTask::Free {
@@ -201,7 +201,7 @@ impl DiskKeeper {
             )
             .await?;
         }
-        if helps(&self.folders.outputs).await? {
+        if helps(&self.directories.outputs).await? {
             expire_output(drivers, OUTPUT_AGE_MIN).await?;
         }
         Ok(())

@@ -29,11 +29,12 @@ impl DiskKeeper {
         let _turn = self.measuring.lock().await;
         let mut of_work = vec![("caches", self.caches.directory.clone())];
         of_work.extend(self.images.as_ref().map(|store| ("images", store.dir.clone())));
-        of_work.extend(entries(&self.folders.instances).map(|path| ("files of instances and tasks", path)));
+        of_work
+            .extend(entries(&self.directories.instances).map(|path| ("files of instances and tasks", path)));
         of_work.extend(entries(&scratch::root(&self.work)).map(|path| ("files of jobs", path)));
         let mut of_node = vec![
-            ("downloads", self.folders.downloads.clone()),
-            ("output", self.folders.outputs.clone()),
+            ("downloads", self.directories.downloads.clone()),
+            ("output", self.directories.outputs.clone()),
             ("output", LogDirectory::of(&self.data).path().to_owned()),
             ("artifacts and pushed images", self.data.join("blobs")),
         ];

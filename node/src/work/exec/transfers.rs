@@ -26,7 +26,7 @@ use crate::work::{
 pub(crate) struct HostTransfers {
     pub(crate) sessions: SessionTable,
     /// For the sockets of helpers.
-    pub(crate) folders: CellDirectories,
+    pub(crate) directories: CellDirectories,
     /// Has a file for each staged directory, because the node may be unable to list the volumes.
     pub(crate) notes: PathBuf,
     pub(crate) volumes: Volumes,
@@ -71,10 +71,10 @@ impl HostTransfers {
             };
             Ok::<_, DriverError>(end.boxed())
         };
-        let folders = self.folders.clone();
+        let directories = self.directories.clone();
         let streams = async move {
             // The cell may never have had an instance.
-            let made = spawn_blocking(move || folders.make().map(|()| folders.downloads)).await;
+            let made = spawn_blocking(move || directories.make().map(|()| directories.downloads)).await;
             link::start(spawn, made.map_err(io::Error::other).flatten()?, number, start).await
         };
         self.sessions.insert(number, None, streams.boxed())

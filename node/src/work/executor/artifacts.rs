@@ -36,21 +36,21 @@ pub enum ArtifactError {
     NotPacked,
 }
 
-pub(super) fn inputs_folder(jobs_in: &Path, key: TryKey) -> PathBuf {
-    scratch::folder(jobs_in, &ProcessKey::Try(key)).with_added_extension("inputs")
+pub(super) fn inputs_directory(jobs_in: &Path, key: TryKey) -> PathBuf {
+    scratch::directory(jobs_in, &ProcessKey::Try(key)).with_added_extension("inputs")
 }
 
 pub(super) async fn stage(
-    folder: PathBuf,
+    directory: PathBuf,
     blob: BlobId,
     mut chunks: Chunks,
 ) -> Result<PathBuf, ArtifactError> {
-    let path = path::absolute(folder.join(blob.to_string()))?;
+    let path = path::absolute(directory.join(blob.to_string()))?;
     if tokio::fs::try_exists(&path).await? {
         return Ok(path);
     }
     let part = path.with_extension("part");
-    let made = folder.clone();
+    let made = directory.clone();
     let draft = blocking(move || {
         fs::create_dir_all(&made)?;
         fs::set_permissions(made, Permissions::from_mode(0o711))?;
@@ -60,7 +60,7 @@ pub(super) async fn stage(
     let (mut file, mut left) = (tokio::fs::File::from_std(draft.file.try_clone()?), blob.bytes);
     while let Some(chunk) = chunks.try_next().await? {
         // The Raft log may be on this disk, and other tries write to it too.
-        if space_at(folder.clone())
+        if space_at(directory.clone())
             .await
             .is_some_and(|space| space.free.saturating_sub(left) < space.reserve())
         {

@@ -78,7 +78,7 @@ impl Outcome {
 
     /// The end of a try that cannot start, because the job cannot be made from its stored bytes. It has no
     /// times, as in Spin Cycle.
-    pub fn unmade(error: &str) -> Self {
+    pub fn not_started(error: &str) -> Self {
         Self::refused(format!("problem creating job runner: {error}"))
     }
 

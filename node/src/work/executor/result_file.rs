@@ -164,8 +164,8 @@ mod tests {
     use super::*;
 
     fn written(text: impl AsRef<[u8]>) -> Result<Option<ResultFile>, ResultError> {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("result");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("result");
         fs::write(&path, text).unwrap();
         read(&path)
     }
@@ -236,19 +236,19 @@ mod tests {
 
     #[test]
     fn only_a_plain_file_is_read() {
-        let folder = tempfile::tempdir().unwrap();
-        let (secret, link) = (folder.path().join("secret"), folder.path().join("link"));
+        let directory = tempfile::tempdir().unwrap();
+        let (secret, link) = (directory.path().join("secret"), directory.path().join("link"));
         fs::write(&secret, "{}").unwrap();
         std::os::unix::fs::symlink(&secret, &link).unwrap();
         assert!(matches!(read(&link), Err(ResultError::Unreadable(_))));
-        assert!(matches!(read(folder.path()), Err(ResultError::Unreadable(_))));
-        assert_eq!(read(&folder.path().join("none")).unwrap(), None);
+        assert!(matches!(read(directory.path()), Err(ResultError::Unreadable(_))));
+        assert_eq!(read(&directory.path().join("none")).unwrap(), None);
     }
 
     #[test]
     fn the_last_line_is_the_status() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("status");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("status");
         assert_eq!(last_status(&path).unwrap(), None);
         fs::write(&path, "one\ntwo\n\n").unwrap();
         assert_eq!(last_status(&path).unwrap().as_deref(), Some("two"));

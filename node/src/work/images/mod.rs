@@ -142,7 +142,7 @@ impl Images {
         Membership {
             file: self.networks.file(network),
             names: Vec::new(),
-            door: None,
+            tunnel_port: None,
             address,
             ranked: Vec::new(),
             further: Vec::new(),

@@ -124,17 +124,18 @@ fn update(written: &mut Networks, directory: &Path, link: &dyn Link) -> io::Resu
 }
 
 fn file_of(members: &Members) -> NetworkFile {
-    let door = |Peer { address, door, .. }: &Peer| {
-        Some(TunnelPort { address: address.parse().ok()?, port: door.port, ticket: door.ticket })
+    let tunnel_port = |Peer { address, tunnel_port, .. }: &Peer| {
+        Some(TunnelPort { address: address.parse().ok()?, port: tunnel_port.port, token: tunnel_port.token })
     };
     let mut instances = BTreeMap::new();
     for (name, peers) in members {
-        for (host, door) in peers.iter().filter_map(|peer| peer.host.as_deref().zip(door(peer))) {
+        for (host, tunnel_port) in peers.iter().filter_map(|peer| peer.host.as_deref().zip(tunnel_port(peer)))
+        {
             let new = || {
                 let Host { address, name: host, alias, is_serving, is_listed } = host.clone();
                 Instance {
                     address: Ipv4Addr::from_bits(address),
-                    door,
+                    tunnel_port,
                     names: Vec::new(),
                     host,
                     alias,
@@ -145,7 +146,8 @@ fn file_of(members: &Members) -> NetworkFile {
             instances.entry(host.address).or_insert_with(new).names.push(name.to_string());
         }
     }
-    let serving = |peers: &[Peer]| peers.iter().filter(|peer| peer.is_serving()).filter_map(door).collect();
+    let serving =
+        |peers: &[Peer]| peers.iter().filter(|peer| peer.is_serving()).filter_map(tunnel_port).collect();
     let names = members.iter().map(|(name, peers)| (name.to_string(), serving(peers)));
     NetworkFile::V1 { names: names.collect(), instances: instances.into_values().collect() }
 }

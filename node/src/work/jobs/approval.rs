@@ -32,7 +32,7 @@ impl JobType for Approval {
     }
 
     fn run(&self, _input: RunInput) -> Run {
-        Run::Done(Box::new(Outcome::unmade("an approval is decided, and never run")))
+        Run::Done(Box::new(Outcome::not_started("an approval is decided, and never run")))
     }
 }
 

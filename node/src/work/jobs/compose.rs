@@ -38,7 +38,8 @@ struct Input {
     /// The JSON of a [`ComposeStep`].
     step: String,
     /// Only for the job that deploys.
-    surface: Option<ApiClientConfig>,
+    #[serde(rename = "surface")]
+    api_config: Option<ApiClientConfig>,
 }
 
 impl JobType for ComposeJob {
@@ -59,22 +60,24 @@ impl JobType for ComposeJob {
     }
 
     fn is_ready(&self, state: &State) -> bool {
-        !matches!(self, Self::Up(surface) if surface.borrow().awaits_token(state))
+        !matches!(self, Self::Up(api_config) if api_config.borrow().awaits_token(state))
     }
 
     fn run(&self, input: RunInput) -> Run {
-        let surface = match self {
-            Self::Up(surface) => Some(ApiClientConfig { project: input.project, ..surface.borrow().clone() }),
+        let api_config = match self {
+            Self::Up(api_config) => {
+                Some(ApiClientConfig { project: input.project, ..api_config.borrow().clone() })
+            }
             Self::Files => None,
         };
         Run::Process(StartSpec {
             args: Subcommand::Compose.args(),
             // The scratch directory is deleted even after a stop.
             env: vec![("TMPDIR".to_owned(), "..".to_owned())],
-            is_trusted: surface.is_some(),
+            is_trusted: api_config.is_some(),
             stdin: helper::encode(&Input {
                 step: String::from_utf8_lossy(&input.bytes).into_owned(),
-                surface,
+                api_config,
             }),
             ..StartSpec::new(input.key, "/proc/self/exe")
         })
@@ -101,13 +104,13 @@ fn run(input: &Input) -> Result<(), Box<dyn std::error::Error>> {
     let (step, top) = (ComposeStep::parse(&input.step)?, env::current_dir()?);
     // It is in the scratch directory.
     let outputs = PathBuf::from(env::var_os(OUTPUT).ok_or("only a compose step can use this job type")?);
-    let Some(surface) = &input.surface else {
+    let Some(api_config) = &input.api_config else {
         return Ok(step.pack(&top, &outputs.with_file_name(PACKED), &mut io::stderr())?);
     };
     if step.is_run() {
-        return Ok(step.run(&surface.client()?, &mut io::stdout())?);
+        return Ok(step.run(&api_config.client()?, &mut io::stdout())?);
     }
-    let urls = step.deploy(&top, &surface.client()?, &mut io::stderr())?;
+    let urls = step.deploy(&top, &api_config.client()?, &mut io::stderr())?;
     let first = urls.values().flatten().next().map_or("", String::as_str);
     Ok(fs::write(outputs, format!("url:={}\nurls:={}\n", json!(first), json!(urls)))?)
 }

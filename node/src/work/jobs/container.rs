@@ -80,7 +80,7 @@ impl JobType for Container {
     }
 
     fn run(&self, _: RunInput) -> Run {
-        Run::Done(Box::new(Outcome::unmade("the try of a container was not prepared")))
+        Run::Done(Box::new(Outcome::not_started("the try of a container was not prepared")))
     }
 }
 

@@ -135,11 +135,11 @@ impl JobTypes {
 
     /// Sets the addresses and credentials of `lrp/…` jobs, which read them at the start of each try. Before,
     /// such jobs can be created, but not run.
-    pub fn reach_lrps(&mut self, surface: watch::Receiver<lrp::ApiClientConfig>) {
-        for job_type in lrp::LrpJobKind::ALL.map(|kind| lrp::LrpJob::new(kind, surface.clone())) {
+    pub fn reach_lrps(&mut self, api_config: watch::Receiver<lrp::ApiClientConfig>) {
+        for job_type in lrp::LrpJobKind::ALL.map(|kind| lrp::LrpJob::new(kind, api_config.clone())) {
             self.add(Arc::new(job_type));
         }
-        self.add(Arc::new(compose::ComposeJob::Up(surface)));
+        self.add(Arc::new(compose::ComposeJob::Up(api_config)));
     }
 
     /// Offers the types that need images. Before, such jobs can be created, but only other nodes run them.

@@ -45,7 +45,7 @@ impl JobType for ShellCommand {
     fn run(&self, input: RunInput) -> Run {
         match serde_json::from_slice::<ShellJob>(&input.bytes) {
             Ok(ShellJob { cmd, args }) => Run::Process(StartSpec { args, ..StartSpec::new(input.key, cmd) }),
-            Err(error) => Run::Done(Box::new(Outcome::unmade(&error.to_string()))),
+            Err(error) => Run::Done(Box::new(Outcome::not_started(&error.to_string()))),
         }
     }
 }

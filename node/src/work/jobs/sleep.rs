@@ -45,7 +45,7 @@ impl JobType for Sleep {
             Ok(SleepJob { duration }) => {
                 Run::Timer { duration: Duration::from_nanos(duration), status: "sleeping" }
             }
-            Err(error) => Run::Done(Box::new(Outcome::unmade(&error.to_string()))),
+            Err(error) => Run::Done(Box::new(Outcome::not_started(&error.to_string()))),
         }
     }
 }

@@ -38,7 +38,7 @@ impl JobType for StepType {
     }
 
     fn run(&self, _: RunInput) -> Run {
-        Run::Done(Box::new(Outcome::unmade(ONLY_STEPS)))
+        Run::Done(Box::new(Outcome::not_started(ONLY_STEPS)))
     }
 }
 

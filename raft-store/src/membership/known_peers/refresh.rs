@@ -15,7 +15,7 @@ use crate::{
 
 const EVERY: Duration = Duration::from_secs(1);
 /// The time limit for the list of a peer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Rounds between two log lines about an address that does not respond.
 const ROUNDS_PER_LOG_LINE: u32 = 30;
 
@@ -46,12 +46,12 @@ pub(crate) async fn run(shared: Arc<NodeCore>, transport: Arc<dyn Transport>, se
 
 /// Asks all known peers, and the members at the seeds.
 async fn ask(shared: &NodeCore, transport: &Arc<dyn Transport>, seeds: &[String], is_logged: bool) {
-    let mut answers: Vec<BoxFuture<'static, Vec<KnownPeer>>> = vec![];
+    let mut responses: Vec<BoxFuture<'static, Vec<KnownPeer>>> = vec![];
     for node in shared.peers.nodes() {
         if shared.peers.understands_members(shared.publisher.view().state(), node) {
-            let answer = transport.call(node, Channel::Heartbeat, PeerRequest::Members, ANSWER_TIMEOUT);
-            answers.push(Box::pin(async move {
-                match answer.await {
+            let response = transport.call(node, Channel::Heartbeat, PeerRequest::Members, RESPONSE_TIMEOUT);
+            responses.push(Box::pin(async move {
+                match response.await {
                     Ok(PeerReply::Members(peers)) => peers,
                     Ok(_) | Err(_) => vec![],
                 }
@@ -59,13 +59,13 @@ async fn ask(shared: &NodeCore, transport: &Arc<dyn Transport>, seeds: &[String]
         }
     }
     for seed in seeds {
-        let answer = tokio::time::timeout(ANSWER_TIMEOUT, transport.members_at(seed));
+        let response = tokio::time::timeout(RESPONSE_TIMEOUT, transport.members_at(seed));
         let address = seed.clone();
-        answers.push(Box::pin(async move {
-            let reason = match answer.await {
+        responses.push(Box::pin(async move {
+            let reason = match response.await {
                 Ok(Ok(peers)) => return peers,
                 Ok(Err(error)) => error.to_string(),
-                Err(_elapsed) => format!("no response within {} s", ANSWER_TIMEOUT.as_secs()),
+                Err(_elapsed) => format!("no response within {} s", RESPONSE_TIMEOUT.as_secs()),
             };
             if is_logged {
                 tracing::warn!(address, reason, "cannot get the members of the cluster from this address");
@@ -73,7 +73,7 @@ async fn ask(shared: &NodeCore, transport: &Arc<dyn Transport>, seeds: &[String]
             vec![]
         }));
     }
-    let lists = join_all(answers).await;
+    let lists = join_all(responses).await;
     let view = shared.publisher.view();
     lists.into_iter().for_each(|peers| shared.peers.merge(view.state(), peers));
 }

@@ -19,7 +19,7 @@ fn peers(disk: &VolatileDisk) -> KnownPeers {
 #[test]
 fn the_first_run_of_a_program_is_remembered_with_the_wish() {
     let disk = VolatileDisk::default();
-    open(&disk, 6, 2, 300).set_wish(UpgradeChoice::Hold).unwrap();
+    open(&disk, 6, 2, 300).set_choice(UpgradeChoice::Hold).unwrap();
     assert_eq!(open(&disk, 7, 2, 900).own_report(), ready(ME, 2, 300, UpgradeChoice::Hold));
     let bytes = disk.read(FILE, 0, 100).unwrap();
     let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -35,7 +35,7 @@ fn the_first_run_of_a_program_is_remembered_with_the_wish() {
 #[test]
 fn after_a_return_to_the_old_program_the_time_starts_anew() {
     let disk = VolatileDisk::default();
-    open(&disk, 1, 2, 300).set_wish(UpgradeChoice::Now).unwrap();
+    open(&disk, 1, 2, 300).set_choice(UpgradeChoice::Now).unwrap();
     assert_eq!(open(&disk, 2, 2, 400).own_report().wish, UpgradeChoice::Now);
     open(&disk, 3, versions::FIRST, 500);
     let anew = ready(ME, 2, 600, UpgradeChoice::Wait);
@@ -65,7 +65,7 @@ async fn a_node_counts_as_ready_while_it_reports() {
 async fn nodes_are_left_out_for_a_while() {
     let upgrades = open(&VolatileDisk::default(), 1, 2, 300);
     upgrades.leave_out(vec![NodeId(3)]);
-    upgrades.set_wish(UpgradeChoice::Now).unwrap();
+    upgrades.set_choice(UpgradeChoice::Now).unwrap();
     assert_eq!(upgrades.own_report().without, [NodeId(3)]);
     tokio::time::advance(LEFT_OUT_FOR).await;
     assert_eq!(upgrades.own_report(), ready(ME, 2, 300, UpgradeChoice::Now), "it may have returned");

@@ -16,13 +16,13 @@ pub(crate) fn is_damage(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::InvalidData
 }
 
-pub(super) fn note(disk: &dyn Disk, folder: &str, reason: &str) -> io::Result<()> {
-    replace_file(disk, folder, FILE, reason.as_bytes())
+pub(super) fn note(disk: &dyn Disk, directory: &str, reason: &str) -> io::Result<()> {
+    replace_file(disk, directory, FILE, reason.as_bytes())
 }
 
 /// The reason in the note; `None` if there is no note.
-pub(crate) fn noted(disk: &dyn Disk, folder: &str) -> io::Result<Option<String>> {
-    let path = join(folder, FILE);
+pub(crate) fn noted(disk: &dyn Disk, directory: &str) -> io::Result<Option<String>> {
+    let path = join(directory, FILE);
     if !disk.exists(&path)? {
         return Ok(None);
     }

@@ -78,7 +78,7 @@ struct LatchedEngine {
 /// Notes the first damage of a state engine.
 struct Notes {
     disk: Arc<dyn Disk>,
-    folder: String,
+    directory: String,
     is_noted: AtomicBool,
 }
 
@@ -89,8 +89,8 @@ impl LatchedEngine {
             && damage::is_damage(error)
             && !notes.is_noted.swap(true, Ordering::Relaxed)
         {
-            tracing::error!(folder = notes.folder, %error, "the state is damaged: a start replaces it");
-            let note = || damage::note(&*notes.disk, &notes.folder, &error.to_string());
+            tracing::error!(directory = notes.directory, %error, "the state is damaged: a start replaces it");
+            let note = || damage::note(&*notes.disk, &notes.directory, &error.to_string());
             self.health.write("note that the state is damaged", note)?;
         }
         result
@@ -140,7 +140,7 @@ impl Disk for LatchedDisk {
             EngineKind::Log => None,
             EngineKind::State => Some(Notes {
                 disk: Arc::clone(&self.disk),
-                folder: path.to_owned(),
+                directory: path.to_owned(),
                 is_noted: AtomicBool::new(false),
             }),
         };

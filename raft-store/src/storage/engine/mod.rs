@@ -212,13 +212,13 @@ pub trait Disk: Send + Sync + 'static {
 }
 
 /// Writes a small file so that after a crash it holds either its old content or all of `bytes`.
-pub(crate) fn replace_file(disk: &dyn Disk, folder: &str, name: &str, bytes: &[u8]) -> io::Result<()> {
-    let path = join(folder, name);
+pub(crate) fn replace_file(disk: &dyn Disk, directory: &str, name: &str, bytes: &[u8]) -> io::Result<()> {
+    let path = join(directory, name);
     let fresh = format!("{path}.new");
     disk.write(&fresh, bytes)?;
     disk.sync_file(&fresh)?;
     disk.rename(&fresh, &path)?;
-    disk.sync_dir(folder)
+    disk.sync_dir(directory)
 }
 
 /// Reads a whole small file.
@@ -233,6 +233,6 @@ pub(crate) fn is_table_file(path: &str) -> bool {
 }
 
 /// The path of a name in a directory; the empty directory is the data directory itself.
-pub(crate) fn join(folder: &str, name: &str) -> String {
-    if folder.is_empty() { name.to_owned() } else { format!("{folder}/{name}") }
+pub(crate) fn join(directory: &str, name: &str) -> String {
+    if directory.is_empty() { name.to_owned() } else { format!("{directory}/{name}") }
 }

@@ -123,12 +123,12 @@ impl RocksDisk {
     /// Opens a closed engine without changing its files, to read each row at most once. It needs little
     /// memory, and leaves the blocks of the live engines in their cache.
     fn open_read_only(&self, path: &str) -> io::Result<DB> {
-        let folder = self.files.path(path);
+        let directory = self.files.path(path);
         // RocksDB would create a missing directory.
-        if !folder.try_exists()? {
+        if !directory.try_exists()? {
             return Err(io::ErrorKind::NotFound.into());
         }
-        if files::is_locked(&folder.join(LOCK))? {
+        if files::is_locked(&directory.join(LOCK))? {
             return Err(io::ErrorKind::ResourceBusy.into());
         }
         let mut blocks = BlockBasedOptions::default();
@@ -136,7 +136,7 @@ impl RocksDisk {
         let mut options = self.options(EngineKind::State);
         options.set_block_based_table_factory(&blocks);
         options.set_max_open_files(self.tables_max.unwrap_or(TABLES_READ_MAX).min(TABLES_READ_MAX));
-        DB::open_for_read_only(&options, folder, false).map_err(to_io)
+        DB::open_for_read_only(&options, directory, false).map_err(to_io)
     }
 }
 

@@ -177,10 +177,10 @@ impl VolatileDisk {
         for node in &mut tree.0 {
             match node {
                 Node::File(content) => content.lose(survivors),
-                Node::Folder(folder) => {
-                    folder.names.lose(survivors);
-                    folder.engine.take_if(|store| store.may_vanish);
-                    if let Some(store) = &mut folder.engine {
+                Node::Folder(directory) => {
+                    directory.names.lose(survivors);
+                    directory.engine.take_if(|store| store.may_vanish);
+                    if let Some(store) = &mut directory.engine {
                         store.rows.lose(survivors);
                         store.is_open = false;
                         store.waiting.clear();
@@ -301,9 +301,9 @@ impl Disk for VolatileDisk {
     fn open_engine(&self, path: &str, _kind: EngineKind) -> io::Result<Arc<dyn Engine>> {
         let mut tree = self.tree();
         tree.create_dir(path)?;
-        if tree.folder(path)?.engine.is_none() {
+        if tree.directory(path)?.engine.is_none() {
             let store = tree.checkpoint(path)?.unwrap_or_default();
-            tree.folder(path)?.engine = Some(store);
+            tree.directory(path)?.engine = Some(store);
         }
         if std::mem::replace(&mut tree.store(path)?.is_open, true) {
             return Err(io::ErrorKind::ResourceBusy.into());
@@ -318,7 +318,7 @@ impl Disk for VolatileDisk {
 
     fn open_closed(&self, path: &str) -> io::Result<Arc<dyn Engine>> {
         let mut tree = self.tree();
-        let used = tree.folder(path)?.engine.clone();
+        let used = tree.directory(path)?.engine.clone();
         let store = match used {
             Some(store) if store.is_open => return Err(io::ErrorKind::ResourceBusy.into()),
             Some(store) => store,
@@ -326,7 +326,7 @@ impl Disk for VolatileDisk {
         };
         // A copy on a disk of its own, so that changes are lost.
         let mut copy = Tree::default();
-        copy.folder("")?.engine = Some(store);
+        copy.directory("")?.engine = Some(store);
         Ok(Arc::new(VolatileEngine { disk: Self::holding(copy), path: String::new() }))
     }
 
@@ -335,7 +335,7 @@ impl Disk for VolatileDisk {
     }
 
     fn list(&self, path: &str) -> io::Result<Vec<String>> {
-        Ok(self.tree().folder(path)?.names.visible.keys().cloned().collect())
+        Ok(self.tree().directory(path)?.names.visible.keys().cloned().collect())
     }
 
     fn exists(&self, path: &str) -> io::Result<bool> {
@@ -368,20 +368,20 @@ impl Disk for VolatileDisk {
     }
 
     fn sync_dir(&self, path: &str) -> io::Result<()> {
-        self.tree().folder(path)?.names.sync_all();
+        self.tree().directory(path)?.names.sync_all();
         Ok(())
     }
 
     /// Renames only within one directory, because the store needs no more.
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let mut tree = self.tree();
-        let ((folder, from_name), (to_folder, to_name)) = (split(from), split(to));
-        if folder != to_folder {
+        let ((directory, from_name), (to_directory, to_name)) = (split(from), split(to));
+        if directory != to_directory {
             return Err(io::ErrorKind::CrossesDevices.into());
         }
         let inode = tree.find(from).ok_or(io::ErrorKind::NotFound)?;
         let naming = vec![(from_name.to_owned(), None), (to_name.to_owned(), Some(inode))];
-        tree.folder(folder)?.names.change(naming);
+        tree.directory(directory)?.names.change(naming);
         Ok(())
     }
 
@@ -403,7 +403,7 @@ impl Disk for VolatileDisk {
 impl Tree {
     fn find(&self, path: &str) -> Option<Inode> {
         path.split('/').filter(|name| !name.is_empty()).try_fold(ROOT, |inode, name| match &self.0[inode] {
-            Node::Folder(folder) => folder.names.visible.get(name).copied(),
+            Node::Folder(directory) => directory.names.visible.get(name).copied(),
             Node::File(_) => None,
         })
     }
@@ -411,17 +411,17 @@ impl Tree {
     fn files(&self, inode: Inode, path: &str) -> Vec<String> {
         match &self.0[inode] {
             Node::File(_) => vec![path.to_owned()],
-            Node::Folder(folder) => {
-                let names = folder.names.visible.iter();
+            Node::Folder(directory) => {
+                let names = directory.names.visible.iter();
                 names.flat_map(|(name, inode)| self.files(*inode, &join(path, name))).collect()
             }
         }
     }
 
-    fn folder(&mut self, path: &str) -> io::Result<&mut VolatileDirectory> {
+    fn directory(&mut self, path: &str) -> io::Result<&mut VolatileDirectory> {
         let inode = self.find(path).ok_or(io::ErrorKind::NotFound)?;
         match &mut self.0[inode] {
-            Node::Folder(folder) => Ok(folder),
+            Node::Folder(directory) => Ok(directory),
             Node::File(_) => Err(io::ErrorKind::NotADirectory.into()),
         }
     }
@@ -435,12 +435,12 @@ impl Tree {
     }
 
     fn store(&mut self, path: &str) -> io::Result<&mut Store> {
-        self.folder(path)?.engine.as_mut().ok_or_else(|| io::ErrorKind::NotFound.into())
+        self.directory(path)?.engine.as_mut().ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
     fn create_dir(&mut self, path: &str) -> io::Result<()> {
         match self.find(path) {
-            Some(_) => self.folder(path).map(drop),
+            Some(_) => self.directory(path).map(drop),
             None => self.link(path, Node::Folder(VolatileDirectory::default())),
         }
     }
@@ -460,13 +460,13 @@ impl Tree {
     }
 
     fn link(&mut self, path: &str, node: Node) -> io::Result<()> {
-        let (folder, name) = split(path);
+        let (directory, name) = split(path);
         // The limits of Linux file systems.
         if name.contains('\0') || name.len() > 255 {
             return Err(io::ErrorKind::InvalidFilename.into());
         }
         let inode = self.0.len();
-        self.folder(folder)?.names.change(vec![(name.to_owned(), Some(inode))]);
+        self.directory(directory)?.names.change(vec![(name.to_owned(), Some(inode))]);
         self.0.push(node);
         Ok(())
     }
@@ -477,22 +477,22 @@ impl Tree {
         if self.find(path).is_none() {
             return Ok(());
         }
-        for name in self.folder(path)?.names.visible.clone().into_keys() {
+        for name in self.directory(path)?.names.visible.clone().into_keys() {
             let inner = format!("{path}/{name}");
             if self.file(&inner).is_ok() {
-                self.folder(path)?.names.change(vec![(name, None)]);
+                self.directory(path)?.names.change(vec![(name, None)]);
             } else {
                 self.remove_dir_all(&inner)?;
             }
         }
         let (parent, name) = split(path);
-        self.folder(parent)?.names.change(vec![(name.to_owned(), None)]);
+        self.directory(parent)?.names.change(vec![(name.to_owned(), None)]);
         Ok(())
     }
 
     /// The closed engine in a directory, read from its file of rows.
     fn checkpoint(&mut self, path: &str) -> io::Result<Option<Store>> {
-        let is_named = self.folder(path)?.names.durable.contains_key(ROWS_FILE);
+        let is_named = self.directory(path)?.names.durable.contains_key(ROWS_FILE);
         let rows_path = format!("{path}/{ROWS_FILE}");
         if self.find(&rows_path).is_none() {
             return Ok(None);

@@ -8,7 +8,7 @@ use std::{
 use openraft::{RaftSnapshotBuilder, Snapshot};
 
 use super::{
-    DB, FOLDER, MANIFEST, Manifest, SnapshotHandle, Snapshots,
+    DB, DIRECTORY, MANIFEST, Manifest, SnapshotHandle, Snapshots,
     manifest::{self, SnapshotFile},
     sync_all,
 };
@@ -78,7 +78,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
 impl Snapshots {
     fn checkpoint(&self, generation: &Arc<Generation>) -> io::Result<Checkpoint> {
         let number = self.number();
-        let path = join(FOLDER, &format!("building-{number:06}"));
+        let path = join(DIRECTORY, &format!("building-{number:06}"));
         self.disk.create_dir(&path)?;
         generation.engine().checkpoint(&join(&path, DB))?;
         Ok(Checkpoint { path, number, generation: Arc::downgrade(generation) })

@@ -77,9 +77,9 @@ impl Manifest {
     }
 
     /// Checks that every file exists and has its length, without reading it.
-    pub(super) fn check_lengths(&self, disk: &dyn Disk, folder: &str) -> io::Result<()> {
+    pub(super) fn check_lengths(&self, disk: &dyn Disk, directory: &str) -> io::Result<()> {
         for file in &self.files {
-            let len = disk.file_len(&join(folder, &file.name))?;
+            let len = disk.file_len(&join(directory, &file.name))?;
             if len != file.len {
                 return Err(corrupt(format!(
                     "file {} of the snapshot has {len} bytes, not {}",
@@ -91,8 +91,8 @@ impl Manifest {
     }
 
     /// Checks that a directory holds exactly these files.
-    pub(crate) fn check_files(&self, disk: &dyn Disk, folder: &str) -> io::Result<()> {
-        let found = list_files(disk, folder, &[])?;
+    pub(crate) fn check_files(&self, disk: &dyn Disk, directory: &str) -> io::Result<()> {
+        let found = list_files(disk, directory, &[])?;
         if capstan_model::mutant!("snapshot-not-compared") || found == self.files {
             return Ok(());
         }
@@ -107,18 +107,18 @@ impl Manifest {
 /// sorted by name. Their table files are not read again, or each snapshot would read the whole state.
 pub(crate) fn list_files(
     disk: &dyn Disk,
-    folder: &str,
+    directory: &str,
     earlier: &[SnapshotFile],
 ) -> io::Result<Vec<SnapshotFile>> {
     let describe = |name: String| match earlier.binary_search_by(|file| file.name.cmp(&name)) {
         Ok(place) if is_table_file(&name) => Ok(earlier[place].clone()),
-        _ => measure(disk, folder, name),
+        _ => measure(disk, directory, name),
     };
-    disk.list(folder)?.into_iter().map(describe).collect()
+    disk.list(directory)?.into_iter().map(describe).collect()
 }
 
-fn measure(disk: &dyn Disk, folder: &str, name: String) -> io::Result<SnapshotFile> {
-    let path = join(folder, &name);
+fn measure(disk: &dyn Disk, directory: &str, name: String) -> io::Result<SnapshotFile> {
+    let path = join(directory, &name);
     let mut hasher = Xxh3::new();
     let mut len = 0;
     loop {
@@ -146,8 +146,8 @@ mod tests {
 
     #[test]
     fn only_the_hashes_of_known_table_files_are_reused() {
-        let folder = tempfile::tempdir().unwrap();
-        let disk = RocksDisk::open(folder.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let disk = RocksDisk::open(directory.path()).unwrap();
         let write_all =
             |names: &[&str], content| names.iter().for_each(|name| disk.write(name, content).unwrap());
         write_all(&["1.sst", "CURRENT"], b"old");

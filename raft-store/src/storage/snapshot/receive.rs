@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 
-use super::{DB, FOLDER, Manifest, SnapshotDir, SnapshotHandle, manifest::corrupt, sync_all};
+use super::{DB, DIRECTORY, Manifest, SnapshotDir, SnapshotHandle, manifest::corrupt, sync_all};
 use crate::{
     runtime,
     storage::engine::{Disk, join},
@@ -27,7 +27,7 @@ pub(crate) struct SnapshotReceiver {
 impl SnapshotReceiver {
     pub(super) fn new(disk: Arc<dyn Disk>, manifest: &Bytes, number: u64) -> io::Result<Self> {
         let manifest = Manifest::decode(manifest)?;
-        let path = join(FOLDER, &format!("receiving-{number:06}"));
+        let path = join(DIRECTORY, &format!("receiving-{number:06}"));
         let received = vec![0; manifest.files.len()];
         // From here on, a failure drops the receiver, which removes its files.
         let receiver = Self { disk, path, manifest, number, received, is_finished: false };
@@ -65,7 +65,7 @@ impl SnapshotReceiver {
         runtime::spawn_blocking(move || {
             self.manifest.check_files(&*self.disk, &join(&self.path, DB))?;
             sync_all(&*self.disk, &self.path, &self.manifest)?;
-            let path = join(FOLDER, &format!("received-{:06}", self.number));
+            let path = join(DIRECTORY, &format!("received-{:06}", self.number));
             self.disk.rename(&self.path, &path)?;
             self.is_finished = true;
             let snapshot = SnapshotDir::new(Arc::clone(&self.disk), path, self.manifest.clone(), self.number);

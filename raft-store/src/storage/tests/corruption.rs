@@ -118,8 +118,8 @@ pub(super) enum Outcome {
 }
 
 fn files(root: &Path) -> Vec<PathBuf> {
-    fn add(root: &Path, folder: &Path, found: &mut Vec<PathBuf>) {
-        for entry in std::fs::read_dir(folder).unwrap() {
+    fn add(root: &Path, directory: &Path, found: &mut Vec<PathBuf>) {
+        for entry in std::fs::read_dir(directory).unwrap() {
             let path = entry.unwrap().path();
             if path.is_dir() {
                 add(root, &path, found);

@@ -100,13 +100,13 @@ fn manifest() {
 
 #[test]
 fn identity() {
-    let folder = tempfile::TempDir::new().unwrap();
-    let disk = rocks(folder.path());
+    let directory = tempfile::TempDir::new().unwrap();
+    let disk = rocks(directory.path());
     let new = Identity { cluster: None, node: NODE, disk: DiskId(0xd15c), boot: 299 };
     let file = IdentityFile::new(disk.clone(), new);
     file.raise_boot().unwrap();
     file.set_cluster(ClusterId(0xc1)).unwrap();
-    let bytes = std::fs::read(folder.path().join("identity")).unwrap();
+    let bytes = std::fs::read(directory.path().join("identity")).unwrap();
     assert_eq!(hex(&bytes), "addf3f620001c10101dca203ac02");
     assert_eq!(
         identity_of(&*disk).unwrap(),

@@ -77,18 +77,18 @@ impl Directory {
     /// Another directory with the same content.
     pub(super) fn copy(&self) -> Self {
         let copy = Self::new();
-        copy_folder(self.path(), copy.path());
+        copy_directory(self.path(), copy.path());
         copy
     }
 }
 
-pub(super) fn copy_folder(from: &Path, to: &Path) {
+pub(super) fn copy_directory(from: &Path, to: &Path) {
     for entry in std::fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
         let target: PathBuf = to.join(entry.file_name());
         if entry.file_type().unwrap().is_dir() {
             std::fs::create_dir(&target).unwrap();
-            copy_folder(&entry.path(), &target);
+            copy_directory(&entry.path(), &target);
         } else {
             std::fs::copy(entry.path(), target).unwrap();
         }

@@ -27,8 +27,8 @@ pub(super) async fn purged() -> Directory {
     directory
 }
 
-fn names(directory: &Directory, folder: &str) -> Vec<PathBuf> {
-    let entries = fs::read_dir(directory.path().join(folder)).unwrap();
+fn names(directory: &Directory, dir: &str) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory.path().join(dir)).unwrap();
     entries.map(|entry| entry.unwrap().path()).collect()
 }
 

@@ -19,18 +19,18 @@ async fn receive_and_install(to: &mut OpenStorage, snapshot: &SnapshotHandle) ->
 }
 
 /// The names of the directories in a directory.
-fn folders(directory: &Directory, path: &str) -> Vec<String> {
+fn directories(directory: &Directory, path: &str) -> Vec<String> {
     let entries = std::fs::read_dir(directory.path().join(path)).unwrap().map(Result::unwrap);
-    let folders = entries.filter(|entry| entry.file_type().unwrap().is_dir());
-    let mut names: Vec<String> = folders.map(|entry| entry.file_name().into_string().unwrap()).collect();
+    let directories = entries.filter(|entry| entry.file_type().unwrap().is_dir());
+    let mut names: Vec<String> = directories.map(|entry| entry.file_name().into_string().unwrap()).collect();
     names.sort();
     names
 }
 
 /// Checks the conditions for every directory that was just opened.
 fn assert_tidy(directory: &Directory, opened: &OpenStorage) {
-    assert_eq!(folders(directory, "state").len(), 1, "one database");
-    let snapshots = folders(directory, "snapshots");
+    assert_eq!(directories(directory, "state").len(), 1, "one database");
+    let snapshots = directories(directory, "snapshots");
     assert!(snapshots.len() <= 2, "{snapshots:?}");
     assert!(snapshots.iter().all(|name| name.starts_with('0')), "only complete snapshots: {snapshots:?}");
     let (applied, last) = (opened.machine.applied(), opened.log.last());
@@ -178,7 +178,7 @@ async fn two_snapshots_are_kept_and_those_being_sent() {
     }
     sent.check().unwrap();
     let indexes = |directory: &Directory| -> Vec<u64> {
-        let names = folders(directory, "snapshots");
+        let names = directories(directory, "snapshots");
         names.iter().map(|name| name.split_once('-').unwrap().0.parse().unwrap()).collect()
     };
     assert_eq!(indexes(&directory), [2, 5, 6]);
@@ -197,10 +197,10 @@ async fn a_snapshot_that_is_not_installed_leaves_no_files() {
     let mut to = follower.open().await;
 
     let unfinished = to.store.receive_snapshot(&snapshot.manifest_bytes()).unwrap();
-    assert_eq!(folders(&follower, "snapshots").len(), 1);
+    assert_eq!(directories(&follower, "snapshots").len(), 1);
     drop(unfinished);
     let refused_by_raft = to.receive(&snapshot).await.unwrap();
-    assert_eq!(folders(&follower, "snapshots").len(), 1);
+    assert_eq!(directories(&follower, "snapshots").len(), 1);
     assert!(
         to.machine.get_current_snapshot().await.unwrap().is_none(),
         "it is not offered before it is installed"
@@ -215,7 +215,7 @@ async fn a_snapshot_that_is_not_installed_leaves_no_files() {
         damaged.chunk(file, 0, &bytes).unwrap();
     }
     assert!(damaged.finish().await.is_err(), "every hash is checked");
-    assert_eq!(folders(&follower, "snapshots"), [""; 0]);
+    assert_eq!(directories(&follower, "snapshots"), [""; 0]);
     to.commit(history(3)).await;
 }
 
@@ -253,9 +253,9 @@ async fn views_from_before_an_installation_stay_as_they_were() {
     let before = to.machine.view();
     receive_and_install(&mut to, &snapshot).await.unwrap();
     assert_eq!((before.index(), to.machine.view().index()), (4, 20));
-    assert_eq!(folders(&follower, "state").len(), 2, "the view keeps its database");
+    assert_eq!(directories(&follower, "state").len(), 2, "the view keeps its database");
     drop(before);
-    assert_eq!(folders(&follower, "state"), ["00000002"]);
+    assert_eq!(directories(&follower, "state"), ["00000002"]);
     to.log.purge(log_id(1, 20)).await.unwrap();
     to.commit(vec![put(1, 21)]).await;
     drop(to);

@@ -22,7 +22,7 @@ fn replace(part: &str, from: &Path, to: &Path) {
     if target.is_dir() {
         std::fs::remove_dir_all(&target).unwrap();
         std::fs::create_dir(&target).unwrap();
-        super::harness::copy_folder(&from.join(part), &target);
+        super::harness::copy_directory(&from.join(part), &target);
     } else {
         std::fs::copy(from.join(part), target).unwrap();
     }

@@ -8,12 +8,12 @@ use capstan_sim_tests::{corpus, report, run};
 pub(crate) struct Args {
     /// The directory with the plans; by default the one that comes with the simulator
     #[arg(long, value_name = "FOLDER")]
-    folder: Option<PathBuf>,
+    directory: Option<PathBuf>,
 }
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
-    let folder = args.folder.clone().unwrap_or_else(corpus::folder);
-    let plans = corpus::read(&folder)?;
+    let directory = args.directory.clone().unwrap_or_else(corpus::directory);
+    let plans = corpus::read(&directory)?;
     let mut failed = 0;
     for (path, plan) in &plans {
         let report = run::run(plan);

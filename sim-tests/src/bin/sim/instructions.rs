@@ -54,8 +54,8 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
         println!("{}", counted::run(work)?);
         return Ok(true);
     }
-    if let Some(folder) = &args.profiles {
-        fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
+    if let Some(directory) = &args.profiles {
+        fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))?;
     }
     let (program, profiles) =
         (env::current_exe().context("cannot find this program")?, args.profiles.as_deref());
@@ -101,7 +101,7 @@ fn is_above(now: u64, last: u64) -> bool {
 fn count(program: &Path, work: Work, profiles: Option<&Path>) -> anyhow::Result<Count> {
     let name = name(work);
     let mut profile = OsString::from("--callgrind-out-file=");
-    profile.push(profiles.map_or_else(|| PathBuf::from("/dev/null"), |folder| folder.join(&name)));
+    profile.push(profiles.map_or_else(|| PathBuf::from("/dev/null"), |directory| directory.join(&name)));
     let output = Command::new("valgrind")
         .args(["--tool=callgrind".into(), profile])
         .arg(program)

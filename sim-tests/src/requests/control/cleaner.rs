@@ -9,7 +9,7 @@ use http::{Method, Request};
 use crate::world::World;
 
 /// The pause between two looks.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The cleaner waits this long for a response.
 const PATIENCE: Duration = Duration::from_secs(3);
 
@@ -26,7 +26,7 @@ pub(crate) async fn clean(world: World) {
                 call(&world, Method::POST, format!("{request}/jobs/{}/approve", awaited.spec.id)).await;
             }
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -35,8 +35,8 @@ async fn call(world: &World, method: Method, path: String) {
     for through in world.serving() {
         let call = Request::builder().method(&method).uri(&path).body(Bytes::new());
         let call = call.expect("its parts are legal");
-        let answer = world.machines.net.http(through, call, PATIENCE).await;
-        if answer.is_ok_and(|answer| !answer.status().is_server_error()) {
+        let response = world.machines.net.http(through, call, PATIENCE).await;
+        if response.is_ok_and(|response| !response.status().is_server_error()) {
             return;
         }
     }

@@ -24,8 +24,8 @@ const DAYS: u64 = 20;
 
 /// Writes a backup of a cluster with `finished` finished requests to `file`. The cluster has the newest
 /// version, so that nodes can join it.
-pub(super) async fn make(folder: &Path, finished: u64, file: &Path) -> anyhow::Result<()> {
-    let scratch = Scratch::below(folder)?;
+pub(super) async fn make(directory: &Path, finished: u64, file: &Path) -> anyhow::Result<()> {
+    let scratch = Scratch::below(directory)?;
     let now = SystemClock.wall();
     // The last request ended a day ago, so the log time is not ahead of the clocks.
     let start = now.before(Duration::from_secs((DAYS + 1) * 24 * 3_600));

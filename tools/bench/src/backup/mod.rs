@@ -27,7 +27,7 @@ use crate::{
 };
 
 const WARM_UP: Duration = Duration::from_secs(2);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const MIB: f64 = 1_048_576.0;
 
 #[derive(Debug, Clone, clap::Args)]
@@ -133,7 +133,7 @@ async fn growth<T>(processes: &[u32], work: impl Future<Output = T>) -> anyhow::
     loop {
         let done = select! {
             done = &mut work => Some(done),
-            () = sleep(LOOK_EVERY) => None,
+            () = sleep(POLL_INTERVAL) => None,
         };
         most = resident()?.iter().zip(&before).map(|(now, before)| now - before).fold(most, f64::max);
         if let Some(done) = done {

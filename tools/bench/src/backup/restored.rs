@@ -76,9 +76,9 @@ impl Restored {
             args.base_port.checked_add(number + PEER_PORTS_AFTER).context("--base-port is too high")?;
         let peer = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let http = SocketAddr::from((Ipv4Addr::LOCALHOST, port - PEER_PORTS_AFTER));
-        let folder = self.scratch.path().join(format!("n{number}"));
+        let directory = self.scratch.path().join(format!("n{number}"));
         let mut server = Command::new(args.program()?);
-        server.args(["server", "--log-level", "warn", "--cell-enabled", "false", "--data"]).arg(&folder);
+        server.args(["server", "--log-level", "warn", "--cell-enabled", "false", "--data"]).arg(&directory);
         server.args(["--http-listen", &http.to_string(), "--peer-listen", &peer.to_string()]);
         let log = self.scratch.path().join(format!("n{number}.log"));
         self.nodes.push(Process::start(how(&mut server), &log)?);

@@ -20,9 +20,9 @@ use crate::{
 pub(super) const INSTANCES: u8 = 3;
 const WARM_UP: Duration = Duration::from_secs(1);
 /// The longest wait for an answer, because a query may get lost.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+const RESPONSE_MAX: Duration = Duration::from_secs(1);
 /// The longest answer over UDP, unless the query allows more.
-const ANSWER_BYTES_MAX: usize = 512;
+const RESPONSE_BYTES_MAX: usize = 512;
 const HEADER_BYTES: usize = 12;
 
 #[derive(Debug, Clone, clap::Args)]
@@ -53,14 +53,14 @@ struct Resolver {
     socket: UdpSocket,
     /// The number of the last query.
     id: u16,
-    answer: [u8; ANSWER_BYTES_MAX],
+    answer: [u8; RESPONSE_BYTES_MAX],
 }
 
 impl Resolver {
     async fn connect(server: SocketAddr) -> anyhow::Result<Self> {
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         socket.connect(server).await?;
-        Ok(Self { socket, id: 0, answer: [0; ANSWER_BYTES_MAX] })
+        Ok(Self { socket, id: 0, answer: [0; RESPONSE_BYTES_MAX] })
     }
 
     /// Waits for the answer to the last query, and skips late answers to earlier queries.
@@ -78,8 +78,8 @@ impl Caller for Resolver {
     async fn call(&mut self) -> anyhow::Result<()> {
         self.id = self.id.wrapping_add(1);
         self.socket.send(&query(self.id)).await?;
-        let answer = timeout(ANSWER_MAX, self.answer()).await.context("no answer to a DNS query")??;
-        check(answer)
+        let response = timeout(RESPONSE_MAX, self.answer()).await.context("no answer to a DNS query")??;
+        check(response)
     }
 }
 
@@ -98,8 +98,8 @@ fn query(id: u16) -> Vec<u8> {
 }
 
 /// Checks the flags and the number of records. The answer has at least a header.
-fn check(answer: &[u8]) -> anyhow::Result<()> {
-    let (flags, records) = ([answer[2], answer[3]], u16::from_be_bytes([answer[6], answer[7]]));
+fn check(response: &[u8]) -> anyhow::Result<()> {
+    let (flags, records) = ([response[2], response[3]], u16::from_be_bytes([response[6], response[7]]));
     let (is_cut, code) = (flags[0] & 2 != 0, flags[1] & 15);
     ensure!(
         !is_cut && code == 0 && records == u16::from(INSTANCES),

@@ -80,13 +80,13 @@ pub(crate) async fn run(args: &EndpointsArgs) -> anyhow::Result<()> {
     }
     manifest.own.instances = Some(dns::INSTANCES.into());
     web::run(&client, &manifest).await?;
-    let (answers, load) = dns::measure(&cluster, &args.dns).await?;
-    rows.push(Row { load: Some(load), ..Row::of("DNS query → answer", &answers.latency_us, "20000/s") });
+    let (responses, load) = dns::measure(&cluster, &args.dns).await?;
+    rows.push(Row { load: Some(load), ..Row::of("DNS query → answer", &responses.latency_us, "20000/s") });
     cluster.check()?;
     print(&rows);
     write_json(args.json.as_deref(), &rows)?;
-    answers.print_errors("DNS queries");
-    ensure_none(&[("DNS queries without the right answer", answers.errors)])
+    responses.print_errors("DNS queries");
+    ensure_none(&[("DNS queries without the right answer", responses.errors)])
 }
 
 impl Row {

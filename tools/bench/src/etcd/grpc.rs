@@ -51,8 +51,8 @@ impl Grpc {
 
     /// Makes one unary call and returns the number of bytes in the response.
     async fn call(&self, uri: &Uri, message: Bytes) -> anyhow::Result<usize> {
-        let answer = tokio::time::timeout(TIMEOUT, self.exchange(uri, message)).await;
-        answer.context("no answer in time").flatten().with_context(|| uri.to_string())
+        let response = tokio::time::timeout(TIMEOUT, self.exchange(uri, message)).await;
+        response.context("no answer in time").flatten().with_context(|| uri.to_string())
     }
 
     async fn exchange(&self, uri: &Uri, message: Bytes) -> anyhow::Result<usize> {
@@ -63,9 +63,9 @@ impl Grpc {
             .header(header::CONTENT_TYPE, "application/grpc")
             .header(header::TE, "trailers")
             .body(())?;
-        let (answer, mut sending) = connection.send_request(request, false)?;
+        let (response, mut sending) = connection.send_request(request, false)?;
         sending.send_data(message, true)?;
-        let (head, mut body) = answer.await?.into_parts();
+        let (head, mut body) = response.await?.into_parts();
         let mut bytes = 0;
         while let Some(chunk) = body.data().await {
             let chunk = chunk?;

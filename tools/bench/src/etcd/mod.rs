@@ -171,18 +171,18 @@ impl JsonClient {
 
     async fn put(&mut self, key: &str, value: &[u8]) -> anyhow::Result<()> {
         let body = json!({ "key": BASE64_STANDARD.encode(key), "value": BASE64_STANDARD.encode(value) });
-        let answer = self.0.succeed(Method::POST, "/v3/kv/put", body.to_string().into()).await;
-        answer.map(drop).context("etcd put")
+        let response = self.0.succeed(Method::POST, "/v3/kv/put", body.to_string().into()).await;
+        response.map(drop).context("etcd put")
     }
 
     /// A linearizable read, which is etcd's default.
     async fn get(&mut self, key: &str) -> anyhow::Result<()> {
         let body = Bytes::from(json!({ "key": BASE64_STANDARD.encode(key) }).to_string());
-        let answer = self.0.succeed(Method::POST, "/v3/kv/range", body).await.context("etcd range")?;
+        let response = self.0.succeed(Method::POST, "/v3/kv/range", body).await.context("etcd range")?;
         ensure!(
-            answer.len() > workload::VALUE_BYTES,
+            response.len() > workload::VALUE_BYTES,
             "the key is missing: {}",
-            String::from_utf8_lossy(&answer)
+            String::from_utf8_lossy(&response)
         );
         Ok(())
     }

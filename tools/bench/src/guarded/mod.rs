@@ -182,8 +182,8 @@ fn config(id: u16, http: SocketAddr, data: &Path, (first, last): (u16, u16), roo
 async fn wait_for_version(address: SocketAddr) -> anyhow::Result<()> {
     let (mut http, begun) = (HttpClient::new(address), Instant::now());
     loop {
-        let answer = http.succeed(Method::GET, "/cluster/v1/status", Bytes::new()).await?;
-        let status: ClusterStatus = serde_json::from_slice(&answer)?;
+        let response = http.succeed(Method::GET, "/cluster/v1/status", Bytes::new()).await?;
+        let status: ClusterStatus = serde_json::from_slice(&response)?;
         if status.version >= Some(versions::UPDATES) {
             return Ok(());
         }

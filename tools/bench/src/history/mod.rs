@@ -107,8 +107,8 @@ struct Report {
 }
 
 pub(crate) async fn run(args: &HistoryArgs) -> anyhow::Result<()> {
-    if let Some(folder) = &args.started_with {
-        return start_and_print(folder).await;
+    if let Some(directory) = &args.started_with {
+        return start_and_print(directory).await;
     }
     let last = *args.at.last().context("--at needs a number of requests")?;
     ensure!(args.at.is_sorted() && args.rounds > 0, "--at must be in ascending order, and --rounds positive");
@@ -147,11 +147,11 @@ const MIB: f64 = 1024.0 * 1024.0;
 
 /// Starts the store as soon as its previous incarnation has released the files. Returns the time of the start
 /// without the wait.
-async fn start(folder: &Path, clock: Arc<dyn Clock>) -> anyhow::Result<(Store, Duration)> {
+async fn start(directory: &Path, clock: Arc<dyn Clock>) -> anyhow::Result<(Store, Duration)> {
     let first = Instant::now();
     loop {
         let begun = Instant::now();
-        let error = match stores::start_on(folder, 1, clock.clone()).await {
+        let error = match stores::start_on(directory, 1, clock.clone()).await {
             Ok(mut stores) => {
                 return Ok((stores.pop().context("one store was started")?, begun.elapsed()));
             }
@@ -167,9 +167,9 @@ async fn start(folder: &Path, clock: Arc<dyn Clock>) -> anyhow::Result<(Store, D
 }
 
 /// Starts another process with the data in a directory, because this process has memory in use already.
-async fn start_elsewhere(folder: &Path) -> anyhow::Result<Started> {
+async fn start_elsewhere(directory: &Path) -> anyhow::Result<Started> {
     let mut command = Command::new(env::current_exe()?);
-    command.args(["history", "--started-with"]).arg(folder);
+    command.args(["history", "--started-with"]).arg(directory);
     let output = task::spawn_blocking(move || command.output()).await??;
     let errors = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "the process that measures a start failed: {errors}");
@@ -177,8 +177,8 @@ async fn start_elsewhere(folder: &Path) -> anyhow::Result<Started> {
 }
 
 /// The part of [`start_elsewhere`] in the other process. Prints [`Started`] as JSON.
-async fn start_and_print(folder: &Path) -> anyhow::Result<()> {
-    let (store, took) = start(folder, Arc::new(SystemClock)).await?;
+async fn start_and_print(directory: &Path) -> anyhow::Result<()> {
+    let (store, took) = start(directory, Arc::new(SystemClock)).await?;
     let api = local_api::new(&store.handle);
     for path in ["/api/v1/requests?limit=10", "/api/v1/requests?state=FAIL&limit=1000"] {
         local_api::call(&api, Request::get(path).body(Bytes::new())?).await?;
@@ -195,9 +195,9 @@ async fn measure(api: &Api, dataset: &Dataset, query: &Query, rounds: u32) -> an
     for round in 0..rounds {
         let path = (query.path)(dataset, round);
         let begun = Instant::now();
-        let answer = local_api::call(api, Request::get(&path).body(Bytes::new())?).await.context(path)?;
+        let response = local_api::call(api, Request::get(&path).body(Bytes::new())?).await.context(path)?;
         took.record(u64::try_from(begun.elapsed().as_micros())?)?;
-        let found: Vec<serde_json::Value> = serde_json::from_slice(answer.body())?;
+        let found: Vec<serde_json::Value> = serde_json::from_slice(response.body())?;
         ensure!(query.finds.contains(&found.len()), "the list has {} requests", found.len());
     }
     let at = |quantile| took.value_at_quantile(quantile) as f64 / 1e3;
@@ -205,17 +205,18 @@ async fn measure(api: &Api, dataset: &Dataset, query: &Query, rounds: u32) -> an
 }
 
 /// The bytes of all files below a directory. A file with several names counts once.
-fn size(folder: &Path) -> anyhow::Result<u64> {
+fn size(directory: &Path) -> anyhow::Result<u64> {
     use std::os::unix::fs::MetadataExt;
 
-    let (mut folders, mut seen, mut bytes) = (vec![folder.to_owned()], std::collections::BTreeSet::new(), 0);
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder)? {
+    let (mut directories, mut seen, mut bytes) =
+        (vec![directory.to_owned()], std::collections::BTreeSet::new(), 0);
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(directory)? {
             let entry = entry?;
             // RocksDB deletes files in the background, so an entry may be gone.
             let Ok(metadata) = entry.metadata() else { continue };
             if metadata.is_dir() {
-                folders.push(entry.path());
+                directories.push(entry.path());
             } else if seen.insert(metadata.ino()) {
                 bytes += metadata.len();
             }

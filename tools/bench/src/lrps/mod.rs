@@ -76,11 +76,11 @@ pub(crate) async fn run(args: &LrpsArgs) -> anyhow::Result<()> {
     write_json(args.json.as_deref(), &rows)
 }
 
-/// An LRP without a monitor. Each instance writes its process id to a file in `folder`, named after its
+/// An LRP without a monitor. Each instance writes its process id to a file in `directory`, named after its
 /// instance guid.
-fn desired(guid: &str, instances: usize, folder: &str) -> Bytes {
+fn desired(guid: &str, instances: usize, directory: &str) -> Bytes {
     let user = if geteuid().is_root() { "root" } else { "anybody" };
-    let text = format!("echo $$ > {folder}/$CF_INSTANCE_GUID; exec sleep 100000");
+    let text = format!("echo $$ > {directory}/$CF_INSTANCE_GUID; exec sleep 100000");
     let body: Value = json!({
         "process_guid": guid,
         "domain": "bench",

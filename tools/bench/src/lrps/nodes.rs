@@ -40,12 +40,12 @@ pub(crate) async fn measure(args: &LrpsArgs, victim: Victim) -> anyhow::Result<H
 
 async fn round(args: &LrpsArgs, victim: Victim, measured: &mut Histogram<u64>) -> anyhow::Result<()> {
     let pids = Scratch::below(&args.cluster.data)?;
-    let folder = pids.path().to_str().context("the name of the data folder is not UTF-8")?;
+    let directory = pids.path().to_str().context("the name of the data folder is not UTF-8")?;
     let mut cluster = Cluster::start_without_restart(&args.cluster).await?;
     let wanted = args.instances * cluster.addresses.len();
     let mut http = HttpClient::json(cluster.addresses[0]);
     let mut follower = Follower::start(&cluster.addresses).await?;
-    http.succeed(Method::POST, "/v1/desired_lrps", desired(GUID, wanted, folder)).await?;
+    http.succeed(Method::POST, "/v1/desired_lrps", desired(GUID, wanted, directory)).await?;
     for _ in 0..wanted {
         follower.running().await?;
     }

@@ -24,7 +24,7 @@ const POLL_EVERY: Duration = Duration::from_millis(5);
 /// Returns the times from each POST until the instance runs, and from each kill until the next instance runs.
 pub(crate) async fn measure(args: &LrpsArgs) -> anyhow::Result<(Histogram<u64>, Histogram<u64>)> {
     let pids = Scratch::below(&args.cluster.data)?;
-    let folder = pids.path().to_str().context("the name of the data folder is not UTF-8")?;
+    let directory = pids.path().to_str().context("the name of the data folder is not UTF-8")?;
     let mut cluster = Cluster::start(&args.cluster).await?;
     let mut follower = Follower::start(&cluster.addresses).await?;
     let mut nodes: Vec<_> = cluster.addresses.iter().map(|address| HttpClient::json(*address)).collect();
@@ -34,7 +34,7 @@ pub(crate) async fn measure(args: &LrpsArgs) -> anyhow::Result<(Histogram<u64>, 
     for number in 0..args.starts {
         let guid = format!("lrp-{number}");
         let begun = Instant::now();
-        nodes[number % count].succeed(Method::POST, "/v1/desired_lrps", desired(&guid, 1, folder)).await?;
+        nodes[number % count].succeed(Method::POST, "/v1/desired_lrps", desired(&guid, 1, directory)).await?;
         running.push(wait_until_running(&mut follower, &guid).await?);
         record(&mut starts, begun.elapsed());
     }
@@ -60,8 +60,8 @@ async fn wait_until_running(follower: &mut Follower, guid: &str) -> anyhow::Resu
 }
 
 /// Waits until the process of the instance has written its id.
-async fn pid_of(folder: &Path, instance: &ActualLrp) -> anyhow::Result<Pid> {
-    let (path, begun) = (folder.join(&instance.instance_guid), Instant::now());
+async fn pid_of(directory: &Path, instance: &ActualLrp) -> anyhow::Result<Pid> {
+    let (path, begun) = (directory.join(&instance.instance_guid), Instant::now());
     loop {
         let text = fs::read_to_string(&path).unwrap_or_default();
         if let Some(pid) = text.strip_suffix('\n') {

@@ -16,8 +16,8 @@ use anyhow::Context;
 pub(super) struct Mark(File);
 
 impl Mark {
-    pub(super) fn leave(folder: &Path, index: u32) -> io::Result<Self> {
-        File::create(folder.join(format!("{index}-{}", process::id()))).map(Self)
+    pub(super) fn leave(directory: &Path, index: u32) -> io::Result<Self> {
+        File::create(directory.join(format!("{index}-{}", process::id()))).map(Self)
     }
 
     pub(super) fn note_crash(&self) -> io::Result<()> {
@@ -29,9 +29,9 @@ impl Mark {
 pub(crate) struct Starts(BTreeMap<u32, Vec<SystemTime>>);
 
 impl Starts {
-    pub(crate) fn read(folder: &Path) -> anyhow::Result<Self> {
+    pub(crate) fn read(directory: &Path) -> anyhow::Result<Self> {
         let mut starts: BTreeMap<u32, Vec<SystemTime>> = BTreeMap::new();
-        for entry in fs::read_dir(folder)? {
+        for entry in fs::read_dir(directory)? {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
             let (index, _) = name.split_once('-').context("a mark has no index in its name")?;
@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn the_third_crash_of_one_index_counts() {
-        let folder = Scratch::below(&std::env::temp_dir()).unwrap();
+        let directory = Scratch::below(&std::env::temp_dir()).unwrap();
         let second = |seconds| SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
         // The names of the marks, and the times of their crashes.
         for (name, crash) in [
@@ -75,13 +75,13 @@ mod tests {
             ("0-14", None),
             ("7-15", None),
         ] {
-            let file = File::create(folder.path().join(name)).unwrap();
+            let file = File::create(directory.path().join(name)).unwrap();
             if let Some(crash) = crash {
                 Mark(file.try_clone().unwrap()).note_crash().unwrap();
                 file.set_modified(second(crash)).unwrap();
             }
         }
-        let starts = Starts::read(folder.path()).unwrap();
+        let starts = Starts::read(directory.path()).unwrap();
         assert_eq!((starts.indexes(), starts.third_crash()), (3, Some(second(9))));
     }
 }

@@ -28,14 +28,14 @@ pub(crate) struct Faults {
 /// Compares the output of instances, by index, with the lines that they have written.
 pub(crate) async fn check(client: &Client, instances: &BTreeMap<u32, Answer>) -> anyhow::Result<Faults> {
     let mut all = Faults::default();
-    for (index, answer) in instances {
+    for (index, response) in instances {
         let begun = Instant::now();
         let mut recorded = read(client, *index).await?;
-        while recorded.last().is_none_or(|last| *last < answer.lines) && begun.elapsed() < RECORDED_WITHIN {
+        while recorded.last().is_none_or(|last| *last < response.lines) && begun.elapsed() < RECORDED_WITHIN {
             sleep(POLL_EVERY).await;
             recorded = read(client, *index).await?;
         }
-        let faults = Faults::of(&recorded, answer.lines);
+        let faults = Faults::of(&recorded, response.lines);
         all.lost += faults.lost;
         all.doubled += faults.doubled;
     }

@@ -112,8 +112,8 @@ async fn serve(mut caller: TcpStream, status: StatusCode, lines: Arc<AtomicU64>)
             }
         };
         received.advance(call.bytes);
-        let answer = Answer { pid: process::id(), lines: lines.load(Ordering::Relaxed) };
-        let body = serde_json::to_string(&answer)?;
+        let response = Answer { pid: process::id(), lines: lines.load(Ordering::Relaxed) };
+        let body = serde_json::to_string(&response)?;
         let end = if call.is_last { "Connection: close\r\n" } else { "" };
         let text = format!("HTTP/1.1 {status}\r\n{end}Content-Length: {}\r\n\r\n{body}", body.len());
         caller.write_all(text.as_bytes()).await?;

@@ -172,7 +172,7 @@ fn instance_spec(process: InstanceProcess) -> InstanceSpec {
         program: "sh".to_owned(),
         args: vec!["-c".to_owned(), "true".to_owned()],
         env: vec![("A".to_owned(), "b".to_owned())],
-        folder: "/data/instances/7".into(),
+        home: "/data/instances/7".into(),
         directory: Some("app".into()),
         user: Some("vcap".to_owned()),
         open_files: Some(100),
@@ -186,7 +186,7 @@ fn instance_spec(process: InstanceProcess) -> InstanceSpec {
 }
 
 fn destination() -> Destination {
-    Destination { folder: "/data/output/app/0".into(), source: "APP".to_owned(), version: Some(2) }
+    Destination { directory: "/data/output/app/0".into(), source: "APP".to_owned(), version: Some(2) }
 }
 
 /// An input with a stream of messages.

@@ -28,10 +28,10 @@ fn run(input: &[u8]) -> Verdict {
         for call in input.split(|byte| *byte == END).take(CALLS_MAX) {
             let Some(call) = parse(call, newest.as_deref()) else { continue };
             let method_and_uri = format!("{} {}", call.method(), call.uri());
-            let answer = whole(node.api.open(call).await).await;
-            check(&method_and_uri, &answer);
-            understood |= answer.status().is_success();
-            newest = created(&answer).or(newest);
+            let response = whole(node.api.open(call).await).await;
+            check(&method_and_uri, &response);
+            understood |= response.status().is_success();
+            newest = created(&response).or(newest);
         }
         Verdict::of(understood)
     })
@@ -57,29 +57,29 @@ fn parse(call: &[u8], newest: Option<&str>) -> Option<Request<Bytes>> {
 }
 
 /// Reads the body, except that of a stream, which has no end.
-async fn whole(answer: Response<ResponseBody>) -> Response<Bytes> {
-    let (parts, mut body) = answer.into_parts();
+async fn whole(response: Response<ResponseBody>) -> Response<Bytes> {
+    let (parts, mut body) = response.into_parts();
     let piece = if body.is_whole() { body.next().await } else { None };
     let bytes = piece.transpose().expect("a whole body has no errors").unwrap_or_default();
     Response::from_parts(parts, bytes)
 }
 
 /// The only server error allowed is 503 with `Retry-After`.
-fn check(call: &str, answer: &Response<Bytes>) {
-    let status = answer.status();
+fn check(call: &str, response: &Response<Bytes>) {
+    let status = response.status();
     if status.is_server_error() {
         let is_temporary =
-            status == StatusCode::SERVICE_UNAVAILABLE && answer.headers().contains_key(RETRY_AFTER);
-        assert!(is_temporary, "{call}: {status}: {:?}", answer.body());
+            status == StatusCode::SERVICE_UNAVAILABLE && response.headers().contains_key(RETRY_AFTER);
+        assert!(is_temporary, "{call}: {status}: {:?}", response.body());
     }
     if !status.is_success() && !call.starts_with("HEAD ") {
-        assert!(!answer.body().is_empty(), "{call}: {status} without a body");
+        assert!(!response.body().is_empty(), "{call}: {status} without a body");
     }
 }
 
 /// The id of the request that the call has created.
-fn created(answer: &Response<Bytes>) -> Option<String> {
-    let location = answer.headers().get(http::header::LOCATION)?.to_str().ok()?;
+fn created(response: &Response<Bytes>) -> Option<String> {
+    let location = response.headers().get(http::header::LOCATION)?.to_str().ok()?;
     location.rsplit('/').next().map(str::to_owned)
 }
 

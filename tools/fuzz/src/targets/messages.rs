@@ -47,11 +47,11 @@ pub(crate) fn all() -> Vec<(&'static str, PeerMessage)> {
     let calls = requests()
         .into_iter()
         .map(|(name, request)| (name, Message::Call { id: 300, deadline_ms: 1_000, request }));
-    let answers = replies().into_iter().map(|(name, reply)| (name, Message::Reply { id: 300, reply }));
+    let responses = replies().into_iter().map(|(name, reply)| (name, Message::Reply { id: 300, reply }));
     messages
         .into_iter()
         .chain(calls)
-        .chain(answers)
+        .chain(responses)
         .map(|(name, message)| (name, PeerMessage::V1(message)))
         .collect()
 }

@@ -112,11 +112,11 @@ async fn shake_hands(dialled: bool, secured: Option<&TlsFacts>, stream: &[u8]) -
             Caller::NewMember(node) => assert!(node == NEW && secured.is_some()),
         })
     };
-    let mut answers = Frames::default();
+    let mut responses = Frames::default();
     let mut sent = join(&sent[..], empty());
     match &admitted {
         Ok(()) => {
-            let first = answers.receive(&mut sent).await.expect("an admitted node has received an answer");
+            let first = responses.receive(&mut sent).await.expect("an admitted node has received an answer");
             let PeerMessage::V1(first) = first;
             match secured {
                 None => assert!(matches!(first, Message::Hello(_))),

@@ -79,12 +79,12 @@ pub(super) fn builder(
         job_id(next - 1)
     };
     let mut builder = Builder::new(Arc::clone(specs), &sequence.name, args, draw).with_outline();
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     loop {
-        match builder.step(std::mem::take(&mut answers)) {
+        match builder.step(std::mem::take(&mut responses)) {
             BuildProgress::Done(built) => return Ok(*built),
             BuildProgress::Refused(error) => return Err(error),
-            BuildProgress::Need(calls) => answers.extend(order(calls).into_iter().map(created)),
+            BuildProgress::Need(calls) => responses.extend(order(calls).into_iter().map(created)),
         }
     }
 }

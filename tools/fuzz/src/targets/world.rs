@@ -396,12 +396,12 @@ fn create(number: u8, request_type: &str) -> Arc<CreateRequest> {
         format!("{:04}", next - 1).parse::<JobId>().expect("four digits")
     };
     let mut builder = Builder::new(specs, request_type, &args, draw);
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     loop {
-        match builder.step(std::mem::take(&mut answers)) {
+        match builder.step(std::mem::take(&mut responses)) {
             BuildProgress::Done(built) => return Arc::new(built.into_request(request(number), "Ann".into())),
             BuildProgress::Refused(error) => panic!("cannot build a request of the scenario: {error}"),
-            BuildProgress::Need(calls) => answers.extend(
+            BuildProgress::Need(calls) => responses.extend(
                 calls
                     .into_iter()
                     .map(|call| CreateResponse { job: call.job, result: Ok(CreateOutput::default()) }),

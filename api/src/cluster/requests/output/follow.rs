@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::wanted::JobOutputQuery;
 use crate::{
-    context::streams::{HEARTBEAT, LOOK_EVERY, OpenStream},
+    context::streams::{HEARTBEAT, OpenStream, POLL_INTERVAL},
     http::response::{Pieces, StreamError},
     ops::job_output::reader::{PollOutcome, TryReader},
 };
@@ -70,7 +70,7 @@ impl Follower {
                 self.is_over = true;
             }
             PollOutcome::Open | PollOutcome::Silent | PollOutcome::Outdated { .. } => {
-                self.look_at = begun + LOOK_EVERY;
+                self.look_at = begun + POLL_INTERVAL;
             }
             PollOutcome::Ended if self.wanted.try_no.is_none() => self.reader.go_to_next_try(),
             PollOutcome::Ended | PollOutcome::Never => self.is_over = true,

@@ -134,9 +134,9 @@ async fn explain_prints_a_sentence_for_each_instance() {
     let usage = json!({"memory_bytes": 41 << 20, "cpu_ms": 12_300});
     let crashed = with(record(2, "CRASHED", None), "crash_count", json!(3));
     let crashed = with(crashed, "crash_reason", json!("Exited with status 1"));
-    let verdict = |cell: &str, zone: &str, in_zone: u32, answer: &str, score: Option<u64>| {
-        json!({"cell_id": cell, "zone": zone, "zone_instances": in_zone, "instances": in_zone, "verdict": answer,
-            "score": score, "lacks": if answer == "full" { json!(["memory"]) } else { json!([]) },
+    let verdict = |cell: &str, zone: &str, in_zone: u32, response: &str, score: Option<u64>| {
+        json!({"cell_id": cell, "zone": zone, "zone_instances": in_zone, "instances": in_zone, "verdict": response,
+            "score": score, "lacks": if response == "full" { json!(["memory"]) } else { json!([]) },
             "own_network": zone == "z1", "unlimited": [{"limit": "memory", "reason": format!("no group in {zone}")}]})
     };
     let body = json!({

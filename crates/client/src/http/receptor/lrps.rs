@@ -103,8 +103,8 @@ impl Client {
 }
 
 /// The members of a manifest that the cells do not enforce.
-pub(in crate::http) fn not_enforced(answer: &HttpResponse) -> Vec<String> {
-    let names = answer.header(&NOT_ENFORCED).unwrap_or_default();
+pub(in crate::http) fn not_enforced(response: &HttpResponse) -> Vec<String> {
+    let names = response.header(&NOT_ENFORCED).unwrap_or_default();
     names.split(", ").filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
 

@@ -103,7 +103,7 @@ where
     /// Calls the command's handler, and applies the events that it returns, with their consequences.
     pub(super) fn execute(&mut self, author: Option<&Author>, command: &Command) -> Reply {
         let at = self.state.log_time;
-        let (answer, events) = (self.decide)(self.state, at, command)?;
+        let (response, events) = (self.decide)(self.state, at, command)?;
         budget::admit(self.state, self.state.usage + self.sink.usage(), command, &events)?;
         // A removal frees the name of its machine.
         let names = self.state.names_to_store();
@@ -117,7 +117,7 @@ where
         } else if let Command::Auth(AuthCommand::RecordDenial(denial)) = command {
             self.state.auth.record_denial(at, denial, &mut self.sink);
         } else if let Command::Trigger(TriggerCommand::Fire(fire)) = command
-            && answer != CommandOutput::Done
+            && response != CommandOutput::Done
         {
             let author = Author {
                 name: format!("trigger {}", fire.trigger).into(),
@@ -127,7 +127,7 @@ where
             };
             self.state.auth.record(at, &author, command, &names, &mut self.sink);
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Applies events with their consequences.

@@ -105,12 +105,12 @@ fn decide(state: &State, at: Timestamp, command: &Command) -> Decision {
         Command::Task(command) => task::handle(state, at, command)
             .map(|events| (CommandOutput::Done, events.into_iter().map(Event::Task).collect())),
         Command::Lrp(command) => lrp::handle(state, at, command).map(|events| {
-            let answer = lrp::answer(state, command, &events);
+            let response = lrp::answer(state, command, &events);
             let tasks = lrp::restart::adopted_tasks(state, command).into_iter().map(Event::Task);
-            (answer, of_lrps(events).into_iter().chain(tasks).collect())
+            (response, of_lrps(events).into_iter().chain(tasks).collect())
         }),
         Command::Auth(command) => auth::handle(state, at, command)
-            .map(|(answer, events)| (answer, events.into_iter().map(Event::Auth).collect())),
+            .map(|(response, events)| (response, events.into_iter().map(Event::Auth).collect())),
         Command::Members(command) => members::handle(state, at, command),
         Command::Workers(command) => workers::handle(state, at, command),
         Command::PlaceParts(placements) => Ok(of_workflow((
@@ -154,9 +154,9 @@ fn done(events: Result<Vec<Event>, Rejection>) -> Decision {
 }
 
 fn of_workflow(
-    (answer, events): (CommandOutput, Vec<requests::event::WorkflowEvent>),
+    (response, events): (CommandOutput, Vec<requests::event::WorkflowEvent>),
 ) -> (CommandOutput, Vec<Event>) {
-    (answer, events.into_iter().map(Event::Workflow).collect())
+    (response, events.into_iter().map(Event::Workflow).collect())
 }
 
 fn of_lrps(events: Vec<lrp::event::LrpEvent>) -> Vec<Event> {

@@ -59,14 +59,14 @@ fn with_session() -> State {
 /// The real dispatch table, plus a bug for variables whose name says where it panics.
 fn buggy(state: &State, at: Timestamp, command: &Command) -> Decision {
     let Command::PutVariable { name, .. } = command else { return decide(state, at, command) };
-    let (answer, mut events) = decide(state, at, command)?;
+    let (response, mut events) = decide(state, at, command)?;
     match name.as_str() {
         "bug.deciding" => panic!("the handler broke on {name}"),
         // Evolve panics after half of the command's changes.
         "bug.evolving" => events.push(Event::VariableDeleted { name: "missing".parse().unwrap() }),
         _ => {}
     }
-    Ok((answer, events))
+    Ok((response, events))
 }
 
 #[test]

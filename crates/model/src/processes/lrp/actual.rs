@@ -146,7 +146,8 @@ pub struct NetInfo {
     pub ports: Vec<PortMapping>,
     /// Only for the member of a [network](super::network). No reader may see it.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
-    pub door: Option<TunnelPort>,
+    #[serde(rename = "door")]
+    pub tunnel_port: Option<TunnelPort>,
     /// The instance has exited with 0, and its [policy](super::definition::RestartPolicy) wants no restart. It
     /// has no process, ports or door. Its record stays until it is stopped or loses its cell.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
@@ -157,13 +158,14 @@ pub struct NetInfo {
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TunnelPort {
     pub port: u16,
-    pub ticket: [u8; 16],
+    #[serde(rename = "ticket")]
+    pub token: [u8; 16],
 }
 
 /// Keeps the ticket out of logs.
 impl std::fmt::Debug for TunnelPort {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Door").field("port", &self.port).finish_non_exhaustive()
+        f.debug_struct("TunnelPort").field("port", &self.port).finish_non_exhaustive()
     }
 }
 

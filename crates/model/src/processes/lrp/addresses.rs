@@ -25,7 +25,8 @@ use crate::{
 pub struct Attach {
     /// The address of the cell.
     pub cell: Arc<str>,
-    pub door: TunnelPort,
+    #[serde(rename = "door")]
+    pub tunnel_port: TunnelPort,
     /// The IPv4 addresses to choose from. Only private ones count, because each hides a host from other members.
     pub pool: Range<u32>,
 }
@@ -35,7 +36,8 @@ pub struct Attach {
 pub struct Attachment {
     /// The address of its cell.
     pub cell: Arc<str>,
-    pub door: TunnelPort,
+    #[serde(rename = "door")]
+    pub tunnel_port: TunnelPort,
     /// Its own IPv4 address.
     pub address: u32,
 }
@@ -51,14 +53,14 @@ pub(super) fn attach(state: &State, key: &ActualKey, instance: InstanceKey, atta
     if actual.attachment.is_some() || !matches!(actual.phase, InstancePhase::Claimed { stopping: None, .. }) {
         return Ok(vec![]);
     }
-    let Attach { cell, door, pool } = attach.clone();
+    let Attach { cell, tunnel_port, pool } = attach.clone();
     let address = find_free(&state.lrps, key, &pool).ok_or_else(|| Rejection::TooMany {
         what: "instances in cell.container_range".to_owned(),
         count_max: pool.len() as u64,
     })?;
     Ok(vec![LrpEvent::Attached {
         key: key.clone(),
-        attachment: Arc::new(Attachment { cell, door, address }),
+        attachment: Arc::new(Attachment { cell, tunnel_port, address }),
     }])
 }
 

@@ -36,7 +36,8 @@ pub type Members = BTreeMap<Arc<str>, Vec<Peer>>;
 pub struct Peer {
     /// The address of its cell.
     pub address: Arc<str>,
-    pub door: TunnelPort,
+    #[serde(rename = "door")]
+    pub tunnel_port: TunnelPort,
     /// `None` for an instance without an [address](addresses). It is a peer only while it serves.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub host: Option<Arc<Host>>,
@@ -220,10 +221,14 @@ fn peer(lrps: &Lrps, network: &str, key: &ActualKey, actual: &ActualRecord, is_c
                 is_serving,
                 is_listed: sandbox.lists_instances(),
             };
-            Some(Peer { address: attachment.cell.clone(), door: attachment.door, host: Some(Arc::new(host)) })
+            Some(Peer {
+                address: attachment.cell.clone(),
+                tunnel_port: attachment.tunnel_port,
+                host: Some(Arc::new(host)),
+            })
         }
         (None, InstancePhase::Running { net, .. }) if is_serving => {
-            Some(Peer { address: net.address.clone(), door: net.door?, host: None })
+            Some(Peer { address: net.address.clone(), tunnel_port: net.tunnel_port?, host: None })
         }
         (None, _) => None,
     }

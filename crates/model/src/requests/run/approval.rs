@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     draft::{EndOfTry, RequestDraft},
-    handle::{self, RequestDecision as Decided},
+    handle::{self, RequestDecision},
     retry::Cause,
 };
 use crate::{
@@ -95,7 +95,7 @@ impl FromStr for ApprovalPlace {
 
 /// Ends an approval with a decision. A rejection is final: neither the job nor a sequence around it is
 /// retried.
-pub(crate) fn decide(state: &State, at: Timestamp, decide: &DecideApproval) -> Decided {
+pub(crate) fn decide(state: &State, at: Timestamp, decide: &DecideApproval) -> RequestDecision {
     let DecideApproval { request, job, try_no, approved, by, comment } = decide;
     rejection::check_size("a comment", comment, COMMENT_BYTES_MAX)?;
     handle::check_caller(by)?;

@@ -42,20 +42,20 @@ impl Votes {
     /// The effect of another failure.
     pub(super) fn effect_of_a_failure(&self, has_leader: bool) -> (StatusStyle, String) {
         let (up, all) = (self.up.len(), self.all);
-        let answer = format!("{up} of {all} voters respond");
+        let response = format!("{up} of {all} voters respond");
         // The loss of a learner stops nothing.
         let node = if self.has_learners { "voter" } else { "node" };
         match up.checked_sub(self.majority()) {
-            None => (StatusStyle::Bad, format!("{answer}: no majority, so the cluster takes no writes")),
+            None => (StatusStyle::Bad, format!("{response}: no majority, so the cluster takes no writes")),
             Some(_) if !has_leader => {
-                (StatusStyle::Bad, format!("{answer}, but none leads: the cluster takes no writes"))
+                (StatusStyle::Bad, format!("{response}, but none leads: the cluster takes no writes"))
             }
             Some(0) => {
                 let look = if up < all { StatusStyle::Bad } else { StatusStyle::Asks };
-                (look, format!("{answer}: no further {node} may fail"))
+                (look, format!("{response}: no further {node} may fail"))
             }
-            Some(1) => (StatusStyle::Good, format!("{answer}: one more {node} may fail")),
-            Some(more) => (StatusStyle::Good, format!("{answer}: {more} more {node}s may fail")),
+            Some(1) => (StatusStyle::Good, format!("{response}: one more {node} may fail")),
+            Some(more) => (StatusStyle::Good, format!("{response}: {more} more {node}s may fail")),
         }
     }
 }

@@ -14,7 +14,7 @@ use maud::{Markup, html};
 use super::{
     nodes::Node,
     places::{NAME_WIDTH_MAX, PADDING, Rectangle, TEXT_LEFT},
-    tally::{StateCounts, job_of, look_of, word},
+    tally::{StateCounts, job_of, style_of, word},
     text::{self, NAME, SMALL},
 };
 use crate::{
@@ -50,7 +50,7 @@ impl Boxes<'_> {
 
     /// The head of a group.
     pub(super) fn head(&self, node: &Node<'_>, id: String, frame: Rectangle) -> Row {
-        let looks: Vec<StatusStyle> = node.elements.iter().map(|element| look_of(&[*element])).collect();
+        let looks: Vec<StatusStyle> = node.elements.iter().map(|element| style_of(&[*element])).collect();
         let count = |wanted: StatusStyle| looks.iter().filter(|look| **look == wanted).count();
         let content = html! {
             rect.target width=(frame.width) height=(frame.height) {}
@@ -67,7 +67,7 @@ impl Boxes<'_> {
     }
 
     fn row(&self, node: &Node<'_>, id: String, frame: Rectangle, content: Markup) -> Row {
-        let look = look_of(&node.steps);
+        let look = style_of(&node.steps);
         let class = look.class();
         let markup = html! {
             svg id=(id) x=(frame.x) y=(frame.y) width=(frame.width) height=(frame.height) {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use capstan_types::cluster::OutlineItem;
 use maud::{Markup, html};
 
-use super::tally::{job_of, look_of, word};
+use super::tally::{job_of, style_of, word};
 use crate::{page::Row, pages::request::steps::title, parts::StatusStyle};
 
 /// The usual width of a field, in pixels.
@@ -89,7 +89,7 @@ impl Elements<'_> {
     fn squares(&self, each: usize) -> Vec<Square<'_>> {
         let parts = self.steps.chunks(each).enumerate();
         let mut squares: Vec<Square<'_>> = parts
-            .map(|(at, steps)| Square { steps, from: at * each, look: look_of(steps), has_link: false })
+            .map(|(at, steps)| Square { steps, from: at * each, look: style_of(steps), has_link: false })
             .collect();
         let is_short = squares.len() <= self.links_max;
         let mut linked: Vec<usize> =

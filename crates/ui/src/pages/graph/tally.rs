@@ -82,7 +82,7 @@ impl StateCounts {
 }
 
 /// The look of some steps together: that of the most urgent one. They are complete once all are.
-pub(super) fn look_of(steps: &[&OutlineItem]) -> StatusStyle {
+pub(super) fn style_of(steps: &[&OutlineItem]) -> StatusStyle {
     if steps.iter().all(|step| step.skipped) {
         return StatusStyle::Idle;
     }
@@ -151,7 +151,7 @@ mod tests {
         ];
         for (items, look, opened) in cases {
             let group = group(&items);
-            assert_eq!(look_of(&[&group]), look, "{items:?}");
+            assert_eq!(style_of(&[&group]), look, "{items:?}");
             assert_eq!(job_of(&[&group], look), opened, "{items:?}");
         }
     }
@@ -160,8 +160,8 @@ mod tests {
     fn a_job_that_waits_in_some_elements_does_not_run() {
         let of = |state: &str, waits| serde_json::from_value::<OutlineItem>(job("a", state, waits)).unwrap();
         let (complete, waiting) = (of("COMPLETE", None), of("PENDING", Some("jobs")));
-        assert_eq!(look_of(&[&complete, &waiting]), StatusStyle::Idle);
-        assert_eq!(look_of(&[&complete, &complete]), StatusStyle::Good);
+        assert_eq!(style_of(&[&complete, &waiting]), StatusStyle::Idle);
+        assert_eq!(style_of(&[&complete, &complete]), StatusStyle::Good);
         assert_eq!(StateCounts::of(&[&complete, &waiting, &complete]).words(), "2 complete, 1 not started");
     }
 }

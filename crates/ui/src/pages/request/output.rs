@@ -13,7 +13,7 @@ use super::{
     address::Address,
     problems::reason,
     steps::{is_failure, names, state_word},
-    try_output::{first_fitting, line_look},
+    try_output::{first_fitting, line_style},
 };
 use crate::{
     page::Block,
@@ -70,7 +70,7 @@ fn of_try(tried: &JobTry, name: &str, read: &Result<Vec<JobOutputLine>, String>)
         Ok(read) => {
             let line = |line: &JobOutputLine| {
                 let is_stderr = line.stream == OutputStream::Stderr;
-                (line.at, shortened(&line.text, LINE_CHARS_MAX), line_look(tried, line), is_stderr)
+                (line.at, shortened(&line.text, LINE_CHARS_MAX), line_style(tried, line), is_stderr)
             };
             read.iter().map(line).collect()
         }

@@ -45,7 +45,7 @@ pub(super) fn block(shown: &RequestView, tried: &JobTry, address: &Address, byte
             instance: None,
             text,
             is_stderr: line.stream == OutputStream::Stderr,
-            look: line_look(tried, line),
+            look: line_style(tried, line),
         })
         .collect();
     let is_cut = !is_search && read.iter().any(|line| line.is_note);
@@ -101,7 +101,7 @@ fn end(tried: &JobTry, address: &Address, is_empty: bool, has_more: bool) -> Mar
 }
 
 /// The lines that a failed try has written to stderr are probably its error.
-pub(super) fn line_look(tried: &JobTry, line: &JobOutputLine) -> Option<StatusStyle> {
+pub(super) fn line_style(tried: &JobTry, line: &JobOutputLine) -> Option<StatusStyle> {
     if line.is_note || line.context.is_some() {
         return Some(StatusStyle::Idle);
     }

@@ -30,9 +30,9 @@ use crate::actors::{Tools, log_clock::LogClock, state_changes::StateChanges};
 /// The most indexes in an auction, and the most tasks. No other actor works while the plan is made.
 const BATCH_MAX: usize = 512;
 /// The longest sleep. Work that is due earlier ends it.
-const LOOK_EVERY: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// The time between looks for returning cells after a restart of the cluster.
-const RETURN_LOOK_EVERY: Duration = Duration::from_millis(200);
+const RETURN_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The time between searches for work that fits into freed room or a new cell, and between polls of the brake.
 const SEEK_EVERY: Duration = Duration::from_secs(1);
 
@@ -171,7 +171,7 @@ impl Auctioneer {
         let state = view.state();
         let now = self.tools.clock.monotonic();
         if let Some(left) = self.returning.left(state, &self.tools.cluster.heartbeats(), now) {
-            return self.wake_after(left.min(RETURN_LOOK_EVERY), ctx);
+            return self.wake_after(left.min(RETURN_POLL_INTERVAL), ctx);
         }
         let at = self.clock.at(&view, now);
         let is_braked = self.tools.workers.is_braking();
@@ -184,7 +184,7 @@ impl Auctioneer {
                 .into_iter()
                 .flatten()
                 .min();
-            let sleep_max = if is_braked { SEEK_EVERY } else { LOOK_EVERY };
+            let sleep_max = if is_braked { SEEK_EVERY } else { POLL_INTERVAL };
             return self.wake_after(due.map_or(sleep_max, |due| due.since(at).min(sleep_max)), ctx);
         }
         self.counted.record(&outcomes, self.tools.clock.monotonic().saturating_sub(begun));

@@ -26,7 +26,7 @@ use self::{
 use crate::actors::{Tools, log_clock::LogClock};
 
 /// The time between looks at the table of heartbeats.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// With this many running proposals, those about workers wait.
 const PROPOSED_MAX: usize = 512;
 /// A cell is silent after this number of missing reports.
@@ -171,7 +171,7 @@ impl Actor for Liveness {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         self.reconcile(ctx);
-        ctx.run_interval(LOOK_EVERY, Self::reconcile);
+        ctx.run_interval(POLL_INTERVAL, Self::reconcile);
     }
 }
 

@@ -204,8 +204,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_pair_is_used_once_both_files_fit() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = |name: &str| folder.path().join(name);
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
         let own = OwnCertificate::new(path("tls.pem"), path("key.pem"));
         let (configs, newest) = watch::channel(None);
         let sessions = ServerSessionMemoryCache::new(1);
@@ -243,8 +243,8 @@ mod tests {
 
     #[test]
     fn a_check_names_what_is_wrong_with_the_files() {
-        let folder = tempfile::tempdir().unwrap();
-        let (chain_file, key_file) = (folder.path().join("tls.pem"), folder.path().join("key.pem"));
+        let directory = tempfile::tempdir().unwrap();
+        let (chain_file, key_file) = (directory.path().join("tls.pem"), directory.path().join("key.pem"));
         let (key, other) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
         let signed = |key: &KeyPair, year| {
             let mut params = CertificateParams::default();

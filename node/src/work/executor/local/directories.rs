@@ -29,11 +29,11 @@ impl ExecutorState {
         let shared = Arc::clone(self);
         let cell = Arc::clone(shared.known().workspaces.entry(request).or_default());
         async move {
-            let folder = cell.get_or_try_init(|| shared.make_workspace(request)).await;
-            let folder = folder.map_err(|error| {
+            let directory = cell.get_or_try_init(|| shared.make_workspace(request)).await;
+            let directory = directory.map_err(|error| {
                 io::Error::new(error.kind(), format!("cannot make the workspace: {error}"))
             })?;
-            std::path::absolute(folder.join(WORKSPACE)).map(|path| path.display().to_string())
+            std::path::absolute(directory.join(WORKSPACE)).map(|path| path.display().to_string())
         }
         .boxed()
     }
@@ -45,15 +45,15 @@ impl ExecutorState {
         let spec = StartSpec { args, ..StartSpec::new(ProcessKey::Call(0), "mkdir") };
         let call = Arc::clone(&self).call(spec, Duration::from_secs(10), true);
         let (key, outcome) = call.await.map_err(io::Error::other)?;
-        let draft = scratch::folder(self.jobs_in(), &key);
+        let draft = scratch::directory(self.jobs_in(), &key);
         let made = spawn_blocking(move || {
             if outcome.end != TryEnd::Complete {
                 return Err(io::Error::other(outcome.error.to_string()));
             }
             // The directory of an ended call belongs to the node again, and work has to pass through it.
             fs::set_permissions(&draft, Permissions::from_mode(0o711))?;
-            let folder = draft.with_file_name(format!("{WORKSPACE_PREFIX}{request}"));
-            fs::rename(draft, &folder).map(|()| folder)
+            let directory = draft.with_file_name(format!("{WORKSPACE_PREFIX}{request}"));
+            fs::rename(draft, &directory).map(|()| directory)
         });
         let made = made.await;
         self.discard(key);
@@ -65,9 +65,9 @@ impl ExecutorState {
         let is_over =
             |request: &RequestId, cell: &mut Arc<_>| !is_kept(*request) && Arc::strong_count(cell) == 1;
         let ended: Vec<_> = self.known().workspaces.extract_if(.., is_over).collect();
-        for folder in ended.iter().filter_map(|(_, cell)| cell.get().cloned()) {
+        for directory in ended.iter().filter_map(|(_, cell)| cell.get().cloned()) {
             let shared = Arc::clone(self);
-            spawn_blocking(move || shared.remove_folder(&folder));
+            spawn_blocking(move || shared.remove_directory(&directory));
         }
     }
 
@@ -83,23 +83,23 @@ impl ExecutorState {
                     self.known().workspaces.insert(request, Arc::new(OnceCell::from(path)));
                 }
                 _ if tries.contains(name) => {}
-                _ => self.remove_folder(&path),
+                _ => self.remove_directory(&path),
             }
         }
     }
 
     /// Blocks, but never waits for the guardian: [`Self::follow`] would not read its reply meanwhile.
-    pub(super) fn remove_folder(&self, folder: &Path) {
+    pub(super) fn remove_directory(&self, directory: &Path) {
         let removed = match self.images.get() {
-            None => self.client.remove(folder),
-            Some(images) => self.client.remove_or_rename(folder).map(|renamed| {
+            None => self.client.remove(directory),
+            Some(images) => self.client.remove_or_rename(directory).map(|renamed| {
                 if let Some(renamed) = renamed {
                     tokio::spawn(Arc::clone(images).discard(renamed));
                 }
             }),
         };
         if let Err(error) = removed {
-            tracing::warn!(folder = %folder.display(), %error, "cannot remove a scratch directory");
+            tracing::warn!(directory = %directory.display(), %error, "cannot remove a scratch directory");
         }
     }
 }

@@ -113,24 +113,24 @@ impl Executor for HostExecutor {
         blob: BlobId,
         chunks: Chunks,
     ) -> BoxFuture<'static, Result<PathBuf, ArtifactError>> {
-        artifacts::stage(artifacts::inputs_folder(self.shared.jobs_in(), key), blob, chunks).boxed()
+        artifacts::stage(artifacts::inputs_directory(self.shared.jobs_in(), key), blob, chunks).boxed()
     }
 
     fn remove_inputs(&self, key: TryKey) {
         let shared = Arc::clone(&self.shared);
-        spawn_blocking(move || shared.remove_folder(&artifacts::inputs_folder(shared.jobs_in(), key)));
+        spawn_blocking(move || shared.remove_directory(&artifacts::inputs_directory(shared.jobs_in(), key)));
     }
 
     fn packed_artifacts(
         &self,
         key: TryKey,
     ) -> BoxFuture<'static, Result<Arc<dyn BlobSource>, ArtifactError>> {
-        let scratch = scratch::folder(self.shared.jobs_in(), &ProcessKey::Try(key));
+        let scratch = scratch::directory(self.shared.jobs_in(), &ProcessKey::Try(key));
         async { Ok(Arc::new(artifacts::open_packed(scratch).await?) as Arc<dyn BlobSource>) }.boxed()
     }
 
     fn built_image(&self, key: TryKey) -> ImageFiles {
-        let scratch = scratch::folder(self.shared.jobs_in(), &ProcessKey::Try(key));
+        let scratch = scratch::directory(self.shared.jobs_in(), &ProcessKey::Try(key));
         Arc::new(move |name: &str| {
             let file = result_file::open(&Build::file(&scratch, name))?.ok_or(io::ErrorKind::NotFound)?;
             Ok(Arc::new(file) as Arc<dyn BlobSource>)

@@ -105,8 +105,8 @@ impl HostExecutor {
         user: String,
         directory: Option<PathBuf>,
     ) -> Result<Result<&Path, NotIsolated>, GuardianGone> {
-        let answer = self.shared.client.isolate(user, directory).await?;
-        Ok(answer.map(|work| self.shared.work.get_or_init(|| work).as_path()))
+        let response = self.shared.client.isolate(user, directory).await?;
+        Ok(response.map(|work| self.shared.work.get_or_init(|| work).as_path()))
     }
 
     /// `None` unless work is isolated.

@@ -50,17 +50,17 @@ impl ExecutorState {
         self.client.begin(incarnation, keeps).await
     }
 
-    /// With `keeps_folder`, the caller has to [discard](Self::discard) the key.
+    /// With `keeps_directory`, the caller has to [discard](Self::discard) the key.
     pub(super) async fn call(
         self: Arc<Self>,
         mut spec: StartSpec,
         deadline: Duration,
-        keeps_folder: bool,
+        keeps_directory: bool,
     ) -> Result<(ProcessKey, Arc<Outcome>), StartRefused> {
         let key = ProcessKey::Call(self.calls.fetch_add(1, Ordering::Relaxed));
         (spec.key, spec.deadline) = (key, Some(deadline));
         let (sender, receiver) = oneshot::channel();
-        self.known().calls.insert(key, (sender, keeps_folder));
+        self.known().calls.insert(key, (sender, keeps_directory));
         if let Err(refused) = Arc::clone(&self).start(spec).await {
             self.known().calls.remove(&key);
             return Err(refused);
@@ -73,11 +73,11 @@ impl ExecutorState {
 
     pub(super) async fn start(self: Arc<Self>, spec: StartSpec) -> Result<StartOutcome, StartRefused> {
         let (key, origin) = (spec.key, spec.origin());
-        let answer = self.client.start(spec)?;
+        let response = self.client.start(spec)?;
         // Before the response: the end may come first.
         self.known().started.entry(key).or_insert(origin);
-        let answer = answer.await?;
-        self.known().started_as(key, answer)
+        let response = response.await?;
+        self.known().started_as(key, response)
     }
 
     /// Removes an ended process from the guardian's register and from the disk.
@@ -86,14 +86,14 @@ impl ExecutorState {
         if self.known().removed.remove(&key) {
             return;
         }
-        let (folder, shared) = (scratch::folder(self.jobs_in(), &key), Arc::clone(self));
-        spawn_blocking(move || shared.remove_folder(&folder));
+        let (directory, shared) = (scratch::directory(self.jobs_in(), &key), Arc::clone(self));
+        spawn_blocking(move || shared.remove_directory(&directory));
     }
 }
 
 impl KnownProcesses {
-    fn started_as(&mut self, key: ProcessKey, answer: StartResponse) -> Result<StartOutcome, StartRefused> {
-        let refused = match answer {
+    fn started_as(&mut self, key: ProcessKey, response: StartResponse) -> Result<StartOutcome, StartRefused> {
+        let refused = match response {
             StartResponse::Started => return Ok(StartOutcome::Now),
             StartResponse::Registered(ProcessStage::Running) => {
                 return Ok(StartOutcome::Before(ProcessStatus::Running));

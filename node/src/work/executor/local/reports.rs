@@ -77,8 +77,9 @@ impl ExecutorState {
             }
             ProcessKey::Call(_) => {
                 // The caller may be gone.
-                if call.is_none_or(|(waiting, keeps_folder)| waiting.send(outcome).is_err() || !keeps_folder)
-                {
+                if call.is_none_or(|(waiting, keeps_directory)| {
+                    waiting.send(outcome).is_err() || !keeps_directory
+                }) {
                     self.discard(key);
                 }
             }

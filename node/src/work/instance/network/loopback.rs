@@ -43,9 +43,9 @@ pub(super) fn raise(address: Ipv4Addr) -> io::Result<()> {
 /// Sends a message and waits for its acknowledgement.
 fn ask(link: &OwnedFd, message: &[u8]) -> io::Result<()> {
     send(link.as_raw_fd(), message, MsgFlags::empty())?;
-    let mut answer = [0; 1024];
-    let length = recv(link.as_raw_fd(), &mut answer, MsgFlags::empty())?;
-    match error_in(&answer[..length]) {
+    let mut response = [0; 1024];
+    let length = recv(link.as_raw_fd(), &mut response, MsgFlags::empty())?;
+    match error_in(&response[..length]) {
         Some(0) => Ok(()),
         Some(error) => Err(io::Error::from_raw_os_error(-error)),
         None => Err(io::Error::new(
@@ -100,10 +100,10 @@ fn attribute(kind: u16, value: [u8; 4]) -> Vec<u8> {
 }
 
 /// The number of the error in an `NLMSG_ERROR`, negative, or zero for an acknowledgement.
-fn error_in(answer: &[u8]) -> Option<i32> {
-    let kind = u16::from_ne_bytes(answer.get(4..6)?.try_into().ok()?);
+fn error_in(response: &[u8]) -> Option<i32> {
+    let kind = u16::from_ne_bytes(response.get(4..6)?.try_into().ok()?);
     let is_error = i32::from(kind) == libc::NLMSG_ERROR;
-    let error = answer.get(HEADER_BYTES..HEADER_BYTES + 4)?.try_into().ok()?;
+    let error = response.get(HEADER_BYTES..HEADER_BYTES + 4)?.try_into().ok()?;
     is_error.then(|| i32::from_ne_bytes(error))
 }
 

@@ -17,7 +17,7 @@ use capstan_model::processes::lrp::action::EnvVar;
 use futures::future::FutureExt;
 use serde::Serialize;
 
-use super::{HostDriver, ended, kept::FIRST_INSIDE, lost, transfer::Transfer};
+use super::{HostDriver, ended, lost, resumable::FIRST_INSIDE, transfer::Transfer};
 use crate::work::{
     helper::{self, Subcommand},
     instance::driver::{

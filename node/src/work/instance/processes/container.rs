@@ -19,7 +19,7 @@ use capstan_model::processes::lrp::version::Health;
 use capstan_types::Image;
 use futures::future::FutureExt;
 
-use super::{HostDriver, command::Command, contents::ContainerContents, folders::CONTAINER};
+use super::{HostDriver, command::Command, contents::ContainerContents, directories::CONTAINER};
 use crate::work::{
     images::Images,
     instance::{
@@ -112,7 +112,7 @@ impl HostDriver {
     }
 
     fn container_directory(&self) -> PathBuf {
-        self.cell.folders.instance(self.id).join(CONTAINER)
+        self.cell.directories.instance(self.id).join(CONTAINER)
     }
 
     /// `address` is that of an instance.
@@ -124,10 +124,10 @@ impl HostDriver {
     ) -> Option<Membership> {
         let (first, further) = (contents.network.as_ref()?, &contents.extras.networks);
         let listen = listen_address(self.environment.address);
-        let door = contents.door.as_ref().map(|door| TunnelPort {
+        let tunnel_port = contents.tunnel_port.as_ref().map(|tunnel_port| TunnelPort {
             address: listen,
-            port: door.host_port(),
-            ticket: door.ticket,
+            port: tunnel_port.host_port(),
+            token: tunnel_port.token,
         });
         let names =
             first.names.iter().map(ToString::to_string).chain(further.iter().flat_map(|it| it.names.clone()));
@@ -141,9 +141,9 @@ impl HostDriver {
         Some(Membership {
             ranked: ranked.into_iter().map(|name| images.networks.file(name)).collect(),
             file: images.networks.file(&first.name),
-            names: names.chain(door.map(|_| self.contents.name.clone())).collect(),
-            door,
-            address: if door.is_some() { address } else { Some(images.range.of_guest(self.id.0)) },
+            names: names.chain(tunnel_port.map(|_| self.contents.name.clone())).collect(),
+            tunnel_port,
+            address: if tunnel_port.is_some() { address } else { Some(images.range.of_guest(self.id.0)) },
             further: further.iter().map(|network| images.networks.file(&network.name)).collect(),
         })
     }

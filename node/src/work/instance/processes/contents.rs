@@ -67,7 +67,7 @@ pub struct ContainerContents {
     /// Whether process 1 only waits, because the action is not the image's command.
     pub is_idle: bool,
     pub network: Option<Network>,
-    pub door: Option<TunnelPortLease>,
+    pub tunnel_port: Option<TunnelPortLease>,
     /// The fixed ports.
     pub publish: Vec<Port>,
 }
@@ -77,7 +77,7 @@ pub struct ContainerContents {
 pub struct TunnelPortLease {
     /// Has one port.
     pub port: PortLease,
-    pub ticket: [u8; 16],
+    pub token: [u8; 16],
 }
 
 impl Contents {
@@ -183,7 +183,7 @@ impl HostDriver {
     /// Creates a file that a process of another user can open, unless an earlier incarnation of the node did.
     /// It is removed with the instance.
     pub(super) async fn share(&self, name: &str, content: Vec<u8>, mode: u32) -> io::Result<PathBuf> {
-        let file = self.cell.folders.downloads.join(format!("{}-{name}", self.id));
+        let file = self.cell.directories.downloads.join(format!("{}-{name}", self.id));
         spawn_blocking(move || downloads::create_once(&file, &content, mode).map(|()| file)).await?
     }
 }

@@ -18,21 +18,21 @@ pub(super) const BYTES_MAX: u64 = 10 * 1024 * 1024 * 1024;
 pub(super) const CACHED: &str = "cache-";
 
 /// The place of an archive. Without a cache key it belongs to its instance, and is removed with it.
-pub(super) fn path(folder: &Path, cache_key: &str, instance: InstanceId) -> PathBuf {
+pub(super) fn path(directory: &Path, cache_key: &str, instance: InstanceId) -> PathBuf {
     match cache_key {
-        "" => folder.join(instance.to_string()),
-        key => folder.join(format!("{CACHED}{:032x}", xxhash_rust::xxh3::xxh3_128(key.as_bytes()))),
+        "" => directory.join(instance.to_string()),
+        key => directory.join(format!("{CACHED}{:032x}", xxhash_rust::xxh3::xxh3_128(key.as_bytes()))),
     }
 }
 
 /// The place of one of an instance's archives without a cache key. `source` tells it from the others.
-pub(super) fn uncached(folder: &Path, source: &str, instance: InstanceId) -> PathBuf {
-    folder.join(format!("{instance}-{:032x}", xxhash_rust::xxh3::xxh3_128(source.as_bytes())))
+pub(super) fn uncached(directory: &Path, source: &str, instance: InstanceId) -> PathBuf {
+    directory.join(format!("{instance}-{:032x}", xxhash_rust::xxh3::xxh3_128(source.as_bytes())))
 }
 
 /// The place of an archive while it is fetched. Each download of an instance has its own number.
-pub(super) fn part(folder: &Path, instance: InstanceId, number: u64) -> PathBuf {
-    folder.join(format!("{instance}-{number}.part"))
+pub(super) fn part(directory: &Path, instance: InstanceId, number: u64) -> PathBuf {
+    directory.join(format!("{instance}-{number}.part"))
 }
 
 /// The file beside an archive with the validators from its server.
@@ -49,19 +49,19 @@ pub(super) fn create_once(file: &Path, content: &[u8], mode: u32) -> io::Result<
 }
 
 /// Removes the archives and other files of one instance.
-pub(super) fn remove_of(folder: &Path, instance: InstanceId) -> io::Result<()> {
+pub(super) fn remove_of(directory: &Path, instance: InstanceId) -> io::Result<()> {
     let prefix = instance.to_string();
-    remove_files(folder, |name| name.starts_with(&prefix))
+    remove_files(directory, |name| name.starts_with(&prefix))
 }
 
 /// Removes all archives without a cache key, except those of `kept` instances.
-pub(super) fn remove_uncached(folder: &Path, kept: &BTreeSet<String>) -> io::Result<()> {
+pub(super) fn remove_uncached(directory: &Path, kept: &BTreeSet<String>) -> io::Result<()> {
     let is_kept = |name: &str| name.starts_with(CACHED) || kept.iter().any(|id| name.starts_with(id));
-    remove_files(folder, |name| !is_kept(name))
+    remove_files(directory, |name| !is_kept(name))
 }
 
-fn remove_files(folder: &Path, is_removed: impl Fn(&str) -> bool) -> io::Result<()> {
-    let entries = match fs::read_dir(folder) {
+fn remove_files(directory: &Path, is_removed: impl Fn(&str) -> bool) -> io::Result<()> {
+    let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         entries => entries?,
     };
@@ -75,9 +75,9 @@ fn remove_files(folder: &Path, is_removed: impl Fn(&str) -> bool) -> io::Result<
 }
 
 /// Removes the oldest archives of the cache until it has at most `bytes_max`, but never `spared`.
-pub(super) fn trim(folder: &Path, bytes_max: u64, spared: &Path) -> io::Result<()> {
+pub(super) fn trim(directory: &Path, bytes_max: u64, spared: &Path) -> io::Result<()> {
     let mut archives: Vec<(SystemTime, u64, PathBuf)> = Vec::new();
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let is_archive =
             entry.file_name().to_string_lossy().starts_with(CACHED) && entry.path().extension().is_none();
@@ -110,34 +110,34 @@ mod tests {
 
     #[test]
     fn the_oldest_archives_go_first() {
-        let folder = tempfile::tempdir().unwrap();
-        let archives = ["a", "b", "c"].map(|key| path(folder.path(), key, INSTANCE));
+        let directory = tempfile::tempdir().unwrap();
+        let archives = ["a", "b", "c"].map(|key| path(directory.path(), key, INSTANCE));
         for (age, archive) in [3, 2, 1].into_iter().zip(&archives) {
             fs::write(archive, [0; 100]).unwrap();
             let written = SystemTime::now() - Duration::from_secs(age * 60);
             fs::File::options().append(true).open(archive).unwrap().set_modified(written).unwrap();
         }
         let left = || archives.iter().map(|archive| archive.exists()).collect::<Vec<_>>();
-        trim(folder.path(), 300, &archives[2]).unwrap();
+        trim(directory.path(), 300, &archives[2]).unwrap();
         assert_eq!(left(), [true, true, true]);
-        trim(folder.path(), 250, &archives[0]).unwrap();
+        trim(directory.path(), 250, &archives[0]).unwrap();
         assert_eq!(left(), [true, false, true]);
     }
 
     #[test]
     fn an_uncached_archive_is_removed_with_its_instance() {
-        let folder = tempfile::tempdir().unwrap();
-        let (own, cached) = (path(folder.path(), "", INSTANCE), path(folder.path(), "a", INSTANCE));
-        let (part, other) = (part(folder.path(), INSTANCE, 3), path(folder.path(), "", InstanceId(8)));
+        let directory = tempfile::tempdir().unwrap();
+        let (own, cached) = (path(directory.path(), "", INSTANCE), path(directory.path(), "a", INSTANCE));
+        let (part, other) = (part(directory.path(), INSTANCE, 3), path(directory.path(), "", InstanceId(8)));
         for file in [&own, &cached, &part, &other] {
             fs::write(file, "").unwrap();
         }
-        remove_of(folder.path(), INSTANCE).unwrap();
+        remove_of(directory.path(), INSTANCE).unwrap();
         assert_eq!([&own, &cached, &part, &other].map(|file| file.exists()), [false, true, false, true]);
-        remove_uncached(folder.path(), &BTreeSet::from([InstanceId(8).to_string()])).unwrap();
+        remove_uncached(directory.path(), &BTreeSet::from([InstanceId(8).to_string()])).unwrap();
         assert_eq!([&cached, &other].map(|file| file.exists()), [true, true]);
-        remove_uncached(folder.path(), &BTreeSet::new()).unwrap();
+        remove_uncached(directory.path(), &BTreeSet::new()).unwrap();
         assert_eq!([&cached, &other].map(|file| file.exists()), [true, false]);
-        remove_uncached(&folder.path().join("missing"), &BTreeSet::new()).unwrap();
+        remove_uncached(&directory.path().join("missing"), &BTreeSet::new()).unwrap();
     }
 }

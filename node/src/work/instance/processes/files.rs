@@ -32,15 +32,15 @@ impl HostDriver {
         scope: &Scope,
     ) -> Result<FetchedArchive, DriverError> {
         let _permit = permit(&self.cell.fetches, scope).await;
-        let folder = &self.cell.folders.downloads;
+        let directory = &self.cell.directories.downloads;
         // With the checksum in its name, an archive is reused only if it has passed this check.
         let Download { from, cache_key, checksum, .. } = download;
         let mut archive = if cache_key.is_empty() {
-            downloads::uncached(folder, &format!("{from}{checksum}"), self.id)
+            downloads::uncached(directory, &format!("{from}{checksum}"), self.id)
         } else {
-            downloads::path(folder, &format!("{cache_key}{checksum}"), self.id)
+            downloads::path(directory, &format!("{cache_key}{checksum}"), self.id)
         };
-        let part = downloads::part(folder, self.id, rand::random());
+        let part = downloads::part(directory, self.id, rand::random());
         let headers = download.headers_with(|variable| self.secrets().in_header(variable));
         let fetch = Transfer::Fetch(Fetch {
             url: from.to_string(),
@@ -69,10 +69,10 @@ impl HostDriver {
         let bytes = output.parse::<u64>().map_err(|_| DriverError::Process(output))?;
         if cache_key.is_empty() && !tokio::fs::try_exists(&archive).await.unwrap_or(true) {
             // A node of 0.2.0 began this step, and it had one place for all such archives.
-            archive = downloads::path(folder, "", self.id);
+            archive = downloads::path(directory, "", self.id);
         }
-        let (folder, spared) = (folder.clone(), archive.clone());
-        let trimmed = spawn_blocking(move || downloads::trim(&folder, downloads::BYTES_MAX, &spared));
+        let (directory, spared) = (directory.clone(), archive.clone());
+        let trimmed = spawn_blocking(move || downloads::trim(&directory, downloads::BYTES_MAX, &spared));
         trimmed.await.map_err(io::Error::other).flatten()?;
         Ok(FetchedArchive { archive, bytes })
     }

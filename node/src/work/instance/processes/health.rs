@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     /// Gives this response to one caller, and returns its request.
-    async fn answering(answer: &'static str) -> (SocketAddr, JoinHandle<String>) {
+    async fn answering(response: &'static str) -> (SocketAddr, JoinHandle<String>) {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
         let served = tokio::spawn(async move {
@@ -83,7 +83,7 @@ mod tests {
             while !request.ends_with(b"\r\n\r\n") {
                 assert_ne!(caller.read_buf(&mut request).await.unwrap(), 0, "the caller left early");
             }
-            caller.write_all(answer.as_bytes()).await.unwrap();
+            caller.write_all(response.as_bytes()).await.unwrap();
             String::from_utf8(request).unwrap()
         });
         (address, served)
@@ -109,10 +109,10 @@ mod tests {
             ("HTTP/1.1 200", Err(no_response)),
             ("", Err(no_response)),
         ];
-        for (answer, expected) in cases {
-            let (address, served) = answering(answer).await;
+        for (response, expected) in cases {
+            let (address, served) = answering(response).await;
             let checked = http(&[address], None, "/ready").await.map_err(|error| error.to_string());
-            assert_eq!(checked, expected.map_err(str::to_owned), "{answer:?}");
+            assert_eq!(checked, expected.map_err(str::to_owned), "{response:?}");
             let request = served.await.unwrap();
             assert!(request.starts_with("GET /ready HTTP/1.1\r\n"), "{request}");
             assert!(request.contains(&format!("\r\nHost: {address}\r\n")), "{request}");

@@ -11,13 +11,13 @@
 mod command;
 mod container;
 mod contents;
+mod directories;
 mod downloads;
 mod files;
-mod folders;
 mod health;
-mod kept;
 mod network;
 mod pull;
+mod resumable;
 mod sockets;
 mod transfer;
 mod volumes;
@@ -54,13 +54,13 @@ use tokio::{
 
 pub use self::{
     contents::{ContainerContents, Contents, TunnelPortLease},
-    folders::CellDirectories,
-    kept::ResumableInstance,
+    directories::CellDirectories,
+    resumable::ResumableInstance,
     sockets::main as main_sockets,
     transfer::main as main_transfer,
     volumes::Volumes,
 };
-use self::{folders::CONTAINER, kept::Note};
+use self::{directories::CONTAINER, resumable::Note};
 use super::{
     actions::Scope,
     driver::{
@@ -85,7 +85,7 @@ const TASKS: &str = ".tasks";
 #[derive(Debug)]
 pub struct HostCell {
     host: InstanceClient,
-    pub(crate) folders: CellDirectories,
+    pub(crate) directories: CellDirectories,
     may_be_root: bool,
     networks: Networks,
     pub(crate) volumes: Volumes,
@@ -158,7 +158,7 @@ impl HostCell {
     /// one user: the work user, or else that of this process.
     pub fn new(
         host: InstanceClient,
-        folders: CellDirectories,
+        directories: CellDirectories,
         may_be_root: bool,
         networks: Networks,
         volumes: Volumes,
@@ -166,7 +166,7 @@ impl HostCell {
     ) -> Self {
         Self {
             host,
-            folders,
+            directories,
             may_be_root,
             networks,
             volumes,
@@ -202,10 +202,10 @@ impl HostCell {
             // The guardian is gone, and everything with it. The next incarnation removes the directory.
             return;
         }
-        let downloads = self.folders.downloads.clone();
+        let downloads = self.directories.downloads.clone();
         let removed = async {
             spawn_blocking(move || downloads::remove_of(&downloads, id)).await??;
-            self.remove(self.folders.instance(id)).await
+            self.remove(self.directories.instance(id)).await
         };
         if let Err(error) = removed.await {
             tracing::warn!(instance = %id, %error, "cannot remove the files of an instance");
@@ -213,9 +213,9 @@ impl HostCell {
     }
 
     /// Removes the directory of an instance that has ended.
-    pub(crate) async fn remove(&self, folder: PathBuf) -> io::Result<()> {
+    pub(crate) async fn remove(&self, directory: PathBuf) -> io::Result<()> {
         // The node cannot look into the directory of isolated work. The guardian can delete all files then.
-        let container = folder.join(CONTAINER);
+        let container = directory.join(CONTAINER);
         if let Some(images) = &self.images
             && !geteuid().is_root()
             && tokio::fs::try_exists(&container).await.unwrap_or(false)
@@ -223,7 +223,7 @@ impl HostCell {
             images.remove(container).await?;
         }
         let host = self.host.clone();
-        spawn_blocking(move || host.remove(&folder)).await?
+        spawn_blocking(move || host.remove(&directory)).await?
     }
 
     /// Checks the user that a process of the instance asks for.
@@ -295,8 +295,13 @@ impl HostDriver {
 
     fn note(&self) -> Note {
         let (output, ports) = (self.output.clone(), self.ports.ports().to_vec());
-        match self.contents.container.as_ref().and_then(|container| container.door.as_ref()) {
-            Some(door) => Note::WithDoor { output, ports, door: door.host_port(), ticket: door.ticket },
+        match self.contents.container.as_ref().and_then(|container| container.tunnel_port.as_ref()) {
+            Some(tunnel_port) => Note::WithTunnelPort {
+                output,
+                ports,
+                tunnel_port: tunnel_port.host_port(),
+                token: tunnel_port.token,
+            },
             None => Note::V1 { output, ports, own_network: self.has_namespace() },
         }
     }
@@ -317,7 +322,7 @@ impl HostDriver {
             program: program.to_owned(),
             args,
             env,
-            folder: self.cell.folders.instance(self.id),
+            home: self.cell.directories.instance(self.id),
             directory: None,
             user,
             open_files: None,
@@ -354,8 +359,8 @@ impl HostDriver {
     }
 
     fn destination(&self, source: &str) -> Destination {
-        let folder = self.cell.folders.outputs.join(&self.output);
-        Destination { folder, source: source.to_owned(), version: self.version.get().copied() }
+        let directory = self.cell.directories.outputs.join(&self.output);
+        Destination { directory, source: source.to_owned(), version: self.version.get().copied() }
     }
 
     /// The addresses at which the cell itself reaches a port of the definition, the likeliest first. `None`
@@ -396,7 +401,7 @@ impl HostDriver {
 impl Driver for HostDriver {
     fn open(&self, secrets: Secrets) -> BoxFuture<'_, Result<(), OpenError>> {
         self.secrets.get_or_init(|| secrets);
-        let folders = self.cell.folders.clone();
+        let directories = self.cell.directories.clone();
         async move {
             if self.cell.host.is_gone() {
                 return Err(OpenError::Refused("the guardian is gone".to_owned()));
@@ -406,7 +411,7 @@ impl Driver for HostDriver {
                     .host
                     .open(self.id, self.note().to_bytes(self.stop_rules.get().copied(), self.crash.get()));
             }
-            let made = spawn_blocking(move || folders.make()).await.map_err(io::Error::other).flatten();
+            let made = spawn_blocking(move || directories.make()).await.map_err(io::Error::other).flatten();
             made.map_err(|error| OpenError::Failed(format!("making its folders: {error}")))?;
             self.open_network().await.map_err(OpenError::from)
         }

@@ -7,7 +7,7 @@ use capstan_guardian::protocol::instance::{InstanceEnd, InstanceSpec, ProcessPla
 use futures::future::{BoxFuture, FutureExt, Shared};
 use tokio::{io::AsyncReadExt, net::unix::pipe, sync::oneshot, task::spawn_blocking};
 
-use super::{HostDriver, ended, kept::FIRST_INSIDE, lost};
+use super::{HostDriver, ended, lost, resumable::FIRST_INSIDE};
 use crate::work::{
     helper::Subcommand,
     instance::{

@@ -166,11 +166,11 @@ fn allowed_path(path: &str, allowed: &[PathBuf], may_be_missing: bool) -> Result
     let existing = Path::new(path).ancestors().find(|path| !is_new(path)).unwrap_or(Path::new(path));
     let mut resolved = existing.canonicalize().map_err(|error| {
         // Manifests must not learn which other paths exist.
-        let is_listed = allowed.iter().any(|folder| Path::new(path).starts_with(folder));
+        let is_listed = allowed.iter().any(|directory| Path::new(path).starts_with(directory));
         if is_listed { DriverError::HostPath(path.into(), error) } else { refused() }
     })?;
     let is_allowed =
-        allowed.iter().flat_map(|folder| folder.canonicalize()).any(|top| resolved.starts_with(top));
+        allowed.iter().flat_map(|directory| directory.canonicalize()).any(|top| resolved.starts_with(top));
     resolved.extend(Path::new(path).components().skip(existing.components().count()));
     if is_allowed { Ok(resolved) } else { Err(refused()) }
 }

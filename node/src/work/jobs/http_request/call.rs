@@ -32,9 +32,9 @@ pub fn main() -> ExitCode {
 
 fn run(stored: &HttpJob) -> Result<(), String> {
     let target = AuthenticatedUrl::of(&stored.url);
-    let answer = call(stored, &target)?;
-    let status = answer.status();
-    copy_body(answer)?;
+    let response = call(stored, &target)?;
+    let status = response.status();
+    copy_body(response)?;
     if let Some(path) = std::env::var_os(crate::work::launch::OUTPUT) {
         let written = std::fs::write(path, format!("status:={}\n", status.as_u16()));
         written.map_err(|error| format!("cannot write the outputs: {error}"))?;
@@ -60,7 +60,7 @@ fn call(stored: &HttpJob, target: &AuthenticatedUrl<'_>) -> Result<Response<ureq
             .build(),
     );
     let request = request(stored, target).map_err(|error| failed(&error))?;
-    let mut answer = match &stored.body {
+    let mut response = match &stored.body {
         Some(body) => send(&agent, request.clone().map(|()| body.as_str()), timeout),
         None => send(&agent, request.clone(), timeout),
     }
@@ -68,7 +68,7 @@ fn call(stored: &HttpJob, target: &AuthenticatedUrl<'_>) -> Result<Response<ureq
     if !stored.expected_status.contains_redirection() {
         let mut last = request;
         let mut redirects = 0;
-        while let Some(next) = redirect::after(&last, stored.body.is_some() && redirects == 0, &answer)
+        while let Some(next) = redirect::after(&last, stored.body.is_some() && redirects == 0, &response)
             .map_err(|error| failed(&error))?
         {
             if redirects == REDIRECTS_MAX {
@@ -76,7 +76,7 @@ fn call(stored: &HttpJob, target: &AuthenticatedUrl<'_>) -> Result<Response<ureq
             }
             redirects += 1;
             let left = timeout.saturating_sub(started.elapsed());
-            answer = send(&agent, next.clone(), left).map_err(|error| failed(&error))?;
+            response = send(&agent, next.clone(), left).map_err(|error| failed(&error))?;
             last = next;
         }
     }
@@ -84,10 +84,10 @@ fn call(stored: &HttpJob, target: &AuthenticatedUrl<'_>) -> Result<Response<ureq
         "{} {}: {} after {} ms",
         stored.method,
         target.url,
-        answer.status(),
+        response.status(),
         started.elapsed().as_millis()
     );
-    Ok(answer)
+    Ok(response)
 }
 
 /// The first call, without its body.
@@ -114,8 +114,8 @@ fn send(
     agent.run(agent.configure_request(request).timeout_global(Some(left)).build())
 }
 
-fn copy_body(answer: Response<ureq::Body>) -> Result<(), String> {
-    let mut body = answer.into_body().into_reader().take(BODY_BYTES_MAX);
+fn copy_body(response: Response<ureq::Body>) -> Result<(), String> {
+    let mut body = response.into_body().into_reader().take(BODY_BYTES_MAX);
     let mut stdout = io::stdout().lock();
     io::copy(&mut body, &mut stdout).map_err(|error| format!("cannot read the answer: {error}"))?;
     stdout.flush().map_err(|error| format!("cannot write the answer: {error}"))

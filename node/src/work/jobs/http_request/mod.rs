@@ -85,7 +85,7 @@ impl JobType for HttpRequest {
                 deadline: Some(Duration::from_millis(stored.timeout_ms).saturating_add(PROCESS_SLACK)),
                 ..StartSpec::new(input.key, "/proc/self/exe")
             }),
-            Err(error) => Run::Done(Box::new(Outcome::unmade(&error.to_string()))),
+            Err(error) => Run::Done(Box::new(Outcome::not_started(&error.to_string()))),
         }
     }
 }

@@ -36,10 +36,10 @@ pub(super) enum RedirectError {
 pub(super) fn after<A>(
     last: &Request<()>,
     has_body: bool,
-    answer: &Response<A>,
+    response: &Response<A>,
 ) -> Result<Option<Request<()>>, RedirectError> {
-    let status = answer.status();
-    let location = answer.headers().get(LOCATION);
+    let status = response.status();
+    let location = response.headers().get(LOCATION);
     let Some(location) = location.filter(|_| status.is_redirection() && status != StatusCode::NOT_MODIFIED)
     else {
         return Ok(None);
@@ -86,8 +86,8 @@ mod tests {
             .header(HOST, "other")
             .header(CONTENT_TYPE, "text/plain")
             .header("X-Own", "z");
-        let answer = Response::builder().status(status).header(LOCATION, location).body(()).unwrap();
-        after(&last.body(()).unwrap(), false, &answer).ok().flatten()
+        let response = Response::builder().status(status).header(LOCATION, location).body(()).unwrap();
+        after(&last.body(()).unwrap(), false, &response).ok().flatten()
     }
 
     #[test]
@@ -148,8 +148,8 @@ mod tests {
     #[test]
     fn an_invalid_location_is_an_error() {
         let last = Request::builder().uri("http://h/").body(()).unwrap();
-        let answer = Response::builder().status(302).header(LOCATION, "http://[/").body(()).unwrap();
-        let error = after(&last, false, &answer).unwrap_err().to_string();
+        let response = Response::builder().status(302).header(LOCATION, "http://[/").body(()).unwrap();
+        let error = after(&last, false, &response).unwrap_err().to_string();
         assert!(error.starts_with("redirected to an invalid URL: "), "{error}");
     }
 }

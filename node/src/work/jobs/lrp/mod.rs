@@ -4,11 +4,11 @@
 //! standard input and calls the API of the nodes (ADR 10). So it is fenced, bounded and logged like every
 //! other job. All of them can be repeated safely.
 
+mod api_config;
 mod args;
 mod order;
 pub mod process;
 mod steps;
-mod surface;
 
 use std::{borrow::Cow, time::Duration};
 
@@ -23,9 +23,9 @@ use capstan_model::{
 use futures::future::{BoxFuture, FutureExt, ready};
 use tokio::sync::watch;
 
-pub use self::surface::ApiClientConfig;
-pub(crate) use self::surface::node_of;
-use self::{order::LrpOrder, surface::Input};
+pub use self::api_config::ApiClientConfig;
+pub(crate) use self::api_config::node_of;
+use self::{api_config::Input, order::LrpOrder};
 use super::{Description, JobType, Run, RunInput};
 use crate::work::{
     executor::{Outcome, StartSpec},
@@ -58,7 +58,7 @@ pub enum LrpJobKind {
 #[derive(Debug, Clone)]
 pub struct LrpJob {
     kind: LrpJobKind,
-    surface: watch::Receiver<ApiClientConfig>,
+    api_config: watch::Receiver<ApiClientConfig>,
 }
 
 impl LrpJobKind {
@@ -89,8 +89,8 @@ impl LrpJobKind {
 }
 
 impl LrpJob {
-    pub fn new(kind: LrpJobKind, surface: watch::Receiver<ApiClientConfig>) -> Self {
-        Self { kind, surface }
+    pub fn new(kind: LrpJobKind, api_config: watch::Receiver<ApiClientConfig>) -> Self {
+        Self { kind, api_config }
     }
 }
 
@@ -112,21 +112,21 @@ impl JobType for LrpJob {
     }
 
     fn is_ready(&self, state: &State) -> bool {
-        !self.surface.borrow().awaits_token(state)
+        !self.api_config.borrow().awaits_token(state)
     }
 
     fn run(&self, input: RunInput) -> Run {
         let order = match serde_json::from_slice::<LrpOrder>(&input.bytes) {
             Ok(order) => order,
-            Err(error) => return Run::Done(Box::new(Outcome::unmade(&error.to_string()))),
+            Err(error) => return Run::Done(Box::new(Outcome::not_started(&error.to_string()))),
         };
-        let surface = ApiClientConfig { project: input.project, ..self.surface.borrow().clone() };
-        if surface.addresses.is_empty() {
-            return Run::Done(Box::new(Outcome::unmade("there is no node whose API could be called")));
+        let api_config = ApiClientConfig { project: input.project, ..self.api_config.borrow().clone() };
+        if api_config.addresses.is_empty() {
+            return Run::Done(Box::new(Outcome::not_started("there is no node whose API could be called")));
         }
         let deadline = order.wait_max().saturating_add(PROCESS_SLACK);
         let stdin = Input {
-            surface,
+            api_config,
             order,
             request: input.key.request.to_string(),
             job: Some(input.key.job.to_string()),
@@ -146,8 +146,8 @@ mod tests {
     use super::*;
     use crate::work::jobs::tests::{args, input};
 
-    fn job(kind: LrpJobKind, surface: ApiClientConfig) -> LrpJob {
-        LrpJob::new(kind, watch::channel(surface).1)
+    fn job(kind: LrpJobKind, api_config: ApiClientConfig) -> LrpJob {
+        LrpJob::new(kind, watch::channel(api_config).1)
     }
 
     fn created(kind: LrpJobKind, object: &str) -> bytes::Bytes {
@@ -157,7 +157,7 @@ mod tests {
 
     #[test]
     fn a_try_is_a_process_of_this_program_that_reads_addresses_and_credentials() {
-        let surface = ApiClientConfig {
+        let api_config = ApiClientConfig {
             addresses: vec!["127.0.0.1:1".to_owned()],
             ca: None,
             token: Some("0123456789abcdef.secret".to_owned()),
@@ -167,7 +167,7 @@ mod tests {
         };
         let bytes = created(LrpJobKind::WaitRunning, r#"{"processGuid":"p","timeout":"2s"}"#);
         assert!(!String::from_utf8_lossy(&bytes).contains("secret"), "the replicated bytes have a password");
-        let Run::Process(spec) = job(LrpJobKind::WaitRunning, surface).run(input(&bytes)) else {
+        let Run::Process(spec) = job(LrpJobKind::WaitRunning, api_config).run(input(&bytes)) else {
             panic!("no process")
         };
         assert_eq!(
@@ -176,7 +176,7 @@ mod tests {
         );
         let read: Input = serde_json::from_slice(&spec.stdin).unwrap();
         assert_eq!(
-            (&*read.surface.addresses, read.surface.password.as_deref()),
+            (&*read.api_config.addresses, read.api_config.password.as_deref()),
             (&["127.0.0.1:1".to_owned()][..], Some("secret"))
         );
     }

@@ -8,8 +8,8 @@ use std::{
 };
 
 use super::{
+    api_config::Input,
     steps::{self, ProgressSink},
-    surface::Input,
 };
 use crate::work::helper;
 
@@ -20,7 +20,7 @@ pub fn main() -> ExitCode {
 }
 
 fn run(input: &Input) -> Result<(), String> {
-    let client = input.surface.client().map_err(|error| error.to_string())?;
+    let client = input.api_config.client().map_err(|error| error.to_string())?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start a runtime: {error}"))?;
     runtime

@@ -73,7 +73,7 @@ pub(crate) fn find(directory: &Path, types: &mut JobTypes) -> Result<Vec<(String
 
 fn collect(
     root: &Path,
-    folder: &Path,
+    directory: &Path,
     depth: usize,
     found: &mut Vec<(String, PathBuf)>,
     types: &mut JobTypes,
@@ -82,8 +82,8 @@ fn collect(
         let path = path.to_owned();
         move |source| DiscoverError::Read { path, source }
     };
-    for entry in fs::read_dir(folder).map_err(failed(folder))? {
-        let entry = entry.map_err(failed(folder))?;
+    for entry in fs::read_dir(directory).map_err(failed(directory))? {
+        let entry = entry.map_err(failed(directory))?;
         let path = entry.path();
         if entry.file_name().as_encoded_bytes().starts_with(b".") {
             continue;

@@ -97,16 +97,16 @@ impl Plugin {
             return known.clone();
         }
         let plugin = self.clone();
-        let answer = async move {
+        let response = async move {
             let outcome = plugin.call("describe", Vec::new()).await?;
             let manifest = Manifest::parse(&outcome.stdout.bytes);
             manifest.map(Arc::new).map_err(|error| plugin.failure("describe", &error.to_string()))
         };
-        let answer = answer.boxed().shared();
+        let response = response.boxed().shared();
         // If the caller stops waiting, others still get the response.
-        runtime::spawn(answer.clone());
-        *described = Some(answer.clone());
-        answer
+        runtime::spawn(response.clone());
+        *described = Some(response.clone());
+        response
     }
 
     /// Runs the plugin for a response. The error of a failed run quotes the last line of its standard error.

@@ -153,10 +153,11 @@ fn connect(
 
 /// The services must have their network.
 fn forwards(services: &[ServiceLaunch]) -> Vec<Forward> {
-    let doors =
-        services.iter().filter_map(|service| Some((service, service.container.network.as_ref()?.door?)));
-    let forwards = doors.flat_map(|(service, door)| {
-        service.localhost_ports.iter().map(move |(&local, &port)| Forward { local, door, port })
+    let tunnel_ports = services
+        .iter()
+        .filter_map(|service| Some((service, service.container.network.as_ref()?.tunnel_port?)));
+    let forwards = tunnel_ports.flat_map(|(service, tunnel_port)| {
+        service.localhost_ports.iter().map(move |(&local, &port)| Forward { local, tunnel_port, port })
     });
     forwards.collect()
 }

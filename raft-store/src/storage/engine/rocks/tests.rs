@@ -55,7 +55,7 @@ fn the_last_change_of_a_row_counts_in_any_order_of_keys() {
 }
 
 #[test]
-fn a_file_is_not_a_folder() {
+fn a_file_is_not_a_directory() {
     let root = tempfile::tempdir().unwrap();
     let disk = RocksDisk::open(root.path()).unwrap();
     disk.write("f", b"x").unwrap();

@@ -26,7 +26,7 @@ use super::{
     device,
 };
 
-const FOLDER: &str = "CAPSTAN_POWER_FOLDER";
+const DIRECTORY: &str = "CAPSTAN_POWER_FOLDER";
 /// Names the task of the machine.
 const TASK: &str = "CAPSTAN_POWER_TASK";
 
@@ -37,7 +37,7 @@ pub(super) struct Machine {
     answers: UnixStream,
     disk: Arc<Recorder>,
     server: Option<JoinHandle<io::Result<()>>>,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 impl Machine {
@@ -45,14 +45,14 @@ impl Machine {
     /// loop device, or if this process may not mount.
     pub(super) fn start(disk: Blocks, task: &str) -> io::Result<Self> {
         let kernel = device::connect()?;
-        let folder = tempfile::tempdir()?;
-        File::create(folder.path().join("disk"))?;
-        fs::create_dir(folder.path().join("data"))?;
+        let directory = tempfile::tempdir()?;
+        File::create(directory.path().join("disk"))?;
+        fs::create_dir(directory.path().join("data"))?;
         let (ours, theirs) = UnixStream::pair()?;
         // This path works even if a build has replaced the file.
         let process = Command::new("/proc/self/exe")
             .args(["--exact", "storage::tests::power::machine", "--nocapture"])
-            .env(FOLDER, folder.path())
+            .env(DIRECTORY, directory.path())
             .env(TASK, task)
             .stdin(Stdio::from(kernel.try_clone()?))
             .stdout(Stdio::from(OwnedFd::from(theirs)))
@@ -60,7 +60,7 @@ impl Machine {
             .spawn()?;
         let lines = BufReader::new(ours.try_clone()?).lines();
         let disk = Recorder::new(disk);
-        let mut machine = Self { process, lines, answers: ours, disk, server: None, _folder: folder };
+        let mut machine = Self { process, lines, answers: ours, disk, server: None, _directory: directory };
         match machine.next_line() {
             Some(line) if line == "mounted" => {}
             other => return Err(io::Error::other(other.unwrap_or_else(|| "the machine has ended".into()))),
@@ -111,18 +111,19 @@ impl Drop for Machine {
 /// The process in the machine.
 pub(super) struct Inside {
     socket: UnixStream,
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 impl Inside {
     /// Mounts the device and returns it with the task. `None` in an ordinary run of the tests.
     pub(super) fn start() -> Option<(Self, String)> {
-        let folder = PathBuf::from(std::env::var_os(FOLDER)?);
+        let directory = PathBuf::from(std::env::var_os(DIRECTORY)?);
         let mut out = io::stdout();
         // The test harness may have written to the current line.
         out.write_all(b"\n").unwrap();
         out.flush().unwrap();
-        let mut inside = Self { socket: UnixStream::from(out.as_fd().try_clone_to_owned().unwrap()), folder };
+        let mut inside =
+            Self { socket: UnixStream::from(out.as_fd().try_clone_to_owned().unwrap()), directory };
         match inside.mount_device() {
             Ok(()) => inside.print("mounted"),
             Err(error) => inside.print(&error.to_string()),
@@ -150,7 +151,7 @@ impl Inside {
     }
 
     fn device(&self) -> PathBuf {
-        self.folder.join("disk")
+        self.directory.join("disk")
     }
 
     /// Creates the file system without deferred work, so that only writes of the test follow.
@@ -163,12 +164,12 @@ impl Inside {
 
     /// Mounts the file system, which repairs it after a power cut, and returns its directory.
     pub(super) fn mount(&self) -> io::Result<&Path> {
-        let folder = self.folder.join("data");
+        let directory = self.directory.join("data");
         run(Command::new("mount")
             .args(["-t", "ext4", "-o", "loop,noatime,noinit_itable"])
             .arg(self.device())
-            .arg(&folder))?;
-        std::env::set_current_dir(&folder)?;
+            .arg(&directory))?;
+        std::env::set_current_dir(&directory)?;
         Ok(Path::new("."))
     }
 }

@@ -327,7 +327,7 @@ impl EndpointTable {
         let before = from(&lowest).take_while(|((_, key), _)| *key < start);
         for (place, Instance { net, node }) in from(&start).chain(before).take(count_max) {
             // The ticket of a door is only for the members of its network.
-            let net = Arc::new(NetInfo { door: None, ..NetInfo::clone(net) });
+            let net = Arc::new(NetInfo { tunnel_port: None, ..NetInfo::clone(net) });
             window.instances.insert(place.clone(), Instance { net, node: *node });
         }
         window

@@ -132,8 +132,8 @@ fn fetch(Fetch { url, headers, checksum: expected, archive, part }: &Fetch) -> R
     if let Some(modified) = &known.last_modified {
         request = request.header(header::IF_MODIFIED_SINCE, modified);
     }
-    let answer = request.call().map_err(failed)?;
-    match answer.status() {
+    let response = request.call().map_err(failed)?;
+    match response.status() {
         StatusCode::NOT_MODIFIED => {
             // The cache removes the oldest archives first, and this one is in use.
             let touch = || {
@@ -146,13 +146,13 @@ fn fetch(Fetch { url, headers, checksum: expected, archive, part }: &Fetch) -> R
         StatusCode::OK => {}
         status => return Err((1, format!("Download failed: Status code {}", status.as_u16()))),
     }
-    let text = |name| answer.headers().get(name).and_then(|value| Some(value.to_str().ok()?.to_owned()));
+    let text = |name| response.headers().get(name).and_then(|value| Some(value.to_str().ok()?.to_owned()));
     let new = Validators { etag: text(header::ETAG), last_modified: text(header::LAST_MODIFIED) };
     // The user that unpacks the archive must be able to read it.
     let mut draft =
         DraftFile::create(part.clone(), 0o644, &[]).and_then(DraftFile::ignore_umask).map_err(failed)?;
     let (bytes, checksum) =
-        copy_hashing(answer.into_body().into_reader(), &mut draft.file).map_err(failed)?;
+        copy_hashing(response.into_body().into_reader(), &mut draft.file).map_err(failed)?;
     if !expected.is_empty() && checksum != *expected {
         return Err((WRONG_CHECKSUM, format!("the archive has the checksum {checksum}, not {expected}")));
     }
@@ -205,8 +205,8 @@ fn send(file: File, url: &str) -> Result<u64, TransferFailure> {
         .post(url)
         .header(header::CONTENT_TYPE, "application/octet-stream")
         .header(header::CONTENT_LENGTH, bytes.to_string());
-    let answer = request.send(file).map_err(failed)?;
-    match answer.status() {
+    let response = request.send(file).map_err(failed)?;
+    match response.status() {
         status if status.is_success() => Ok(bytes),
         status => Err((1, format!("Upload failed: Status code {}", status.as_u16()))),
     }

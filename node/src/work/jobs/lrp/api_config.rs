@@ -47,7 +47,8 @@ pub struct ApiClientConfig {
 /// The standard input of a job's process.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Input {
-    pub(super) surface: ApiClientConfig,
+    #[serde(rename = "surface")]
+    pub(super) api_config: ApiClientConfig,
     pub(super) order: LrpOrder,
     /// The id of the job's request.
     pub(super) request: String,
@@ -192,8 +193,8 @@ mod tests {
             state.nodes.insert(NodeId(node), Arc::new(joined(node, address)));
         }
         let configured = ["127.0.0.1:1", "b:1"].map(str::to_owned).to_vec();
-        let surface = ApiClientConfig { addresses: configured, ..ApiClientConfig::default() };
-        assert_eq!(surface.within(&state, NodeId(1)).addresses, ["127.0.0.1:1", "b:1", "c:1"]);
+        let api_config = ApiClientConfig { addresses: configured, ..ApiClientConfig::default() };
+        assert_eq!(api_config.within(&state, NodeId(1)).addresses, ["127.0.0.1:1", "b:1", "c:1"]);
     }
 
     #[test]
@@ -216,7 +217,8 @@ mod tests {
 
     #[test]
     fn a_password_is_not_shown() {
-        let surface = ApiClientConfig { password: Some("secret".to_owned()), ..ApiClientConfig::default() };
-        assert!(!format!("{surface:?}").contains("secret"));
+        let api_config =
+            ApiClientConfig { password: Some("secret".to_owned()), ..ApiClientConfig::default() };
+        assert!(!format!("{api_config:?}").contains("secret"));
     }
 }

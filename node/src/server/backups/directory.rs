@@ -136,23 +136,23 @@ mod tests {
 
     const TIME: Timestamp = Timestamp(1_797_595_500_000_000_000);
 
-    fn folder(path: PathBuf) -> BackupDirectory {
+    fn dir(path: PathBuf) -> BackupDirectory {
         BackupDirectory::new(path, ClusterId(0x4c53_2f13 << 96), NodeId(3))
     }
 
     #[test]
     fn names_have_the_owner_and_the_time() {
-        let folder = folder("/srv/backup".into());
-        let name = folder.backup(Timestamp(TIME.0 + 999_999_999));
+        let dir = dir("/srv/backup".into());
+        let name = dir.backup(Timestamp(TIME.0 + 999_999_999));
         assert_eq!(name.to_str(), Some("/srv/backup/capstan-4c532f13-node-3-2026-12-18T12-05-00Z.backup"));
         assert_eq!(made_at("2026-12-18T12-05-00Z"), Some(TIME));
-        assert_eq!(folder.log(7).to_str(), Some("/srv/backup/capstan-4c532f13-node-3-7.log"));
+        assert_eq!(dir.log(7).to_str(), Some("/srv/backup/capstan-4c532f13-node-3-7.log"));
     }
 
     #[tokio::test]
     async fn only_own_files_are_found() {
         let directory = tempfile::tempdir().unwrap();
-        let own = folder(directory.path().to_owned());
+        let own = dir(directory.path().to_owned());
         let other =
             BackupDirectory::new(directory.path().to_owned(), ClusterId(0x4c53_2f13 << 96), NodeId(33));
         for path in [own.backup(TIME), other.backup(TIME), own.log(5), other.log(6), own.part()] {
@@ -166,21 +166,21 @@ mod tests {
     #[test]
     fn the_oldest_backups_are_removed() {
         let directory = tempfile::tempdir().unwrap();
-        let folder = folder(directory.path().to_owned());
+        let dir = dir(directory.path().to_owned());
         let made: Vec<_> = (0..5).map(|second| Timestamp(TIME.0 + second * 1_000_000_000)).collect();
-        made.iter().for_each(|made_at| fs::write(folder.backup(*made_at), "").unwrap());
-        let left = || folder.named(BACKUP, made_at).unwrap().into_keys().collect::<Vec<_>>();
-        folder.remove_old_now(2, made[4]).unwrap();
+        made.iter().for_each(|made_at| fs::write(dir.backup(*made_at), "").unwrap());
+        let left = || dir.named(BACKUP, made_at).unwrap().into_keys().collect::<Vec<_>>();
+        dir.remove_old_now(2, made[4]).unwrap();
         assert_eq!(left(), made[3..]);
-        folder.remove_old_now(2, made[4]).unwrap();
-        folder.remove_old_now(1, made[3]).unwrap();
+        dir.remove_old_now(2, made[4]).unwrap();
+        dir.remove_old_now(1, made[3]).unwrap();
         assert_eq!(left(), made[3..4], "the other one is from the future");
     }
 
     #[test]
     fn a_backup_from_the_future_takes_no_log_from_an_older_one() {
         let directory = tempfile::tempdir().unwrap();
-        let folder = folder(directory.path().to_owned());
+        let dir = dir(directory.path().to_owned());
         let now = Timestamp(TIME.0 + 9_000_000_000);
         for (made_at, index) in [(TIME, 15), (Timestamp(now.0 * 2), 25)] {
             let header = Header {
@@ -193,13 +193,13 @@ mod tests {
                 node: 3,
                 checksum: String::new(),
             };
-            Writer::new(File::create(folder.backup(made_at)).unwrap(), &header).unwrap().finish().unwrap();
+            Writer::new(File::create(dir.backup(made_at)).unwrap(), &header).unwrap().finish().unwrap();
         }
         for after in [0, 10, 20] {
-            fs::write(folder.log(after), "").unwrap();
+            fs::write(dir.log(after), "").unwrap();
         }
-        folder.remove_old_now(2, now).unwrap();
-        assert_eq!(folder.logs().unwrap().into_keys().collect::<Vec<_>>(), [10, 20]);
+        dir.remove_old_now(2, now).unwrap();
+        assert_eq!(dir.logs().unwrap().into_keys().collect::<Vec<_>>(), [10, 20]);
     }
 
     #[test]

@@ -23,7 +23,7 @@ pub struct ResumableInstance {
     /// Whether its processes have their own network.
     pub own_network: bool,
     /// The host port and the ticket of a container in a network.
-    pub door: Option<(u16, [u8; 16])>,
+    pub tunnel_port: Option<(u16, [u8; 16])>,
     /// The number of its last process.
     pub last_number: u32,
     /// `None` for a task, and if release 0.3 or an earlier one has started it.
@@ -35,8 +35,20 @@ pub struct ResumableInstance {
 /// released variant never changes, and new ones go at the end.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Note {
-    V1 { output: PathBuf, ports: Vec<PortMapping>, own_network: bool },
-    WithDoor { output: PathBuf, ports: Vec<PortMapping>, door: u16, ticket: [u8; 16] },
+    V1 {
+        output: PathBuf,
+        ports: Vec<PortMapping>,
+        own_network: bool,
+    },
+    #[serde(rename = "WithDoor")]
+    WithTunnelPort {
+        output: PathBuf,
+        ports: Vec<PortMapping>,
+        #[serde(rename = "door")]
+        tunnel_port: u16,
+        #[serde(rename = "ticket")]
+        token: [u8; 16],
+    },
 }
 
 impl Note {
@@ -60,16 +72,18 @@ impl ResumableInstance {
         let (rules, rest) = postcard::take_from_bytes(rest).ok().unzip();
         let stop_rules = rules.map(|(after, within)| StopRules { after, within });
         let crash = rest.and_then(|rest| postcard::from_bytes(rest).ok());
-        let (output, ports, own_network, door) = match note {
+        let (output, ports, own_network, tunnel_port) = match note {
             Note::V1 { output, ports, own_network } => (output, ports, own_network, None),
-            Note::WithDoor { output, ports, door, ticket } => (output, ports, false, Some((door, ticket))),
+            Note::WithTunnelPort { output, ports, tunnel_port, token } => {
+                (output, ports, false, Some((tunnel_port, token)))
+            }
         };
         let kept = Self {
             id: kept.id,
             output,
             ports,
             own_network,
-            door,
+            tunnel_port,
             last_number: kept.last_number,
             stop_rules,
             crash,
@@ -111,7 +125,7 @@ mod tests {
             output: "web/3".into(),
             ports,
             own_network: true,
-            door: None,
+            tunnel_port: None,
             last_number: 70_000,
             stop_rules: None,
             crash: None,
@@ -121,9 +135,10 @@ mod tests {
             Some(kept)
         );
 
-        let with_door = Note::WithDoor { output: "a".into(), ports: vec![], door: 5, ticket: [7; 16] };
-        assert_eq!(with_door.to_bytes(None, None), [&[1, 1, b'a', 0, 5][..], &[7; 16]].concat());
-        assert_eq!(read(&with_door, 1).unwrap().door, Some((5, [7; 16])));
+        let with_tunnel_port =
+            Note::WithTunnelPort { output: "a".into(), ports: vec![], tunnel_port: 5, token: [7; 16] };
+        assert_eq!(with_tunnel_port.to_bytes(None, None), [&[1, 1, b'a', 0, 5][..], &[7; 16]].concat());
+        assert_eq!(read(&with_tunnel_port, 1).unwrap().tunnel_port, Some((5, [7; 16])));
     }
 
     #[test]

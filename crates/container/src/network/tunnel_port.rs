@@ -26,11 +26,11 @@ const CALL_WAIT: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The port that a caller asks for, if it has the ticket.
-pub(super) async fn read_port(caller: &mut TcpStream, ticket: [u8; 16]) -> Option<u16> {
+pub(super) async fn read_port(caller: &mut TcpStream, token: [u8; 16]) -> Option<u16> {
     let greeting = async { Some((caller.read_u128().await.ok()?, caller.read_u16().await.ok()?)) };
     let (shown, port) = timeout(GREETING_WAIT, greeting).await.ok()??;
     // One comparison of integers, whose duration reveals no prefix.
-    (shown == u128::from_be_bytes(ticket)).then_some(port)
+    (shown == u128::from_be_bytes(token)).then_some(port)
 }
 
 pub(super) async fn confirm(caller: &mut TcpStream) -> Option<()> {
@@ -42,8 +42,8 @@ pub(super) async fn call(redirected: &TcpStream, router: &Router) -> Option<TcpS
     let target = ip_original_dst(redirected).ok()?;
     let calling = async {
         loop {
-            for door in router.names(|names| names.doors_at(*target.ip()))? {
-                if let Some(server) = knock(door, target.port()).await {
+            for tunnel_port in router.names(|names| names.listeners_at(*target.ip()))? {
+                if let Some(server) = knock(tunnel_port, target.port()).await {
                     return Some(server);
                 }
             }
@@ -53,10 +53,10 @@ pub(super) async fn call(redirected: &TcpStream, router: &Router) -> Option<TcpS
     timeout(CALL_WAIT, calling).await.ok()?
 }
 
-pub(super) async fn knock(door: TunnelPort, port: u16) -> Option<TcpStream> {
+pub(super) async fn knock(tunnel_port: TunnelPort, port: u16) -> Option<TcpStream> {
     let knocking = async {
-        let mut stream = TcpStream::connect((door.address, door.port)).await.ok()?;
-        stream.write_all(&[&door.ticket[..], &port.to_be_bytes()].concat()).await.ok()?;
+        let mut stream = TcpStream::connect((tunnel_port.address, tunnel_port.port)).await.ok()?;
+        stream.write_all(&[&tunnel_port.token[..], &port.to_be_bytes()].concat()).await.ok()?;
         (stream.read_u8().await.ok()? == CONNECTED).then_some(stream)
     };
     timeout(GREETING_WAIT, knocking).await.ok()?

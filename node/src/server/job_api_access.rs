@@ -38,7 +38,7 @@ const LIFETIME: Duration = Duration::from_secs(30 * 24 * 3_600);
 /// The node replaces a token this long before its end, so that jobs that have it can finish.
 const RENEWED_BEFORE: Duration = Duration::from_secs(7 * 24 * 3_600);
 /// Jobs wait for up to this long when the cluster begins to require tokens.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after the cluster has refused a token.
 const TRY_AGAIN: Duration = Duration::from_secs(5);
 
@@ -63,14 +63,14 @@ impl JobApiAccess {
     ) -> Self {
         let configured = newest.borrow().clone();
         let token = own_token::read(&data.join(TOKEN));
-        let surface = Self { data: data.to_owned(), cluster, entropy, configured, token, newest };
-        surface.publish();
-        surface
+        let api_config = Self { data: data.to_owned(), cluster, entropy, configured, token, newest };
+        api_config.publish();
+        api_config
     }
 
     /// Follows the state for as long as the node runs.
     pub(super) async fn follow(mut self) {
-        let mut looks = interval(LOOK_EVERY);
+        let mut looks = interval(POLL_INTERVAL);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             looks.tick().await;
@@ -108,7 +108,7 @@ impl JobApiAccess {
         if let Err(rejection) = created.await {
             tracing::warn!(%rejection, "cannot make a token for lrp/... jobs: set jobs.token");
             // Jobs fail with the reason, instead of waiting for ever.
-            self.newest.send_modify(|surface| surface.makes_token = false);
+            self.newest.send_modify(|api_config| api_config.makes_token = false);
             return sleep(TRY_AGAIN).await;
         }
         tracing::info!(token = %drawn.id, "made a token for lrp/... jobs");
@@ -121,11 +121,11 @@ impl JobApiAccess {
     /// Gives the newest addresses and credentials to jobs that start from now on.
     fn publish(&self) {
         let view = self.cluster.view();
-        let mut surface = self.configured.within(view.state(), self.cluster.node_id());
-        if surface.needs_own_token(view.state()) {
-            surface.token = self.token.as_ref().map(GeneratedToken::text);
+        let mut api_config = self.configured.within(view.state(), self.cluster.node_id());
+        if api_config.needs_own_token(view.state()) {
+            api_config.token = self.token.as_ref().map(GeneratedToken::text);
         }
-        self.newest.send_replace(surface);
+        self.newest.send_replace(api_config);
     }
 }
 

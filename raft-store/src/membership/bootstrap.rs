@@ -23,7 +23,7 @@ use crate::{
 /// The pause between two attempts.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The time limit for a response of a voter.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Attempts between two log lines about a voter that does not respond.
 const ATTEMPTS_PER_LOG_LINE: u32 = 100;
 
@@ -84,7 +84,7 @@ impl Bootstrap {
                 attempts += 1;
                 match self
                     .transport
-                    .call(voter, Channel::Heartbeat, PeerRequest::IsEmpty, ANSWER_TIMEOUT)
+                    .call(voter, Channel::Heartbeat, PeerRequest::IsEmpty, RESPONSE_TIMEOUT)
                     .await
                 {
                     Ok(PeerReply::IsEmpty(true)) => break,
@@ -97,9 +97,9 @@ impl Bootstrap {
                         );
                         return false;
                     }
-                    answer => {
+                    response => {
                         if attempts % ATTEMPTS_PER_LOG_LINE == 1 {
-                            let reason = match &answer {
+                            let reason = match &response {
                                 Ok(other) => network::unexpected(other),
                                 Err(error) => error.to_string(),
                             };

@@ -10,7 +10,7 @@ use std::{
 
 use capstan_guardian::{output, protocol::instance::InstanceId};
 
-use super::{downloads, kept::ResumableInstance, output_name};
+use super::{downloads, output_name, resumable::ResumableInstance};
 use crate::os::files::make_unlisted;
 
 /// The directory of a container, in the directory of its instance.
@@ -62,9 +62,9 @@ impl CellDirectories {
         remove: impl Fn(&Path) -> io::Result<()>,
     ) -> io::Result<()> {
         let ids: BTreeSet<String> = kept.iter().map(|kept| kept.id.to_string()).collect();
-        for folder in entries(&self.instances)? {
-            if !folder.file_name().is_some_and(|name| ids.contains(&*name.to_string_lossy())) {
-                remove(&folder)?;
+        for directory in entries(&self.instances)? {
+            if !directory.file_name().is_some_and(|name| ids.contains(&*name.to_string_lossy())) {
+                remove(&directory)?;
             }
         }
         downloads::remove_uncached(&self.downloads, &ids)?;
@@ -96,8 +96,8 @@ impl CellDirectories {
 
     /// Makes the directories that are missing.
     pub(crate) fn make(&self) -> io::Result<()> {
-        for folder in [&self.instances, &self.outputs, &self.downloads] {
-            make_unlisted(folder)?;
+        for directory in [&self.instances, &self.outputs, &self.downloads] {
+            make_unlisted(directory)?;
         }
         Ok(())
     }
@@ -114,8 +114,8 @@ fn renew(output: &Path) -> io::Result<()> {
 }
 
 /// The paths in a directory, which may be missing.
-fn entries(folder: &Path) -> io::Result<Vec<PathBuf>> {
-    match fs::read_dir(folder) {
+fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         entries => entries?.map(|entry| Ok(entry?.path())).collect(),
     }
@@ -129,11 +129,11 @@ mod tests {
     fn files_of_kept_instances_stay() {
         const AGE_MAX: Duration = Duration::from_secs(60);
         let data = tempfile::tempdir().unwrap();
-        let folders = CellDirectories::of(data.path());
+        let directories = CellDirectories::of(data.path());
         let (kept, gone) = (InstanceId(1), InstanceId(2));
-        let outputs = ["kept/0", "gone/0"].map(|output| folders.outputs.join(output));
-        for folder in [folders.instance(kept), folders.instance(gone)].iter().chain(&outputs) {
-            fs::create_dir_all(folder).unwrap();
+        let outputs = ["kept/0", "gone/0"].map(|output| directories.outputs.join(output));
+        for directory in [directories.instance(kept), directories.instance(gone)].iter().chain(&outputs) {
+            fs::create_dir_all(directory).unwrap();
         }
         // Neither has written anything for long.
         let long_ago = SystemTime::now() - 2 * AGE_MAX;
@@ -145,13 +145,14 @@ mod tests {
             output: "kept/0".into(),
             ports: vec![],
             own_network: false,
-            door: None,
+            tunnel_port: None,
             last_number: 1,
             stop_rules: None,
             crash: None,
         };
-        folders.clean_up(AGE_MAX, &[note], |folder| fs::remove_dir_all(folder)).unwrap();
-        let left = [folders.instance(kept), folders.instance(gone)].map(|folder| folder.exists());
+        directories.clean_up(AGE_MAX, &[note], |directory| fs::remove_dir_all(directory)).unwrap();
+        let left =
+            [directories.instance(kept), directories.instance(gone)].map(|directory| directory.exists());
         assert_eq!(left, [true, false]);
         assert_eq!(outputs.map(|output| output.exists()), [true, false]);
     }

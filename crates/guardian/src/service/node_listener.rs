@@ -140,17 +140,17 @@ mod tests {
     #[test]
     fn callers_are_received_in_turn_and_slow_ones_do_not_block_the_door() {
         let data = tempfile::tempdir().unwrap();
-        let mut door = NodeListener::new(socket::listen(data.path()).unwrap());
+        let mut node_listener = NodeListener::new(socket::listen(data.path()).unwrap());
         let now = BootTime(7);
-        assert!(door.receive(now).is_none(), "no node has connected");
+        assert!(node_listener.receive(now).is_none(), "no node has connected");
         let mut first = socket::connect(data.path()).unwrap();
         let mut second = socket::connect(data.path()).unwrap();
         second.write_all(&[2; HELLO_BYTES + 5]).unwrap();
         first.write_all(&[1; HELLO_BYTES - 1]).unwrap();
-        assert!(door.receive(now).is_none(), "the greeting is incomplete");
+        assert!(node_listener.receive(now).is_none(), "the greeting is incomplete");
         first.write_all(&[1]).unwrap();
-        assert_eq!(door.receive(now).unwrap().hello, [1; HELLO_BYTES]);
-        let mut caller = door.receive(now).unwrap();
+        assert_eq!(node_listener.receive(now).unwrap().hello, [1; HELLO_BYTES]);
+        let mut caller = node_listener.receive(now).unwrap();
         assert_eq!(caller.hello, [2; HELLO_BYTES]);
         let mut rest = [0; 9];
         assert_eq!(caller.socket.read(&mut rest).unwrap(), 5, "the bytes after the greeting are left");
@@ -158,11 +158,11 @@ mod tests {
         let _silent = socket::connect(data.path()).unwrap();
         let mut last = socket::connect(data.path()).unwrap();
         last.write_all(&[3; HELLO_BYTES]).unwrap();
-        assert!(door.receive(now).is_none());
-        let late = door.due_at().unwrap();
-        door.tick(now);
-        assert_eq!(door.due_at(), Some(late));
-        door.tick(late);
-        assert_eq!(door.receive(late).unwrap().hello, [3; HELLO_BYTES]);
+        assert!(node_listener.receive(now).is_none());
+        let late = node_listener.due_at().unwrap();
+        node_listener.tick(now);
+        assert_eq!(node_listener.due_at(), Some(late));
+        node_listener.tick(late);
+        assert_eq!(node_listener.receive(late).unwrap().hello, [3; HELLO_BYTES]);
     }
 }
