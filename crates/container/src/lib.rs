@@ -15,6 +15,7 @@
 //! write the reason to standard error, and exit with [`EXIT_FAILED`], [`EXIT_NOT_EXECUTABLE`] or
 //! [`EXIT_NOT_FOUND`], as Docker does.
 
+pub mod dns_query;
 pub mod image;
 pub mod relay;
 pub mod request;

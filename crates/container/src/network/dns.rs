@@ -21,6 +21,7 @@ use tokio::{
 
 use super::{RESOLV_CONF, inside::NetworkNamespace, router::Router};
 use crate::{
+    dns_query::{self, InvalidQuery},
     relay::{ACCEPT_PAUSE, accept_all},
     request::{Launch, Membership},
 };
@@ -101,27 +102,40 @@ impl Resolver {
 
     /// `None` if the bytes are no query.
     async fn respond(&self, bytes: &[u8], is_tcp: bool) -> Option<Vec<u8>> {
-        let query = Message::from_vec(bytes).ok()?;
-        let question = query.queries.first()?;
+        let query = match dns_query::read(bytes) {
+            Ok(query) => query,
+            Err(InvalidQuery::Ignored) => return None,
+            // Other servers may take updates and signed queries.
+            Err(InvalidQuery::Refused(refusal)) => {
+                return self.forward("", bytes, is_tcp).await.or(Some(refusal));
+            }
+        };
+        let question = &query.question;
         let name = question.name().to_ascii().trim_end_matches('.').to_ascii_lowercase();
-        let mut response = Message::response(query.metadata.id, OpCode::Query);
-        response.metadata.recursion_desired = query.metadata.recursion_desired;
+        let mut response = Message::response(query.id, OpCode::Query);
+        response.metadata.recursion_desired = query.wants_recursion;
         response.metadata.recursion_available = true;
         response.add_query(question.clone());
-        if let Some(mut responses) = self.look_up(&name, question) {
-            responses.retain(|answer| answer.record_type() == question.query_type());
-            if !is_tcp && responses.len() > ANSWERS {
+        if let Some(mut answers) = self.look_up(&name, question) {
+            answers.retain(|answer| answer.record_type() == question.query_type());
+            if !is_tcp && answers.len() > ANSWERS {
                 response.metadata.truncation = true;
-                responses.truncate(ANSWERS);
+                answers.truncate(ANSWERS);
             }
             response.add_answers(
-                responses
+                answers
                     .into_iter()
                     .map(|answer| Record::from_rdata(question.name().clone(), TTL_SECS, answer)),
             );
             return response.to_vec().ok();
         }
-        let (servers, inside) = self.servers_for(&name);
+        response.metadata.response_code = ResponseCode::ServFail;
+        self.forward(&name, bytes, is_tcp).await.or_else(|| response.to_vec().ok())
+    }
+
+    /// The first response that is not a refusal.
+    async fn forward(&self, name: &str, bytes: &[u8], is_tcp: bool) -> Option<Vec<u8>> {
+        let (servers, inside) = self.servers_for(name);
         for server in servers {
             let asking = async {
                 if is_tcp {
@@ -136,8 +150,7 @@ impl Resolver {
                 return Some(response);
             }
         }
-        response.metadata.response_code = ResponseCode::ServFail;
-        response.to_vec().ok()
+        None
     }
 
     /// `None` unless the name belongs to a network.
@@ -180,7 +193,7 @@ impl Resolver {
     }
 }
 
-/// After these responses, glibc asks the next server.
+/// After these answers, glibc asks the next server.
 fn is_refusal(response: &[u8]) -> bool {
     let code = response.get(3).map(|flags| ResponseCode::from_low(flags & 0xf));
     matches!(code, None | Some(ResponseCode::ServFail | ResponseCode::NotImp | ResponseCode::Refused))

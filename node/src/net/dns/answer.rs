@@ -1,5 +1,6 @@
 //! Makes the answer to a query.
 
+use capstan_container::dns_query::{self, InvalidQuery, UDP_MAX};
 use capstan_model::processes::lrp::endpoints::EndpointTable;
 use hickory_proto::{
     ProtoError,
@@ -10,15 +11,10 @@ use hickory_proto::{
 use rand::seq::SliceRandom;
 use tracing::warn;
 
-use super::{
-    query::{self, InvalidQuery},
-    zone,
-};
+use super::zone;
 
 /// The longest UDP answer without EDNS.
 const UDP_LEAST: u16 = 512;
-/// The longest UDP answer with EDNS. Longer ones need many packets, and one lost packet loses the answer.
-pub(super) const UDP_MAX: u16 = 4096;
 /// The bytes of the EDNS record, which has no options.
 const EDNS_BYTES: u16 = 11;
 /// A reference to the name of the question. It comes right after the 12 bytes of the header.
@@ -33,7 +29,7 @@ pub enum Transport {
 /// Answers a message. `table` is the newest one, or `None` if the node does not know it yet. Returns `None`
 /// for a message that gets no answer.
 pub fn answer(table: Option<&EndpointTable>, message: &[u8], transport: Transport) -> Option<Vec<u8>> {
-    let asked = match query::read(message) {
+    let asked = match dns_query::read(message) {
         Ok(asked) => asked,
         Err(InvalidQuery::Ignored) => return None,
         Err(InvalidQuery::Refused(refusal)) => return Some(refusal),

@@ -1,11 +1,10 @@
 //! The DNS server of a node. It answers from the lists of healthy endpoints, so it needs no leader. A
 //! worker fetches the list of a name when a program asks for it.
 //!
-//! * `query` reads queries. `zone` has the records of the zone `capstan`. `answer` makes messages of them.
+//! * `zone` has the records of the zone `capstan`. `answer` makes messages of them.
 //! * This module has the sockets.
 
 mod answer;
-mod query;
 #[cfg(test)]
 mod tests;
 mod zone;
@@ -18,6 +17,7 @@ use std::{
 };
 
 use capstan_api::Tables;
+use capstan_container::dns_query;
 use capstan_model::processes::lrp::endpoints::EndpointTable;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -68,7 +68,7 @@ impl Lists {
                 tables.has_changed().ok()?;
                 tables.borrow().clone()
             }
-            Self::Fetched(link) => match zone::list_for(&query::read(query).ok()?.question) {
+            Self::Fetched(link) => match zone::list_for(&dns_query::read(query).ok()?.question) {
                 Some(name) => link.endpoints(&name).await,
                 None => Some(Arc::default()),
             },

@@ -1,4 +1,4 @@
-//! Reads DNS queries (RFC 1035), with EDNS (RFC 6891).
+//! Reads DNS queries (RFC 1035), with EDNS (RFC 6891), for the DNS servers of nodes and of containers.
 //!
 //! The parser of `hickory_proto` gets only the question, because some records make it panic: for example, a
 //! signature that is cut short. Any caller can send those. Of the other records, only OPT
@@ -6,34 +6,34 @@
 
 use hickory_proto::op::{Message, Query, ResponseCode};
 
-use super::answer::UDP_MAX;
-
+/// The longest UDP response with EDNS. Longer ones need many packets, and one lost packet loses the response.
+pub const UDP_MAX: u16 = 4096;
 const HEADER: usize = 12;
 /// The record type of EDNS.
 const OPT: u16 = 41;
 /// The record type of signatures.
 const TSIG: u16 = 250;
 
-/// A query that the zone can answer.
-pub(super) struct ValidQuery {
-    pub(super) id: u16,
-    pub(super) wants_recursion: bool,
-    pub(super) checking_disabled: bool,
-    pub(super) question: Query,
-    pub(super) edns: Option<Edns>,
+/// A query with one question.
+pub struct ValidQuery {
+    pub id: u16,
+    pub wants_recursion: bool,
+    pub checking_disabled: bool,
+    pub question: Query,
+    pub edns: Option<Edns>,
 }
 
 /// The abilities of a caller, from EDNS, the extension of DNS.
 #[derive(Clone, Copy)]
-pub(super) struct Edns {
-    pub(super) version: u8,
+pub struct Edns {
+    pub version: u8,
     /// The longest UDP answer that the caller accepts.
-    pub(super) payload: u16,
+    pub payload: u16,
     /// The DO bit, which the response copies (RFC 3225).
-    pub(super) dnssec_ok: bool,
+    pub dnssec_ok: bool,
 }
 
-pub(super) enum InvalidQuery {
+pub enum InvalidQuery {
     /// The message is no query. An answer to it could begin an endless exchange with another server.
     Ignored,
     /// The message gets this answer: a header with the reason, and an OPT record if it has one.
@@ -48,7 +48,9 @@ struct RecordHead {
     edns: Edns,
 }
 
-pub(super) fn read(message: &[u8]) -> Result<ValidQuery, InvalidQuery> {
+/// # Errors
+/// The message is malformed, or is not a plain query.
+pub fn read(message: &[u8]) -> Result<ValidQuery, InvalidQuery> {
     let header: &[u8; HEADER] = message.first_chunk().ok_or(InvalidQuery::Ignored)?;
     let [_, _, flags, more_flags, ..] = *header;
     let (is_answer, operation) = (flags & 0x80 != 0, flags & 0x78);
