@@ -36,11 +36,7 @@ mod userns;
 pub use self::{
     failure::{EXIT_FAILED, EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND},
     invocation::{PROGRAM, run_process, trial},
-    launcher::{
-        SHARING_NOTE,
-        build::{dockerfile::Dockerfile, has_buildah},
-        is_lent, note_new_files,
-    },
+    launcher::{SHARING_NOTE, build::has_buildah, is_lent, note_new_files},
     network::{AddressRange, PrivateNetwork},
     sockets::Sockets,
     userns::{enter_launcher_namespace, has_id_range},

@@ -3,6 +3,7 @@
 pub mod acl;
 pub mod archive;
 mod disk_space;
+pub mod dockerfile;
 mod draft;
 mod proc;
 pub mod socket_files;

@@ -1,10 +1,13 @@
 //! The input of a build, and what the caches of builders miss in it.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     env, fs, io,
     path::{Path, PathBuf},
 };
+
+use capstan_model::{blobs::hex, machine::sha256};
+use capstan_os::dockerfile::Dockerfile;
 
 use super::packed::hashed;
 
@@ -41,48 +44,17 @@ impl Recipe {
     /// value precedes each such instruction. `None` if the Dockerfile has none.
     pub(super) fn with_cache_keys(&self) -> Option<String> {
         let text = self.dockerfile();
-        let mut instructions: Vec<String> = Vec::new();
-        for line in text.lines() {
-            let is_open = |it: &str| {
-                it.lines()
-                    .map(str::trim)
-                    .rfind(|line| !line.is_empty() && !line.starts_with('#'))
-                    .is_some_and(|line| line.ends_with('\\'))
-            };
-            match instructions.last_mut().filter(|last| is_open(last)) {
-                Some(last) => *last += &format!("\n{line}"),
-                None => instructions.push(line.to_owned()),
-            }
-        }
         let given = |name: &str| {
             let mut args = self.flags.iter().rev().filter_map(|flag| flag.strip_prefix("--build-arg="));
             args.find(|arg| arg.split('=').next() == Some(name))
                 .map(|arg| if arg == name { env::var(name).unwrap_or_default() } else { arg.to_owned() })
         };
-        // All that the value of each argument depends on.
-        let (mut args, mut has_keys) = (BTreeMap::<String, String>::new(), false);
-        for instruction in &mut instructions {
-            let used =
-                args.iter().filter(|(name, _)| instruction.replace("${", "$").contains(&format!("${name}")));
-            let (used, mut words) =
-                (String::from_iter(used.map(|(_, value)| &**value)), instruction.split_whitespace());
-            match &*words.next().unwrap_or_default().to_uppercase() {
-                "ARG" => {
-                    for (name, default) in words.map(|word| word.split_once('=').unwrap_or((word, ""))) {
-                        *args.entry(name.to_owned()).or_default() +=
-                            &given(name).unwrap_or_else(|| format!("={default}{used}"));
-                    }
-                }
-                "ENV" | "LABEL" | "WORKDIR" | "USER" | "EXPOSE" | "VOLUME" | "STOPSIGNAL"
-                    if !used.is_empty() =>
-                {
-                    let key = hashed(&mut io::sink(), |to| to.write_all(used.as_bytes())).ok()?;
-                    (*instruction, has_keys) = (format!("LABEL capstan.args={key:.16}\n{instruction}"), true);
-                }
-                _ => {}
-            }
-        }
-        has_keys.then(|| instructions.join("\n"))
+        let keys = Dockerfile::parse(&text).configured_args(given);
+        let keyed = |(number, line): (usize, &str)| {
+            let Some(used) = keys.get(&number) else { return line.to_owned() };
+            format!("LABEL capstan.args={:.16}\n{line}", hex(sha256::of(used)))
+        };
+        (!keys.is_empty()).then(|| Vec::from_iter((1..).zip(text.lines()).map(keyed)).join("\n"))
     }
 
     /// A hash of its options and of the files in its context, except those of git.
@@ -105,11 +77,7 @@ impl Recipe {
         })
     }
 
-    /// buildah and podman reuse the layer of such a `RUN` even if the files have changed (buildah#5400, buildah#6609).
     pub(super) fn has_bind_mount(&self) -> bool {
-        let text = self.dockerfile();
-        let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
-        let mut mounts = lines.flat_map(str::split_whitespace).filter(|word| word.starts_with("--mount="));
-        mounts.any(|mount| mount.contains("type=bind") || !mount.contains("type="))
+        Dockerfile::parse(&self.dockerfile()).bind_mount().is_some()
     }
 }

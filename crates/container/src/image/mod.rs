@@ -27,7 +27,9 @@ pub use capstan_types::ImageConfig;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 pub(crate) use self::export::export;
-pub use self::{pull::go_architecture, store::LocalImage, unpack::unpack};
+pub use capstan_os::dockerfile::go_architecture;
+
+pub use self::{store::LocalImage, unpack::unpack};
 use crate::{
     PROGRAM,
     launcher::reclaim,

@@ -1,7 +1,6 @@
 //! One pull: resolves the tag, downloads, unpacks, and repeats after temporary failures.
 
 use std::{
-    env::consts::ARCH,
     fs::{self, File},
     io::{self, ErrorKind, Write},
     os::unix::fs::symlink,
@@ -10,6 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use capstan_os::dockerfile::go_architecture;
 use capstan_types::Image;
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
@@ -309,16 +309,4 @@ pub(super) fn read_download(blobs: &Path, manifest: &str) -> io::Result<ImageRec
         layers: manifest.layers.iter().map(Descriptor::hex).collect::<io::Result<_>>()?,
         config,
     })
-}
-
-/// The name that images use for this machine's architecture.
-pub fn go_architecture() -> &'static str {
-    match ARCH {
-        "x86_64" => "amd64",
-        "x86" => "386",
-        "aarch64" => "arm64",
-        "powerpc64" => "ppc64le",
-        "loongarch64" => "loong64",
-        same => same,
-    }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use capstan_container::Dockerfile;
+use capstan_os::dockerfile::Dockerfile;
 
 use crate::{Seed, Target, Verdict};
 

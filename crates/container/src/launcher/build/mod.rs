@@ -3,8 +3,6 @@
 //! buildah runs in a container that has only the programs of the machine, and nests another for each `RUN`. This
 //! process pulls the base images first, so the logins of the cell stay outside.
 
-pub(crate) mod dockerfile;
-
 use std::{
     collections::BTreeSet,
     env,
@@ -15,6 +13,7 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use capstan_os::dockerfile::Dockerfile;
 use capstan_types::Image;
 use nix::sys::{
     signal::{SigSet, Signal},
@@ -23,7 +22,6 @@ use nix::sys::{
 use rustix::fs::OFlags;
 use serde_json::json;
 
-use self::dockerfile::Dockerfile;
 use super::{Plan, mounts::open_in_root, process::capabilities, seccomp, shared, start};
 use crate::{
     enter,

@@ -1,8 +1,10 @@
-//! Finds the images that a Dockerfile needs. It accepts any text, and leaves all errors to buildah.
+//! Scans a Dockerfile for its images, and for the instructions that builders get wrong. It accepts any text, and leaves
+//! all errors to the builder.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use crate::image::go_architecture;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    env::consts::ARCH,
+};
 
 type Variables = BTreeMap<String, String>;
 
@@ -103,7 +105,7 @@ impl Dockerfile {
 
     /// The line of the first `RUN` with a bind mount. buildah reuses its layer even if the files have changed
     /// (buildah#5400, buildah#6609).
-    pub(super) fn bind_mount(&self) -> Option<usize> {
+    pub fn bind_mount(&self) -> Option<usize> {
         let binds = |flag: &String| {
             flag.starts_with("--mount=") && (flag.contains("type=bind") || !flag.contains("type="))
         };
@@ -113,8 +115,35 @@ impl Dockerfile {
             .map(|instruction| instruction.line)
     }
 
+    /// The lines of the instructions that put an argument into the configuration of the image, each with all that the
+    /// values depend on. `given` returns the value of a build argument.
+    pub fn configured_args(&self, given: impl Fn(&str) -> Option<String>) -> BTreeMap<usize, String> {
+        let (mut args, mut found) = (Variables::new(), BTreeMap::new());
+        for Instruction { line, keyword, words, .. } in &self.0 {
+            let text = words.join(" ").replace("${", "$");
+            let used = args.iter().filter(|(name, _)| text.contains(&format!("${name}")));
+            let used = String::from_iter(used.map(|(_, value)| &**value));
+            match &**keyword {
+                "ARG" => {
+                    for (name, default) in words.iter().map(|word| word.split_once('=').unwrap_or((word, "")))
+                    {
+                        *args.entry(name.to_owned()).or_default() +=
+                            &given(name).unwrap_or_else(|| format!("={default}{used}"));
+                    }
+                }
+                "ENV" | "LABEL" | "WORKDIR" | "USER" | "EXPOSE" | "VOLUME" | "STOPSIGNAL"
+                    if !used.is_empty() =>
+                {
+                    found.insert(*line, used);
+                }
+                _ => {}
+            }
+        }
+        found
+    }
+
     /// Names the first instruction that this version of buildah lacks, and the remedy.
-    pub(super) fn too_new_for(&self, version @ (major, minor): (u32, u32)) -> Option<String> {
+    pub fn too_new_for(&self, version @ (major, minor): (u32, u32)) -> Option<String> {
         self.0.iter().find_map(|Instruction { line, flags, has_heredoc, .. }| {
             // Debian and Ubuntu have removed heredocs from 1.33.
             let (what, remedy) = if *has_heredoc && version < (1, 35) {
@@ -128,6 +157,18 @@ impl Dockerfile {
                 "line {line} of the Dockerfile: buildah {major}.{minor} lacks {what}\nnext: {remedy} or later"
             ))
         })
+    }
+}
+
+/// The name that images use for this machine's architecture.
+pub fn go_architecture() -> &'static str {
+    match ARCH {
+        "x86_64" => "amd64",
+        "x86" => "386",
+        "aarch64" => "arm64",
+        "powerpc64" => "ppc64le",
+        "loongarch64" => "loong64",
+        same => same,
     }
 }
 
