@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use capstan_client::short::yaml;
 use capstan_compose::{Selection, files};
-use serde_json::{Value as Json, json};
 
 use super::Reporter;
 use crate::{console::Console, failure::Failure, options::Output};
@@ -46,31 +46,11 @@ pub(super) fn run(
         _ if output == Output::Json || config.format.as_deref() == Some("json") => {
             return Ok(console.json(&file)?);
         }
-        _ => return Ok(console.line(as_yaml(&file, "").trim_start())?),
+        _ => return Ok(console.line(yaml::of_value(&file).trim_end())?),
     };
     match output {
         Output::Json => console.json(&names)?,
         Output::Table => names.iter().try_for_each(|name| console.line(name))?,
     }
     Ok(())
-}
-
-/// What follows a key. JSON is YAML, so only mappings and lists need lines of their own.
-fn as_yaml(value: &Json, indent: &str) -> String {
-    let scalar = |text: &str| {
-        let is_plain = text.starts_with(char::is_alphabetic)
-            && !text.ends_with(':')
-            && text.chars().all(|c| c.is_alphanumeric() || "-_./:@".contains(c))
-            && !["null", "true", "false", "yes", "no", "on", "off"].contains(&&*text.to_lowercase());
-        if is_plain { text.to_owned() } else { json!(text).to_string() }
-    };
-    let line = |start: &str, value| format!("\n{indent}{start}{}", as_yaml(value, &format!("{indent}  ")));
-    match value {
-        Json::Object(entries) if !entries.is_empty() => {
-            entries.iter().map(|(key, value)| line(&format!("{}:", scalar(key)), value)).collect()
-        }
-        Json::Array(items) if !items.is_empty() => items.iter().map(|item| line("-", item)).collect(),
-        Json::String(text) => format!(" {}", scalar(text)),
-        other => format!(" {other}"),
-    }
 }

@@ -41,6 +41,11 @@ pub fn of_extended_task(task: &Extended<TaskCreate>) -> String {
     document(json!(task), "task_guid", &task.env)
 }
 
+/// Any JSON value as a YAML document.
+pub fn of_value(value: &Value) -> String {
+    value.as_object().map_or_else(|| flow(value) + "\n", |fields| mapping(fields, ""))
+}
+
 fn document(manifest: Value, guid_field: &str, env: &[EnvironmentVariable]) -> String {
     let mut fields = if let Value::Object(fields) = manifest { fields } else { Map::new() };
     let empty = [json!(null), json!(0), json!(false), json!(""), json!([]), json!({})];
