@@ -3,14 +3,11 @@
 use std::{io, sync::Arc, time::Duration};
 
 use capstan_model::processes::task::Task;
+use capstan_os::http_client;
 use futures::future::{BoxFuture, FutureExt};
 use serde_json::json;
 use tokio::task::spawn_blocking;
-use ureq::{
-    Agent,
-    http::header,
-    tls::{RootCerts, TlsConfig},
-};
+use ureq::{Agent, http::header};
 
 /// The time limit of one call.
 const CALL_MAX: Duration = Duration::from_secs(10);
@@ -34,12 +31,7 @@ impl Default for HttpCallbacks {
 
 /// An HTTP client with a timeout, which trusts the certificate authorities of this machine.
 pub(crate) fn agent() -> Agent {
-    let config = Agent::config_builder()
-        .timeout_global(Some(CALL_MAX))
-        .http_status_as_error(false)
-        .user_agent(concat!("capstan/", env!("CARGO_PKG_VERSION")))
-        .tls_config(TlsConfig::builder().root_certs(RootCerts::PlatformVerifier).build());
-    Agent::new_with_config(config.build())
+    http_client::config().timeout_global(Some(CALL_MAX)).build().into()
 }
 
 impl Callbacks for HttpCallbacks {

@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use capstan_api::ports::{ProviderCalls, ProviderResponse};
+use capstan_os::http_client;
 use futures::future::BoxFuture;
 use tokio::{sync::Semaphore, task::spawn_blocking};
 use ureq::{
@@ -12,8 +13,6 @@ use ureq::{
         header::{AUTHORIZATION, CONTENT_TYPE},
     },
 };
-
-use super::tls::issuer::trusting;
 
 /// Short enough that a client gets the reason before its own timeout.
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
@@ -57,11 +56,9 @@ fn call(
     authorization: Option<String>,
     form: Option<String>,
 ) -> Result<(u16, Vec<u8>), ureq::Error> {
-    let config = Agent::config_builder()
+    let config = http_client::trusting(ca)
         .timeout_global(Some(if form.is_some() { POST_TIMEOUT } else { CALL_TIMEOUT }))
-        .max_redirects(0)
-        .http_status_as_error(false)
-        .tls_config(trusting(ca));
+        .max_redirects(0);
     let config = if capstan_client::is_on_this_machine(&origin(url)) { config.proxy(None) } else { config };
     let agent = Agent::new_with_config(config.build());
     let request = authorization

@@ -11,14 +11,10 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use capstan_os::http_client;
 use capstan_types::Image;
 use serde_json::Value;
-use ureq::{
-    Agent, Body, RequestBuilder,
-    http::Response,
-    tls::{PemItem, RootCerts, TlsConfig, parse_pem},
-    typestate::WithoutBody,
-};
+use ureq::{Agent, Body, RequestBuilder, http::Response, tls::TlsConfig, typestate::WithoutBody};
 
 use super::{ImageError, skopeo};
 use crate::request::Store;
@@ -146,17 +142,10 @@ fn stored_login<'a>(logins: &'a Value, name: &str) -> Option<&'a str> {
 
 fn agent(registry: &str, is_insecure: bool) -> Agent {
     let pem = read_all(Path::new("/etc/containers/certs.d").join(registry), "crt").join("\n");
-    let own = Vec::from_iter(parse_pem(pem.as_bytes()).map_while(|item| match item {
-        Ok(PemItem::Certificate(authority)) => Some(authority),
-        _ => None,
-    }));
-    let roots = if own.is_empty() { RootCerts::PlatformVerifier } else { RootCerts::new_with_certs(&own) };
-    let config = Agent::config_builder()
-        .http_status_as_error(false)
-        .https_only(!is_insecure)
-        .proxy(None)
-        .user_agent(concat!("capstan/", env!("CARGO_PKG_VERSION")))
-        .tls_config(TlsConfig::builder().root_certs(roots).disable_verification(is_insecure).build());
+    let mut config = http_client::trusting(&pem).https_only(!is_insecure).proxy(None);
+    if is_insecure {
+        config = config.tls_config(TlsConfig::builder().disable_verification(true).build());
+    }
     config.build().into()
 }
 

@@ -25,7 +25,6 @@ use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 
 pub use self::own::check_own;
-pub(crate) use self::transport::trusting;
 use super::{
     authority::{self, RealAuthorities},
     http::{expiry, files::PemPair},

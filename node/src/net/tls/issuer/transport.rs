@@ -10,19 +10,18 @@ use std::{
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use capstan_model::certificates::Config;
+use capstan_os::http_client;
 use futures::future::BoxFuture;
 use instant_acme::{BodyWrapper, BytesResponse, Error as AcmeError, HttpClient};
 use ring::{
     rand::SystemRandom,
     signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair},
 };
-use rustls::pki_types::{CertificateDer, pem::PemObject};
 use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 use ureq::{
     Agent,
     http::{HeaderMap, Method, Request, Response, StatusCode, Uri, header::RETRY_AFTER},
-    tls::{Certificate, RootCerts, TlsConfig},
 };
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
@@ -38,14 +37,6 @@ pub(super) struct TryLater {
     pub(super) retry_after: Option<Duration>,
 }
 
-/// Trusts the CAs in `pem`, or those of this machine if it is empty.
-pub(crate) fn trusting(pem: &str) -> TlsConfig {
-    let roots = CertificateDer::pem_slice_iter(pem.as_bytes()).flatten();
-    let roots: Vec<_> = roots.map(|root| Certificate::from_der(&root).to_owned()).collect();
-    let roots = if pem.is_empty() { RootCerts::PlatformVerifier } else { RootCerts::new_with_certs(&roots) };
-    TlsConfig::builder().root_certs(roots).build()
-}
-
 #[derive(Clone)]
 pub(super) struct Transport {
     agent: Agent,
@@ -55,11 +46,8 @@ pub(super) struct Transport {
 
 impl Transport {
     pub(super) fn new(config: &Config, registration: Option<(String, Vec<u8>)>) -> Self {
-        let agent = Agent::config_builder()
-            .timeout_global(Some(CALL_TIMEOUT))
-            .https_only(true)
-            .http_status_as_error(false)
-            .tls_config(trusting(&config.acme_ca));
+        let agent =
+            http_client::trusting(&config.acme_ca).timeout_global(Some(CALL_TIMEOUT)).https_only(true);
         Self { agent: Agent::new_with_config(agent.build()), registration: registration.map(Arc::new) }
     }
 

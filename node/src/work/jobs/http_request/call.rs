@@ -8,10 +8,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use capstan_os::http_client;
 use ureq::{
     Agent, AsSendBody,
     http::{Request, Response, header},
-    tls::{RootCerts, TlsConfig},
 };
 
 use super::{HttpJob, credentials::AuthenticatedUrl, redirect};
@@ -21,8 +21,6 @@ use crate::work::helper;
 const BODY_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// The most redirections that one call follows.
 const REDIRECTS_MAX: u32 = 10;
-/// Unless the headers have another `User-Agent`.
-const USER_AGENT: &str = concat!("capstan/", env!("CARGO_PKG_VERSION"));
 
 /// Runs `capstan __http-request`. Exits with 0 if the status is an expected one, else with 1 and the reason
 /// in the file that `CAPSTAN_RESULT` names.
@@ -51,13 +49,7 @@ fn call(stored: &HttpJob, target: &AuthenticatedUrl<'_>) -> Result<Response<ureq
     let timeout = Duration::from_millis(stored.timeout_ms);
     let failed = |error: &dyn fmt::Display| format!("{} {}: {error}", stored.method, target.url);
     let agent = Agent::new_with_config(
-        Agent::config_builder()
-            .http_status_as_error(false)
-            .max_redirects(0)
-            .user_agent(USER_AGENT)
-            .allow_non_standard_methods(true)
-            .tls_config(TlsConfig::builder().root_certs(RootCerts::PlatformVerifier).build())
-            .build(),
+        http_client::config().max_redirects(0).allow_non_standard_methods(true).build(),
     );
     let request = request(stored, target).map_err(|error| failed(&error))?;
     let mut response = match &stored.body {

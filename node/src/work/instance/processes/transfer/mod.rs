@@ -14,12 +14,12 @@ use std::{
 
 use capstan_container::request::Enter;
 use capstan_os::DraftFile;
+use capstan_os::http_client;
 use ring::digest;
 use serde::{Deserialize, Serialize};
 use ureq::{
     Agent,
     http::{StatusCode, header},
-    tls::{RootCerts, TlsConfig},
 };
 
 use super::downloads::validators;
@@ -110,12 +110,9 @@ fn failed(error: impl ToString) -> TransferFailure {
 }
 
 fn agent() -> Agent {
-    let config = Agent::config_builder()
+    let config = http_client::config()
         .timeout_connect(Some(CONNECT_MAX))
-        .timeout_recv_response(Some(Duration::from_secs(60)))
-        .http_status_as_error(false)
-        .user_agent(concat!("capstan/", env!("CARGO_PKG_VERSION")))
-        .tls_config(TlsConfig::builder().root_certs(RootCerts::PlatformVerifier).build());
+        .timeout_recv_response(Some(Duration::from_secs(60)));
     Agent::new_with_config(config.build())
 }
 
