@@ -6,6 +6,7 @@ use std::{
 };
 
 use capstan_client::PathOptions;
+use capstan_os::archive;
 use serde_json::json;
 
 use crate::{convert::LocalEntry, image::PackedImage};
@@ -27,16 +28,15 @@ pub(crate) fn pack(entries: &[LocalEntry]) -> io::Result<PackedImage> {
 
 fn append(entry: &LocalEntry, tar: &mut tar::Builder<impl io::Write>) -> io::Result<()> {
     let LocalEntry { path, below, file_mode, options } = entry;
-    let (mut header, name) = (tar::Header::new_gnu(), format!("{}{below}", PathOptions::IMAGE_ENTRY));
+    let name = format!("{}{below}", PathOptions::IMAGE_ENTRY);
     if below.contains("/.wh.") {
         return Err(io::Error::other("images reserve the names that begin with .wh."));
     }
-    header.set_mode(file_mode.or(options.permissions()).unwrap_or(0o755));
+    let mut header = archive::header(file_mode.or(options.permissions()).unwrap_or(0o755), 0, 0);
     header.set_uid(options.uid.unwrap_or(0).into());
     header.set_gid(options.gid.unwrap_or(0).into());
     if file_mode.is_none() {
         header.set_entry_type(tar::EntryType::Directory);
-        header.set_size(0);
         return tar.append_data(&mut header, name, io::empty());
     }
     let mut content = File::open(path)?.take(path.metadata()?.len());

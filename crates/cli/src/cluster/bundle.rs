@@ -8,6 +8,7 @@ use std::{
 };
 
 use capstan_client::cluster::{ClusterStatus, NodeBundle};
+use capstan_os::archive::header;
 use clap::ValueHint;
 use flate2::{Compression, write::GzEncoder};
 use serde_json::json;
@@ -108,14 +109,7 @@ fn add(
     content: &[u8],
     modified: u64,
 ) -> io::Result<()> {
-    let mut header = tar::Header::new_ustar();
-    header.set_entry_type(tar::EntryType::Regular);
-    header.set_mode(0o600);
-    header.set_uid(0);
-    header.set_gid(0);
-    header.set_mtime(modified);
-    header.set_size(content.len() as u64);
-    archive.append_data(&mut header, path, content)
+    archive.append_data(&mut header(0o600, content.len() as u64, modified), path, content)
 }
 
 fn cannot_write(file: &Path, error: &io::Error) -> Failure {

@@ -88,6 +88,17 @@ impl Totals {
     }
 }
 
+/// The header of an entry that root owns. `modified` is in Unix seconds.
+pub fn header(mode: u32, bytes: u64, modified: u64) -> tar::Header {
+    let mut header = tar::Header::new_gnu();
+    header.set_mode(mode);
+    header.set_size(bytes);
+    header.set_mtime(modified);
+    header.set_uid(0);
+    header.set_gid(0);
+    header
+}
+
 /// Follows no symlink, and waits for no FIFO.
 fn open(directory: &File, name: &OsStr, flags: OFlags) -> rustix::io::Result<File> {
     let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;

@@ -13,7 +13,7 @@ use rustix::{
     fs::{Dir, Mode, OFlags, readlinkat},
     io::Errno,
 };
-use tar::{Builder, EntryType, Header};
+use tar::{Builder, EntryType};
 
 use super::{ArchiveError, EntryError, MODE_MASK, PATH_DEPTH_MAX, Totals, check_link, open};
 use crate::acl::plain_mode;
@@ -81,12 +81,12 @@ impl<'a> Packer<'a> {
         let entry = open(parent, name, OFlags::PATH).map_err(at(path))?;
         let metadata = entry.metadata()?;
         self.totals.add(metadata.len(), parent)?;
-        let mut header = Header::new_gnu();
-        header.set_mode(plain_mode(&entry, &metadata) & MODE_MASK);
-        header.set_mtime(metadata.mtime().try_into().unwrap_or(0));
-        header.set_uid(0);
-        header.set_gid(0);
-        header.set_size(if metadata.is_file() { metadata.len() } else { 0 });
+        let bytes = if metadata.is_file() { metadata.len() } else { 0 };
+        let mut header = super::header(
+            plain_mode(&entry, &metadata) & MODE_MASK,
+            bytes,
+            metadata.mtime().try_into().unwrap_or(0),
+        );
         if metadata.is_dir() {
             header.set_entry_type(EntryType::Directory);
             Ok(self.tar.append_data(&mut header, path, io::empty())?)
