@@ -23,6 +23,7 @@ use capstan_raft_store::{
     runtime,
 };
 use capstan_types::cluster::HookAccepted;
+use data_encoding::HEXLOWER_PERMISSIVE;
 use http::{HeaderMap, StatusCode};
 use ring::hmac;
 
@@ -189,7 +190,10 @@ async fn note_unproved(api: &Context, name: &Arc<str>, trigger: &Trigger, flaw: 
 fn check_proof(headers: &HeaderMap, body: &[u8], secret: &[u8]) -> Result<(), &'static str> {
     let signatures =
         SIGNATURE_HEADERS.iter().filter_map(|(name, prefix)| header(headers, name)?.strip_prefix(prefix));
-    let signatures: Vec<Vec<u8>> = signatures.filter_map(from_hex).filter(|tag| !tag.is_empty()).collect();
+    let signatures: Vec<Vec<u8>> = signatures
+        .filter_map(|digits| HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok())
+        .filter(|tag| !tag.is_empty())
+        .collect();
     let bearer = header(headers, "authorization").and_then(|value| value.split_once(' '));
     let bearer = bearer.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map(|(_, token)| token);
     let tokens: Vec<&str> = header(headers, "x-gitlab-token").into_iter().chain(bearer).collect();
@@ -213,10 +217,6 @@ fn check_proof(headers: &HeaderMap, body: &[u8], secret: &[u8]) -> Result<(), &'
         (false, _) => "the signature does not match",
         (true, false) => "the token does not match",
     })
-}
-
-fn from_hex(digits: &str) -> Option<Vec<u8>> {
-    digits.as_bytes().chunks(2).map(|pair| u8::from_str_radix(str::from_utf8(pair).ok()?, 16).ok()).collect()
 }
 
 /// The body as JSON. GitHub can also send it as the field `payload` of a form.

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use capstan_model::{
     auth::projects::ObjectKind,
     blobs::{self, BlobCommand, BlobError, ImageId, NewImage, StoredImage, image_users},
+    ids::hex,
     machine::{command::Command, rejection::Rejection, state::State},
 };
 use capstan_raft_store::handle::{CommittedReply, Consistency};
@@ -101,7 +102,6 @@ fn to_wire(state: &State, id: &ImageId, image: &StoredImage) -> ImageEntry {
     let pushed_at = UtcTime::from_unix_nanos(image.pushed_at.0);
     let mut entry = ImageEntry::new(id.to_string(), format!("linux/{}", image.architecture), pushed_at);
     entry.bytes = image.blobs.iter().map(|blob| blob.bytes).sum();
-    entry.missing =
-        state.blobs.missing(image).map(|blob| format!("sha256:{}", blobs::hex(blob.sha256))).collect();
+    entry.missing = state.blobs.missing(image).map(|blob| format!("sha256:{}", hex(blob.sha256))).collect();
     entry
 }

@@ -11,6 +11,7 @@ use capstan_model::{
         choice::{self, Candidate},
         host_secret, plan,
     },
+    ids::hex,
     machine::{sha256, state::State},
     time::Timestamp,
 };
@@ -90,7 +91,7 @@ fn names_in(chain: &str) -> Option<BTreeSet<String>> {
 
 fn fingerprint(chain: &str) -> Option<String> {
     let hash = sha256::of(CertificateDer::from_pem_slice(chain.as_bytes()).ok()?);
-    Some(hash.iter().fold("sha256:".to_owned(), |text, byte| format!("{text}{byte:02x}")))
+    Some(format!("sha256:{}", hex(hash)))
 }
 
 /// `None` while the ingress is disabled.

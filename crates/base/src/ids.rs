@@ -4,6 +4,7 @@
 
 use std::{borrow::Borrow, fmt, ops::RangeInclusive, str::FromStr};
 
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
@@ -220,17 +221,16 @@ pub fn invalid(text: &str, expected: &'static str) -> InvalidId {
     InvalidId { text: text.chars().take(300).collect(), expected }
 }
 
+/// In lower case.
+pub fn hex(bytes: impl AsRef<[u8]>) -> String {
+    HEXLOWER.encode(bytes.as_ref())
+}
+
 /// The bytes of exactly `2 * N` hexadecimal digits, in either case.
 pub fn from_hex<const N: usize>(digits: &str) -> Option<[u8; N]> {
-    if digits.len() != 2 * N {
-        return None;
-    }
-    let value = |digit: u8| char::from(digit).to_digit(16).map(|value| value as u8);
     let mut bytes = [0; N];
-    for (byte, pair) in bytes.iter_mut().zip(digits.as_bytes().chunks_exact(2)) {
-        *byte = (value(pair[0])? << 4) | value(pair[1])?;
-    }
-    Some(bytes)
+    (digits.len() == 2 * N && HEXLOWER_PERMISSIVE.decode_mut(digits.as_bytes(), &mut bytes).is_ok())
+        .then_some(bytes)
 }
 
 /// As [`from_hex`], but refuses capital letters, so that an id has only one text.

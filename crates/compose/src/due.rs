@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_client::{cluster::SecretEntry, receptor::EnvironmentVariable};
-use capstan_model::machine::sha256;
+use capstan_model::{ids::hex, machine::sha256};
 use serde_json::json;
 
 use crate::{
@@ -136,8 +136,7 @@ fn mark(
             }
             service.manifest.lrp.annotation = marker.annotation();
             set_revisions(service, secrets);
-            let sha256 =
-                sha256::of(json!(service.task()).to_string()).map(|byte| format!("{byte:02x}")).concat();
+            let sha256 = hex(sha256::of(json!(service.task()).to_string()));
             marker
                 .tasks
                 .insert(name.clone(), TaskVersion { rootfs: service.manifest.lrp.rootfs.clone(), sha256 });

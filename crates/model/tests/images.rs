@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use capstan_model::{
-    blobs::{self, BlobCommand, BlobError, BlobId, ImageId, NewImage, image_users},
+    blobs::{BlobCommand, BlobError, BlobId, ImageId, NewImage, image_users},
     cluster::settings::Setting,
     ids::NodeId,
     machine::{command::Command, encoding, reply::Reply, rows::Table, sha256, versions},
@@ -26,7 +26,7 @@ const MIB: u64 = 1 << 20;
 const CONFIG: &str = r#"{"os":"linux","architecture":"amd64"}"#;
 
 fn descriptor(content: &str, size: u64) -> Value {
-    json!({"digest": format!("sha256:{}", blobs::hex(sha256::of(content))), "size": size})
+    json!({"digest": format!("sha256:{}", hex(&sha256::of(content))), "size": size})
 }
 
 fn manifest(config: &str, layers: &[Value]) -> String {

@@ -13,7 +13,11 @@ use std::{
 };
 
 use capstan_guardian::{BootTime, scratch};
-use capstan_model::{ids::RequestId, machine::sha256, requests::steps::CacheUser};
+use capstan_model::{
+    ids::{RequestId, hex},
+    machine::sha256,
+    requests::steps::CacheUser,
+};
 use capstan_os::{Space, boot_id};
 use serde::{Deserialize, Serialize};
 
@@ -139,7 +143,7 @@ impl CacheStore {
 }
 
 fn key(name: &str) -> String {
-    sha256::of(name).map(|byte| format!("{byte:02x}")).concat()
+    hex(sha256::of(name))
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::{fs, path::PathBuf};
 
 use capstan_client::{Client, cluster::ImagePush};
 use capstan_container::image::go_architecture;
-use capstan_model::{blobs::hex, machine::sha256};
+use capstan_model::{ids::hex, machine::sha256};
 use serde_json::json;
 use tempfile::TempDir;
 use tokio::sync::Notify;

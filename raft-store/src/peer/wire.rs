@@ -231,7 +231,7 @@ mod tests {
     /// Checks the bytes of a message, and that it can be read.
     fn check<T: Serialize + for<'de> Deserialize<'de> + PartialEq + fmt::Debug>(message: &T, expected: &str) {
         let bytes = postcard::to_stdvec(message).unwrap();
-        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = capstan_model::ids::hex(&bytes);
         assert_eq!(hex, expected, "{message:?}");
         assert_eq!(postcard::from_bytes::<T>(&bytes).as_ref(), Ok(message));
     }

@@ -5,8 +5,9 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use capstan_model::{
-    blobs::{BlobCommand, BlobError, ImageId, hex},
+    blobs::{BlobCommand, BlobError, ImageId},
     cluster::settings::Setting,
+    ids::hex,
     machine::{command::Command, sha256, versions},
     sometimes,
 };

@@ -42,7 +42,7 @@ mod tests {
     fn a_secret_is_hashed_with_sha_256() {
         // The second example of FIPS 180-2, appendix B.
         let SecretHash(hash) = hash("abcdbcdecdefdefgefghfghighijhijkijkljklmklmnlmnomnopnopq");
-        let hex: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = capstan_model::ids::hex(hash);
         assert_eq!(hex, "248d6a61d20638b8e5c026930c3e6039a33ce45964ff2167f6ecedd419db06c1");
     }
 }

@@ -1,8 +1,7 @@
 //! The artifacts of a request.
 
 use capstan_model::{
-    blobs,
-    ids::RequestId,
+    ids::{RequestId, hex},
     machine::{rows::LoadError, state::State},
     requests::archive::{self, Artifact},
 };
@@ -24,7 +23,7 @@ fn to_wire(state: &State, artifact: Artifact) -> ArtifactEntry {
     entry.try_no = artifact.try_no.0;
     entry.superseded = artifact.is_superseded;
     entry.bytes = artifact.blob.bytes;
-    entry.sha256 = blobs::hex(artifact.blob.sha256);
+    entry.sha256 = hex(artifact.blob.sha256);
     entry.available = state.blobs.stored(artifact.blob).is_ok();
     entry
 }

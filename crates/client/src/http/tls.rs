@@ -7,6 +7,7 @@ use std::{
 };
 
 use capstan_types::spin_cycle::UtcTime;
+use data_encoding::HEXLOWER_PERMISSIVE;
 use ring::digest::{SHA256, digest};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
@@ -69,14 +70,9 @@ pub(super) fn recording(seen: Arc<OnceLock<[String; 2]>>) -> ClientConfig {
 }
 
 fn hash(text: &str) -> Result<[u8; 32], String> {
-    let is_hash = |digits: &&str| digits.len() == 64 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
-    let digits = text.trim().strip_prefix("sha256:").filter(is_hash);
-    let digits = digits.ok_or_else(|| format!("\"{text}\" is not sha256: and 64 hexadecimal digits"))?;
-    let mut hash = [0; 32];
-    for (at, byte) in hash.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(&digits[2 * at..2 * at + 2], 16).expect("two digits are a byte");
-    }
-    Ok(hash)
+    let digits = text.trim().strip_prefix("sha256:");
+    let hash = digits.and_then(|digits| HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok()?.try_into().ok());
+    hash.ok_or_else(|| format!("\"{text}\" is not sha256: and 64 hexadecimal digits"))
 }
 
 fn trusting(
@@ -118,8 +114,7 @@ impl ServerCertVerifier for PinnedVerifier {
             TrustAnchor::Certificates(certificates) => certificates,
             TrustAnchor::Nobody(seen) => {
                 let fingerprint = |certificate: &CertificateDer<'_>| {
-                    let hash = digest(&SHA256, certificate);
-                    hash.as_ref().iter().fold("sha256:".to_owned(), |text, byte| format!("{text}{byte:02x}"))
+                    format!("sha256:{}", HEXLOWER_PERMISSIVE.encode(digest(&SHA256, certificate).as_ref()))
                 };
                 seen.get_or_init(|| {
                     [end_entity, intermediates.last().unwrap_or(end_entity)].map(fingerprint)

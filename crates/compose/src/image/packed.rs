@@ -14,6 +14,7 @@ use capstan_client::{
     cluster::{ImageEntry, ImagePush},
     words::size,
 };
+use capstan_model::ids::hex;
 use flate2::{Compression, write::GzEncoder};
 use ring::digest::{Context, SHA256};
 use serde_json::{Value, json};
@@ -53,7 +54,7 @@ pub(super) fn hashed(
 ) -> io::Result<String> {
     let mut hashing = HashingWriter(to, Context::new(&SHA256));
     write(&mut hashing)?;
-    Ok(hashing.1.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(hex(hashing.1.finish()))
 }
 
 pub(super) fn private_dir() -> io::Result<TempDir> {

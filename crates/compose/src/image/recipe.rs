@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use capstan_model::{blobs::hex, machine::sha256};
+use capstan_model::{ids::hex, machine::sha256};
 use capstan_os::dockerfile::Dockerfile;
 
 use super::packed::hashed;

@@ -218,5 +218,5 @@ pub(crate) fn sha256(bytes: &[u8]) -> String {
 }
 
 fn hex(digest: ring::digest::Digest) -> String {
-    digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    data_encoding::HEXLOWER.encode(digest.as_ref())
 }

@@ -28,7 +28,7 @@ impl BlobId {
 
 impl fmt::Display for BlobId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}-{}", self.request, super::hex(self.sha256), self.bytes)
+        write!(f, "{}-{}-{}", self.request, ids::hex(self.sha256), self.bytes)
     }
 }
 

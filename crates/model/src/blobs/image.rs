@@ -44,10 +44,6 @@ pub fn parse_digest(digest: &str) -> Option<[u8; 32]> {
     ids::from_hex(Image::hex_of(digest)?)
 }
 
-pub fn hex(sha256: [u8; 32]) -> String {
-    sha256.map(|byte| format!("{byte:02x}")).concat()
-}
-
 impl ImageId {
     /// # Errors
     /// It is in a registry, or has no digest.
@@ -58,7 +54,7 @@ impl ImageId {
     }
 
     pub fn digest(&self) -> String {
-        format!("sha256:{}", hex(self.sha256))
+        format!("sha256:{}", ids::hex(self.sha256))
     }
 }
 

@@ -23,7 +23,7 @@ pub use self::{
     error::BlobError,
     handle::{BATCH_BLOBS, BlobCommand, BlobEvent, expired},
     id::{BlobHasher, BlobId},
-    image::{IMAGE_METADATA_BYTES_MAX, ImageId, NewImage, StoredImage, hex, parse_digest},
+    image::{IMAGE_METADATA_BYTES_MAX, ImageId, NewImage, StoredImage, parse_digest},
     image_changes::{IMAGES_MAX, sweep_images},
 };
 use crate::{

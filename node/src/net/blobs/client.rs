@@ -5,8 +5,8 @@ use std::{fs::File, io, ops::Range, os::unix::fs::FileExt, sync::Arc, time::Dura
 
 use bytes::Bytes;
 use capstan_model::{
-    blobs::{BLOB_BYTES_MAX, BlobError, BlobHasher, BlobId, IMAGE_METADATA_BYTES_MAX, ImageId, hex},
-    ids::RequestId,
+    blobs::{BLOB_BYTES_MAX, BlobError, BlobHasher, BlobId, IMAGE_METADATA_BYTES_MAX, ImageId},
+    ids::{RequestId, hex},
     sometimes,
 };
 use capstan_raft_store::runtime;

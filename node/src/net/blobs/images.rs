@@ -3,7 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use capstan_model::blobs::{self, BlobCommand, BlobError, BlobId, Blobs, ImageId, NewImage};
+use capstan_model::{
+    blobs::{self, BlobCommand, BlobError, BlobId, Blobs, ImageId, NewImage},
+    ids::hex,
+};
 use capstan_raft_store::{handle::Consistency, ports::Clock, runtime};
 use capstan_types::cluster::ImagePush;
 use tokio::time::Instant;
@@ -33,7 +36,7 @@ impl BlobStore {
         self.upload_at_leader(blob, offset, chunk).await.map_err(|error| match error {
             BlobError::Mismatch => BlobError::InvalidImage(format!(
                 "the content of sha256:{} does not match this digest; build or export the image again",
-                blobs::hex(sha256)
+                hex(sha256)
             )),
             other => other,
         })

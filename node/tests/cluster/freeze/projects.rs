@@ -1,6 +1,6 @@
 //! Makes a project with a pipeline, an artifact, a stored image and a site, and an issuer that grants its roles.
 
-use capstan_model::{blobs::hex, machine::sha256};
+use capstan_model::{ids::hex, machine::sha256};
 use serde_json::json;
 
 use super::{

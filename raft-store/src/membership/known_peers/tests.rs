@@ -185,7 +185,7 @@ fn a_directory_is_adopted_once_and_renewed_later() {
     let adopted = Identity { cluster: None, node: NodeId(4), disk: DiskId(5), boot: 0 };
     assert_eq!(identity_of(&disk).unwrap(), Some(adopted));
     let bytes = disk.read(FILE, 0, 1_000).unwrap();
-    let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    let hex = capstan_model::ids::hex(&bytes);
     let key = "07".repeat(32);
     let stored = format!("c2f489b70001c101020101{key}046e313a310200046e323a31");
     assert_eq!(hex, stored, "stored lists must stay readable");

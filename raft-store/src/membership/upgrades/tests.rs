@@ -22,7 +22,7 @@ fn the_first_run_of_a_program_is_remembered_with_the_wish() {
     open(&disk, 6, 2, 300).set_choice(UpgradeChoice::Hold).unwrap();
     assert_eq!(open(&disk, 7, 2, 900).own_report(), ready(ME, 2, 300, UpgradeChoice::Hold));
     let bytes = disk.read(FILE, 0, 100).unwrap();
-    let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    let hex = capstan_model::ids::hex(&bytes);
     assert_eq!(hex, "e282eca70002ac020107", "stored wishes must stay readable");
     let newer = open(&disk, 8, 3, 1_000).own_report();
     assert_eq!(

@@ -1,5 +1,6 @@
 //! The bytes below are those of the first release. They must never change.
 
+use capstan_model::ids::hex;
 use openraft::Membership;
 
 use super::*;
@@ -23,7 +24,6 @@ fn joint() -> Membership<u64, openraft::EmptyNode> {
 
 /// Checks that a message has these bytes, and that it can be read.
 fn check<M: Message>(name: &str, message: M, expected: &str) {
-    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let bytes = encode(message);
     assert_eq!(hex(&bytes), expected, "{name}");
     assert_eq!(encode(decode::<M>(&bytes).unwrap()), bytes, "{name}");

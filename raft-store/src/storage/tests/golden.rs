@@ -1,7 +1,7 @@
 //! The bytes of all stored values. Those of a released version must never change, or nodes could not read
 //! their data after an upgrade.
 
-use capstan_model::ids::{ClusterId, DiskId};
+use capstan_model::ids::{ClusterId, DiskId, hex};
 use openraft::Membership;
 
 use super::harness::{NODE, blank, bulk, log_id, membership, rocks};
@@ -13,10 +13,6 @@ use crate::{
     },
     type_config::{StoredMembership, Vote},
 };
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
 
 fn members() -> StoredMembership {
     let joint = vec![[1, 2, 3].into(), [2, 3, 4].into()];
@@ -43,7 +39,7 @@ fn log_entries() {
             "membership e070235000050802010301020303010203"
         ]
     );
-    assert_eq!(hex(&rows::entry_key(300)), "65000000000000012c");
+    assert_eq!(hex(rows::entry_key(300)), "65000000000000012c");
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! Reads the manifest and the configuration with which a push begins.
 
 use capstan_model::{
-    blobs::{ImageId, NewImage, hex},
+    blobs::{ImageId, NewImage},
+    ids::hex,
     machine::sha256,
 };
 use serde_json::json;

@@ -4,7 +4,11 @@
 use std::{fmt, str::FromStr};
 
 use super::InvitationId;
-use crate::{auth::token::SecretHash, ids::from_hex, machine::sha256};
+use crate::{
+    auth::token::SecretHash,
+    ids::{from_hex, hex},
+    machine::sha256,
+};
 
 const START: &str = "cap1-";
 const WORKER: &str = "w";
@@ -42,8 +46,7 @@ impl JoinToken {
 impl fmt::Display for JoinToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{START}{}", if self.is_worker { WORKER } else { "" })?;
-        self.id.0.iter().chain(&self.secret).try_for_each(|byte| write!(f, "{byte:02x}"))?;
-        write!(f, "@{}", self.addresses.join(","))
+        write!(f, "{}{}@{}", hex(self.id.0), hex(self.secret), self.addresses.join(","))
     }
 }
 

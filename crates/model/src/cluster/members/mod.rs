@@ -30,7 +30,7 @@ use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{InvalidId, from_hex, invalid};
+use crate::ids::{InvalidId, from_hex, hex, invalid};
 
 /// Identifies a node's permanent key, or the certificate of an authority: a SHA-256.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -38,8 +38,7 @@ pub struct KeyHash(pub [u8; 32]);
 
 impl fmt::Display for KeyHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("sha256:")?;
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        write!(f, "sha256:{}", hex(self.0))
     }
 }
 

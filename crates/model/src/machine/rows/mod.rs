@@ -20,7 +20,7 @@ use serde::{
 pub use sink::RowSink;
 use xxhash_rust::xxh3;
 
-use crate::machine::encoding;
+use crate::{ids::hex, machine::encoding};
 
 /// The first byte of a key. A number never gets a second meaning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -398,8 +398,4 @@ pub fn row_hash(key: &[u8], value: &[u8]) -> u128 {
 
 fn undecodable(key: &[u8], error: impl ToString) -> LoadError {
     LoadError::Undecodable { key: hex(key), reason: error.to_string() }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|b| format!("{b:02x}")).collect()
 }

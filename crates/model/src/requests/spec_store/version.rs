@@ -5,7 +5,7 @@ use std::{fmt, str::FromStr, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ids::{InvalidId, from_lower_hex, invalid},
+    ids::{InvalidId, from_lower_hex, hex, invalid},
     machine::sha256,
     time::Timestamp,
 };
@@ -96,7 +96,7 @@ impl TextHash {
 
 impl fmt::Display for SpecsId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write_hex(&self.0, f)
+        f.write_str(&hex(self.0))
     }
 }
 
@@ -108,7 +108,7 @@ impl fmt::Debug for SpecsId {
 
 impl fmt::Display for TextHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write_hex(&self.0, f)
+        f.write_str(&hex(self.0))
     }
 }
 
@@ -122,10 +122,6 @@ impl fmt::Display for VersionNumber {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }
-}
-
-fn write_hex(bytes: &[u8], f: &mut fmt::Formatter<'_>) -> fmt::Result {
-    bytes.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
 }
 
 impl FromStr for SpecsId {

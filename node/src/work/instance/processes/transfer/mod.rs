@@ -13,8 +13,7 @@ use std::{
 };
 
 use capstan_container::request::Enter;
-use capstan_os::DraftFile;
-use capstan_os::http_client;
+use capstan_os::{DraftFile, http_client};
 use ring::digest;
 use serde::{Deserialize, Serialize};
 use ureq::{
@@ -171,7 +170,7 @@ fn copy_hashing(mut from: impl Read, to: &mut File) -> io::Result<(u64, String)>
         to.write_all(&buffer[..count])?;
         bytes += count as u64;
     }
-    let hex: String = hash.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+    let hex = capstan_model::ids::hex(hash.finish());
     Ok((bytes, format!("sha256:{hex}")))
 }
 
