@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, io, path::Path, sync::Arc};
 
-use capstan_formats::{spec::JobSignature, text_file::ParseError};
+use capstan_formats::spec::{JobSignature, SpecFiles};
 use capstan_model::requests::build::graph::{CreateCall, CreateResponse};
 use futures::future::BoxFuture;
 
@@ -74,17 +74,6 @@ pub trait LocalNode {
     /// The reason why it has ended; `None` while it runs.
     fn failure(&mut self) -> Option<String>;
 }
-
-#[derive(Debug, Default)]
-pub struct SpecFiles {
-    /// The spec files, sorted by path.
-    pub files: Vec<SpecFile>,
-    /// The paths of all other files, hidden ones apart.
-    pub passed_over: Vec<String>,
-}
-
-/// The path within the directory, and the text or the reason why it cannot be read.
-pub type SpecFile = (String, Result<String, ParseError>);
 
 pub trait JobFactory: Send + Sync {
     /// Creates the job of each call. The results come in any order.

@@ -13,7 +13,7 @@ use capstan_client::{
     cluster::{RunFile, SpecText},
     input,
 };
-use capstan_formats::spec::lint_ad_hoc;
+use capstan_formats::spec::{SpecFile, lint_ad_hoc};
 use capstan_model::{
     cluster::labels::Selector,
     requests::{
@@ -32,7 +32,7 @@ use crate::{
     console::Console,
     failure::{Exit, Failure},
     options::Output,
-    ports::{LocalNode, SpecFile, SpecTools, ToolError},
+    ports::{LocalNode, SpecTools, ToolError},
     request,
     spec::{lint, project::InProject},
     text::arg,

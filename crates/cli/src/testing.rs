@@ -9,7 +9,10 @@ use std::{
 };
 
 use capstan_client::spin_cycle::UtcTime;
-use capstan_formats::{spec::JobSignature, text_file};
+use capstan_formats::{
+    spec::{JobSignature, SpecFiles},
+    text_file,
+};
 use capstan_model::requests::build::graph::{CreateCall, CreateError, CreateOutput, CreateResponse};
 use clap::Parser;
 use futures::future::{BoxFuture, ready};
@@ -23,7 +26,7 @@ use crate::{
     console::{Console, Terminal},
     context::Store,
     failure::{self, Exit},
-    ports::{JobFactory, SpecFiles, SpecTools, ToolError},
+    ports::{JobFactory, SpecTools, ToolError},
 };
 
 /// A program with the client commands alone.

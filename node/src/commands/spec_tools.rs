@@ -9,8 +9,8 @@ use std::{
 };
 
 use capstan_api::ports::JobTypes as _;
-use capstan_cli::ports::{JobFactory, LocalNode, SpecFiles, SpecTools, ToolError};
-use capstan_formats::spec::JobSignature;
+use capstan_cli::ports::{JobFactory, LocalNode, SpecTools, ToolError};
+use capstan_formats::spec::{JobSignature, SpecFiles};
 use capstan_guardian::Guardian;
 use capstan_model::{
     ids::{Incarnation, NodeId},

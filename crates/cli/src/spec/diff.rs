@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use capstan_formats::spec::SpecFile;
+
 use super::{
     cluster::{self, Files},
     project::InProject,
@@ -10,7 +12,7 @@ use crate::{
     console::Console,
     failure::{Exit, Failure},
     options::{CallOptions, Output},
-    ports::{SpecFile, SpecTools},
+    ports::SpecTools,
     text::quoted_path,
 };
 

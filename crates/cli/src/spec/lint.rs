@@ -7,7 +7,7 @@ use std::{
 };
 
 use capstan_client::words::count;
-use capstan_formats::spec::{JobTypes, LintReport, OtherTypes, lint, lint_ad_hoc, lint_alone};
+use capstan_formats::spec::{JobTypes, LintReport, OtherTypes, SpecFiles, lint, lint_ad_hoc, lint_alone};
 use capstan_model::{
     requests::spec::{Finding, Level, Rule, did_you_mean},
     time::Timestamp,
@@ -19,7 +19,7 @@ use crate::{
     console::{Console, Shade},
     failure::{Exit, Failure},
     options::Output,
-    ports::{SpecFiles, SpecTools},
+    ports::SpecTools,
     text::{escape, quoted_path},
 };
 

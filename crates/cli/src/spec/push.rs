@@ -6,7 +6,7 @@ use capstan_client::{
     cluster::{SpecText, SpecsPush, SpecsPushed},
     words::count,
 };
-use capstan_formats::spec::lint;
+use capstan_formats::spec::{SpecFiles, lint};
 
 use super::{
     cluster::{self, Files},
@@ -19,7 +19,7 @@ use crate::{
     console::Console,
     failure::{Exit, Failure},
     options::{CallOptions, Output},
-    ports::{SpecFiles, SpecTools},
+    ports::SpecTools,
     text::{escape, quoted_path},
 };
 

@@ -16,6 +16,7 @@ mod call_order;
 mod checks;
 mod decode;
 mod each_checks;
+mod files;
 mod finding;
 mod grammar;
 mod graph_checks;
@@ -42,6 +43,7 @@ use capstan_model::requests::spec::{
 };
 
 pub use self::{
+    files::{SpecFile, SpecFiles},
     job_checks::{JobSignature, JobTypes, OtherTypes},
     lint::{ALIAS_BYTES_MAX, LintReport, LintedSequence, lint, lint_accepted, lint_ad_hoc, lint_alone},
     projects::load,

@@ -8,9 +8,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use capstan_cli::ports::{SpecFile, SpecFiles};
 use capstan_formats::{
     spec,
+    spec::{SpecFile, SpecFiles},
     text_file::{self, ParseError},
 };
 use capstan_model::requests::{
