@@ -194,9 +194,7 @@ impl ClusterHandle {
             Consistency::AtLeast(index) => index,
             Consistency::Linearizable => self.shared.reads.confirm(CLIENT_DEADLINE).await?,
         };
-        if capstan_model::mutant!("read-index-not-awaited") {
-            return Ok(self.view());
-        }
+        capstan_model::mutant!("read-index-not-awaited", return Ok(self.view()));
         self.shared.publisher.reach(index, CLIENT_DEADLINE.saturating_sub(started.elapsed())).await
     }
 

@@ -56,9 +56,7 @@ pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Respon
 }
 
 async fn view_of_list(api: &Context, head: &RequestHead<'_>) -> Result<View, ApiError> {
-    if capstan_model::mutant!("specs-listed-stale") {
-        return Ok(api.parts.cluster.view());
-    }
+    capstan_model::mutant!("specs-listed-stale", return Ok(api.parts.cluster.view()));
     read::view(&api.parts.cluster, head).await
 }
 

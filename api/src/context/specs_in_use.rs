@@ -80,8 +80,6 @@ impl SpecsInUse {
 }
 
 fn is_current(id: SpecsId, current: SpecsId) -> bool {
-    if capstan_model::mutant!("specs-in-use-not-compared") {
-        return true;
-    }
+    capstan_model::mutant!("specs-in-use-not-compared", return true);
     id == current
 }

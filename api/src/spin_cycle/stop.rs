@@ -33,9 +33,7 @@ pub(crate) async fn stop(api: &Context, head: &RequestHead<'_>, id: &str) -> Res
     let options = auth::options_for(head, headers::idempotency(head, b"")?, acl);
     let CommittedReply { mut reply, index } =
         cluster.propose(Command::StopRequest(StopRequest { request, force: false }), options).await?;
-    if capstan_model::mutant!("stop-of-ended-refused") {
-        reply = Ok(reply?);
-    }
+    capstan_model::mutant!("stop-of-ended-refused", reply = Ok(reply?));
     match reply {
         Ok(CommandOutput::RequestStopping { ended: true }) => {}
         Ok(_) => {

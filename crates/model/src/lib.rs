@@ -18,12 +18,18 @@
 /// Whether this build has the hooks of the simulator, the macros below. Only the simulator can activate them.
 pub const HAS_SIMULATION_HOOKS: bool = cfg!(feature = "simulation");
 
-/// Whether this bug is planted, for the simulator to catch; `false` in every other build. Used by all crates.
+/// Whether this bug is planted, for the simulator to catch; `false` in every other build. Used by all crates. With a
+/// statement after the name, it runs that statement if the bug is planted, so that the rule itself stays readable.
 #[cfg(feature = "simulation")]
 #[macro_export]
 macro_rules! mutant {
     ($name:literal) => {
         $crate::mutants::is_planted($name)
+    };
+    ($name:literal, $bug:expr) => {
+        if $crate::mutants::is_planted($name) {
+            $bug;
+        }
     };
 }
 /// `false`: no bugs are planted in this build.
@@ -32,6 +38,11 @@ macro_rules! mutant {
 macro_rules! mutant {
     ($name:literal) => {
         false
+    };
+    ($name:literal, $bug:expr) => {
+        if false {
+            $bug;
+        }
     };
 }
 

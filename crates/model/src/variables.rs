@@ -115,9 +115,7 @@ impl Variables {
     }
 
     pub(crate) fn load_revision(&mut self, revision: u64) {
-        if mutant!("revision-not-loaded") {
-            return;
-        }
+        mutant!("revision-not-loaded", return);
         self.revision = revision;
     }
 
@@ -157,9 +155,7 @@ pub(crate) fn put(
         return Err(Rejection::TooMany { what: "variables".to_owned(), count_max });
     }
     let mut revision = state.variables.revision + 1;
-    if mutant!("revision-reused") {
-        revision = current.unwrap_or(0) + 1;
-    }
+    mutant!("revision-reused", revision = current.unwrap_or(0) + 1);
     let event = Event::VariablePut { name: name.clone(), value: value.clone(), revision };
     Ok((CommandOutput::VariablePut { revision, created: current.is_none() }, vec![event]))
 }

@@ -225,9 +225,7 @@ impl NodeCore {
     /// Whether the incarnation was declared lost. It may not know yet, and must not run jobs on a lease
     /// meanwhile.
     fn is_lost(&self, incarnation: Incarnation) -> bool {
-        if capstan_model::mutant!("lost-incarnation-acknowledged") {
-            return false;
-        }
+        capstan_model::mutant!("lost-incarnation-acknowledged", return false);
         let view = self.publisher.view();
         view.state()
             .nodes
@@ -238,9 +236,7 @@ impl NodeCore {
     /// Whether this node leads and a quorum has acknowledged it lately: only then does it know which nodes
     /// are silent.
     pub(crate) fn has_quorum(&self) -> bool {
-        if capstan_model::mutant!("acknowledged-without-quorum") {
-            return self.leads();
-        }
+        capstan_model::mutant!("acknowledged-without-quorum", return self.leads());
         self.leads() && self.quorum_age().is_some_and(|age| age <= self.ack_age_max)
     }
 

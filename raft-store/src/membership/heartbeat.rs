@@ -118,9 +118,7 @@ impl Inner {
     }
 
     fn has_given_up(&self, incarnation: Incarnation) -> bool {
-        if capstan_model::mutant!("given-up-acknowledged") {
-            return false;
-        }
+        capstan_model::mutant!("given-up-acknowledged", return false);
         self.given_up.contains(&incarnation)
     }
 }
@@ -157,9 +155,7 @@ impl Heartbeats {
     }
 
     async fn begun(&self) {
-        if capstan_model::mutant!("reported-before-begun") {
-            return;
-        }
+        capstan_model::mutant!("reported-before-begun", return);
         let begun = self.reports.subscribe().wait_for(|reports| *reports).await.map(drop);
         begun.expect("the sender is borrowed");
     }

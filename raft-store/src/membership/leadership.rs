@@ -64,9 +64,7 @@ pub(crate) async fn follow(raft: Raft, senders: Senders, heartbeats: Arc<Heartbe
                 now.last_applied.is_some_and(|id| id.committed_leader_id().term == now.current_term);
             // openraft publishes the metrics of the server first, so these may be older.
             let is_of_this_role = role == (now.state, now.current_leader, now.vote);
-            if capstan_model::mutant!("led-before-applied") {
-                may_lead = true;
-            }
+            capstan_model::mutant!("led-before-applied", may_lead = true);
             let term = (is_leader && may_lead).then_some(now.current_term);
             (term, now.current_leader.map(NodeId), is_of_this_role && is_leader == term.is_some())
         };

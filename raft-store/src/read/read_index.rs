@@ -52,9 +52,7 @@ impl ReadIndexer {
 
     /// Waits for an index that a quorum confirmed after this call.
     pub(crate) async fn confirm(&self, timeout: Duration) -> Result<u64, ReadError> {
-        if capstan_model::mutant!("read-index-skipped") {
-            return Ok(0);
-        }
+        capstan_model::mutant!("read-index-skipped", return Ok(0));
         let (sender, confirmed) = oneshot::channel();
         self.waiting.lock().expect("no holder of this lock panics").push(sender);
         self.ready.notify_one();

@@ -174,9 +174,7 @@ pub(crate) fn build(
     disk.sync_dir(DIRECTORY)?;
     let generation = Generation::open(disk, number)?;
     adjust(generation.engine())?;
-    if capstan_model::mutant!("install-not-flushed") {
-        return Ok(generation);
-    }
+    capstan_model::mutant!("install-not-flushed", return Ok(generation));
     generation.engine().flush()?;
     Ok(generation)
 }

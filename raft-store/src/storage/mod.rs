@@ -356,9 +356,7 @@ fn check_flushed(log: &LogStore, flushed: Option<u64>) -> Result<(), OpenError> 
 /// Completes an installation that a crash has interrupted. Also replaces a state that is older than the
 /// newest snapshot, after a power cut or because it begins anew.
 async fn finish_install(machine: &mut StateMachine, snapshots: &Snapshots) -> io::Result<()> {
-    if capstan_model::mutant!("newer-snapshot-not-installed") {
-        return Ok(());
-    }
+    capstan_model::mutant!("newer-snapshot-not-installed", return Ok(()));
     while let Some(newest) = snapshots.newest()
         && Some(newest.manifest().last_log_id) > machine.applied()
     {
@@ -385,9 +383,7 @@ async fn reconcile(
     let applied = machine.applied();
     check_reached(log, applied)?;
     let Some(applied) = applied else { return Ok(()) };
-    if capstan_model::mutant!("log-behind-state-kept") {
-        return Ok(());
-    }
+    capstan_model::mutant!("log-behind-state-kept", return Ok(()));
     let newest = snapshots.newest().map(|newest| newest.manifest().last_log_id);
     if log.contains(applied).map_err(failed("read the log"))? {
         // The snapshot up to which the log was purged may be damaged.

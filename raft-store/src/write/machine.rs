@@ -30,8 +30,10 @@ use openraft::{
 };
 use tokio::time::Instant;
 
-pub(crate) use self::checksums::Checksums;
-pub(crate) use self::load::{LoadedState, load, position};
+pub(crate) use self::{
+    checksums::Checksums,
+    load::{LoadedState, load, position},
+};
 #[cfg(feature = "simulation")]
 use crate::witness::{self, StorageChange};
 use crate::{
@@ -259,9 +261,7 @@ impl StateMachine {
     }
 
     fn put_membership(&self, batch: &mut Batch) {
-        if capstan_model::mutant!("membership-not-stored") {
-            return;
-        }
+        capstan_model::mutant!("membership-not-stored", return);
         batch.put(rows::MEMBERSHIP_KEY, rows::encode_membership(&self.membership));
     }
 

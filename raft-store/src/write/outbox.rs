@@ -91,9 +91,7 @@ enum Delivery {
 impl Delivery {
     /// The progress after a refused send. An earlier send without a response stays in doubt.
     fn refused(self) -> Self {
-        if capstan_model::mutant!("earlier-unknown-forgotten") {
-            return Self::NotSent;
-        }
+        capstan_model::mutant!("earlier-unknown-forgotten", return Self::NotSent);
         if self == Self::InDoubt { Self::InDoubt } else { Self::NotSent }
     }
 }
@@ -349,9 +347,7 @@ impl Inner {
     }
 
     fn settled_below(&self) -> u64 {
-        if capstan_model::mutant!("settled-too-early") {
-            return self.next;
-        }
+        capstan_model::mutant!("settled-too-early", return self.next);
         self.waiting.range(..KEYED_FROM).next().map_or(self.next, |(seq, _)| *seq)
     }
 }

@@ -51,9 +51,7 @@ impl Stamper {
         let current = self.term.as_mut().expect("set above");
         let elapsed = now.saturating_sub(current.read_at);
         current.read_at = now;
-        if capstan_model::mutant!("stamped-by-wall-clock") {
-            return Some(self.clock.wall());
-        }
+        capstan_model::mutant!("stamped-by-wall-clock", return Some(self.clock.wall()));
         Some(current.clock.advance(elapsed, self.clock.wall(), median))
     }
 

@@ -98,9 +98,7 @@ pub(crate) fn options_for(
     idempotency: Option<Idempotency>,
     mut acl: Option<Acl>,
 ) -> ProposeOptions {
-    if capstan_model::mutant!("acl-not-carried") {
-        acl = None;
-    }
+    capstan_model::mutant!("acl-not-carried", acl = None);
     let author = head.by.map_or_else(Author::anonymous, |by| by.author(acl));
     let frees_space = head.method == http::Method::DELETE;
     ProposeOptions { author: Some(author), idempotency, frees_space, ..ProposeOptions::client() }

@@ -230,9 +230,7 @@ fn origin_key(id: TokenId) -> Key {
 }
 
 pub(super) fn check_expiry(token: &Token, now: Timestamp) -> Result<(), NotAuthenticated> {
-    if mutant!("expired-token-counts") {
-        return Ok(());
-    }
+    mutant!("expired-token-counts", return Ok(()));
     match token.expires_at {
         Some(at) if token.is_expired(now) => {
             Err(NotAuthenticated::Expired { id: token.id, name: Arc::clone(&token.caller), at })

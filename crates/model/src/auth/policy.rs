@@ -93,9 +93,7 @@ impl PolicyChange {
     /// The policy after the change. Fails if the admin roles are missing, too many, or invalid.
     pub(super) fn of(&self, policy: &AuthPolicy) -> Result<AuthPolicy, Rejection> {
         let mut changed = policy.clone();
-        if mutant!("policy-change-takes-all") {
-            changed.strict = false;
-        }
+        mutant!("policy-change-takes-all", changed.strict = false);
         changed.required = self.required.unwrap_or(changed.required);
         changed.strict = self.strict.unwrap_or(changed.strict);
         changed.confine_monitoring = self.confine_monitoring.unwrap_or(changed.confine_monitoring);

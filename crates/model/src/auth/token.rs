@@ -70,9 +70,7 @@ impl Token {
 impl SecretHash {
     /// Compares two hashes in a time that does not depend on where they differ.
     pub fn is(&self, other: &Self) -> bool {
-        if mutant!("secret-not-compared") {
-            return true;
-        }
+        mutant!("secret-not-compared", return true);
         let differences = self.0.iter().zip(other.0).fold(0, |seen, (a, b)| seen | (a ^ b));
         std::hint::black_box(differences) == 0
     }

@@ -138,9 +138,7 @@ pub(crate) fn end(state: &State, record: &NodeRecord) -> Vec<Event> {
 
 /// Refuses the judgement of a leader of an earlier term.
 fn check_term(state: &State, given: u64) -> Result<(), Rejection> {
-    if mutant!("stale-term-accepted") {
-        return Ok(());
-    }
+    mutant!("stale-term-accepted", return Ok(()));
     let now = state.term();
     if given == now { Ok(()) } else { Err(Rejection::OtherTerm { given, now }) }
 }
@@ -260,12 +258,8 @@ pub(crate) fn evolve_joined(state: &mut State, joined: &NodeJoined, sink: &mut R
         lost_at: None,
         guardian: guardian.map(|known| NodeGuardian { restarts: false, ..known }),
     };
-    if mutant!("leave-kept-over-restart") {
-        record.leaving = known.is_some_and(|known| known.leaving);
-    }
-    if mutant!("drain-forgotten-at-restart") {
-        record.draining = false;
-    }
+    mutant!("leave-kept-over-restart", record.leaving = known.is_some_and(|known| known.leaving));
+    mutant!("drain-forgotten-at-restart", record.draining = false);
     store(state, record, sink);
 }
 

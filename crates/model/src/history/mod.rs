@@ -89,9 +89,7 @@ impl History {
     /// Begins again without the events of another cluster. Their readers learn that events are gone. The
     /// store deletes the rows in one step, because there may be very many.
     pub(crate) fn begin_anew(&mut self) {
-        if mutant!("history-floor-forgotten") {
-            return;
-        }
+        mutant!("history-floor-forgotten", return);
         // Only a first number above zero shows that events are gone.
         self.next = self.next.max(1);
         self.first = self.next;
@@ -99,9 +97,7 @@ impl History {
 
     pub(crate) fn evolve_trimmed(&mut self, below: u64, sink: &mut RowSink) {
         (self.first..below).for_each(|number| sink.remove_archived(&event_key(number)));
-        if mutant!("event-above-floor-removed") {
-            sink.remove_archived(&event_key(below));
-        }
+        mutant!("event-above-floor-removed", sink.remove_archived(&event_key(below)));
         self.first = below;
     }
 

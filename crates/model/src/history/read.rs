@@ -27,20 +27,14 @@ pub fn events_from(rows: &dyn RowReader, from: u64, limit: usize) -> Result<Vec<
 /// event after it may have been removed. The event itself need not have existed.
 pub fn first_after(history: History, rows: &dyn RowReader, id: EventId) -> Result<Option<u64>, LoadError> {
     let low = first_number(history.range(), |number| Ok(is_behind(event(rows, number)?.id, id)))?;
-    if mutant!("event-floor-ignored") {
-        return Ok(Some(low));
-    }
+    mutant!("event-floor-ignored", return Ok(Some(low)));
     let may_be_removed = low == history.first() && low > 0;
     Ok((!may_be_removed).then_some(low))
 }
 
 fn is_behind(event: EventId, id: EventId) -> bool {
-    if mutant!("event-cursor-inclusive") {
-        return event >= id;
-    }
-    if mutant!("event-ordinal-ignored") {
-        return event.index > id.index;
-    }
+    mutant!("event-cursor-inclusive", return event >= id);
+    mutant!("event-ordinal-ignored", return event.index > id.index);
     event > id
 }
 

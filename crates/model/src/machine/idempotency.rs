@@ -48,16 +48,12 @@ struct IdempotentReply {
 impl IdempotentReply {
     /// Whether a call under the same key is the same call.
     fn answers(&self, call: &Idempotency) -> bool {
-        if mutant!("body-not-compared") {
-            return true;
-        }
+        mutant!("body-not-compared", return true);
         self.body_hash == call.body_hash
     }
 
     fn write(&self, scope: &IdempotencyScope, sink: &mut RowSink) {
-        if mutant!("idempotency-not-stored") {
-            return;
-        }
+        mutant!("idempotency-not-stored", return);
         sink.replace(&key(scope), None, Some(self));
     }
 }

@@ -47,9 +47,7 @@ impl LogClock {
 /// unless more than half of `voters` have reported. If two are in the middle, the earlier counts, since log
 /// time cannot go back after a jump.
 pub fn median(reports: impl IntoIterator<Item = Timestamp>, mut voters: usize) -> Option<Timestamp> {
-    if mutant!("median-without-majority") {
-        voters = 0;
-    }
+    mutant!("median-without-majority", voters = 0);
     let mut walls: Vec<_> = reports.into_iter().collect();
     walls.sort_unstable();
     if walls.len() <= voters / 2 {

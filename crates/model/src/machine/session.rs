@@ -109,9 +109,7 @@ impl Session {
 
     /// Whether every number below this one is settled already.
     fn has_settled(&self, below: u64) -> bool {
-        if mutant!("settled-taken-back") {
-            return false;
-        }
+        mutant!("settled-taken-back", return false);
         self.lowest >= below
     }
 
@@ -238,9 +236,7 @@ impl Sessions {
         let replies: Arc<[NumberedReply]> = rows::decode(key, value)?;
         let newest = replies.iter().map(|(seq, _)| *seq).max();
         session.replies.insert(index, replies);
-        if mutant!("session-newest-not-loaded") {
-            return Ok(());
-        }
+        mutant!("session-newest-not-loaded", return Ok(()));
         session.newest = session.newest.max(newest.unwrap_or(0));
         Ok(())
     }
@@ -257,9 +253,7 @@ impl Sessions {
 }
 
 fn write_replies(node: NodeId, index: u64, replies: &Arc<[NumberedReply]>, sink: &mut RowSink) {
-    if mutant!("session-replies-not-stored") {
-        return;
-    }
+    mutant!("session-replies-not-stored", return);
     sink.replace(&replies_key(node, index), None, Some(replies));
 }
 

@@ -163,9 +163,7 @@ pub(super) fn write_created(live: &LiveRequest, sink: &mut RowSink) {
         let key = finished_key(Table::Child, parent.root).fixed(&live.chain().jobs()[0].id.0);
         return sink.archive(&key, &ChildRow { id: live.id(), job: parent.job_id, try_no: parent.try_no });
     }
-    if mutant!("retried-by-missed") {
-        return;
-    }
+    mutant!("retried-by-missed", return);
     if let Some(retry_of) = &live.terms.retry_of {
         sink.archive(&retries_key(retry_of.request).fixed(&live.id().0), &());
     }

@@ -225,10 +225,7 @@ impl Indexes {
                 }
             },
             (JobPhase::RetryWait { until }, Some(owner), _) => {
-                key.lock
-                    .iter()
-                    .filter(|_| mutant!("lock-kept-by-retry"))
-                    .for_each(|lock| self.locks.hold(lock, key.claim));
+                mutant!("lock-kept-by-retry", key.lock.iter().for_each(|it| self.locks.hold(it, key.claim)));
                 self.retries.insert((owner, until, key.request, key.job));
             }
             _ => {}
@@ -377,9 +374,7 @@ impl<'a> JobKey<'a> {
             claim: live.claim(Some(spec.id)),
             lock: live.terms.lock(place).cloned(),
         };
-        if mutant!("paused-waits-in-line") {
-            key.paused = false;
-        }
+        mutant!("paused-waits-in-line", key.paused = false);
         key
     }
 
@@ -397,7 +392,8 @@ impl<'a> JobKey<'a> {
 
     /// The incarnation of which a running try takes a slot.
     fn slot_of(&self, runner: Incarnation) -> Incarnation {
-        self.owner.filter(|_| mutant!("slots-counted-on-owner")).unwrap_or(runner)
+        mutant!("slots-counted-on-owner", return self.owner.unwrap_or(runner));
+        runner
     }
 
     /// The place of the job among the approvals; `None` if it does not wait for a decision.

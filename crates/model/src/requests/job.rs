@@ -223,9 +223,7 @@ impl Job {
     }
 
     pub(super) fn is_reached(&self) -> bool {
-        if mutant!("any-parent-suffices") {
-            return true;
-        }
+        mutant!("any-parent-suffices", return true);
         self.parents_left == 0
     }
 
@@ -242,18 +240,14 @@ impl Job {
         assert!(rests, "a running job was reset");
         self.phase = JobPhase::Pending;
         self.parents_left = parents_left;
-        if mutant!("retries-not-renewed") {
-            return;
-        }
+        mutant!("retries-not-renewed", return);
         self.tries_failed = 0;
     }
 
     /// Records that one more parent is complete, and takes its data.
     pub(super) fn follow_parent(&mut self, passed_on: &SharedMap) {
         self.parents_left -= 1;
-        if mutant!("parent-data-lost") {
-            return;
-        }
+        mutant!("parent-data-lost", return);
         self.data.merge(passed_on);
     }
 }

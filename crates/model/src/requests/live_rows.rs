@@ -127,9 +127,7 @@ impl LiveRequests {
             let live = Arc::make_mut(self.by_id.get_mut(&id).expect("the key was just read"));
             live.tally = tally(live);
             live.failing = sequence::failing(live);
-            if mutant!("failing-sequences-not-rebuilt") {
-                live.failing.clear();
-            }
+            mutant!("failing-sequences-not-rebuilt", live.failing.clear());
         }
         self.indexes = self.rebuild_indexes();
         Ok(())
@@ -157,9 +155,7 @@ fn write_changed(before: &LiveRequest, live: &LiveRequest, sink: &mut RowSink) {
 
 /// Replaces the control row of a request.
 fn replace_control(before: &LiveRequest, live: &LiveRequest, sink: &mut RowSink) {
-    if mutant!("pause-not-stored") {
-        return;
-    }
+    mutant!("pause-not-stored", return);
     sink.replace(&control_key(live.id()), before.control.row(), live.control.row());
 }
 
@@ -198,9 +194,7 @@ fn remove_all(live: &LiveRequest, sink: &mut RowSink) {
 }
 
 fn remove_jobs(live: &LiveRequest, sink: &mut RowSink) {
-    if mutant!("job-rows-left-behind") {
-        return;
-    }
+    mutant!("job-rows-left-behind", return);
     for (spec, job) in touched(live) {
         sink.replace(&job_key(live.id(), spec.id), Some(job), None);
     }

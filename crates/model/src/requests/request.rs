@@ -293,9 +293,7 @@ impl LiveRequest {
     /// job from starting.
     pub(super) fn may_launch(&self, job: JobPlace) -> bool {
         let is_next = self.job_at(job).is_reached() && self.is_admitted(job);
-        if mutant!("failing-sequence-starts") {
-            return is_next;
-        }
+        mutant!("failing-sequence-starts", return is_next);
         is_next && !self.is_failing(job)
     }
 
@@ -308,9 +306,7 @@ impl LiveRequest {
     fn waits(&self) -> bool {
         let (is_stopped, is_paused) = (self.progress.stopped_at.is_some(), self.control.paused.is_some());
         let is_unowned = self.progress.owner.is_none();
-        if mutant!("pause-ends-request") {
-            return !is_stopped && is_unowned;
-        }
+        mutant!("pause-ends-request", return !is_stopped && is_unowned);
         !is_stopped && (is_paused || is_unowned)
     }
 
@@ -329,12 +325,8 @@ impl LiveRequest {
     fn ends_stopped(&self) -> bool {
         let is_stopped = self.progress.stopped_at.is_some();
         let (in_time, has_failed) = (self.control.timed_out_at.is_none(), self.tally.failed > 0);
-        if mutant!("timed-out-counts-as-stopped") {
-            return is_stopped && !has_failed;
-        }
-        if mutant!("stop-hides-failure") {
-            return is_stopped && in_time;
-        }
+        mutant!("timed-out-counts-as-stopped", return is_stopped && !has_failed);
+        mutant!("stop-hides-failure", return is_stopped && in_time);
         is_stopped && in_time && !has_failed
     }
 }

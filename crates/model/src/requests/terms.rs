@@ -282,9 +282,7 @@ impl LiveRequest {
         let timeout = self.terms.timeout.as_ref()?.duration();
         let counts = self.progress.owner.is_some() && self.progress.stopped_at.is_none();
         let started_at = self.progress.started_at.filter(|_| counts)?;
-        if mutant!("time-without-owner-counts") {
-            return Some(started_at.after(timeout));
-        }
+        mutant!("time-without-owner-counts", return Some(started_at.after(timeout)));
         Some(started_at.after(timeout).after(self.control.unowned))
     }
 

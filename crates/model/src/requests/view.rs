@@ -223,9 +223,7 @@ impl LiveRequest {
     /// Whether a running try has to stop under any owner.
     fn has_to_stop(&self, job: &Job) -> bool {
         let is_stopped = self.progress.stopped_at.is_some();
-        if mutant!("overdue-not-passed-on") {
-            return is_stopped;
-        }
+        mutant!("overdue-not-passed-on", return is_stopped);
         is_stopped || matches!(job.phase, JobPhase::Overdue { .. })
     }
 }

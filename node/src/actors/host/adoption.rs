@@ -34,9 +34,7 @@ pub(super) struct Adopter {
 impl Adopter {
     pub(super) fn new(executor: &dyn Executor) -> Self {
         let inheritance = executor.inheritance();
-        if mutant!("adopted-before-commit") {
-            executor.adopt(inheritance.tries.keys().copied().collect());
-        }
+        mutant!("adopted-before-commit", executor.adopt(inheritance.tries.keys().copied().collect()));
         let (guardian, unadopted) = (inheritance.guardian, inheritance.try_keys().collect());
         Self { guardian, unadopted, has_reported: false, is_successor: false, is_settled: false }
     }

@@ -322,9 +322,7 @@ impl Sequence {
             Err(refused) => {
                 sometimes!("a start is refused for a passing reason");
                 tracing::warn!(parent: &self.span_of(key), %refused, "a try was not started");
-                if capstan_model::mutant!("refused-start-not-repeated") {
-                    return;
-                }
+                capstan_model::mutant!("refused-start-not-repeated", return);
                 ctx.run_later(TRY_AGAIN, move |actor, ctx| {
                     if matches!(actor.held.get(&key), Some(StartedTry { stage: Stage::Process { .. }, .. })) {
                         actor.held.remove(&key);

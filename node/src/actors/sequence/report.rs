@@ -65,9 +65,7 @@ impl Sequence {
                         report = cut_to(stream_bytes_max);
                     }
                     Err(error) if actor.connected() => {
-                        if capstan_model::mutant!("report-sent-once") {
-                            break;
-                        }
+                        capstan_model::mutant!("report-sent-once", break);
                         sometimes!("the report of a try finds no leader");
                         tracing::debug!(%error, "the report of a try is not committed yet");
                         tokio::time::sleep(TRY_AGAIN).await;

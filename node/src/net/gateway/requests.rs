@@ -165,9 +165,7 @@ impl GatewayState {
             proposed.map_err(|error| error.to_string())?
         };
         failpoint!("gateway: report committed");
-        if mutant!("report-answered-before-assignment") {
-            return Ok(Response::Reported(reported, 0));
-        }
+        mutant!("report-answered-before-assignment", return Ok(Response::Reported(reported, 0)));
         // The session sends the assignment of this index before the response.
         let is_reached =
             |now: &Option<FollowedState>| now.as_ref().is_some_and(|now| now.state.index() >= index);

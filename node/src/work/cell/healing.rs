@@ -59,7 +59,8 @@ impl Healer {
             };
             let earlier = crash.as_ref().map_or(known, |crash| crash.count);
             let count = if healthy_for > FORGOTTEN_AFTER { 1 } else { earlier.saturating_add(1) };
-            let Some(wait) = self.restarts.wait(count).filter(|_| !mutant!("cell-never-heals")) else {
+            mutant!("cell-never-heals", break end);
+            let Some(wait) = self.restarts.wait(count) else {
                 break end;
             };
             let wait = if mutant!("cell-heals-without-backoff") { Duration::ZERO } else { wait };

@@ -95,15 +95,11 @@ pub(crate) fn plan(
             | (DesiredState::End, Some(UnitStage::Stopping)) => None,
         })
         .collect();
-    if mutant!("cell-stop-not-passed-on") {
-        wished.retain(|step| !matches!(step, CellAction::Stop(_)));
-    }
+    mutant!("cell-stop-not-passed-on", wished.retain(|step| !matches!(step, CellAction::Stop(_))));
     let unwished =
         held.iter().filter(|(unit, held)| **held == UnitStage::Active && !given.contains_key(unit));
     let mut unwished: Vec<CellAction> = unwished.map(|(unit, _)| CellAction::Stop(unit.clone())).collect();
-    if mutant!("unwanted-work-kept") {
-        unwished.clear();
-    }
+    mutant!("unwanted-work-kept", unwished.clear());
     let replaced = replaced(assignment.standing, kept, &given).map(CellAction::EndKept);
     announce.into_iter().chain(wished).chain(unwished).chain(replaced).collect()
 }

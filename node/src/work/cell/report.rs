@@ -143,9 +143,7 @@ impl Reporter {
                 Err(error) => {
                     tracing::debug!(%error, "a report of this cell is not committed yet");
                     sometimes!("a report of a cell finds no leader");
-                    if mutant!("cell-reports-once") {
-                        return;
-                    }
+                    mutant!("cell-reports-once", return);
                     sleep(TRY_AGAIN).await;
                 }
             }

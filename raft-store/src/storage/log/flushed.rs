@@ -44,9 +44,7 @@ impl FlushMark {
     pub(super) fn truncated(&self, last: Option<u64>) {
         let mut upto = self.lock();
         upto.truncations += 1;
-        if capstan_model::mutant!("flushed-not-lowered") {
-            return;
-        }
+        capstan_model::mutant!("flushed-not-lowered", return);
         upto.index = upto.index.min(last);
     }
 

@@ -202,9 +202,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.shared.flushed.truncated(last_log_id.map(|last| last.index()));
         let mut batch = Batch::default();
         batch.delete_range(rows::entry_key(from), rows::entries_end());
-        if capstan_model::mutant!("truncated-in-memory-only") {
-            batch = Batch::default();
-        }
+        capstan_model::mutant!("truncated-in-memory-only", batch = Batch::default());
         self.shared.engine.write(batch)?;
         {
             let mut tail = self.tail();
@@ -227,9 +225,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         }
         let mut batch = Batch::default();
         batch.put(rows::PURGED_KEY, rows::encode_log_id(log_id));
-        if capstan_model::mutant!("purged-not-stored") {
-            batch = Batch::default();
-        }
+        capstan_model::mutant!("purged-not-stored", batch = Batch::default());
         batch.delete_range(rows::entry_key(0), rows::entry_key(log_id.index() + 1));
         self.tail().put_committed(&mut batch);
         failpoint!("purge: not written");
@@ -251,9 +247,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
 impl LogStore {
     async fn sync_vote(&self) -> io::Result<()> {
-        if capstan_model::mutant!("vote-not-synced") {
-            return Ok(());
-        }
+        capstan_model::mutant!("vote-not-synced", return Ok(()));
         self.sync().await
     }
 }

@@ -42,9 +42,7 @@ pub fn authorise_in(
     if !policy.has_scoped_role(caller) || !operation.can_be_scoped() {
         return Err(denied);
     }
-    if mutant!("role-counts-in-any-project") {
-        return authorise_somewhere(policy, caller, operation);
-    }
+    mutant!("role-counts-in-any-project", return authorise_somewhere(policy, caller, operation));
     let project = project.filter(|project| policy.projects.get(project).is_some());
     if project.is_some_and(|project| is_granted(policy, caller, operation, acl, project)) {
         return Ok(());

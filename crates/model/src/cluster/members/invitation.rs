@@ -49,9 +49,7 @@ impl Invitation {
 
     /// The invitation after one more node has joined with it.
     pub(crate) fn used(&self, now: Timestamp) -> Self {
-        if mutant!("token-used-twice") {
-            return self.clone();
-        }
+        mutant!("token-used-twice", return self.clone());
         let uses_left = self.uses_left - 1;
         let is_used_up = uses_left == 0;
         let expires_at =

@@ -26,9 +26,7 @@ where
     /// Commands of the cluster itself have no author and are always allowed.
     pub(super) fn authorise(&self, opened: &DecodedCommand) -> Result<(), Rejection> {
         let Some(author) = &opened.author else { return Ok(()) };
-        if mutant!("author-not-checked-in-apply") {
-            return Ok(());
-        }
+        mutant!("author-not-checked-in-apply", return Ok(()));
         auth::admit(self.state, author, &opened.command)
     }
 }

@@ -71,9 +71,7 @@ impl Bidder {
 
     /// The resources it lacks for one more container with these needs, in order; none if it has room.
     pub(super) fn lacks(&self, mut needs: ResourceNeeds) -> impl Iterator<Item = Resource> {
-        if mutant!("auction-ignores-memory") {
-            needs.memory_mb = 0;
-        }
+        mutant!("auction-ignores-memory", needs.memory_mb = 0);
         let (used, capacity) = (self.used, self.capacity);
         let over = |used: u64, more: u64, capacity: u32| used + more > u64::from(capacity);
         [

@@ -113,14 +113,14 @@ impl Constraints {
         {
             constraints.pin = Pin::Nowhere(TransferRefusal::Busy.of(name).to_string().into());
         }
-        constraints.per_cell =
-            definition.per_cell.filter(|_| !mutant!("per-cell-ignored")).map(|indexes_max| {
-                let own = state
-                    .lrps
-                    .group(key)
-                    .and_then(|group| group.records().find_map(|(_, actual)| actual.instance()));
-                PerCell { guid: key.guid.clone(), indexes_max, own: own.map(|instance| instance.cell.node) }
-            });
+        constraints.per_cell = definition.per_cell.map(|indexes_max| {
+            let own = state
+                .lrps
+                .group(key)
+                .and_then(|group| group.records().find_map(|(_, actual)| actual.instance()));
+            PerCell { guid: key.guid.clone(), indexes_max, own: own.map(|instance| instance.cell.node) }
+        });
+        mutant!("per-cell-ignored", constraints.per_cell = None);
         constraints
     }
 

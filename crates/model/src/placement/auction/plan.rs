@@ -119,7 +119,8 @@ impl Auction {
     /// An instance goes to the zone with the fewest of its LRP that has room at all; among several such zones,
     /// and for a task, all their cells compete.
     fn best(&self, work: &AuctionWork) -> Option<NodeId> {
-        let spread = self.spread(work).filter(|_| !mutant!("instances-not-spread"));
+        let mut spread = self.spread(work);
+        mutant!("instances-not-spread", spread = None);
         let in_zone = |zone: &str| spread.map_or(0, |spread| spread.in_zone(zone));
         let mut zones: Vec<(u32, &ByLoad)> =
             self.pools.zones().map(|(zone, nodes)| (in_zone(zone), nodes)).collect();

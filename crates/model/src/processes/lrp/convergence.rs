@@ -77,9 +77,7 @@ fn lost(lrps: &Lrps) -> impl Iterator<Item = ConvergenceStep> {
 }
 
 fn is_gone(lrps: &Lrps, cell: Incarnation) -> bool {
-    if mutant!("lost-cells-kept") {
-        return false;
-    }
+    mutant!("lost-cells-kept", return false);
     !lrps.is_present(cell)
 }
 
@@ -216,9 +214,7 @@ pub(super) fn evacuate(draft: &mut LrpDraft, key: &ActualKey, draw: u128) {
     }
     sometimes!("an instance is evacuated while it runs", actual.is_running());
     sometimes!("an instance is evacuated before it runs", !actual.is_running());
-    if mutant!("evacuated-before-another-runs") {
-        return draft.unclaim(key);
-    }
+    mutant!("evacuated-before-another-runs", return draft.unclaim(key));
     let keeps_old_copy =
         rollout::has_safe_old_copy(&draft.lrps, key) || rollout::wants_old_copy(&draft.lrps, key);
     if actual.is_running() && !keeps_old_copy {

@@ -201,9 +201,7 @@ impl LrpDraft {
             let is_drained = self.lrps.cell_of(instance.cell).is_some_and(|cell| cell.evacuating);
             sometimes!("an evacuating copy outlives its cell's drain", !is_drained);
         }
-        if mutant!("evacuating-never-reaped") {
-            return;
-        }
+        mutant!("evacuating-never-reaped", return);
         self.remove(key, Presence::Evacuating);
     }
 
@@ -217,9 +215,7 @@ impl LrpDraft {
     pub(super) fn replace(&mut self, key: &ActualKey, presence: Presence, draw: u128) {
         let before = self.actual(key, presence);
         self.remove(key, presence);
-        if mutant!("index-not-begun-anew") {
-            return;
-        }
+        mutant!("index-not-begun-anew", return);
         if presence == Presence::Ordinary {
             self.create_if_desired(key, before.as_deref(), draw);
         }

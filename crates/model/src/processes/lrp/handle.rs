@@ -95,9 +95,7 @@ pub(crate) fn follow(state: &State, event: &Event) -> Vec<LrpEvent> {
 
 /// The domains that expire with an entry.
 pub(crate) fn expire_domains(state: &State, at: Timestamp) -> Vec<LrpEvent> {
-    if mutant!("domain-outlives-its-time") {
-        return vec![];
-    }
+    mutant!("domain-outlives-its-time", return vec![]);
     let expired = state.lrps.domains.expired(at);
     let events: Vec<LrpEvent> =
         expired.map(|domain| LrpEvent::DomainExpired { domain: domain.clone() }).collect();
@@ -211,9 +209,7 @@ fn find<'a>(
 ) -> Result<&'a Arc<DesiredRecord>, Rejection> {
     let found = state.lrps.desired(guid.as_str());
     let desired = found.ok_or_else(|| Rejection::NoSuchLrp { guid: guid.clone() })?;
-    if mutant!("lrp-tag-ignored") {
-        return Ok(desired);
-    }
+    mutant!("lrp-tag-ignored", return Ok(desired));
     if if_tag.is_some_and(|tag| tag != desired.tag) {
         sometimes!("an LRP has another tag than its owner asks for");
         return Err(Rejection::LrpTagMismatch { guid: guid.clone(), current: desired.tag });

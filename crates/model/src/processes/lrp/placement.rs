@@ -119,18 +119,14 @@ fn check_count(count: usize) -> Result<(), Rejection> {
 fn seen(draft: &LrpDraft, key: &ActualKey, tag: ModificationTag) -> Option<Arc<ActualRecord>> {
     let actual = draft.actual(key, Presence::Ordinary)?;
     let waits = matches!(actual.phase, InstancePhase::Unclaimed { .. });
-    if mutant!("stale-placement-accepted") {
-        return waits.then_some(actual);
-    }
+    mutant!("stale-placement-accepted", return waits.then_some(actual));
     (waits && actual.tag == tag).then_some(actual)
 }
 
 /// Whether a cell takes new work and has room for an instance.
 fn fits(state: &State, draft: &LrpDraft, cell: Incarnation, actual: &ActualRecord) -> bool {
     let Some(host) = draft.lrps.cell_of(cell).filter(|host| host.is_available()) else { return false };
-    if mutant!("place-not-checked") {
-        return true;
-    }
+    mutant!("place-not-checked", return true);
     let mut used = draft.lrps.used(cell) + state.tasks.used(cell);
     used.take(actual.needs);
     used.is_within(host.capacity)

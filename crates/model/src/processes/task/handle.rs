@@ -95,9 +95,7 @@ fn place(state: &State, at: Timestamp, place: &PlaceTasks) -> Decision {
 
 fn runs_on(phase: &TaskPhase, cell: Incarnation) -> bool {
     let TaskPhase::Running { cell: on } = phase else { return false };
-    if mutant!("stale-task-report-accepted") {
-        return true;
-    }
+    mutant!("stale-task-report-accepted", return true);
     *on == cell
 }
 

@@ -51,13 +51,11 @@ pub fn home(state: &State, key: &ActualKey, definition: &Definition) -> Option<N
         || definition.everywhere.is_some()
         || definition.sandbox.kept_paths().is_empty()
         || !state.matches(node, definition.selector()) && changes_selector(state, key, definition);
-    let wait = state
-        .settings
-        .instance_volume_wait()
-        .filter(|_| is_single(state, key) && !mutant!("own-volume-not-awaited"));
-    let is_awaited = wait.is_some_and(|wait| {
+    let wait = state.settings.instance_volume_wait().filter(|_| is_single(state, key));
+    let mut is_awaited = wait.is_some_and(|wait| {
         !record.lost || record.lost_at.is_some_and(|at| !state.has_waited(at, wait, state.log_time()))
     });
+    mutant!("own-volume-not-awaited", is_awaited = false);
     let is_open = state.lrps.cell_on(node).is_some_and(|cell| !cell.evacuating);
     (!is_released && (is_open || is_awaited)).then_some(node)
 }

@@ -59,9 +59,7 @@ pub fn find(
         Some(after) => after.next().zip(filter.first()).map(|(next, first)| next.max(first)),
         None => filter.first(),
     };
-    if mutant!("list-cursor-inclusive") {
-        first = page.after.or(first);
-    }
+    mutant!("list-cursor-inclusive", first = page.after.or(first));
     let Some(first) = first else { return Ok(FindResult::default()) };
     let (rows, fingerprint) = (MeteredRows::new(rows, rows_max), filter.fingerprint());
     let list = filter.finished(Indexes { rows: &rows, fingerprint: &fingerprint });

@@ -89,9 +89,7 @@ impl Archive {
 }
 
 fn remove_number(number: u64, sink: &mut RowSink) {
-    if mutant!("trimmed-number-left") {
-        return;
-    }
+    mutant!("trimmed-number-left", return);
     sink.remove_archived(&end_key(number));
 }
 

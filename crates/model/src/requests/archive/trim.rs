@@ -162,9 +162,7 @@ pub fn trim_requests_to(
     at: Timestamp,
     mut count_max: u64,
 ) -> Result<Option<TrimRequests>, LoadError> {
-    if mutant!("one-too-many-trimmed") {
-        count_max = count_max.saturating_sub(1);
-    }
+    mutant!("one-too-many-trimmed", count_max = count_max.saturating_sub(1));
     let archive = state.archive;
     let (first, mut logs_removed) = (archive.first(), archive.logs_removed());
     let mut trim = TrimRequests { first, logs_removed, whole: vec![], part: None, children: vec![] };

@@ -86,11 +86,14 @@ impl LiveRequest {
     pub fn grace(&self, job: JobPlace) -> Duration {
         let step = self.host(job).filter(|host| host.survives).and_then(|_| self.step(job));
         step.map_or(Duration::ZERO, |step| {
+            mutant!(
+                "idempotent-ignores-grace",
+                if step.idempotent {
+                    return Duration::ZERO;
+                }
+            );
             let default = if step.idempotent { Duration::ZERO } else { GRACE_DEFAULT };
-            step.grace
-                .as_deref()
-                .filter(|_| !(step.idempotent && mutant!("idempotent-ignores-grace")))
-                .map_or(default, Wait::duration)
+            step.grace.as_deref().map_or(default, Wait::duration)
         })
     }
 }

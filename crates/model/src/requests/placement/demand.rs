@@ -89,6 +89,7 @@ impl LiveRequests {
             let live = self.get(&request)?;
             Some((live, live.terms.part(live.chain().place(job)?)?.needs.demand.as_ref()?))
         });
+        mutant!("step-is-no-user", return Default::default());
         let workspaces =
             self.indexes.workspaces.range((Incarnation { node, boot: 0, nonce: 0 }, FIRST_REQUEST)..);
         let of_workspaces =
@@ -96,7 +97,7 @@ impl LiveRequests {
                 let live = self.get(request)?;
                 Some((live, live.terms.frame.as_ref()?.workspace_demand.as_ref()?))
             });
-        let users = of_tries.chain(of_workspaces).filter(|_| !mutant!("step-is-no-user"));
+        let users = of_tries.chain(of_workspaces);
         users.filter(|(_, demand)| demand.volumes.contains(name)).map(|(live, _)| live.root()).collect()
     }
 }

@@ -36,7 +36,8 @@ impl LiveRequests {
         let Some(cell) = machines.lrps.cell_on(host.node) else { return false };
         let spare =
             u64::from(cell.capacity.memory_mb).saturating_sub(machines.used(cell.incarnation).memory_mb);
-        let taken = self.indexes.memory_taken.get(&host.node).filter(|_| !mutant!("step-memory-not-counted"));
+        let mut taken = self.indexes.memory_taken.get(&host.node);
+        mutant!("step-memory-not-counted", taken = None);
         let free = spare.saturating_sub(taken.copied().unwrap_or(0));
         let others = self
             .first_by_memory(machines, host)

@@ -33,9 +33,7 @@ pub(crate) fn is_current(machines: &State, owner: Incarnation) -> bool {
 
 /// Whether an owner may start jobs: it is current, and not about to hand over its requests.
 pub(crate) fn may_start(machines: &State, owner: Incarnation) -> bool {
-    if mutant!("drained-node-starts") {
-        return is_current(machines, owner);
-    }
+    mutant!("drained-node-starts", return is_current(machines, owner));
     is_current(machines, owner) && machines.record(owner.node).is_some_and(NodeRecord::is_available)
 }
 
@@ -52,11 +50,10 @@ pub(crate) fn may_run(machines: &State, live: &LiveRequest, owner: Incarnation) 
 
 /// Before version 5, any workspace counts: also one that is elsewhere, or has no host yet.
 fn has_workspace_on(machines: &State, live: &LiveRequest, node: NodeId) -> bool {
+    mutant!("drain-waits-for-any-workspace", return live.workspace_holder().is_some());
     let Some(holder) = live.workspace_holder() else { return false };
     let host = machines.requests.get(&holder).and_then(|holder| holder.hosts.get(&HostOf::Workspace));
-    host.is_some_and(|host| host.incarnation.node == node)
-        || !machines.allows(versions::V5)
-        || mutant!("drain-waits-for-any-workspace")
+    host.is_some_and(|host| host.incarnation.node == node) || !machines.allows(versions::V5)
 }
 
 impl LiveRequest {
@@ -73,8 +70,8 @@ pub(crate) fn free_slots(machines: &State, live: &LiveRequests, owner: Incarnati
 
 /// The slots of an incarnation that no try takes.
 pub(crate) fn slots_left(machines: &State, live: &LiveRequests, owner: Incarnation) -> u32 {
-    let surplus = u32::from(mutant!("slots-off-by-one"));
-    let slots = machines.record(owner.node).map_or(0, |record| record.usable_slots() + surplus);
+    let mut slots = machines.record(owner.node).map_or(0, NodeRecord::usable_slots);
+    mutant!("slots-off-by-one", slots += 1);
     slots.saturating_sub(live.slots_taken(owner))
 }
 
@@ -102,22 +99,19 @@ fn able<'a>(machines: &'a State, job_types: &'a [Arc<str>]) -> impl Iterator<Ite
 }
 
 pub(crate) fn offers(record: &NodeRecord, job_type: &str) -> bool {
-    record.offers(job_type) || job_type == CONTAINER && mutant!("job-on-node-without-images")
+    mutant!("job-on-node-without-images", return record.offers(job_type) || job_type == CONTAINER);
+    record.offers(job_type)
 }
 
 /// Whether some node could run a request that has no owner.
 fn can_run(machines: &State, job_types: &[Arc<str>]) -> bool {
-    if mutant!("suspended-forgotten") {
-        return false;
-    }
+    mutant!("suspended-forgotten", return false);
     able(machines, job_types).next().is_some()
 }
 
 /// Whether none of a request's jobs runs on its owner.
 fn is_idle(live: &LiveRequest) -> bool {
-    if mutant!("handed-over-while-running") {
-        return true;
-    }
+    mutant!("handed-over-while-running", return true);
     live.tally().running_on_owner() == 0
 }
 
@@ -137,9 +131,7 @@ impl LiveRequests {
         let unowned = self.indexes.unowned_with(|job_types| can_run(machines, job_types));
         machines.nodes.values().flat_map(of_node).map(LiveRequest::id).chain(unowned)
     }
-}
 
-impl LiveRequests {
     /// The requests of an incarnation that would wait if its node were drained, because no other node can run
     /// them.
     pub fn bound_to<'a>(
@@ -217,9 +209,7 @@ impl RequestDraft<'_> {
 
     /// Starts the jobs of a node's requests that could not start while it was drained.
     pub(crate) fn continue_after_drain(&mut self, node: NodeId) {
-        if mutant!("undrain-resumes-nothing") {
-            return;
-        }
+        mutant!("undrain-resumes-nothing", return);
         let Some(owner) = self.machines.nodes.get(&node).map(|record| record.incarnation) else { return };
         let owned: Vec<RequestId> = self.live.owned_by(owner).map(LiveRequest::id).collect();
         for request in owned {
@@ -274,14 +264,10 @@ impl RequestDraft<'_> {
 
 /// The jobs whose tries are lost with the owner of their request.
 fn tries_on_owner(live: &LiveRequest) -> Vec<JobPlace> {
-    if mutant!("lost-tries-not-ended") {
-        return vec![];
-    }
-    let is_placed = |job| live.is_placed(job) && !mutant!("take-over-ends-placed-tries");
-    live.chain()
-        .places()
-        .filter(|job| lost_try(live.job_at(*job).phase).is_some() && !is_placed(*job))
-        .collect()
+    mutant!("lost-tries-not-ended", return vec![]);
+    let running = live.chain().places().filter(|job| lost_try(live.job_at(*job).phase).is_some());
+    mutant!("take-over-ends-placed-tries", return running.collect());
+    running.filter(|job| !live.is_placed(*job)).collect()
 }
 
 /// The start of a try that is lost with its node, and the cause of its end; `None` for a job that runs

@@ -28,7 +28,8 @@ pub enum Supersede {
 impl RequestDraft<'_> {
     /// Runs after each command, because an older request may reach its approval at any time.
     pub(super) fn supersede(&mut self) {
-        let contested = self.live.indexes.limits.contested().filter(|_| !mutant!("supersede-ignored"));
+        mutant!("supersede-ignored", return);
+        let contested = self.live.indexes.limits.contested();
         let superseded = Vec::from_iter(contested.flat_map(|rivals| self.live.superseded(rivals)));
         for (request, by) in superseded {
             // The stop of its parent may have ended it.

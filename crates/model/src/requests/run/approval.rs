@@ -178,9 +178,7 @@ impl LiveRequests {
                 live.control.rejected.insert(job);
             });
         }
-        if mutant!("decision-not-kept") {
-            return;
-        }
+        mutant!("decision-not-kept", return);
         if let Some(sink) = sink {
             let id = self.live_mut(request).chain().job(job).id;
             sink.archive(&decision_key(request).fixed(&id.0).u32(try_no.0), decision);

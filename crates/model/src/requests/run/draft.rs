@@ -267,9 +267,7 @@ impl<'a> RequestDraft<'a> {
     /// Gives the free slots of an incarnation to the jobs that wait there, in order. With `takes_part`, one of
     /// them may go to a job without a host. The auction places the others, or they would not spread.
     pub(crate) fn hand_out_slots(&mut self, runner: Incarnation, mut takes_part: bool) {
-        if mutant!("slot-not-handed-out") {
-            return;
-        }
+        mutant!("slot-not-handed-out", return);
         while ownership::slots_left(self.machines, &self.live, runner) > 0 {
             let unplaced = if takes_part { self.next_unplaced(runner) } else { None };
             let Some(turn @ (_, request, job)) = self.next_ready(runner).into_iter().chain(unplaced).min()
@@ -323,11 +321,7 @@ fn is_withdrawn(live: &LiveRequest, job: JobPlace) -> bool {
 /// Whether a request is neither stopped nor paused, so that its jobs may start.
 pub(crate) fn may_start_jobs(live: &LiveRequest) -> bool {
     let (is_stopped, is_paused) = (live.progress.stopped_at.is_some(), live.control.paused.is_some());
-    if mutant!("stop-checked-at-enqueue") {
-        return !is_paused;
-    }
-    if mutant!("pause-checked-nowhere") {
-        return !is_stopped;
-    }
+    mutant!("stop-checked-at-enqueue", return !is_paused);
+    mutant!("pause-checked-nowhere", return !is_stopped);
     !is_stopped && !is_paused
 }

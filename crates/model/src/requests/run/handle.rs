@@ -130,9 +130,7 @@ pub(crate) fn finish_try(state: &State, at: Timestamp, finish: &FinishTry) -> Re
 }
 
 fn was_overdue(phase: JobPhase) -> bool {
-    if mutant!("overdue-try-may-complete") {
-        return false;
-    }
+    mutant!("overdue-try-may-complete", return false);
     matches!(phase, JobPhase::Overdue { .. })
 }
 
@@ -221,9 +219,7 @@ pub(crate) fn find_try<'a>(state: &'a State, id: &TryId) -> Result<(&'a LiveRequ
     let live = find(state, id.request)?;
     let no_such_job = Rejection::NoSuchJob { request: id.request, job: id.job };
     let place = || live.chain().place(id.job).ok_or(no_such_job);
-    if mutant!("stale-report-accepted") {
-        return Ok((live, place()?));
-    }
+    mutant!("stale-report-accepted", return Ok((live, place()?)));
     check_owner(state, live, id)?;
     let place = place()?;
     check_try(live.job_at(place).try_no, id)?;

@@ -27,9 +27,7 @@ impl LiveRequest {
                 self.pass_on(*next, &passed_on, data);
             }
         }
-        if mutant!("kept-expansions-forgotten") {
-            return;
-        }
+        mutant!("kept-expansions-forgotten", return);
         for (place, admitted, complete) in retry_of.expansions(chain) {
             let progress = ParallelProgress { admitted, complete, closed: false };
             self.parallels.insert(place, progress);
@@ -37,18 +35,14 @@ impl LiveRequest {
     }
 
     fn take_data(&mut self, data: &JobData) {
-        if mutant!("kept-data-lost") {
-            return;
-        }
+        mutant!("kept-data-lost", return);
         for (place, map) in data.iter() {
             self.jobs[place.at()].data = map.clone().into();
         }
     }
 
     fn complete_kept(&mut self, job: JobPlace) {
-        if mutant!("kept-job-runs-again") {
-            return;
-        }
+        mutant!("kept-job-runs-again", return);
         self.jobs[job.at()].phase = JobPhase::Complete;
     }
 

@@ -134,12 +134,8 @@ impl ParallelProgress {
     /// The number of expansions that may be admitted now, counted from the first.
     pub(super) fn admissible(mut self, spec: &ParallelSpec) -> u32 {
         let mut running_max = spec.running_max;
-        if mutant!("parallel-off-by-one") {
-            running_max += 1;
-        }
-        if mutant!("failed-expansion-ignored") {
-            self.closed = false;
-        }
+        mutant!("parallel-off-by-one", running_max += 1);
+        mutant!("failed-expansion-ignored", self.closed = false);
         let count = u32::try_from(spec.expansions.len()).expect("a chain is bounded");
         if self.closed {
             return self.admitted;

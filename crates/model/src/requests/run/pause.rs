@@ -61,9 +61,7 @@ impl RequestDraft<'_> {
         }
         self.record(WorkflowEvent::RequestResumed { request, by: by.clone() });
         let mut frontier: Vec<JobPlace> = self.request(request).frontier().collect();
-        if mutant!("resume-starts-nothing") {
-            frontier.clear();
-        }
+        mutant!("resume-starts-nothing", frontier.clear());
         sometimes!("a request that is resumed has something to start", !frontier.is_empty());
         frontier.into_iter().for_each(|job| self.make_runnable(request, job));
         self.settle(request);

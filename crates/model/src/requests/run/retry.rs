@@ -98,9 +98,7 @@ pub(super) fn after_try(
 /// Whether a job whose node was lost runs again without using a retry.
 fn runs_again(spec: &JobSpec, current: &Job) -> bool {
     let has_budget = current.tries_lost < RUNS_AGAIN_MAX;
-    if mutant!("lost-try-run-again") {
-        return has_budget;
-    }
+    mutant!("lost-try-run-again", return has_budget);
     // A job that was lost before its child began has run nothing. `finally` must not fail for that.
     has_budget && spec.idempotent || is_child(&spec.job_type)
 }
@@ -137,16 +135,10 @@ impl LiveRequest {
 
 fn after_failure(spec: &JobSpec, current: &Job, backoff: Option<&Backoff>, at: Timestamp) -> AfterTry {
     let (mut retries, mut waits) = (spec.retry, current.tries_failed);
-    if mutant!("retry-off-by-one") {
-        retries += 1;
-    }
-    if mutant!("wait-does-not-grow") {
-        waits = 0;
-    }
+    mutant!("retry-off-by-one", retries += 1);
+    mutant!("wait-does-not-grow", waits = 0);
     let mut wait = wait_after(spec.retry_wait.as_ref(), backoff, waits);
-    if mutant!("retry-wait-zero") {
-        wait = Duration::ZERO;
-    }
+    mutant!("retry-wait-zero", wait = Duration::ZERO);
     if current.tries_failed >= retries || is_noop(&spec.job_type) {
         AfterTry::Failed
     } else if wait.is_zero() {

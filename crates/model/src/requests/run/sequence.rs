@@ -69,18 +69,14 @@ impl LiveRequest {
 
     /// Whether an approval inside a sequence was rejected.
     fn has_rejected(&self, sequence: SequencePlace) -> bool {
-        if mutant!("sequence-of-rejected-tried-again") {
-            return false;
-        }
+        mutant!("sequence-of-rejected-tried-again", return false);
         let chain = self.chain();
         self.control.rejected.iter().any(|rejected| chain.encloses(sequence, chain.job(*rejected).sequence))
     }
 
     fn has_retry(&self, sequence: SequencePlace) -> bool {
         let mut retries = self.chain().sequence(sequence).retry;
-        if mutant!("sequence-retry-off-by-one") {
-            retries += 1;
-        }
+        mutant!("sequence-retry-off-by-one", retries += 1);
         self.sequence_progress(sequence).tries_failed < retries
     }
 }
@@ -154,9 +150,7 @@ impl LiveRequests {
         let tries_failed = live.sequence_progress(sequence).tries_failed + 1;
         let is_inner = |inner: &SequencePlace| *inner != sequence && chain.encloses(sequence, *inner);
         let mut inner: Vec<SequencePlace> = live.sequences.keys().copied().filter(is_inner).collect();
-        if mutant!("inner-sequence-not-reset") {
-            inner.clear();
-        }
+        mutant!("inner-sequence-not-reset", inner.clear());
         let is_inside = |parallel: &ParallelPlace| {
             chain.encloses(sequence, chain.job(chain.parallel(*parallel).begin).sequence)
         };

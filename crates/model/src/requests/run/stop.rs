@@ -78,9 +78,7 @@ impl RequestDraft<'_> {
     }
 
     fn stop_children(&mut self, request: RequestId, force: bool) {
-        if mutant!("stop-misses-child") {
-            return;
-        }
+        mutant!("stop-misses-child", return);
         self.children(request).into_iter().for_each(|child| self.stop(child, force));
     }
 

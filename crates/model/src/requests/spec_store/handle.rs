@@ -68,9 +68,7 @@ pub(crate) fn revert(state: &State, at: Timestamp, revert: &RevertSpecs) -> Deci
         return Err(Rejection::BuiltFromOtherSpecs { current: store.current_id() });
     }
     let mut files_of = version;
-    if mutant!("revert-keeps-files") {
-        files_of = store.current().unwrap_or(version);
-    }
+    mutant!("revert-keeps-files", files_of = store.current().unwrap_or(version));
     let texts = store.files(files_of).map(|(_, text)| text.clone());
     let files = files_of.files.iter().cloned().zip(texts).collect();
     append(state, at, version.id, files, revert.by.clone())
@@ -78,17 +76,13 @@ pub(crate) fn revert(state: &State, at: Timestamp, revert: &RevertSpecs) -> Deci
 
 /// Refuses a request that was built from other specs than the current ones.
 pub(crate) fn require_current(state: &State, seen: Option<SpecsId>) -> Result<(), Rejection> {
-    if mutant!("stale-build-accepted") {
-        return Ok(());
-    }
+    mutant!("stale-build-accepted", return Ok(()));
     let current = state.specs.current_id();
     if seen.is_none() || seen == current { Ok(()) } else { Err(Rejection::BuiltFromOtherSpecs { current }) }
 }
 
 fn require(store: &SpecStore, expected: Option<SpecsId>) -> Result<(), Rejection> {
-    if mutant!("specs-cas-ignored") {
-        return Ok(());
-    }
+    mutant!("specs-cas-ignored", return Ok(()));
     let current = store.current_id();
     if current == expected { Ok(()) } else { Err(Rejection::OtherSpecs { current }) }
 }

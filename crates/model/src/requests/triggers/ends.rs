@@ -47,7 +47,8 @@ pub(crate) fn follow(state: &State, event: &Event) -> Vec<Event> {
         return Vec::new();
     }
     let mut events = Vec::from_iter(overlap::follow(state, event));
-    let Some(end) = End::of(state, event).filter(|_| !mutant!("pending-trigger-lost")) else { return events };
+    mutant!("pending-trigger-lost", return events);
+    let Some(end) = End::of(state, event) else { return events };
     let mut queued = end.starts(state);
     queued.extend(End::of_stopped_node(state, event).iter().flat_map(|end| end.starts(state)));
     if !queued.is_empty() && state.allows(versions::V5) {

@@ -84,17 +84,13 @@ impl Liveness {
         let now = self.tools.clock.monotonic();
         // Without a quorum this node acknowledges no report. While it stood still, it has missed some.
         let mut may_miss_reports = !cluster.has_quorum() || now.saturating_sub(self.looked) > RECEIVING_MIN;
-        if capstan_model::mutant!("missed-reports-ignored") {
-            may_miss_reports = false;
-        }
+        capstan_model::mutant!("missed-reports-ignored", may_miss_reports = false);
         if may_miss_reports {
             self.interrupted = now;
         }
         self.looked = now;
         let mut lost_after = self.tools.owner_lost_after;
-        if capstan_model::mutant!("lost-too-soon") {
-            lost_after /= 2;
-        }
+        capstan_model::mutant!("lost-too-soon", lost_after /= 2);
         let workers = self.tools.workers.clone();
         let silence = HeartbeatView {
             seen: &seen,

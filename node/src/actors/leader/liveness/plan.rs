@@ -39,9 +39,7 @@ impl HeartbeatView<'_> {
     fn of(&self, incarnation: Incarnation) -> Option<Duration> {
         let report = self.seen.iter().find(|node| node.incarnation == incarnation);
         let mut without_report = self.leading_for;
-        if capstan_model::mutant!("new-leader-judges-at-once") {
-            without_report = Duration::MAX;
-        }
+        capstan_model::mutant!("new-leader-judges-at-once", without_report = Duration::MAX);
         let silence = report.map_or(without_report, |node| node.silence.min(self.leading_for));
         (self.receiving_for >= RECEIVING_MIN).then_some(silence)
     }

@@ -121,9 +121,7 @@ fn renew(draft: &mut LrpDraft, key: &ActualKey, version: u32, draw: u128) {
 pub(super) fn take_back(draft: &mut LrpDraft, key: &ActualKey, draw: u128) {
     let Some(copy) = draft.actual(key, Presence::Evacuating) else { return };
     sometimes!("an old copy continues because its version is wanted again");
-    if mutant!("revert-restarts-good") {
-        return draft.renew(key, copy.version);
-    }
+    mutant!("revert-restarts-good", return draft.renew(key, copy.version));
     draft.reinstate(key, &copy, draw);
     // This event comes last, so that readers of events always know a copy of the index.
     draft.remove(key, Presence::Evacuating);
