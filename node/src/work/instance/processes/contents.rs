@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     HostDriver, downloads,
-    transfer::{Transfer, provide::Provision},
+    transfer::{self, Transfer, provide::Provision},
 };
 use crate::work::{
     helper::Subcommand,
@@ -175,7 +175,7 @@ impl HostDriver {
         let user = self.cell.user(&self.contents.user)?;
         match self.run(self.helper(Subcommand::Transfer, &Transfer::Provide(provision), user), scope).await? {
             (0, _) => Ok(()),
-            (_, output) if output.contains("Permission denied") => Err(DriverError::FilesDenied(output)),
+            (transfer::DENIED, output) => Err(DriverError::FilesDenied(output)),
             (_, output) => Err(DriverError::Files(output)),
         }
     }

@@ -30,6 +30,8 @@ pub(super) const UNREADABLE: i32 = 3;
 pub(super) const NO_FILE: i32 = 4;
 /// The exit status if an archive has another checksum.
 pub(super) const WRONG_CHECKSUM: i32 = 5;
+/// The exit status if the user may not create a file.
+pub(super) const DENIED: i32 = 6;
 
 /// The time to connect.
 const CONNECT_MAX: Duration = Duration::from_secs(10);
@@ -100,7 +102,10 @@ fn run(transfer: Transfer) -> Result<(), TransferFailure> {
             container::unpack(&archive, &to, &container).map_err(failed)
         }
         Transfer::Read { file, bytes_max, container } => container::print(&file, bytes_max, &container),
-        Transfer::Provide(file) => provide::run(&file).map_err(failed),
+        Transfer::Provide(file) => provide::run(&file).map_err(|error| match error.kind() {
+            io::ErrorKind::PermissionDenied => (DENIED, error.to_string()),
+            _ => failed(error),
+        }),
     }
 }
 

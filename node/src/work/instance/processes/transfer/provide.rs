@@ -48,5 +48,7 @@ pub(super) fn run(file: &Path) -> io::Result<()> {
 /// Creates something at a path, after the directories above it.
 fn at(path: &str, create: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
     let above = Path::new(path).parent().map_or(Ok(()), fs::create_dir_all);
-    above.and_then(|()| create(path.as_ref())).map_err(|error| io::Error::other(format!("{path}: {error}")))
+    above
+        .and_then(|()| create(path.as_ref()))
+        .map_err(|error| io::Error::new(error.kind(), format!("{path}: {error}")))
 }
