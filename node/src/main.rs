@@ -31,9 +31,9 @@ const VERSION: &str = if capstan_model::HAS_SIMULATION_HOOKS {
     env!("CARGO_PKG_VERSION")
 };
 
-/// Runs requests and long-running processes on a cluster of machines
+/// Runs pipelines and keeps services running on your own machines
 #[derive(Debug, clap::Parser)]
-#[command(name = "capstan", version = VERSION, after_help = EXIT_CODES)]
+#[command(name = "capstan", version = VERSION)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -44,13 +44,13 @@ enum Command {
     /// Run one node
     #[command(after_help = EXIT_CODES)]
     Server(Box<ServerArgs>),
-    /// Run the guardian of a node as a service, which keeps instances while the node restarts
+    /// Run the supervisor of a node, which keeps its work running while the node restarts
     Guardian(GuardianArgs),
     /// Run a whole cluster on this machine, for development and tests
     Dev(dev::DevArgs),
-    /// Make a new cluster of a stopped node, when the majority of its cluster is lost for good
+    /// Rebuild a cluster from one server, after most servers are lost for good
     Recover(RecoverArgs),
-    /// Let an existing node run its jobs, tasks and instances as another user, who cannot read its keys
+    /// Run the work of an existing node as another user, who cannot read the node's keys
     Isolate(IsolateArgs),
     #[command(flatten)]
     Client(Box<capstan_cli::Command>),
@@ -197,6 +197,15 @@ mod tests {
         let commands = capstan_cli::commands_page(Cli::command());
         for (file, page) in [("commands.md", commands), ("settings.md", config::reference::page())] {
             mint.new_goldenfile(file).unwrap().write_all(page.as_bytes()).unwrap();
+        }
+    }
+
+    #[test]
+    fn the_overview_lists_every_command_once() {
+        let help = capstan_cli::with_overview(Cli::command()).render_help().to_string();
+        for command in Cli::command().get_subcommands().filter(|command| !command.is_hide_set()) {
+            let row = format!("\n  {:<12}", command.get_name());
+            assert_eq!(help.matches(&row).count(), 1, "{row} in {help}");
         }
     }
 }

@@ -74,19 +74,19 @@ pub use failure::EXIT_CODES;
 use failure::Failure;
 pub use options::CallOptions;
 use ports::SpecTools;
-pub use reference::{ReferenceCommand, commands_page, help_and_default};
+pub use reference::{ReferenceCommand, commands_page, help_and_default, with_overview};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// Run a file in the steps format, or one command, and show its output
+    /// Run a pipeline from a file, or one command, and show its output
     #[command(after_help = EXIT_CODES)]
-    Run(CalledAlone<run::Run>),
+    Run(LeafCommand<run::Run>),
     /// Show what runs, what fails and what needs a person, on one screen
     #[command(after_help = status::EXIT_CODES)]
-    Status(CalledAlone<status::Status>),
+    Status(LeafCommand<status::Status>),
     /// Store the address, the CA and the token of a cluster, for all later commands
     #[command(after_help = format!("{}\n\n{EXIT_CODES}", login::HELP))]
-    Login(CalledAlone<login::Login>),
+    Login(LeafCommand<login::Login>),
     /// List the clusters that you have logged in to, and switch between them
     #[command(after_help = EXIT_CODES)]
     Context(ClientCommand<context::ContextCommand>),
@@ -102,13 +102,13 @@ pub enum Command {
     /// List, add, drain and remove nodes
     #[command(after_help = EXIT_CODES)]
     Node(ClientCommand<node::NodeCommand>),
-    /// Start, follow and control requests
+    /// Start, follow and control requests, the runs of pipelines
     #[command(after_help = EXIT_CODES)]
     Request(ClientCommand<request::RequestCommand>),
     /// Show, pause and run the schedules, webhooks and other triggers of requests
     #[command(after_help = EXIT_CODES)]
     Trigger(ClientCommand<trigger::TriggerCommand>),
-    /// Set and list secrets, which processes get and nobody can read
+    /// Store passwords and keys for steps and services
     #[command(after_help = EXIT_CODES)]
     Secret(ClientCommand<secret::SecretCommand>),
     /// List jobs that wait for approval
@@ -117,31 +117,31 @@ pub enum Command {
     /// List past events of the cluster
     #[command(after_help = EXIT_CODES)]
     Event(ClientCommand<event::EventCommand>),
-    /// Create, update and show long-running processes
+    /// Create, update and show long-running processes (LRPs)
     #[command(visible_alias = "process", after_help = EXIT_CODES)]
     Lrp(ClientCommand<lrp::LrpCommand>),
-    /// Run the services of a compose file
+    /// Deploy and manage the services of a compose file
     #[command(after_help = EXIT_CODES)]
-    Compose(CalledAlone<compose::Compose>),
+    Compose(LeafCommand<compose::Compose>),
     /// Upload, list and delete the images that the cluster stores
     #[command(after_help = EXIT_CODES)]
     Image(ClientCommand<image::ImageCommand>),
     /// Run a command in an instance
     #[command(after_help = exec::EXIT_CODES)]
-    Exec(CalledAlone<exec::Exec>),
+    Exec(LeafCommand<exec::Exec>),
     /// Show the healthy instances under a name, or keep a file for a proxy up to date
     #[command(after_help = EXIT_CODES)]
-    Endpoints(CalledAlone<endpoints::Endpoints>),
+    Endpoints(LeafCommand<endpoints::Endpoints>),
     /// Serve LRPs under their host names, with HTTPS
     #[command(after_help = EXIT_CODES)]
     Ingress(ClientCommand<ingress::IngressCommand>),
     /// Create, show and cancel tasks, which run once
     #[command(after_help = EXIT_CODES)]
     Task(ClientCommand<task::TaskCommand>),
-    /// Create, list, move and delete volumes, which keep data on one cell
+    /// Create, list, move and delete volumes, which keep data on one node
     #[command(after_help = EXIT_CODES)]
     Volume(ClientCommand<volume::VolumeCommand>),
-    /// Show and evacuate cells, which host instances and tasks
+    /// Show the capacity of nodes, and move their instances away
     #[command(after_help = EXIT_CODES)]
     Cell(ClientCommand<cell::CellCommand>),
     /// List and mark domains for clients of Diego's API
@@ -150,27 +150,27 @@ pub enum Command {
     /// Show and change the settings of the cluster
     #[command(after_help = EXIT_CODES)]
     Settings(ClientCommand<settings::SettingsCommand>),
-    /// Create and list projects, to which roles can be scoped
+    /// Create and list projects, which limit a role to one application
     #[command(after_help = EXIT_CODES)]
     Project(ClientCommand<project::ProjectCommand>),
     /// Create and revoke tokens, which identify callers
     #[command(after_help = EXIT_CODES)]
     Token(ClientCommand<token::TokenCommand>),
-    /// Show and change the rules for callers
+    /// Show and change who may do what, and set up single sign-on
     #[command(after_help = EXIT_CODES)]
     Auth(ClientCommand<auth::AuthCommand>),
-    /// List changes with their callers
+    /// Show the audit log: who has changed what
     #[command(after_help = EXIT_CODES)]
-    Audit(CalledAlone<auth::audit::Audit>),
-    /// Check request specs, and push them to the cluster
+    Audit(LeafCommand<auth::audit::Audit>),
+    /// Check the files of pipelines (specs), and push them to the cluster
     #[command(after_help = EXIT_CODES)]
     Spec(ClientCommand<spec::SpecCommand>),
     /// Open the web UI in a browser, signed in
     #[command(after_help = EXIT_CODES)]
-    Ui(CalledAlone<ui::Ui>),
+    Ui(LeafCommand<ui::Ui>),
     /// Forward plain HTTP of this machine to the cluster, for programs that cannot use TLS
     #[command(after_help = EXIT_CODES)]
-    Proxy(CalledAlone<proxy::Proxy>),
+    Proxy(LeafCommand<proxy::Proxy>),
 }
 
 impl Command {
@@ -235,10 +235,10 @@ pub struct ClientCommand<C: clap::Subcommand> {
 
 /// A command without subcommands, with the options of every client command.
 #[derive(Debug, clap::Args)]
-pub struct CalledAlone<C: clap::Args> {
+pub struct LeafCommand<C: clap::Args> {
     #[command(flatten)]
     options: CallOptions,
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = None::<&str>)]
     command: C,
 }
 

@@ -41,6 +41,7 @@ const CA_FILE_BYTES_MAX: u64 = 1024 * 1024;
 const CA_PATIENCE: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, clap::Args)]
+#[command(next_help_heading = "Global options")]
 pub struct CallOptions {
     // It comes first, because clap removes the values that it has read.
     #[command(flatten)]

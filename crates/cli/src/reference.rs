@@ -2,6 +2,7 @@
 //! the command line.
 
 mod commands;
+mod overview;
 
 use std::{
     fs, io,
@@ -13,7 +14,10 @@ use clap_mangen::{
     roff::{Roff, roman},
 };
 
-pub use self::commands::{commands_page, help_and_default};
+pub use self::{
+    commands::{commands_page, help_and_default},
+    overview::with_overview,
+};
 use crate::{
     completion,
     console::Console,

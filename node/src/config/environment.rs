@@ -27,7 +27,7 @@ const TYPOS_MAX: usize = 2;
 /// Parses the command line as [`Parser::parse`] does, without empty variables: a systemd unit or a container
 /// unsets a variable with `CAPSTAN_LOG_LEVEL=`.
 pub fn parse<C: Parser>(args: &[OsString]) -> C {
-    let mut command = without_empty_variables(C::command());
+    let mut command = capstan_cli::with_overview(without_empty_variables(C::command()));
     let matches =
         command.try_get_matches_from_mut(args).or_else(|error| retry_as_guid(C::command(), args, error));
     let matches = matches.unwrap_or_else(|error| error.exit());
