@@ -137,8 +137,4 @@ impl CellNames {
     pub(crate) fn get(&self, cell: &str) -> Option<&str> {
         self.0.get(cell).map(String::as_str)
     }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
 }

@@ -167,7 +167,8 @@ async fn explain_names_the_reason_if_an_lrp_does_not_run() {
         "\nindex 0 found no cell ",
         ": insufficient resources: memory; the next try follows when a cell joins or has more room, at the latest after 30 s\n",
         "\nOne more instance would find no cell: insufficient resources: memory.\n",
-        &format!("\ncell-3  default        0        0  has too little memory  {name}\n"),
+        "  default        0        0  has too little memory\n",
+        &format!("\n{name} "),
     ];
     for part in expected {
         assert!(explained.contains(part), "{part} is not in {explained}");

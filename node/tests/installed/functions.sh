@@ -133,7 +133,7 @@ end_process() {
   if grep -q ^task_guid: "$FILE"; then
     previous_cli "task ls"
   else
-    await prints "RUNNING.* $CELL |$CELL .*RUNNING" capstan lrp show "$ID"
+    await prints "RUNNING.* $MACHINE |$MACHINE .*RUNNING" capstan lrp show "$ID"
     previous_cli "lrp "{show,history,explain}" $ID" "lrp show $ID -o yaml" "lrp ls"
     capstan lrp rm "$ID"
   fi

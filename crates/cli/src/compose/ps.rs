@@ -207,19 +207,18 @@ async fn show_table(
     let listed = |all: Vec<String>| Cell::maybe((!all.is_empty()).then(|| all.join(", ")));
     let cells: Vec<&str> = services.iter().flat_map(|service| &service.cells).map(String::as_str).collect();
     let names = CellNames::read(client, cells).await;
-    let header = ["SERVICE", "STATE", "CELLS", "IMAGE", "PORTS"];
-    let mut table = Table::with(&header, &["MACHINES"], !names.is_empty());
+    let mut table = Table::new(&["SERVICE", "STATE", "NODES", "IMAGE", "PORTS"]);
     for ServiceStatus { service, state, shade, cells, rootfs, ports, urls, .. } in services {
         let state = Cell::text(state).shaded(shade);
-        let machines = cells.iter().filter_map(|cell| names.get(cell)).map(str::to_owned).collect();
+        let nodes = cells.iter().map(|cell| names.get(cell).unwrap_or(cell).to_owned()).collect();
         let row = [
             Cell::text(service),
             state,
-            listed(Vec::from_iter(cells)),
+            listed(nodes),
             Cell::maybe(image(&rootfs)),
             listed([urls, ports].concat()),
         ];
-        table.row_with(row, (!names.is_empty()).then(|| [listed(machines)]));
+        table.row(row);
     }
     Ok(console.line(table.render(console))?)
 }

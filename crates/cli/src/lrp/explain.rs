@@ -112,18 +112,21 @@ fn show(explanation: &LrpExplanation, console: &mut Console) -> Result<(), Failu
 }
 
 fn table(one_more: &OneMore) -> Table {
-    let has_names = one_more.cells.iter().any(|cell| cell.cell_name.is_some());
-    let mut table = Table::with(&["CELL", "ZONE", "IN ZONE", "ON CELL", "VERDICT"], &["MACHINE"], has_names);
+    let mut table = Table::new(&["NODE", "ZONE", "IN ZONE", "ON NODE", "VERDICT"]);
     for cell in &one_more.cells {
         let chosen = one_more.cell_id.as_ref() == Some(&cell.cell_id);
         let cells = [
-            Cell::text(&cell.cell_id).shaded(if chosen { Shade::Good } else { Shade::Plain }),
+            Cell::text(cell.cell_name.as_ref().unwrap_or(&cell.cell_id)).shaded(if chosen {
+                Shade::Good
+            } else {
+                Shade::Plain
+            }),
             Cell::text(&cell.zone),
             Cell::number(cell.zone_instances),
             Cell::number(cell.instances),
             verdict(cell),
         ];
-        table.row_with(cells, has_names.then(|| [Cell::maybe(cell.cell_name.as_ref())]));
+        table.row(cells);
     }
     table
 }

@@ -22,10 +22,9 @@ pub(super) fn table(
     now: UtcTime,
 ) -> Table {
     let has_versions = instances.iter().any(|instance| version(instance).is_some());
-    let columns = ["STATE", "CELL", "ADDRESS", "PORTS", "CRASHES", "SINCE", "WHY"];
+    let columns = ["STATE", "NODE", "ADDRESS", "PORTS", "CRASHES", "SINCE", "WHY"];
     let first: &[&str] = if has_versions { &["INDEX", "VERSION"] } else { &["INDEX"] };
-    let has_names = instances.iter().any(|instance| name(instance).is_some());
-    let mut table = Table::with(&[first, &columns].concat(), &["MACHINE"], has_names);
+    let mut table = Table::new(&[first, &columns].concat());
     for instance in instances {
         let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
         let why = if instance.placement_error.is_empty() {
@@ -39,14 +38,14 @@ pub(super) fn table(
         }
         row.extend([
             Cell::text(state(instance)).shaded(shade_of(instance.state)),
-            Cell::maybe(given(&instance.cell_id)),
+            Cell::maybe(name(instance).or_else(|| given(&instance.cell_id))),
             Cell::maybe(given(&instance.address)),
             Cell::maybe(given(&ports(instance))),
             Cell::number(instance.crash_count),
             Cell::maybe(moment(instance.since).map(|since| ago(since, now))),
             Cell::text(why),
         ]);
-        table.row_with(row, has_names.then(|| [Cell::maybe(name(instance))]));
+        table.row(row);
     }
     table
 }

@@ -38,8 +38,7 @@ pub(super) async fn run(ls: &Ls, options: &CallOptions, console: &mut Console) -
 }
 
 fn table(tasks: &[Task], names: &CellNames, now: UtcTime) -> Table {
-    let header = ["GUID", "DOMAIN", "STATE", "CELL", "CREATED", "WHY"];
-    let mut table = Table::with(&header, &["MACHINE"], !names.is_empty());
+    let mut table = Table::new(&["GUID", "DOMAIN", "STATE", "NODE", "CREATED", "WHY"]);
     for task in tasks {
         let (state, shade) = state_of(task);
         let created = u64::try_from(task.created_at).ok().map(UtcTime::from_unix_nanos);
@@ -47,11 +46,13 @@ fn table(tasks: &[Task], names: &CellNames, now: UtcTime) -> Table {
             Cell::text(&task.manifest.task_guid),
             Cell::text(&task.manifest.domain),
             Cell::text(state).shaded(shade),
-            Cell::maybe((!task.cell_id.is_empty()).then_some(&task.cell_id)),
+            Cell::maybe(
+                (!task.cell_id.is_empty()).then(|| names.get(&task.cell_id).unwrap_or(&task.cell_id)),
+            ),
             Cell::maybe(created.map(|created| ago(created, now))),
             Cell::text(&task.failure_reason),
         ];
-        table.row_with(cells, (!names.is_empty()).then(|| [Cell::maybe(names.get(&task.cell_id))]));
+        table.row(cells);
     }
     table
 }

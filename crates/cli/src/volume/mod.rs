@@ -90,17 +90,16 @@ fn list(volumes: &[VolumeEntry], output: Output, console: &mut Console) -> Resul
             console.note(&console.painted_for_error(Shade::Dim, "no volumes"))?;
         }
         Output::Table => {
-            let has_names = volumes.iter().any(|volume| volume.cell_name.is_some());
-            let mut table = Table::with(&["NAME", "CELL", "STATE", "USED BY"], &["MACHINE"], has_names);
+            let mut table = Table::new(&["NAME", "NODE", "STATE", "USED BY"]);
             for volume in volumes {
                 let shade = if volume.state == VolumeState::Lost { Shade::Bad } else { Shade::Plain };
                 let cells = [
                     Cell::text(&volume.name),
-                    Cell::text(&volume.cell),
+                    Cell::text(volume.cell_name.as_ref().unwrap_or(&volume.cell)),
                     Cell::text(volume.activity()).shaded(shade),
                     Cell::maybe(users(volume)),
                 ];
-                table.row_with(cells, has_names.then(|| [Cell::maybe(volume.cell_name.as_ref())]));
+                table.row(cells);
             }
             console.line(table.render(console))?;
         }
@@ -191,7 +190,7 @@ mod tests {
         let ran = run(&node, &["volume", "create", "data", "--cell", "cell-2"]).await;
         assert_eq!((&*ran.out, &*ran.err), ("volume data is on cell-2\n", ""));
         let ran = run(&node, &["volume", "ls"]).await;
-        assert_eq!(ran.out, "NAME  CELL    STATE  USED BY\ndata  cell-2  used   db, task dump\n");
+        assert_eq!(ran.out, "NAME  NODE    STATE  USED BY\ndata  cell-2  used   db, task dump\n");
         let ran = run(&node, &["volume", "move", "data", "--cell", "cell-2"]).await;
         assert!(ran.err.starts_with("no data was copied") && ran.exit == Exit::Done, "{ran:?}");
     }

@@ -67,7 +67,7 @@ annotation  -
 update      -
 tag         e1/3
 
-INDEX  STATE      CELL    ADDRESS   PORTS       CRASHES  SINCE      WHY
+INDEX  STATE      NODE    ADDRESS   PORTS       CRASHES  SINCE      WHY
     0  RUNNING    cell-1  10.0.0.1  8080→61001        0  3 min ago
     1  UNCLAIMED  -       -         -                 0  3 min ago  no room
 ";
@@ -108,7 +108,7 @@ async fn the_versions_of_instances_are_shown_during_an_update() {
 update      version 8 on 1 of 2 instances, waiting for a promotion; it continues by itself in 30 min
 tag         e1/3
 
-INDEX  VERSION  STATE    CELL    ADDRESS   PORTS       CRASHES  SINCE      WHY
+INDEX  VERSION  STATE    NODE    ADDRESS   PORTS       CRASHES  SINCE      WHY
     0  7        RUNNING  cell-1  10.0.0.1  8080→61001        0  3 min ago
     1  8        RUNNING  cell-1  10.0.0.1  8080→61001        0  3 min ago
 ";
@@ -170,7 +170,7 @@ index 4 still runs on cell-1 in zone z1, until another cell runs it
 index 5 on cell-1 in zone z1 gets no traffic; its cell is stopping it
 
 One more instance would go to cell-2: zone z2 has the fewest instances. Running instances move only with capstan lrp rebalance.
-CELL    ZONE  IN ZONE  ON CELL  VERDICT
+NODE    ZONE  IN ZONE  ON NODE  VERDICT
 cell-1  z1          1        1  would take it, score 3.50
 cell-2  z2          0        0  would take it, score 0.25
 cell-3  z2          0        0  has too little memory
