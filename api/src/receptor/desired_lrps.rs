@@ -17,7 +17,7 @@ use capstan_model::{
 use capstan_types::DesiredLrpCreate;
 use http::{StatusCode, header::ETAG};
 
-use super::{at_index, error, go_json, page::PageQuery, placement_tags, propose, tag};
+use super::{at_index, error, extras, go_json, page::PageQuery, placement_tags, propose, tag};
 use crate::{
     context::{Context, VisibleObjects, read},
     http::{
@@ -36,11 +36,12 @@ pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
     let mut lrp: DesiredLrpCreate = go_json::from_body(body)?;
     ops::nodes::resolve_cell(api, &mut lrp.cell).await?;
     placement_tags::add_to(lrp.everywhere.as_mut().unwrap_or(&mut lrp.selector), body)?;
+    let (extras, ignored) = extras::read(body, &lrp.rootfs)?;
     let ValidDesired { process_guid: guid, definition, changeable } =
-        validate::extended_desired(&lrp, &go_json::from_body(body)?).map_err(LrpRefusal::Lrp)?;
+        validate::extended_desired(&lrp, &extras).map_err(LrpRefusal::Lrp)?;
     let (disk_mb, privileged) = (definition.disk_mb, definition.privileged);
     let required = Requirements { disk_mb, egress_rules: &definition.egress_rules, privileged };
-    let created = ops::lrps::enforcement::name_unenforced(empty(StatusCode::CREATED), &required);
+    let created = ops::lrps::enforcement::name_unenforced(empty(StatusCode::CREATED), &required, ignored);
     let location = format!("/v1/desired_lrps/{guid}");
     let draw = generate(&*api.parts.entropy);
     let desire = Desire { guid, definition: Arc::new(definition), changeable, draw };

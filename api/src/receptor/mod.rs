@@ -15,6 +15,7 @@ pub(crate) mod response;
 pub(crate) mod tasks;
 pub(crate) mod version;
 
+mod extras;
 mod go_json;
 mod max_age;
 mod page;

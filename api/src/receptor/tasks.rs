@@ -16,7 +16,7 @@ use capstan_model::{
 use capstan_types::TaskCreate;
 use http::StatusCode;
 
-use super::{at_index, error, go_json, placement_tags, propose};
+use super::{at_index, error, extras, go_json, placement_tags, propose};
 use crate::{
     context::{Context, VisibleObjects, read},
     http::{
@@ -36,12 +36,12 @@ pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
     let mut task: TaskCreate = go_json::from_body(body)?;
     ops::nodes::resolve_cell(api, &mut task.cell).await?;
     placement_tags::add_to(&mut task.selector, body)?;
-    let (guid, definition) =
-        validate::extended_task(&task, &go_json::from_body(body)?).map_err(LrpRefusal::Task)?;
+    let (extras, ignored) = extras::read(body, &task.rootfs)?;
+    let (guid, definition) = validate::extended_task(&task, &extras).map_err(LrpRefusal::Task)?;
     let location = format!("/v1/tasks/{guid}");
     let (disk_mb, privileged) = (definition.disk_mb, definition.privileged);
     let required = Requirements { disk_mb, egress_rules: &definition.egress_rules, privileged };
-    let created = ops::lrps::enforcement::name_unenforced(empty(StatusCode::CREATED), &required);
+    let created = ops::lrps::enforcement::name_unenforced(empty(StatusCode::CREATED), &required, ignored);
     let desire = DesireTask { guid, definition: Arc::new(definition) };
     let command = Command::Task(TaskCommand::Desire(Arc::new(desire)));
     let proposed = propose(api, head, body, command, created).await;

@@ -174,7 +174,7 @@ async fn a_service_with_a_fixed_port_and_an_ingress_without_a_proxy_are_outages(
 
 #[tokio::test]
 async fn only_an_enabled_ingress_refuses_a_manifest_for_its_hosts() {
-    let (_node, api) = start().await;
+    let (node, api) = start().await;
     let apply = async |name: &str, domain: &str, host: &Value, status: u16| {
         let lrp = json!({ "domain": domain, "run": "x", "ports": [80], "routes": { "hosts": [host] } });
         call(&api, "PUT", &format!("/cluster/v1/lrps/{name}"), lrp, status).await
@@ -197,6 +197,10 @@ async fn only_an_enabled_ingress_refuses_a_manifest_for_its_hosts() {
     apply("late", "default", &json!("a.test/b"), 202).await;
     apply("first", "default", &json!("a.test"), 202).await;
     apply("first", "other", &json!("a.test"), 422).await;
+    node.raise_to(V6).await;
+    apply("late", "default", &json!("*.test"), 202).await;
+    let explained = call(&api, "GET", "/cluster/v1/lrps/late/explain", Value::Null, 200).await;
+    assert!(explained["routes"][0]["problem"].as_str().unwrap().contains("wildcard"), "{explained}");
 }
 
 #[tokio::test]

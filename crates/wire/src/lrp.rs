@@ -46,13 +46,13 @@ pub struct DesiredLrpCreate {
     /// crashed.
     #[serde(rename = "start_timeout")]
     pub start_timeout_secs: u64,
-    /// In MiB; 0 is unlimited.
+    /// The disk space to reserve at placement, in MiB. It is not a limit.
     pub disk_mb: i64,
     /// In MiB; 0 is unlimited.
     pub memory_mb: i64,
     /// The instance's CPU share when instances compete for CPU, from 0 to 100.
     pub cpu_weight: u64,
-    /// Whether instances run without a user namespace.
+    /// Diego's flag for containers without a user namespace. It has no effect.
     pub privileged: bool,
     /// The ports that an instance listens on.
     #[serde(deserialize_with = "null_is_empty")]
@@ -60,16 +60,16 @@ pub struct DesiredLrpCreate {
     /// Data for routers. The ingress reads `hosts` and `cf-router`, and the endpoints read `names`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "null_is_empty")]
     pub routes: Routes,
-    /// The name under which the output is streamed. If it is empty, the output is not streamed.
+    /// Diego's name for the stream of output. It has no effect: Capstan keeps all output.
     pub log_guid: String,
     /// The source that lines of output name; empty stands for `LOG`.
     pub log_source: String,
-    /// The name under which the use of resources is reported. If it is empty, the use is not reported.
+    /// Diego's name for the metrics. It has no effect.
     pub metrics_guid: String,
     /// Any string of the caller, at most 10,240 bytes.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub annotation: String,
-    /// The connections that an instance may open.
+    /// Diego's rules for outgoing connections. They have no effect; `internal` isolates a container.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
     pub egress_rules: Vec<EgressRule>,
     /// Overrides the defaults of the image.

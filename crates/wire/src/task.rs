@@ -24,15 +24,15 @@ pub struct TaskCreate {
     pub completion_callback_url: String,
     /// The task's CPU share when tasks and instances compete for CPU, from 0 to 100.
     pub cpu_weight: u64,
-    /// In MiB; 0 is unlimited.
+    /// The disk space to reserve at placement, in MiB. It is not a limit.
     pub disk_mb: i64,
     /// The domain that the task belongs to.
     pub domain: String,
-    /// The name under which the output is streamed. If it is empty, the output is not streamed.
+    /// Diego's name for the stream of output. It has no effect: Capstan keeps all output.
     pub log_guid: String,
     /// The source that lines of output name; empty stands for `LOG`.
     pub log_source: String,
-    /// The name under which the use of resources is reported. If it is empty, the use is not reported.
+    /// Diego's name for the metrics. It has no effect.
     pub metrics_guid: String,
     /// In MiB; 0 is unlimited.
     pub memory_mb: i64,
@@ -42,7 +42,7 @@ pub struct TaskCreate {
     pub task_guid: String,
     /// The URL of the root file system: `preloaded:NAME`, or another scheme that a cell offers.
     pub rootfs: String,
-    /// Whether the task runs without a user namespace.
+    /// Diego's flag for containers without a user namespace. It has no effect.
     pub privileged: bool,
     /// Environment variables of every process of the task.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
@@ -53,7 +53,7 @@ pub struct TaskCreate {
     /// Names of secrets by file name. The files are in memory, under `$CAPSTAN_SECRETS`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "null_is_empty")]
     pub secret_files: BTreeMap<String, String>,
-    /// The connections that the task may open.
+    /// Diego's rules for outgoing connections. They have no effect; `internal` isolates a container.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
     pub egress_rules: Vec<EgressRule>,
     /// Overrides the defaults of the image.

@@ -82,6 +82,7 @@ pub(crate) async fn apply(
     Ok(name_unenforced(
         response,
         &Requirements { disk_mb, egress_rules: &definition.egress_rules, privileged },
+        [],
     ))
 }
 

@@ -6,6 +6,7 @@ use capstan_client::{
     Client,
     receptor::{Task, TaskState},
 };
+use capstan_model::processes::{lrp::cell::assume_known, task::validate};
 use serde_json::json;
 
 use super::{about_task, state_of, suggest_logs};
@@ -49,6 +50,18 @@ pub(super) async fn run(
     if draft.task_guid.is_empty() {
         let message = format!("{}: the task has no name", manifest.place());
         return Err(Failure::new(Exit::Usage, message, "add name, or give one with --set name=NAME"));
+    }
+    // Diego's API would ignore some further fields without an image.
+    let mut checked = draft.base.clone();
+    assume_known(&mut checked.cell);
+    if !draft.extras.is_empty()
+        && let Err(faults) = validate::extended_task(&checked, &draft.extras)
+    {
+        return Err(Failure::new(
+            Exit::Refused,
+            format!("{}: {faults}", manifest.place()),
+            "correct the manifest",
+        ));
     }
     let (client, guid) = (options.client()?, &draft.task_guid);
     client.create_extended_task(&draft).await.map_err(|error| {

@@ -46,6 +46,8 @@ pub struct Route {
 pub enum RouteError {
     #[error("{0} is no host name: write one such as shop.example.com, without scheme, port or wildcard")]
     Host(String),
+    #[error("{0} is no host name: write one such as shop.example.com, without scheme, port or wildcard")]
+    Wildcard(String),
     #[error("{0} has an invalid path: write segments of letters, digits and -._~, such as /api/v1")]
     Path(String),
     #[error(
@@ -91,7 +93,9 @@ impl FromStr for Site {
             !matches!(segment, "" | "." | "..")
                 && segment.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte))
         };
-        if !is_host_name(host) {
+        if host.contains('*') {
+            Err(RouteError::Wildcard(excerpt(&text.into())))
+        } else if !is_host_name(host) {
             Err(RouteError::Host(excerpt(&text.into())))
         } else if path.len() > SITE_PART_BYTES_MAX || !path.split('/').skip(1).all(is_segment) {
             Err(RouteError::Path(excerpt(&text.into())))
@@ -220,9 +224,7 @@ mod tests {
             assert_eq!(text.parse::<Site>().unwrap().to_string(), site);
         }
         let long = "a.".repeat(127) + "a";
-        for text in
-            ["", "a.", "-a.b", "a_b", "*.a", "ä.de", "10.0.0.1", "a:80", "https://a", "a`)", "a\n", &long]
-        {
+        for text in ["", "a.", "-a.b", "a_b", "ä.de", "10.0.0.1", "a:80", "https://a", "a`)", "a\n", &long] {
             assert!(matches!(text.parse::<Site>(), Err(RouteError::Host(_))), "{text}");
         }
         for text in ["a//", "a/../b", "a/b`", "a/*", "a/b?c", "a/%2f", "a/b@c", &format!("a/{long}")] {

@@ -145,6 +145,10 @@ fn admit(
 pub(crate) fn check(state: &State, apply: &Apply) -> Result<(), Rejection> {
     let (lrps, Apply { guid, definition, changeable, .. }) = (&state.lrps, apply);
     let check = |route: Result<Route, RouteError>| {
+        // Another proxy may serve it, as with 0.3.0. The ingress leaves it out, and says so.
+        if matches!(route, Err(RouteError::Wildcard(_))) && state.allows(versions::V6) {
+            return Ok(());
+        }
         let Route { site, .. } = admit(lrps, guid, definition, route?)?;
         if state.certificates.config().is_some_and(|config| config.ui_host == *site.host) {
             return Err(RouteError::OfUi(site.host));
