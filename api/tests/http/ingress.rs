@@ -182,7 +182,7 @@ async fn only_an_enabled_ingress_refuses_a_manifest_for_its_hosts() {
     let cases = [
         ("other", json!("a.test/b"), "belongs to the LRP first"),
         ("default", json!("a.test"), "leads to the LRP first already"),
-        ("default", json!("*.test"), "is no host name"),
+        ("default", json!("*.test"), "is a wildcard"),
         ("default", json!({ "host": "b.test", "port": 81 }), "port 81"),
     ];
     apply("first", "default", &json!("a.test"), 202).await;

@@ -442,6 +442,6 @@ fn unsupported(node: &Node) -> Finding {
 fn unsupported_with(node: &Node, suggestion: &str) -> Finding {
     node.at.error(
         format!("Capstan does not support this{suggestion}"),
-        "remove it; docs/guides/compose.md lists the keys",
+        "remove it; docs/reference/compose.md lists the keys",
     )
 }

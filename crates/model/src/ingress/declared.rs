@@ -46,7 +46,7 @@ pub struct Route {
 pub enum RouteError {
     #[error("{0} is no host name: write one such as shop.example.com, without scheme, port or wildcard")]
     Host(String),
-    #[error("{0} is no host name: write one such as shop.example.com, without scheme, port or wildcard")]
+    #[error("{0} is a wildcard, which the ingress does not route: list each host name")]
     Wildcard(String),
     #[error("{0} has an invalid path: write segments of letters, digits and -._~, such as /api/v1")]
     Path(String),
