@@ -90,7 +90,7 @@ check_upgrade() {
   CAPSTAN_PACKAGES=$old/target/package "$ROOT/script/cluster" "$ROOT/node/tests/installed/upgrade/run" "$old/target/package" "$PACKAGES"
 }
 
-# `cargo install --git` works with a clone, as README.md says, and its binary runs a pipeline.
+# `cargo install --git` works with a clone, and its binary runs a pipeline.
 check_cargo_install() (
   [[ -e $ROOT/.git ]] || skip "cargo install --git needs a clone"
   local folder target

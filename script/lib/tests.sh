@@ -23,7 +23,7 @@ PREVIOUS_RELEASE=e99a7ca2
 FAILOVER_KILLS=100
 
 # The programs that tests call, as `provide` takes them.
-TEST_PROGRAMS=(curl jq python3 xz:xz-utils ip:iproute2 redis-server zsh fish script:bsdutils mkfs.ext4:e2fsprogs)
+TEST_PROGRAMS=(curl jq python3 pkill:procps xz:xz-utils ip:iproute2 redis-server zsh fish script:bsdutils mkfs.ext4:e2fsprogs)
 # The parts of the binaries `system`, in the filter language of nextest.
 BROWSER_TESTS='test(/^(ui|browsers?)::/)'
 ONLINE_TESTS='test(/^(online::|manual::slow_)/)'
@@ -73,6 +73,8 @@ check_system() {
   ensure_glewlwyd || true
   ensure_oidc_provider || true
   build_releases
+  CAPSTAN_SIM=$(build_for_tests sim "${OPTIMISED[@]}")
+  export CAPSTAN_SIM
   run_system_tests "not ($BROWSER_TESTS or $ONLINE_TESTS)"
 }
 

@@ -9,7 +9,7 @@ mod pattern;
 mod terminal;
 
 use std::{
-    fs,
+    env, fs,
     os::unix::fs::{PermissionsExt, symlink},
     path::Path,
     process::Command,
@@ -26,6 +26,8 @@ use self::{
 use crate::dev_cluster::PATIENCE;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_capstan");
+/// The section of the README that needs an installed cluster.
+const ONLINE: &str = "## Put a compose file online";
 const BOOT_OR_DEPLOYMENT_WITHIN: Duration = Duration::from_secs(300);
 
 fn checkout() -> &'static Path {
@@ -36,6 +38,12 @@ fn checkout() -> &'static Path {
 /// until the end, so `script/test` on the next line never starts.
 #[test]
 fn the_commands_of_the_readme_print_what_it_shows() {
+    let Some(simulator) = env::var_os("CAPSTAN_SIM") else {
+        return capstan_testing::skip("needs the simulator in CAPSTAN_SIM, as script/test system sets it");
+    };
+    if !require_programs(&["curl", "pkill"]) {
+        return;
+    }
     let Some(mut terminal) = Terminal::open() else { return };
     let clone = terminal.home();
     fs::create_dir_all(clone.join("target/release")).unwrap();
@@ -45,7 +53,8 @@ fn the_commands_of_the_readme_print_what_it_shows() {
     let script = "#!/bin/sh\nexec target/release/capstan dev --specs examples/specs --jobs examples/jobs\n";
     fs::write(clone.join("script/dev"), script).unwrap();
     fs::set_permissions(clone.join("script/dev"), fs::Permissions::from_mode(0o755)).unwrap();
-    follow("README.md", &mut terminal);
+    symlink(simulator, clone.join("script/sim")).unwrap();
+    follow_sections("README.md", &mut terminal, |heading| heading != ONLINE);
 }
 
 /// The reader has `capstan` in `PATH`, and no clone.
@@ -71,11 +80,20 @@ fn slow_the_commands_of_the_second_tutorial_print_what_it_shows() {
     let mut cluster = Command::new(checkout().join("script/cluster"));
     let mut terminal = Terminal::start(cluster.env("CAPSTAN_BIN", BINARY), BOOT_OR_DEPLOYMENT_WITHIN);
     follow("docs/start/tutorial-https.md", &mut terminal);
+    terminal.run("cd");
+    follow_sections("README.md", &mut terminal, |heading| heading == ONLINE);
 }
 
 fn follow(path: &str, terminal: &mut Terminal) {
+    follow_sections(path, terminal, |_| true);
+}
+
+fn follow_sections(path: &str, terminal: &mut Terminal, is_wanted: fn(&str) -> bool) {
     let text = fs::read_to_string(checkout().join(path)).unwrap();
-    let blocks = page::blocks(&text).unwrap_or_else(|problem| panic!("{path}:{problem}"));
+    let mut blocks = page::blocks(&text).unwrap_or_else(|problem| panic!("{path}:{problem}"));
+    let heading = |line| text.lines().take(line).filter(|text| text.starts_with("## ")).last();
+    blocks.retain(|block| is_wanted(heading(block.line).unwrap_or_default()));
+    assert!(!blocks.is_empty(), "{path} has no such section");
     let has_cluster = terminal.run("test -d \"$INSTALLED_CLUSTER\"").0 == 0;
     assert!(has_cluster || blocks.iter().any(Block::starts_cluster), "{path} starts no cluster");
     for block in &blocks {
