@@ -26,7 +26,7 @@ pub(crate) async fn get(api: &Context, head: &RequestHead<'_>) -> Result<Respons
     Ok(status(&view, head))
 }
 
-/// Changes the members that the body has.
+/// Changes the fields that the body has.
 pub(crate) async fn change(api: &Context, head: &RequestHead<'_>, body: &[u8]) -> Result<Response, ApiError> {
     let AuthChange { required, strict, admin_roles, confine_monitoring } = json_body::read(body)?;
     let admin_roles = admin_roles.map(|roles| roles.into_iter().map(Arc::from).collect());

@@ -29,7 +29,7 @@ use crate::{
 
 /// The least bytes of a piece, except the last one.
 const PIECE_BYTES: usize = 64 * 1024;
-/// The most requests of one look-up.
+/// The most requests of one lookup.
 const LOOK_UP_MAX: usize = 64;
 
 pub(crate) async fn export(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {

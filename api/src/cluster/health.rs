@@ -10,7 +10,7 @@ use crate::{
     ops::status::not_ready,
 };
 
-/// The response of a process that runs.
+/// The response body of the liveness check.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct LivenessBody {
     /// `alive`.

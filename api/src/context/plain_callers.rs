@@ -25,7 +25,7 @@ const REMEMBERED_FOR: Duration = Duration::from_secs(24 * 3_600);
 /// The most machines that are remembered.
 const CALLERS_MAX: usize = 100;
 
-/// By address, each with its last call.
+/// The addresses that call without encryption, each with the time of its last call.
 pub(crate) struct PlainCallers {
     calls: Counter,
     last: Mutex<BTreeMap<IpAddr, Instant>>,

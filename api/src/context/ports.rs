@@ -95,7 +95,7 @@ pub trait InstanceOutput: Send + Sync + 'static {
 /// Reads the output of tries on any node.
 pub trait JobOutput: Send + Sync + 'static {
     /// Reads what a try has written, from the node that runs it. Fails after about a second without an
-    /// answer.
+    /// response.
     fn read(
         &self,
         node: NodeId,
@@ -113,7 +113,7 @@ pub trait JobOutput: Send + Sync + 'static {
 /// Measures LRP instances on any node.
 pub trait InstanceUsage: Send + Sync + 'static {
     /// The resources that instances use on `node`, which measures them now. `instances` has their guids. The
-    /// answer omits instances that do not run there. It is empty if the node does not respond for about a
+    /// response omits instances that do not run there. It is empty if the node does not respond for about a
     /// second.
     fn measure(&self, node: NodeId, instances: Vec<u128>) -> BoxFuture<'static, Vec<MeasuredInstance>>;
 
@@ -213,7 +213,7 @@ pub trait LogLines: Send + Sync + 'static {
 
 /// Makes certificate authorities.
 pub trait Authorities: Send + Sync + 'static {
-    /// Draws a new key. Clients that trust only the `former` authority trust the new one too.
+    /// Generates a new key. Clients that trust only the `former` authority trust the new one too.
     fn make(&self, former: Option<&Authority>, now: Timestamp) -> Authority;
 
     /// Checks the chain and the key in an operator's secret for a host. `_values` has the new value, and the one that

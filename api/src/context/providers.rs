@@ -18,6 +18,7 @@ const REFETCH_PAUSE: Duration = Duration::from_secs(60);
 /// So long a failed fetch is the result for all callers.
 const FAILURE_PAUSE: Duration = Duration::from_secs(5);
 
+/// The endpoints and signing keys of an OpenID provider.
 pub(crate) struct Provider {
     pub(crate) keys: Vec<Value>,
     /// CI services have neither endpoint.
@@ -28,7 +29,7 @@ pub(crate) struct Provider {
     pub(crate) needs_posted_secret: bool,
 }
 
-/// By [`Issuer::trust`].
+/// A cache of the metadata of OpenID providers, keyed by [`Issuer::trust`].
 #[derive(Default)]
 pub(crate) struct Providers(Mutex<BTreeMap<[u8; 32], Arc<Mutex<ProviderCacheEntry>>>>);
 

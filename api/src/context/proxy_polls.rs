@@ -7,6 +7,7 @@ use tokio::time::Instant;
 /// Longer than a poll with all its retries.
 const STALE_AFTER: Duration = Duration::from_secs(60);
 
+/// The time at which each proxy of the ingress last polled this node.
 pub(crate) struct ProxyPolls {
     started: Instant,
     /// By index.

@@ -14,6 +14,7 @@ use crate::http::{
 
 const CATCH_UP_MAX: Duration = Duration::from_millis(500);
 
+/// The consistency that a read requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Freshness {
     /// `None` leaves it to the cluster's setting.

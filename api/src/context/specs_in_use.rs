@@ -18,7 +18,7 @@ use crate::{
     http::error::{ApiError, ArchiveError, InputError, SpecsError},
 };
 
-/// The version that was built last.
+/// Caches the request specs of the version that was built last.
 #[derive(Default)]
 pub struct SpecsInUse(Mutex<Option<(SpecsId, Arc<Specs>)>>);
 

@@ -25,7 +25,7 @@ const OPEN: Metric = Metric::gauge(
 pub(crate) const METRICS: &[Metric] = &[OPEN];
 
 /// The time without events after which a stream sends a heartbeat. Less than half of the time after which a
-/// silent connection is closed.
+/// idle connection is closed.
 pub const HEARTBEAT_AFTER: Duration = Duration::from_secs(10);
 // They take less than half of the connections, so calls always find one.
 /// The most streams and long polls of a node.
@@ -35,6 +35,7 @@ pub const SHARED_STREAMS_MAX: usize = 3_584;
 /// A caller with this many streams, or long polls, gets none from the reserve.
 pub const RESERVED_STREAMS_MAX: usize = 16;
 
+/// Tracks and limits the open streaming responses of a node.
 pub(crate) struct StreamRegistry {
     places: Places,
     stopping: watch::Sender<bool>,
@@ -189,7 +190,7 @@ impl OpenStream {
         self.may_continue(&self.cluster.view()).map_err(refusal)
     }
 
-    /// Checks that a stream without an end may continue. A node that is drained or cut off ends its streams:
+    /// Checks that a stream without an end may continue. A node that is drained or partitioned ends its streams:
     /// clients would take its heartbeats as a sign that nothing happens.
     ///
     /// # Errors
@@ -208,7 +209,7 @@ impl OpenStream {
     }
 
     /// As [`Self::may_continue`], for a stream that shows how old its data are. So it may continue while the
-    /// node is cut off.
+    /// node is partitioned.
     ///
     /// # Errors
     /// [`StreamError::Draining`] and [`StreamError::Denied`].

@@ -15,15 +15,16 @@ const BUFFERS_BYTES_MAX: usize = 96 * 1024 * 1024;
 /// A smaller response, or piece of a stream, fits into the buffer of its socket.
 const UNCOUNTED_BYTES: usize = 64 * 1024;
 
+/// The error when the memory for buffered bodies is exhausted.
 #[derive(Debug, thiserror::Error)]
 #[error("this node holds too many large responses: try again later, or ask for less")]
 pub(crate) struct BuffersFull;
 
-/// The bytes that each caller holds.
+/// Tracks the buffered bytes that each caller holds.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Buffers(Arc<Mutex<BTreeMap<Arc<str>, usize>>>);
 
-/// Counts bytes until it is dropped.
+/// A reservation of buffer memory, released on drop.
 #[derive(Debug)]
 pub(crate) struct Reservation {
     of: Buffers,

@@ -8,6 +8,7 @@ use http::{HeaderMap, header::CONTENT_ENCODING};
 
 use crate::http::{error::InputError, quote::excerpt};
 
+/// The content encoding of a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Encoding {
     Identity,

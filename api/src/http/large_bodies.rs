@@ -11,6 +11,7 @@ const BUFFER_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub(crate) const LARGE_OPEN_CALLS_MAX: usize = 4;
 pub(crate) const LARGE_CALLS_MAX: usize = 32;
 
+/// Semaphores that bound the memory and the concurrency of HTTP requests with large bodies.
 pub(crate) struct LargeBodies {
     buffer: Semaphore,
     calls: Semaphore,

@@ -1,14 +1,14 @@
-//! Texts of callers in error messages.
+//! Strings of callers in error messages.
 
-/// The most characters of a text that an error repeats.
+/// The most characters of a string that an error repeats.
 const CHARS_MAX: usize = 100;
 
-/// The start of a text, which may be long.
+/// The start of a string, which may be long.
 pub(crate) fn excerpt(text: &str) -> String {
     text.chars().take(CHARS_MAX).collect()
 }
 
-/// A text in quotes. Control characters are escaped as in JSON, because terminals show errors.
+/// A string in quotes. Control characters are escaped as in JSON, because terminals show errors.
 pub(crate) fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }

@@ -122,6 +122,7 @@ pub(crate) fn no_such_request(id: &str) -> InputError {
     InputError::NoSuchRequest { id: excerpt(id) }
 }
 
+/// The authenticated caller of an HTTP request.
 #[derive(Debug, Clone)]
 pub(crate) struct Identity {
     /// The caller, with the roles from the time when the call arrived.

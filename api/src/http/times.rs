@@ -7,7 +7,7 @@ pub(crate) fn utc(at: Timestamp) -> UtcTime {
     UtcTime::from_unix_nanos(at.0)
 }
 
-/// For members that Diego and Spin Cycle define as signed Unix nanoseconds.
+/// For fields that Diego and Spin Cycle define as signed Unix nanoseconds.
 pub(crate) fn unix_nanos(at: Timestamp) -> i64 {
     i64::try_from(at.0).unwrap_or(i64::MAX)
 }

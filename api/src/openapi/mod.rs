@@ -32,7 +32,7 @@ const ABOUT: &str = "Any node serves any API call. A read shows every write that
     unless the call has `consistency=stale`. A write that is repeated with its `Idempotency-Key` takes effect \
     once. If the cluster does not require auth, calls need no token.";
 
-/// The document never changes while the program runs.
+/// The document never changes while the binary runs.
 static DOCUMENT: LazyLock<Bytes> = LazyLock::new(|| format!("{}\n", document()).into());
 
 /// `GET /cluster/v1/openapi.json`.
@@ -59,7 +59,7 @@ fn document() -> Value {
     });
     let mut document = json!({
         "openapi": "3.1.0",
-        // The version of the API, not of the program, which callers without a token may not see.
+        // The version of the API, not of the binary, which callers without a token may not see.
         "info": { "title": "Capstan", "version": "1", "description": ABOUT },
         "servers": [{ "url": "/" }],
         "tags": tags,

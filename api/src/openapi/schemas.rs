@@ -14,7 +14,7 @@ const ANSWERED: &str = "/components/schemas";
 /// The place of the schemas of calls until [`Schemas::complete`] moves them to the others.
 const SENT: &str = "/components/sent";
 
-/// Collects schemas. A type may have two, because members with a default may be missing in an HTTP request,
+/// Collects schemas. A type may have two, because fields with a default may be missing in an HTTP request,
 /// but never in a response.
 pub(super) struct Schemas {
     sent: SchemaGenerator,
@@ -97,7 +97,7 @@ impl Schemas {
 }
 
 fn shown(schemas: &mut SchemaGenerator, content: Content) -> Option<Value> {
-    // JSON Schema's keywords for a text that holds JSON. OpenAPI 3.1 has no keyword for a text of many JSON
+    // JSON Schema's keywords for a string that holds JSON. OpenAPI 3.1 has no keyword for a string of many JSON
     // objects.
     let text_of = |schema, description| {
         json!({

@@ -80,7 +80,7 @@ pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, guid: &str) -> Re
     Ok(at_index(response, view.index()))
 }
 
-/// Changes the members that the body has.
+/// Changes the fields that the body has.
 pub(crate) async fn update(
     api: &Context,
     head: &RequestHead<'_>,

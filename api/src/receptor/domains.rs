@@ -20,7 +20,7 @@ use crate::{
 
 pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
-    // Log time stands still without writes, but domains still expire.
+    // Log time does not advance without writes, but domains still expire.
     let now = view.state().log_time().max(api.parts.clock.wall());
     let visible = VisibleObjects::objects(&view, head);
     let fresh = view.state().lrps.domains.fresh(now).map(|domain| &**domain);

@@ -1,7 +1,7 @@
 //! Reads JSON as Go's decoder reads it into structs. Diego's clients rely on that.
 //!
-//! Names match in any case, and unknown names are ignored. A missing or null member is zero. Of several
-//! members with one name, the last counts. Numbers have no fraction or exponent, and must fit the field. Only
+//! Names match in any case, and unknown names are ignored. A missing or null field is zero. Of several
+//! fields with one name, the last counts. Numbers have no fraction or exponent, and must fit the field. Only
 //! the first value of a body is read, and a second object after it is an error.
 
 mod lenient;

@@ -1,4 +1,4 @@
-//! Responses in the Receptor's shapes: compact JSON without a newline, and the plain texts of Go's router.
+//! Responses in the Receptor's shapes: compact JSON without a newline, and the plain-text responses of Go's router.
 
 use capstan_types::receptor::ErrorBody;
 use http::{

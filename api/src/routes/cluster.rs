@@ -512,7 +512,7 @@ pub(super) const ROUTES: &[Route] = &[
     .local()
     .responses(&[(200, json::<NodeBundle>())])
     .by(serve!(|api, _| Ok(bundle::bundle(api)))),
-    // Authentication and the audit.
+    // Authentication and the audit log.
     get("get_auth", "/cluster/v1/auth", Known, "Show the caller's identity, and whether calls need a token")
         .counted_as("local")
         .reads()

@@ -18,7 +18,7 @@ pub(crate) struct RouteMatch {
     pub(crate) params: [String; 2],
 }
 
-/// The errors are [`InputError::UnknownRoute`] and [`InputError::MethodNotAllowed`]. They are no rejections,
+/// The errors are [`InputError::UnknownRoute`] and [`InputError::MethodNotAllowed`]. They are not rejections,
 /// because they get the checks of any other request. Boxed, because every filter moves this value.
 pub(crate) type RoutingResult = Result<RouteMatch, Box<InputError>>;
 
@@ -120,7 +120,7 @@ fn has_slash(param: &str) -> bool {
     param.as_bytes().windows(3).any(|escape| escape.eq_ignore_ascii_case(b"%2f"))
 }
 
-/// The methods of a path, as the router of its surface lists them.
+/// The methods of a path, as the router of its API lists them.
 fn allow(routes: impl Iterator<Item = &'static Route>, api_family: ApiFamily) -> HeaderValue {
     let shown = |route: &Route| match route.method {
         "GET" if api_family == ApiFamily::Receptor => "HEAD, GET",

@@ -34,7 +34,7 @@ pub(crate) enum ParameterLocation {
 #[derive(Clone, Copy)]
 pub(crate) enum Form {
     Text,
-    /// A text that matches a regular expression.
+    /// A string that matches a regular expression.
     Matching(&'static str),
     /// RFC 3339.
     Time,
@@ -44,11 +44,11 @@ pub(crate) enum Form {
     Machine,
     Flag,
     OneOf(&'static [&'static str]),
-    /// Texts; the parameter may be repeated.
+    /// Strings; the parameter may be repeated.
     Texts,
     /// Some of these words; the parameter may be repeated.
     SomeOf(&'static [&'static str]),
-    /// The name of an operation of the audit.
+    /// The name of an operation of the audit log.
     Operation,
 }
 

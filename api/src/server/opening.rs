@@ -27,7 +27,7 @@ pub(super) enum ClientStream {
 /// connection long before it needs it, so the first byte may take as long as any other pause between calls.
 ///
 /// # Errors
-/// The client was silent, too slow, or shares no version of TLS with this node.
+/// The client was unresponsive, too slow, or shares no version of TLS with this node.
 pub(super) async fn open(stream: TcpStream, configs: Option<&TlsConfigs>) -> io::Result<ClientStream> {
     let Some(configs) = configs else { return Ok(ClientStream::Plain(stream)) };
     let mut first = [0];

@@ -49,6 +49,7 @@ const CALLS_MAX: usize = 16_384;
 /// The delay of some calls and responses in simulations.
 const LATE: Duration = Duration::from_millis(15);
 
+/// The stages that each HTTP request passes: access checks, limits, handler and metrics.
 pub(super) struct Pipeline {
     handlers: Handlers,
     access: Access,
@@ -226,7 +227,7 @@ impl Pipeline {
     {
         let RouteMatch { route, params } = found;
         let params = params.each_ref().map(String::as_str);
-        // An overloaded node must still answer calls about its health and status.
+        // An overloaded node must still serve calls about its health and status.
         let _admitted = if route.work == RouteWork::Local { None } else { Some(self.calls.admit()?) };
         if let (ProjectAccess::Path(kind), Permission::Granted(operation), Some(by)) =
             (route.scoped, route.permission, head.by)

@@ -13,7 +13,7 @@ use crate::http::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum JsonLayout {
     Compact,
-    /// For `?pretty`: indented by two blanks.
+    /// For `?pretty`: indented by two spaces.
     Pretty,
 }
 
@@ -22,7 +22,7 @@ impl JsonLayout {
         if query::has(head.query, "pretty") { Self::Pretty } else { Self::Compact }
     }
 
-    /// The texts before, between and after the elements of a list.
+    /// The strings before, between and after the elements of a list.
     pub(crate) fn of_lists(self) -> (&'static str, &'static str, &'static str) {
         match self {
             Self::Compact => ("[", ",", "]\n"),

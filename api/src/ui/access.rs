@@ -1,4 +1,4 @@
-//! `/ui/access`: the reader's rights and the rules; with `?view=`, the tokens or the audit.
+//! `/ui/access`: the reader's rights and the rules; with `?view=`, the tokens or the audit log.
 
 use std::{borrow::Cow, collections::BTreeSet};
 

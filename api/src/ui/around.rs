@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use super::{PageInput, Ui, pages::Screen};
 use crate::{context::Context, http::times::utc, ops::nodes};
 
-/// The time between two looks at all nodes, while a browser has a page open.
+/// The time between two polls of all nodes, while a browser has a page open.
 const FINDINGS_EVERY: Duration = Duration::from_secs(10);
 
 /// The facts that change while a page is open.
@@ -40,9 +40,9 @@ pub(crate) struct Watch(Mutex<WatchState>);
 
 struct WatchState {
     leaderless_since: Option<UtcTime>,
-    /// The findings of the last look at all nodes.
+    /// The findings of the last poll of all nodes.
     last: Vec<Finding>,
-    /// The number of problems that each of the last two looks found.
+    /// The number of problems that each of the last two polls found.
     lasting: usize,
     looks_at: Instant,
 }

@@ -23,7 +23,7 @@ const SETTLED_AFTER: Duration = Duration::from_secs(60);
 /// The time until lines are read again that were missing or may have changed.
 const AGAIN_AFTER: Duration = Duration::from_secs(10);
 
-/// By the epoch of the LRP and the time of the failure.
+/// Caches the last output of failed updates, by the epoch of the LRP and the time of the failure.
 #[derive(Default)]
 pub(super) struct FailedVersions(Recent<(u128, Timestamp), LastLines>);
 

@@ -93,7 +93,7 @@ impl Follower {
                 () = sleep_until(self.looks_at) => {}
             }
             self.looks_at = Instant::now() + self.ui.open_pages.poll_interval();
-            // This comes before the look, so that any later change wakes the follower.
+            // This comes before the check, so that any later change wakes the follower.
             self.applied.borrow_and_update();
             let allowed = self.open.may_continue_stale(&self.open.cluster().view());
             sometimes!(

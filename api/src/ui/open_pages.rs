@@ -1,6 +1,6 @@
 //! The newest versions of open pages. Readers of the same page with the same rights share one.
 //!
-//! No background task renders open pages. If the data of a page may have changed, the first reader that looks
+//! No background task renders open pages. If the data of a page may have changed, the first reader that checks
 //! makes the new version. The others get the same one.
 
 use std::{
@@ -119,7 +119,7 @@ impl OpenPages {
         Arc::clone(&self.readers)
     }
 
-    /// The time between two looks of a reader.
+    /// The time between two polls of a reader.
     pub(super) fn poll_interval(&self) -> Duration {
         let readers = Arc::strong_count(&self.readers) - 1;
         VERSION_EVERY * u32::try_from(1 + readers / READERS_AT_FULL_PACE).unwrap_or(u32::MAX)

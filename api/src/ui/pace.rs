@@ -12,7 +12,7 @@ use tokio::{
 const SHARE: u32 = 40;
 
 /// The longest wait for a turn. A node with so many pages that they need more time gets slower. A browser
-/// gives up a stream that is silent for much longer.
+/// gives up a stream that is idle for much longer.
 const TURN_WITHIN: Duration = Duration::from_secs(10);
 
 /// The time from which the next version may be rendered.

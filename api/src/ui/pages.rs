@@ -26,7 +26,7 @@ use crate::{
     },
 };
 
-/// The time between two looks at data that are not in the state: the output of jobs and instances, and their
+/// The time between two polls of data that are not in the state: the output of jobs and instances, and their
 /// use of resources.
 const OUTPUT_EVERY: Duration = Duration::from_secs(1);
 /// The same for the status of other nodes.

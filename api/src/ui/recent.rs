@@ -8,7 +8,7 @@ use std::{
 /// The most values in a generation.
 const REMEMBERED_MAX: usize = 500;
 
-/// Values that were used lately.
+/// A cache of recently used values.
 pub(super) struct Recent<K, T>(Mutex<Generations<K, T>>);
 
 struct Generations<K, T> {

@@ -44,7 +44,7 @@ use crate::{
 
 const DAY_SECS: u64 = 24 * 60 * 60;
 
-/// The requests that a text finds.
+/// The requests that a search finds.
 enum RequestSearch {
     /// `None` if no id begins with the text.
     WithIds(Option<RangeInclusive<RequestId>>),

@@ -265,7 +265,7 @@ async fn unknown_callers_may_only_make_open_calls() {
             }
         }
     }
-    // Unknown paths reveal nothing either, except under `/v1`, where Diego's router answers 404.
+    // Unknown paths reveal nothing either, except under `/v1`, where Diego's router responds with 404.
     for (path, status) in [
         ("/api/v1/nope", StatusCode::UNAUTHORIZED),
         ("/cluster/v1/nope", StatusCode::UNAUTHORIZED),

@@ -240,7 +240,7 @@ async fn a_starting_instance_shows_its_pull_and_no_reader_sees_its_ticket() {
         "/ui/events",
     ] {
         let shown = cluster.get(path).await.to_string();
-        // The ticket in hex, as a list of bytes, and in base64.
+        // The token in hex, as a list of bytes, and in base64.
         for form in ["abababababababab", "171,171", "171, 171", "q6urq6ur"] {
             assert!(!shown.contains(form), "{path}: {shown}");
         }

@@ -160,7 +160,7 @@ async fn a_node_without_a_leader_answers_unless_the_caller_minds() {
             assert_eq!((status, &refusal["code"]), (StatusCode::SERVICE_UNAVAILABLE, &json!("too_stale")));
             break;
         }
-        // The silence grows without an event to wait for.
+        // The idle time grows without an event to wait for.
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let now = get(&api, "/cluster/v1/endpoints").await;

@@ -150,7 +150,7 @@ fn texts(lines: &[JobOutputLine]) -> Vec<&str> {
     lines.iter().map(|line| &*line.text).collect()
 }
 
-/// An open answer, and the lines so far.
+/// An open response, and the lines so far.
 struct Followed {
     body: ResponseBody,
     read: Vec<u8>,

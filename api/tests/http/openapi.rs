@@ -1,4 +1,4 @@
-//! Answers match the OpenAPI document.
+//! Responses match the OpenAPI document.
 
 use bytes::Bytes;
 use capstan_model::machine::versions;

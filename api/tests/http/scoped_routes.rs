@@ -137,7 +137,7 @@ async fn a_stream_ends_when_a_new_project_takes_over_names() {
     assert!(stream.into_body().next().await.unwrap().is_err());
 }
 
-/// The clock of this API stands still in the past.
+/// The clock of this API is frozen in the past.
 #[tokio::test]
 async fn a_start_that_would_come_early_is_refused() {
     let node = TestNode::start().await;

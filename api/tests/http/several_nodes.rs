@@ -32,7 +32,7 @@ async fn a_reader_resumes_at_another_node_once_that_has_caught_up() {
     put(cluster.node(leader), "c", 1).await.unwrap();
     let (second, third) = (reader.event().await, reader.event().await);
     drop(reader);
-    // The cut-off node sends the events that it has. It does not mistake the id of a later one for that of
+    // The partitioned node sends the events that it has. It does not mistake the id of a later one for that of
     // another cluster.
     let mut behind = follow(&there, &format!("{VARIABLES}&consistency=stale"), Some(&first.id)).await;
     assert_eq!(open(&there, VARIABLES, Some(&second.id)).await.status(), StatusCode::SERVICE_UNAVAILABLE);

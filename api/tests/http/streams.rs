@@ -1,4 +1,4 @@
-//! Reads answers without an end.
+//! Reads responses without an end.
 
 use std::time::Duration;
 

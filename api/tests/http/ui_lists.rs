@@ -33,7 +33,7 @@ sequences:
       stop: {category: job, type: sleep, args: [{expected: duration, given: ms}]}
 ";
 
-/// The clock of the API stands still, and may differ from that of the cluster by years.
+/// The clock of the API does not advance, and may differ from that of the cluster by years.
 const NOW: &str = "/ui/?since=1970-01-02";
 
 async fn call(node: &TestNode, request: http::request::Builder, body: &Value) -> String {

@@ -20,7 +20,7 @@ pub(super) fn traefik(table: &EndpointTable, lists: &[(&str, &List)]) -> Value {
     };
     let services: Map<String, Value> =
         lists.iter().filter(|(name, _)| is_yaml_key(name)).map(service).collect();
-    // Traefik refuses a section without members.
+    // Traefik refuses a section without fields.
     if services.is_empty() { json!({}) } else { json!({ "http": { "services": services } }) }
 }
 

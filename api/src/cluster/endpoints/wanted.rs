@@ -23,6 +23,7 @@ pub(super) struct EndpointsQuery {
     pub(super) format: Format,
 }
 
+/// The format of a list of endpoints: Capstan's own, or that of Traefik or Prometheus.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Format {
     Own,

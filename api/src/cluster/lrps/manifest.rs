@@ -18,10 +18,10 @@ use crate::http::{
 
 type Members = BTreeMap<String, Box<RawValue>>;
 
-/// Returns the names of the members of a type.
+/// Returns the names of the fields of a type.
 type Names = fn() -> &'static [&'static str];
 
-/// The members that are objects, and that Diego does not have.
+/// The fields that are objects, and that Diego does not have.
 const GROUPS: [(&str, Names); 3] = [
     ("health", member_names::<Health>),
     ("stop", member_names::<StopRules>),
@@ -31,11 +31,11 @@ const GROUPS: [(&str, Names); 3] = [
 /// Reads the manifest of the LRP that the path names, and expands its short forms. It may leave out its
 /// `process_guid`.
 ///
-/// Unlike the API of Diego, this refuses unknown members of the manifest and of its `health`, `stop` and
+/// Unlike the API of Diego, this refuses unknown fields of the manifest and of its `health`, `stop` and
 /// `update`: a misspelled one would have no effect. It does not look inside Diego's fields, such as `action`.
 ///
 /// # Errors
-/// [`InputError::Body`], which names the member.
+/// [`InputError::Body`], which names the field.
 pub(super) fn read(guid: &str, body: &[u8]) -> Result<Extended<LrpManifest>, InputError> {
     let short: ShortForms = json_body::read(body)?;
     let mut manifest: LrpManifest = json_body::read(&without_env_map(json_body::text(body)?))?;

@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn a_vote_is_given_up_only_if_a_majority_of_the_others_answers() {
-        // Voters that remain, the silent ones among them, whether a learner gets the vote, and the outcome.
+        // Voters that remain, the unreachable ones among them, whether a learner gets the vote, and the outcome.
         let cases = [
             (2, 0, false, true),
             (2, 1, false, false),

@@ -46,7 +46,7 @@ pub(crate) async fn decide(
     };
     // The command names a try, so apply refuses it if another try waits by then. A decision about a job that
     // does not wait is proposed too, because a repeat with the same idempotency key must get the first
-    // answer.
+    // response.
     let holder = view.state().requests.holder(request, named);
     let newest = holder.and_then(|live| live.job(named)).map_or(TryNo(0), |(_, job)| job.try_no);
     let command = Command::DecideApproval(DecideApproval {

@@ -15,6 +15,7 @@ use crate::http::{
 
 const COOKIE_NAME: &str = "receptor_authorization";
 
+/// The user name and password of HTTP Basic authentication.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Credentials {
     /// The name, without a colon.
@@ -73,7 +74,7 @@ pub(crate) fn cookie_of(headers: &HeaderMap) -> Option<Vec<u8>> {
     value.into_iter().next().map(<[u8]>::to_vec)
 }
 
-/// Compares two texts in a time that does not depend on where they differ.
+/// Compares two strings in a time that does not depend on where they differ.
 fn same(given: &[u8], expected: &[u8]) -> bool {
     let padded = expected.iter().copied().chain(std::iter::repeat(0));
     let differences = given.iter().zip(padded).fold(0, |seen, (a, b)| seen | (a ^ b));

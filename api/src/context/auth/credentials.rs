@@ -10,6 +10,7 @@ use http::{HeaderMap, header::AUTHORIZATION};
 use super::secret;
 use crate::{context::access::cookie_of, http::error::InputError};
 
+/// The credentials that an HTTP request presents.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Credentials {
     Nothing,

@@ -9,6 +9,7 @@ const DENIALS_MAX: u32 = 30;
 /// The sign-ins of one caller in a burst, and the codes that a server redeems. Then it takes ten in each second.
 const SIGN_INS_MAX: u32 = 200;
 
+/// The rate limiters for denials, sign-ins and redemptions of codes.
 pub(crate) struct Rates {
     pub(crate) denials: Rate,
     /// By caller.

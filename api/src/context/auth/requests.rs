@@ -73,7 +73,7 @@ pub(crate) fn may_start_children<'a>(
     Ok(unknown)
 }
 
-/// Checks that the caller may change an existing request. Skips the look-up where every caller may.
+/// Checks that the caller may change an existing request. Skips the lookup where every caller may.
 ///
 /// # Errors
 /// A denial; [`InputError::NoSuchRequest`] where the ACL depends on its type; a failed read.

@@ -1,4 +1,4 @@
-//! Secrets of tokens. A node draws a secret and shows it once. The cluster stores only its hash.
+//! Secrets of tokens. A node generates a secret and shows it once. The cluster stores only its hash.
 
 use capstan_model::{
     auth::token::{SecretHash, TokenId},

@@ -50,7 +50,7 @@ pub enum OutputPattern {
     Regex(Regex),
 }
 
-/// The message completes a sentence that begins with the pattern.
+/// An invalid search pattern. The message completes a sentence that begins with the pattern.
 #[derive(Debug, thiserror::Error)]
 pub enum PatternError {
     #[error("is longer than {PATTERN_BYTES_MAX} bytes")]

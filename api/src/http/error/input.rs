@@ -166,7 +166,7 @@ pub(crate) enum InputError {
     /// The stored form of a denial has no room for the roles.
     #[error("{denied}; it needs the role {}", roles.join(" or "))]
     DeniedByAcl { denied: Denial, roles: Vec<String> },
-    /// A repeat with the same idempotency key cannot be answered as the first call was.
+    /// A repeat with the same idempotency key cannot get the same response as the first call.
     #[error(
         "the first response to this call had the secret of token {id}, which cannot be shown again: \
          revoke the token and create another"

@@ -13,7 +13,7 @@ pub(crate) enum MemberRefusal {
         /// As sent.
         id: String,
     },
-    /// A repeat with the same idempotency key cannot be answered as the first call was.
+    /// A repeat with the same idempotency key cannot get the same response as the first call.
     #[error(
         "the first response to this call had the join token of invitation {id}, which cannot be shown \
          again: withdraw the invitation and create another"
@@ -39,7 +39,7 @@ pub(crate) enum MemberRefusal {
     NotFit { node: String, reason: String },
     #[error("the cluster has no certificate authority yet: it gets one with version 2")]
     NoAuthority,
-    /// The missing nodes have an older program or do not run, or the leader is new and has not received their
+    /// The missing nodes have an older binary or do not run, or the leader is new and has not received their
     /// reports.
     #[error(
         "{} not reported support for version {to} yet: run the new binary there first",
@@ -48,7 +48,7 @@ pub(crate) enum MemberRefusal {
     VersionUnsupported { to: u32, missing: Vec<String> },
     #[error("{} active: only lost nodes can be left out", named(.nodes, "is", "are"))]
     NotLost { nodes: Vec<String> },
-    /// The node started a moment ago, or the leader runs an older program.
+    /// The node started a moment ago, or the leader runs an older binary.
     #[error(
         "the leader has not confirmed that it supports version {to}: install the new binary on all nodes"
     )]

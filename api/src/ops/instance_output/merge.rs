@@ -66,6 +66,7 @@ pub(crate) struct MergeQuery {
     pub(crate) follow: bool,
 }
 
+/// Merges the output of several instances into one sequence of lines.
 pub(crate) struct Merge {
     output: Arc<dyn InstanceOutput>,
     query: MergeQuery,

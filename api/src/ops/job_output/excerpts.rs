@@ -4,6 +4,7 @@ use std::{collections::VecDeque, mem};
 
 use capstan_types::cluster::{JobOutputLine, SearchContext};
 
+/// Selects the context lines around the matches of a search.
 #[derive(Debug, Default)]
 pub(super) struct Excerpts {
     /// The number of lines on each side of a match.

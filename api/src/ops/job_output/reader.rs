@@ -30,6 +30,7 @@ pub(crate) const APPEARS_LATER: &str = "[the output appears when the try ends]";
 /// A follower waits this long for a machine with a log, which may only restart.
 const LOG_PATIENCE: Duration = Duration::from_secs(15);
 
+/// Reads the output of one try, line by line.
 pub(crate) struct TryReader {
     cluster: ClusterHandle,
     output: Arc<dyn JobOutput>,
@@ -55,7 +56,7 @@ pub(crate) enum ReadRange {
     Whole,
 }
 
-/// The result of a look at a try.
+/// The result of a poll of a try.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PollOutcome {
     /// More lines may follow.

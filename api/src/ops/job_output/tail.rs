@@ -10,6 +10,7 @@ use capstan_types::cluster::JobOutputLine;
 use super::lines::Lines;
 use crate::context::ports::{JobOutputPiece, JobOutputPlace, OutputStream};
 
+/// The last part of a try's output, and where to find the output before it.
 pub(super) struct TryTail {
     /// The machine with the log, and the request with the job. `None` if no log can be found.
     pub(super) origin: Option<(NodeId, RequestId)>,

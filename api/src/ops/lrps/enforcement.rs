@@ -8,6 +8,7 @@ use crate::http::response::Response;
 /// Lists these fields, so that callers do not rely on them.
 const NOT_ENFORCED: HeaderName = HeaderName::from_static("x-capstan-not-enforced");
 
+/// The fields of a manifest that a cell may not enforce.
 pub(crate) struct Requirements<'a> {
     pub(crate) disk_mb: u32,
     pub(crate) egress_rules: &'a [EgressRule],

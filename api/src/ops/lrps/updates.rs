@@ -49,7 +49,7 @@ fn to_wire(state: &State, guid: &str, rollout: &Rollout) -> Option<LrpUpdate> {
     versions::update(state, state.lrps.desired(guid)?)
 }
 
-/// Looks only at the update itself, because thousands may be under way, each with many instances.
+/// Checks only the update itself, because thousands may be under way, each with many instances.
 fn needs_a_person(rollout: &Rollout, failed_since: Timestamp) -> bool {
     match rollout.stage {
         RolloutStage::Canaries => rollout.waits_since.is_some(),

@@ -72,7 +72,7 @@ const REBUILDS_MAX: u32 = 3;
 const JOB_ID_DIGITS: &[u8; 62] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789";
 
 /// Builds and proposes the request, and repeats both if the specs change meanwhile. Also returns the id that
-/// it drew.
+/// it generated.
 pub(crate) async fn build_and_store(
     api: &Context,
     head: &RequestHead<'_>,

@@ -19,7 +19,7 @@ pub(crate) struct NewRequest {
 /// Reads the type and args from a JSON body, from a form or, without a body, from the query.
 ///
 /// A body that looks like JSON is read as JSON, even with another content type. Names match in any case. Of
-/// several members with one name the last counts, and null means absent. Unknown names are ignored, and so is
+/// several fields with one name the last counts, and null means absent. Unknown names are ignored, and so is
 /// everything after the first value except another object.
 ///
 /// # Errors
@@ -101,7 +101,7 @@ fn first_value(body: &[u8]) -> Result<&RawValue, InputError> {
     }
 }
 
-/// The members of an object in the order sent, duplicates included.
+/// The fields of an object in the order sent, duplicates included.
 struct Members<'a>(Vec<(Cow<'a, str>, &'a RawValue)>);
 
 impl<'de> Deserialize<'de> for Members<'de> {

@@ -15,7 +15,7 @@ use crate::http::{
     times::timestamp,
 };
 
-/// The most args. Each costs a look-up in an index at every step.
+/// The most args. Each costs a lookup in an index at every step.
 const ARGS_MAX: usize = 64;
 
 #[derive(Debug)]
@@ -81,7 +81,7 @@ pub(crate) fn distinct(args: Vec<(String, String)>) -> Result<Vec<(String, Strin
     Ok(args.into_iter().collect())
 }
 
-/// As in Spin Cycle, a limit of zero is no limit, and an offset needs a limit.
+/// As in Spin Cycle, a limit of zero means no limit, and an offset needs a limit.
 fn page(after: Option<ArchiveCursor>, limit: Option<u64>, offset: Option<u64>) -> Page {
     let count = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
     match limit {

@@ -26,10 +26,10 @@ use serde::{
 /// silently ignored.
 const STRICT: [&str; 4] = ["Container", "Network", "Mount", "File"];
 
-/// Reads the first value of a text.
+/// Reads the first value of a string.
 ///
-/// If an object has a member twice, the last one counts, but serde accepts only one. So the first reading
-/// checks the later ones and notes which members they replace, and a second reading skips those.
+/// If an object has a field twice, the last one counts, but serde accepts only one. So the first reading
+/// checks the later ones and notes which fields they replace, and a second reading skips those.
 pub(super) fn read<T: DeserializeOwned>(text: &str) -> Result<T, serde_json::Error> {
     let notes = Notes::default();
     let one_reading = || {
@@ -49,9 +49,9 @@ pub(super) fn read<T: DeserializeOwned>(text: &str) -> Result<T, serde_json::Err
 /// The state that all deserializers of one text share.
 #[derive(Default)]
 struct Notes {
-    /// The number of known members read so far, which numbers the next one.
+    /// The number of known fields read so far, which numbers the next one.
     members: Cell<usize>,
-    /// The members that a later one replaces: from the number of each to the first number after its content.
+    /// The fields that a later one replaces: from the number of each to the first number after its content.
     replaced: RefCell<BTreeMap<usize, usize>>,
     /// Set when a `null` is read as an object.
     null_object: Cell<bool>,
@@ -231,14 +231,14 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Object<'_, V> {
 
     fn visit_map<M: MapAccess<'de>>(self, map: M) -> Result<V::Value, M::Error> {
         let Self { fields, is_strict, visitor, notes } = self;
-        // The member that contains an inner object was counted before its content.
+        // The field that contains an inner object was counted before its content.
         let is_inner = notes.members.get() > 0;
         let (earlier, field, number) = (BTreeMap::new(), 0, 0);
         visitor.visit_map(Members { map, is_inner, is_strict, fields, notes, earlier, field, number })
     }
 }
 
-/// The members of an object. Names match in any case, and unknown ones are skipped.
+/// The fields of an object. Names match in any case, and unknown ones are skipped.
 struct Members<'a, 'de, M: MapAccess<'de>> {
     map: M,
     /// Whether another object contains this one.
@@ -247,17 +247,17 @@ struct Members<'a, 'de, M: MapAccess<'de>> {
     is_strict: bool,
     fields: &'static [&'static str],
     notes: &'a Notes,
-    /// The last member read of each field, by the field's index.
+    /// The last field read of each field, by the field's index.
     earlier: BTreeMap<usize, Earlier<'a, 'de, M>>,
-    /// The current member: the index of its field, and its number.
+    /// The current field: the index of its field, and its number.
     field: usize,
     number: usize,
 }
 
 struct Earlier<'a, 'de, M: MapAccess<'de>> {
-    /// The numbers of the member and of all that is inside it.
+    /// The numbers of the field and of all that is inside it.
     numbers: Range<usize>,
-    /// Reads one more value of the member's type.
+    /// Reads one more value of the field's type.
     check: fn(&mut Members<'a, 'de, M>) -> Result<(), M::Error>,
 }
 

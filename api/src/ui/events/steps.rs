@@ -44,7 +44,7 @@ impl<'a> Steps<'a> {
     /// Whether to show an event. Only events of jobs that the builder added are left out.
     pub(super) fn have(&self, event: &PublicEvent) -> bool {
         let PublicEvent::Job(JobNews::Ended { job, .. }) = event else { return true };
-        // Only these names need a look at the whole job chain.
+        // Only these names need a scan of the whole job chain.
         if !job.name.ends_with("_begin") && !job.name.ends_with("_end") {
             return true;
         }
@@ -74,7 +74,7 @@ impl<'a> Steps<'a> {
         self.look(request, element)?
     }
 
-    /// Reads a request once, and looks at it; `None` if it cannot be read.
+    /// Reads a request once, and inspects it; `None` if it cannot be read.
     fn look<T>(&self, request: RequestId, look: impl FnOnce(&AuthoredRequest) -> T) -> Option<T> {
         let mut of = self.of.borrow_mut();
         of.entry(request).or_insert_with(|| self.read(request)).as_ref().map(look)

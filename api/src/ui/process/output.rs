@@ -39,7 +39,7 @@ const ROUNDS_MAX: usize = 200;
 /// A merge that no page has used for this time starts again, instead of reading all lines since.
 const STALE_AFTER: Duration = Duration::from_secs(10);
 
-/// The merges of the pages of a node. The one that was used last comes last.
+/// Caches the newest instance output for the pages of a node, least recently used first.
 #[derive(Default)]
 pub(crate) struct Tails(Mutex<VecDeque<(MergeQuery, SharedTail)>>);
 

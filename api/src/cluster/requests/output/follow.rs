@@ -19,7 +19,7 @@ pub(super) struct Follower {
     open: OpenStream,
     reader: TryReader,
     wanted: JobOutputQuery,
-    /// The time of the next look.
+    /// The time of the next poll.
     look_at: Instant,
     /// Encoded lines that the client gets next.
     unsent: Bytes,

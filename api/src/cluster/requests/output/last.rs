@@ -7,6 +7,7 @@ use capstan_types::cluster::JobOutputLine;
 /// The most memory for the lines of one `tail`.
 const TAIL_BYTES_MAX: usize = 16 * 1024 * 1024;
 
+/// A bounded buffer of the last lines of a job's output.
 #[derive(Debug)]
 pub(super) struct LastLines {
     pub(super) count: usize,

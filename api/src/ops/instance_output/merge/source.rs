@@ -15,6 +15,7 @@ use crate::{
 /// The time between two reads of a source that fails. Each may wait for a timeout.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
+/// The read position and buffered lines of one source of a merge.
 pub(super) struct MergeSource {
     /// No instance writes here after this time.
     pub(super) until: Timestamp,
