@@ -66,7 +66,7 @@ pub struct NodeEnvironment {
 #[derive(Debug, Clone)]
 pub struct Options {
     pub node: NodeId,
-    /// The voters that found the cluster, this node among them. Empty for a node that joins one.
+    /// The voters that bootstrap the cluster, this node among them. Empty for a node that joins one.
     pub voters: Vec<NodeId>,
     /// Its addresses, slots and job types.
     pub facts: NodeFacts,

@@ -104,7 +104,7 @@ pub enum ProposeError {
     DiskNearlyFull,
     #[error("the node is shutting down")]
     ShuttingDown,
-    /// The command belongs to a newer cluster version. Nodes of an older program could not apply it.
+    /// The command belongs to a newer cluster version. Nodes of an older binary could not apply it.
     #[error("the cluster stays at version {version} so that nodes can go back to the old binary")]
     NotYet {
         /// The first version that has the command.
@@ -252,7 +252,7 @@ impl ClusterHandle {
         self.shared.heartbeats.begin();
     }
 
-    /// Acknowledges no further heartbeats of this incarnation in this term if it has been silent for longer
+    /// Acknowledges no further heartbeats of this incarnation in this term if it has been unreachable for longer
     /// than `patience`. Returns whether it has. Call it before the incarnation is declared lost: a heartbeat
     /// that arrives while the loss is being committed would extend its lease.
     pub fn give_up(&self, term: u64, incarnation: Incarnation, patience: Duration) -> bool {
@@ -260,7 +260,7 @@ impl ClusterHandle {
     }
 
     /// Whether this node leads and a quorum has acknowledged it lately. Otherwise it responds to no heartbeat,
-    /// and cannot know which nodes are silent.
+    /// and cannot know which nodes are unreachable.
     pub fn has_quorum(&self) -> bool {
         self.shared.has_quorum()
     }
@@ -286,7 +286,7 @@ impl ClusterHandle {
         self.shared.incarnation
     }
 
-    /// `None` until the cluster is founded.
+    /// `None` until the cluster is bootstrapped.
     pub fn cluster_id(&self) -> Option<ClusterId> {
         self.shared.cluster_id()
     }

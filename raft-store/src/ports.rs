@@ -14,6 +14,7 @@ pub trait Clock: Send + Sync + 'static {
     fn monotonic(&self) -> Duration;
 }
 
+/// A source of random numbers.
 pub trait Entropy: Send + Sync + 'static {
     fn u64(&self) -> u64;
 

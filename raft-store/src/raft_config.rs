@@ -14,7 +14,7 @@ pub(crate) fn make(timing: &Timing) -> Result<Arc<Config>, ConfigError> {
         heartbeat_interval: millis(timing.raft_heartbeat),
         election_timeout_min: millis(timing.election_min),
         election_timeout_max: millis(timing.election_max),
-        // A node that was cut off must not depose a healthy leader when it returns.
+        // A node that was partitioned must not depose a healthy leader when it returns.
         enable_pre_vote: Some(true),
         // Heals elections that deadlock under a bridge partition.
         quorum_loss_probe_interval: Some((millis(timing.election_max) * 5 / 2).max(1)),

@@ -123,7 +123,7 @@ pub(crate) fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
     }
 }
 
-/// As [`spawn_blocking`], for long work that must leave the processor to the cluster: it runs on a thread of
+/// As [`spawn_blocking`], for long work that must leave the CPU to the cluster: it runs on a thread of
 /// its own with a low priority.
 pub(crate) async fn spawn_patient<F, T>(work: F) -> io::Result<T>
 where

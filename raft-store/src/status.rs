@@ -37,7 +37,7 @@ impl Role {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RaftStatus {
     pub node_id: NodeId,
-    /// `None` until the cluster is founded.
+    /// `None` until the cluster is bootstrapped.
     pub cluster_id: Option<ClusterId>,
     /// The leader as far as this node knows.
     pub leader_id: Option<NodeId>,

@@ -30,7 +30,7 @@ pub struct Timing {
     pub lease: Duration,
     /// The time limit for killing all jobs after the end of the lease.
     pub kill: Duration,
-    /// After this silence of a node, other nodes continue its requests.
+    /// After a node has missed heartbeats for this long, other nodes continue its requests.
     pub owner_lost_after: Duration,
     /// The time limit for a chunk of a snapshot, and for its installation.
     pub snapshot_step: Duration,
@@ -80,7 +80,7 @@ pub enum TimingError {
     LeaseOutlivesOwner {
         /// The longest a job may run after its leader's last message, with 10 % of clock drift.
         needed: Duration,
-        /// The silence after which other nodes take over, with 10 % of clock drift.
+        /// The time without heartbeats after which other nodes take over, with 10 % of clock drift.
         given: Duration,
     },
     #[error(
@@ -118,7 +118,7 @@ impl Timing {
 
     /// The longest lease that passes [`Self::check`], in whole tenths of a second.
     pub fn lease_max(&self) -> Duration {
-        // 0.9 / 1.1, in whole milliseconds. The two milliseconds allow for fractions that are cut off.
+        // 0.9 / 1.1, in whole milliseconds. The two milliseconds allow for fractions that are truncated.
         let silence_ms = self.owner_lost_after.as_millis() * 9 / 11;
         let others_ms = self.ack_age_max.as_millis() + self.kill.as_millis() + 2;
         let tenths = silence_ms.saturating_sub(others_ms) / 100;
@@ -131,7 +131,7 @@ impl Timing {
         (SYNC_MAX * 5).max(self.election_max * 5)
     }
 
-    /// The periods of workers. Their lease and the silence before their loss are both doubled, so they meet
+    /// The periods of workers. Their lease and the heartbeat timeout before their loss are both doubled, so they meet
     /// the condition of [`Self::check`] too.
     pub fn workers(&self) -> WorkerTiming {
         WorkerTiming {
@@ -164,7 +164,7 @@ pub struct WorkerTiming {
     pub heartbeat: Duration,
     /// A worker may run jobs for this long after it sent its last acknowledged heartbeat.
     pub lease: Duration,
-    /// After this silence of a worker, its jobs start elsewhere.
+    /// After a worker has missed heartbeats for this long, its jobs start elsewhere.
     pub lost_after: Duration,
 }
 
@@ -185,13 +185,13 @@ impl WorkerTiming {
         self.response_max() * 2
     }
 
-    /// After this silence of a worker, its instances start elsewhere. The leader waits twice as long unless
-    /// the gateway has seen the worker fail.
+    /// After a worker has missed heartbeats for this long, its instances start elsewhere. The leader waits twice as
+    /// long unless the gateway has seen the worker fail.
     pub fn silent_after(&self) -> Duration {
         (self.heartbeat * 5).max(self.response_max() * 3)
     }
 
-    /// After this silence a worker counts as unreachable, for the brake and for operators.
+    /// After this long without heartbeats a worker counts as unreachable, for the brake and for operators.
     pub fn unreachable_after(&self) -> Duration {
         (self.silent_after() / 2).min(self.lost_after / 2)
     }

@@ -105,7 +105,7 @@ async fn a_voter_with_data_keeps_the_founder_from_founding() {
         cluster.up(node).await;
     }
     until("the answer to the founder", || cluster.net.told_not_empty() > 0).await;
-    // Founding a cluster takes a third of this time.
+    // Bootstrapping a cluster takes a third of this time.
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(cluster.net.told_not_empty(), 1, "the founder calls only once");
     for node in [1, 2, 3] {

@@ -25,11 +25,11 @@ impl ClusterHandle {
         if self.shared.leads() { self.shared.plan_upgrade() } else { self.shared.upgrades.planned() }
     }
 
-    /// Stores the wish of this node's operators for the next version. The leader learns of it within a
+    /// Stores the choice of this node's operators for the next version. The leader learns of it within a
     /// second.
     pub fn set_choice(&self, wish: UpgradeChoice) -> io::Result<()> {
         let is_newest = self.view().state().version() >= self.shared.newest;
-        // A stored wish would apply to the version after this one.
+        // A stored choice would apply to the version after this one.
         if wish == UpgradeChoice::Now && is_newest { Ok(()) } else { self.shared.upgrades.set_choice(wish) }
     }
 
@@ -51,7 +51,7 @@ impl ClusterHandle {
         keys
     }
 
-    /// Raises the cluster version, if this node still leads in `term`. After an error, look at the version.
+    /// Raises the cluster version, if this node still leads in `term`. After an error, check the version.
     pub async fn raise(&self, term: u64, raise: Raise) -> Result<(), ProposeError> {
         let started = Instant::now();
         let raised = tokio::time::timeout(PROGRESS_DEADLINE, self.shared.sequencer.raise(term, raise)).await;

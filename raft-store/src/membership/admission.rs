@@ -1,4 +1,4 @@
-//! Checks whether a node belongs to this cluster, takes new members in, and answers heartbeats as leader.
+//! Checks whether a node belongs to this cluster, takes new members in, and responds to heartbeats as leader.
 
 use std::{sync::Arc, time::Duration};
 
@@ -72,7 +72,7 @@ impl NodeCore {
         if self.newest < theirs || (self.newest == versions::FIRST && mine != theirs) {
             return Err(PeerRefusal::OtherVersion { node, theirs, mine });
         }
-        // On a connection without encryption, a newer program cannot show which versions it supports.
+        // On a connection without encryption, a newer binary cannot show which versions it supports.
         if peer.newest < mine && !(peer.key.is_none() && self.allows_plain()) {
             return Err(PeerRefusal::OldBinary { node, newest: peer.newest, version: mine });
         }
@@ -234,7 +234,7 @@ impl NodeCore {
     }
 
     /// Whether this node leads and a quorum has acknowledged it lately: only then does it know which nodes
-    /// are silent.
+    /// are unreachable.
     pub(crate) fn has_quorum(&self) -> bool {
         capstan_model::mutant!("acknowledged-without-quorum", return self.leads());
         self.leads() && self.quorum_age().is_some_and(|age| age <= self.ack_age_max)

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use crate::{runtime::NodeRuntime, timing::Timing};
 
+/// Tracks the votes in progress, to delay elections while a disk is still writing one.
 pub(crate) struct Ballots {
     election_min: Duration,
     election_max: Duration,

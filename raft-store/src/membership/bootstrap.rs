@@ -1,6 +1,6 @@
 //! The first start of a cluster.
 //!
-//! The voter with the lowest id draws the cluster's id and initialises Raft, but only after *every*
+//! The voter with the lowest id generates the cluster's id and initialises Raft, but only after *every*
 //! configured voter has responded that its data directory is empty: a voter that lost its disk must not found
 //! a second cluster beside the first.
 
@@ -27,6 +27,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Attempts between two log lines about a voter that does not respond.
 const ATTEMPTS_PER_LOG_LINE: u32 = 100;
 
+/// The task that bootstraps a new cluster.
 pub(crate) struct Bootstrap {
     pub(crate) node: NodeId,
     pub(crate) voters: Vec<NodeId>,
@@ -53,7 +54,7 @@ pub(crate) async fn remember_cluster(shared: Arc<NodeCore>, fatal: Arc<dyn Fatal
 }
 
 impl Bootstrap {
-    /// Founds the cluster if this node has the lowest id, and commits the cluster's id if it has none.
+    /// Bootstraps the cluster if this node has the lowest id, and commits the cluster's id if it has none.
     pub(crate) async fn run(self) {
         let initialized = match self.raft.is_initialized().await {
             Ok(initialized) => initialized,
@@ -69,7 +70,7 @@ impl Bootstrap {
             let members: BTreeMap<u64, EmptyNode> =
                 self.voters.iter().map(|voter| (voter.0, EmptyNode::default())).collect();
             if let Err(error) = self.raft.initialize(members).await {
-                // No other node founds a cluster. A restart between the two steps ends here.
+                // No other node bootstraps a cluster. A restart between the two steps ends here.
                 return tracing::warn!(%error, "raft was not initialised");
             }
         }

@@ -33,7 +33,7 @@ use crate::{
     timing::Timing,
 };
 
-/// A node that has been silent for longer counts as unable to respond.
+/// A node that has been unreachable for longer counts as unable to respond.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_millis(1_500);
 
 /// The liveness of all nodes, as far as this node knows it.
@@ -50,8 +50,8 @@ pub(crate) struct Heartbeats {
 struct Inner {
     /// The voters of the effective membership.
     voters: BTreeSet<NodeId>,
-    /// The term of the reports in `received`. A new leader counts all silence from its own first committed
-    /// entry.
+    /// The term of the reports in `received`. A new leader counts all time without heartbeats from its own first
+    /// committed entry.
     term: u64,
     /// The beginning of the term, on the monotonic clock.
     term_began: Duration,
@@ -200,8 +200,8 @@ impl Heartbeats {
         HeartbeatReply::Acknowledged { median: self.median(&inner, at), checksum }
     }
 
-    /// Ignores further heartbeats of this incarnation in this term if it was silent for longer than
-    /// `patience`. Returns whether it did. An incarnation that never reported counts as silent.
+    /// Ignores further heartbeats of this incarnation in this term if it was unreachable for longer than
+    /// `patience`. Returns whether it did. An incarnation that never reported counts as unreachable.
     pub(crate) fn give_up(&self, term: u64, incarnation: Incarnation, patience: Duration) -> bool {
         let now = self.clock.monotonic();
         let mut inner = self.lock();
@@ -239,7 +239,7 @@ impl Heartbeats {
         inner.received.values().map(seen).collect()
     }
 
-    /// These members, as their reports of this term show them. One that has not reported counts as silent
+    /// These members, as their reports of this term show them. One that has not reported counts as unreachable
     /// since the beginning of the term.
     pub(crate) fn members(
         &self,

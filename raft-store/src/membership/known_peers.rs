@@ -57,7 +57,7 @@ struct Inner {
     reported: BTreeMap<NodeId, ReportedAddresses>,
 }
 
-/// The content of the file.
+/// The content of the file of known peers.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct List {
     cluster: Option<ClusterId>,

@@ -37,6 +37,7 @@ pub enum LeadError {
     Remote(String),
 }
 
+/// The sending ends of the channels that announce changes of leadership.
 pub(crate) struct Senders {
     /// The term, while this node leads and has applied its own first entry.
     pub(crate) leadership: watch::Sender<Option<u64>>,
@@ -163,7 +164,7 @@ impl NodeCore {
     }
 }
 
-/// The reason why a node should not lead. After a transfer to a silent node, the cluster could be without a
+/// The reason why a node should not lead. After a transfer to a unreachable node, the cluster could be without a
 /// leader.
 fn flaw_of(node: &SeenNode) -> Option<&'static str> {
     if node.silence > SILENCE_MAX {

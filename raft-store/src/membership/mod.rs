@@ -146,7 +146,7 @@ impl NodeCore {
     ///
     /// Once the change is in the log, commits and elections need this majority, and nothing can revert the
     /// change without it. The plan cannot tell: its reports are up to three seconds old, and a new leader
-    /// counts the silence of a node only from the start of its term.
+    /// counts the time without heartbeats of a node only from the start of its term.
     async fn check_majority_responds(&self, voters: &BTreeSet<NodeId>) -> Result<(), ChangeError> {
         let me = self.incarnation.node;
         let transport = self.transport.upgrade().ok_or(ChangeError::NotLeader)?;

@@ -3,7 +3,7 @@
 //! While the cluster is below the newest version that this binary knows, the node reports that to the leader
 //! once a second ([`UpgradeReadiness`]), and the leader responds with the [`Upgrade`] that it plans. State is not
 //! involved, so this works while some nodes run the first release. The file `version` has the time at which
-//! this binary first ran here, and the wish of the operators. An older program raises the boot count, but
+//! this binary first ran here, and the choice of the operators. An older binary raises the boot count, but
 //! does not write this file. So this binary notices that the node went back to an older one, and starts the
 //! waiting time anew.
 
@@ -37,7 +37,7 @@ pub(crate) const FILE: &str = "version";
 
 const EVERY: Duration = Duration::from_secs(1);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// A node that has not reported for longer may have gone back to its older program.
+/// A node that has not reported for longer may have gone back to its older binary.
 const REPORTED_WITHIN: Duration = Duration::from_secs(5);
 /// Nodes that have sent heartbeats within this time must know the next version, even if they do not vote.
 const ACTIVE_WITHIN: Duration = Duration::from_secs(3_600);
@@ -56,6 +56,7 @@ enum StoredUpgrade {
     },
 }
 
+/// Tracks the readiness of the nodes for the next cluster version.
 pub(crate) struct Upgrades {
     disk: Arc<dyn Disk>,
     boot: u64,
@@ -86,7 +87,7 @@ impl Upgrades {
                 (since, wish)
             }
             Some(StoredUpgrade::V1 { wish: UpgradeChoice::Hold, .. }) => (now, UpgradeChoice::Hold),
-            // A wish to hurry concerned the upgrade before this one.
+            // A request to hurry concerned the upgrade before this one.
             Some(_) | None => (now, UpgradeChoice::Wait),
         };
         let own = UpgradeReadiness { node, newest, since, wish, without: vec![] };
@@ -127,7 +128,7 @@ impl Upgrades {
     pub(crate) fn ready(&self, peers: &KnownPeers) -> Vec<UpgradeReadiness> {
         let mut reports = lock(&self.reports);
         reports.retain(|_, (_, at)| at.elapsed() <= REPORTED_WITHIN);
-        // A node that has gone back to its older program says so when it connects.
+        // A node that has gone back to its older binary says so when it connects.
         let is_true =
             |ready: &UpgradeReadiness| peers.newest(ready.node).is_none_or(|newest| newest >= ready.newest);
         let others = reports.values().map(|(ready, _)| ready.clone()).filter(is_true);
@@ -169,7 +170,7 @@ pub(crate) async fn report(shared: Arc<NodeCore>, transport: Arc<dyn Transport>)
     // Starts the minute after which connections without encryption end.
     shared.allows_plain();
     *lock(&shared.upgrades.planned) = None;
-    // A wish that was made after the raise concerns the version after it.
+    // A choice that was made after the raise concerns the version after it.
     let is_fulfilled = was_below || lock(&shared.upgrades.own).wish == UpgradeChoice::Now;
     if is_fulfilled && let Err(error) = shared.upgrades.set_choice(UpgradeChoice::Wait) {
         tracing::error!(%error, "cannot store that the cluster version was raised");

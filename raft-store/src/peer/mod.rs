@@ -38,7 +38,7 @@ pub enum Channel {
     Snapshot,
     /// Commands on their way to the leader, read indexes, and the votes that confirm them.
     Forward,
-    /// Heartbeats of nodes, and calls before a cluster is founded.
+    /// Heartbeats of nodes, and calls before a cluster is bootstrapped.
     Heartbeat,
     /// The content of blobs. Nodes know it from [`capstan_model::machine::versions::V5`] on.
     Blob,
@@ -67,9 +67,9 @@ pub enum PeerRequest {
     /// Asks a voter for its vote.
     GivenVote,
     Heartbeat(Box<Heartbeat>),
-    /// Asks a configured voter whether its data directory is empty, before a cluster is founded.
+    /// Asks a configured voter whether its data directory is empty, before a cluster is bootstrapped.
     IsEmpty,
-    /// A call of the program above the store.
+    /// A call of the application above the store.
     Application(Opaque),
     /// Reports to the leader which versions this node knows, while the cluster may get a newer one.
     Ready(UpgradeReadiness),
@@ -99,7 +99,7 @@ pub enum PeerReply {
     IsEmpty(bool),
     /// The call failed; openraft's errors travel as text.
     Failed(String),
-    /// A response of the program above the store.
+    /// A response of the application above the store.
     Application(Opaque),
     /// The next version of the cluster; `None` if it has the newest that its leader knows.
     Ready(Result<Option<Upgrade>, ForwardError>),
@@ -117,12 +117,12 @@ pub struct GivenVote {
     pub candidate: NodeId,
 }
 
-/// A message of the program above the store. The store carries it without reading it.
+/// A message of the application above the store. The store carries it without reading it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Opaque {
-    /// The kind of message. The program chooses it among [`Self::REQUESTS`] or [`Self::REPLIES`].
+    /// The kind of message. The application chooses it among [`Self::REQUESTS`] or [`Self::REPLIES`].
     pub number: u32,
-    /// The message, encoded by the program.
+    /// The message, encoded by the application.
     pub content: Bytes,
 }
 

@@ -20,7 +20,7 @@ use crate::{
 
 /// The size of a chunk.
 const CHUNK_BYTES: usize = 1024 * 1024;
-/// A transfer ends when its node has been silent for this long. Until then its snapshot takes disk space.
+/// A transfer ends when its node has been unreachable for this long. Until then its snapshot takes disk space.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// Why this node sends no part of a snapshot. The fetching node logs the message.
@@ -40,7 +40,7 @@ pub(crate) enum OfferError {
     NotTaken,
 }
 
-/// At most one transfer to each node.
+/// The snapshots that this node is sending: at most one transfer to each node.
 #[derive(Default)]
 pub(crate) struct OutgoingSnapshots(Mutex<BTreeMap<NodeId, Transfer>>);
 
@@ -62,7 +62,7 @@ impl OutgoingSnapshots {
         Some(Arc::clone(&transfer.snapshot))
     }
 
-    /// Ends the transfers to nodes that have been silent for too long.
+    /// Ends the transfers to nodes that have been unreachable for too long.
     pub(crate) fn end_silent(&self) {
         self.lock().retain(|_, transfer| transfer.last_step.elapsed() <= SILENCE_MAX);
     }

@@ -47,6 +47,7 @@ pub(crate) struct Vote {
     committed: bool,
 }
 
+/// The wire form of Raft's `AppendEntries` request.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Append {
     vote: Vote,
@@ -91,6 +92,7 @@ pub(crate) struct VoteReply {
     last: Option<StoredLogId>,
 }
 
+/// The wire form of a request to transfer leadership.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Transfer {
     from: Vote,

@@ -32,6 +32,7 @@ use crate::{
     write::dispatcher::FORWARD_TIMEOUT,
 };
 
+/// Serves the RPCs of other nodes.
 pub(crate) struct Service {
     pub(crate) shared: Arc<NodeCore>,
 }
@@ -176,7 +177,7 @@ impl PeerService for Service {
     }
 }
 
-/// Decodes a message of openraft, lets `handle` answer it, and encodes the response.
+/// Decodes a message of openraft, lets `handle` respond to it, and encodes the response.
 async fn raft_call<Q, A, E, F>(bytes: &[u8], handle: impl FnOnce(Q) -> F) -> PeerReply
 where
     Q: Message,

@@ -2,7 +2,7 @@
 //!
 //! Nodes of all releases understand each other, so a number never gets another message. It is written as the
 //! position of an enum's variant, as in the first release. New messages of the store get numbers from 64 on,
-//! because lower ones belong to the program above it.
+//! because lower ones belong to the application above it.
 
 use std::{fmt, marker::PhantomData, ops::RangeInclusive};
 
@@ -16,9 +16,9 @@ use serde::{
 use super::{Opaque, PeerReply, PeerRequest};
 
 impl Opaque {
-    /// The numbers of the program's requests.
+    /// The numbers of the application's requests.
     pub const REQUESTS: RangeInclusive<u32> = 9..=63;
-    /// The numbers of the program's replies.
+    /// The numbers of the application's replies.
     pub const REPLIES: RangeInclusive<u32> = 7..=63;
     /// These replies have a length before their content, which is then copied at once and not byte by byte.
     const LARGE_REPLIES: RangeInclusive<u32> = 40..=55;

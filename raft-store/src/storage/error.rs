@@ -55,7 +55,7 @@ pub enum OpenError {
         #[source]
         source: io::Error,
     },
-    /// A newer program has raised the cluster to a version that this one does not know.
+    /// A newer binary has raised the cluster to a version that this one does not know.
     #[error(
         "the cluster runs at version {found} since entry {}; this binary supports versions up to {known}",
         grouped(.entry)

@@ -25,12 +25,13 @@ use crate::{
 
 pub(crate) const FILE: &str = "identity";
 
+/// The identity of a data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Identity {
     /// The cluster whose data it holds; `None` before the node has met one.
     pub cluster: Option<ClusterId>,
     pub node: NodeId,
-    /// Drawn when the directory was first opened.
+    /// Generated when the directory was first opened.
     pub disk: DiskId,
     /// Counts the incarnations of the node, from 1.
     pub boot: u64,

@@ -7,7 +7,7 @@
 //! ```text
 //! identity                 the node, disk and cluster of the directory
 //! peers                    the other nodes, see known_peers.rs
-//! version                  the operators' wish for the next cluster version, see upgrades.rs
+//! version                  the operators' choice for the next cluster version, see upgrades.rs
 //! last_leader              see last_leader.rs
 //! log/                     the log engine; its lock is the directory's
 //! state/                   the live database, see generation.rs

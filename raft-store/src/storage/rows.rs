@@ -105,7 +105,7 @@ enum RaisedRow {
     V1 { version: u32, entry: u64 },
 }
 
-/// The cluster version that a program must know to read the other rows.
+/// The cluster version that a binary must know to read the other rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RequiredVersion {
     pub(crate) version: u32,

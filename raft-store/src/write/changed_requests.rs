@@ -18,6 +18,7 @@ pub enum ChangedRequests {
     All,
 }
 
+/// Broadcasts which requests have changed.
 pub(crate) struct Announcer(broadcast::Sender<Arc<ChangedRequests>>);
 
 #[derive(Debug)]

@@ -25,6 +25,7 @@ pub(crate) const FORWARD_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause before a refused batch is sent again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
+/// Sends batches from this node's outbox to the leader.
 #[derive(Clone)]
 pub(crate) struct Dispatcher {
     pub(crate) outbox: Arc<Outbox>,
@@ -172,7 +173,7 @@ mod tests {
         Refuse(ForwardError),
         /// Accepts a batch only if it has no client commands, like a leader with a nearly full disk.
         RefuseClients,
-        /// Never answers.
+        /// Never responds.
         Hang,
     }
 

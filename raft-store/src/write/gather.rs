@@ -6,18 +6,18 @@ use std::time::Duration;
 use capstan_model::{buggify, sometimes};
 use tokio::sync::Notify;
 
-/// With more work than this, the processors have enough to do, and waiting would only delay it.
+/// With more work than this, the CPUs have enough to do, and waiting would only delay it.
 const CROWD: usize = 32;
 /// The longest time between two pieces of work that belong together. Timers of tokio are not finer.
 const PATIENCE: Duration = Duration::from_millis(1);
 /// After this many vain waits in a row, the number of gatherings without a wait grows no more.
 const VAIN_MAX: u32 = 6;
-/// Looks in a row that find nothing new. After one, work often came late: 64 clients wrote 7 % less.
+/// Polls in a row that find nothing new. After one, work often came late: 64 clients wrote 7 % less.
 const QUIET_POLLS: u32 = 2;
-/// The most looks, in case new work never ends.
+/// The most polls, in case new work never ends.
 const POLLS_MAX: u32 = 64;
 
-/// Waits for work that is likely to come. Clients that were answered together often call again together.
+/// Waits for work that is likely to come. Clients that got their responses together often call again together.
 ///
 /// If the expected work does not come, the next gatherings do not wait for any: first two of them, and up to
 /// 64 if this happens again and again.
@@ -31,7 +31,7 @@ pub(crate) struct BatchDelay {
 }
 
 impl BatchDelay {
-    /// Sets the number of pieces that are likely to come: those that were just answered, and all others on
+    /// Sets the number of pieces that are likely to come: those that just got their responses, and all others on
     /// their way.
     pub(crate) fn expect(&mut self, pieces: usize) {
         self.expected = pieces;

@@ -1,7 +1,7 @@
 //! The state machine: applies committed entries through the model and writes the rows they change.
 //!
 //! Entries that are ready together become one batch. First it writes their rows, the applied log id and the
-//! membership at once. Then it publishes the view, responds to the callers, and answers openraft. So a caller
+//! membership at once. Then it publishes the view, responds to the callers, and notifies openraft. So a caller
 //! with the reply to a command also finds its effect in the view.
 
 mod checksums;
@@ -72,6 +72,7 @@ pub(crate) struct StateMachine {
     apply_seconds: Histogram,
 }
 
+/// The dependencies of the state machine.
 #[derive(Clone)]
 pub(crate) struct MachineParts {
     pub(crate) snapshots: Arc<Snapshots>,
@@ -240,7 +241,7 @@ impl StateMachine {
         Ok(entry)
     }
 
-    /// A newer program wrote an entry that this one cannot read, or the entry is damaged. Skipping it would
+    /// A newer binary wrote an entry that this one cannot read, or the entry is damaged. Skipping it would
     /// make this replica differ.
     fn undecodable(&self, index: u64, error: postcard::Error) -> io::Error {
         let error =

@@ -65,7 +65,7 @@ struct Inner {
     client: VecDeque<EncodedCommand>,
     /// Set if the first client command must travel alone and let the last batch carry progress instead.
     client_gave_way: bool,
-    /// The commands that the last entry answered here, and those that waited then.
+    /// The commands that the last entry acknowledged here, and those that waited then.
     expected: usize,
     closed: bool,
 }
@@ -145,7 +145,7 @@ impl Outbox {
         lane: Lane,
     ) -> Result<(CommandId, oneshot::Receiver<Result<CommittedReply, ProposeError>>), ProposeError> {
         let is_keyed = opened.command.has_natural_key();
-        // Sealing encodes, so it happens outside the lock. The number is drawn under it.
+        // Sealing encodes, so it happens outside the lock. The number is generated under it.
         let mut sealed = EncodedCommand::seal(CommandId { incarnation: self.incarnation, seq: 0 }, opened)
             .map_err(|error| ProposeError::TooLarge { reason: error.to_string() })?;
         let mut inner = self.lock();
@@ -265,7 +265,7 @@ impl Outbox {
         inner.expected = answered + inner.progress.len() + inner.client.len();
     }
 
-    /// Answers waiting commands from the state of an installed snapshot. No session has the replies of
+    /// Resolves waiting commands from the state of an installed snapshot. No session has the replies of
     /// commands with a natural key. So the sent ones among them are sent again, and answered as repeats.
     pub(crate) fn installed(&self, state: &State) {
         let mut inner = self.lock();

@@ -198,7 +198,7 @@ impl Sequencer {
     /// Merges waiting batches into the commands of one entry, with the progress of all batches first.
     ///
     /// Drops batches whose sender does not wait any more. The sender repeats them, and the copies would fill
-    /// the queue of a node that is slow or cut off.
+    /// the queue of a node that is slow or partitioned.
     fn gather(&self) -> Option<(EntryCommands, Vec<ReplySender>)> {
         let mut queue = self.queue.lock().expect("no holder of this lock panics");
         let mut gathered = EntryCommands::default();

@@ -15,6 +15,7 @@ use crate::{
 /// own, before it has applied its first entry. And it cannot admit a node without a report.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
+/// The task that sends this node's heartbeats to the leader.
 pub(crate) struct Reporter {
     pub(crate) heartbeats: Arc<Heartbeats>,
     /// The leader as far as this node knows.

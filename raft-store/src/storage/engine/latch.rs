@@ -57,6 +57,7 @@ impl Health {
     }
 }
 
+/// A disk on which every write or sync fails once one has failed.
 pub(crate) struct LatchedDisk {
     disk: Arc<dyn Disk>,
     health: Health,

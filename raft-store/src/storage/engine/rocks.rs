@@ -79,7 +79,7 @@ impl RocksDisk {
         })
     }
 
-    /// Limits the table files that each engine may hold open, if it is opened after this call. `None` is no
+    /// Limits the table files that each engine may hold open, if it is opened after this call. `None` means no
     /// limit.
     #[must_use]
     pub fn with_tables_max(self, tables_max: Option<i32>) -> Self {

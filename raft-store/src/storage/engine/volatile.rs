@@ -158,7 +158,7 @@ struct Syncs {
     waiting: Vec<(String, SyncDone)>,
 }
 
-/// Clones are the same disk.
+/// An in-memory disk for tests of power loss. Clones are the same disk.
 #[derive(Clone, Default)]
 pub struct VolatileDisk {
     tree: Arc<Mutex<Tree>>,

@@ -37,7 +37,7 @@ enum Damage {
     ZeroedSector,
     /// A sector of 512 bytes holds random bytes.
     RandomSector,
-    /// The end is cut off.
+    /// The end is truncated.
     TornTail,
     Lost,
     /// An earlier copy replaces it.

@@ -77,7 +77,7 @@ const SEQUENCES: usize = OPERATIONS.len().pow(LENGTH as u32);
 enum Survivors {
     Nothing,
     All,
-    /// A prefix for each engine, file and directory, drawn from this seed.
+    /// A prefix for each engine, file and directory, generated from this seed.
     Prefixes(u64),
 }
 

@@ -180,7 +180,7 @@ pub(super) fn put(term: u64, index: u64) -> RaftEntry {
     commands(term, index, vec![Command::PutVariable { name, value, condition: WriteCondition::Any }])
 }
 
-/// The entry of a log id in the histories of most tests: the founding at 1, then variables.
+/// The entry of a log id in the histories of most tests: the bootstrap at 1, then variables.
 pub(super) fn entry(log_id: LogId) -> RaftEntry {
     let (term, index) = (**log_id.committed_leader_id(), log_id.index());
     if index == 1 { founding(term, index) } else { put(term, index) }
@@ -215,7 +215,7 @@ fn time(index: u64) -> Timestamp {
     Timestamp(index * 1_000_000_000)
 }
 
-/// The entries of a small history of one term: founding at 1, then variables.
+/// The entries of a small history of one term: bootstrap at 1, then variables.
 pub(super) fn history(last: u64) -> Vec<RaftEntry> {
     (1..=last).map(|index| entry(log_id(1, index))).collect()
 }

@@ -18,7 +18,7 @@ use crate::{
 /// Rows in one read from the engine.
 const READ_ROWS: usize = 1_024;
 
-/// The default is the state before the first entry.
+/// The state as read from its rows. The default is the state before the first entry.
 #[derive(Default)]
 pub(crate) struct LoadedState {
     pub(crate) state: State,

@@ -134,7 +134,7 @@ async fn the_window_refuses_clients_before_it_refuses_progress() {
         proposing.push(propose(&outbox, put(1), Lane::Progress).await);
     }
     assert_eq!(propose(&outbox, put(1), Lane::Progress).await.await.unwrap(), Err(ProposeError::QueueFull));
-    // The oldest is answered: the window moves.
+    // The oldest is acknowledged: the window moves.
     outbox.applied(1, vec![(CommandId { incarnation: ME, seq: 1 }, DONE)]);
     let last = propose(&outbox, put(1), Lane::Progress).await;
     assert!(!last.is_finished());

@@ -2,7 +2,7 @@
 //!
 //! It implements only the part of the protocol (`include/uapi/linux/fuse.h`) that a loop device needs. Every
 //! write of the loop device arrives as a `WRITE`, and every flush of its cache as an `FSYNC`. Each is
-//! complete for the kernel only once it is answered. The kernel buffers nothing in between
+//! complete for the kernel only once it is acknowledged. The kernel buffers nothing in between
 //! (`FOPEN_DIRECT_IO`), so the record has exactly the requests that a disk would have received.
 
 use std::{

@@ -2,7 +2,7 @@
 //! mounted as ext4.
 //!
 //! Its mounts vanish with it. It prints lines to its standard output, which is a socket, and waits for an
-//! answer to each. So for each line, the test knows exactly how many requests the disk had completed by then.
+//! response to each. So for each line, the test knows exactly how many requests the disk had completed by then.
 
 use std::{
     fs::{self, File},
@@ -145,7 +145,7 @@ impl Inside {
         mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none)?;
         let options = format!("fd=0,rootmode={:o},user_id=0,group_id=0", device::FILE_MODE);
         mount(Some("capstan-test"), &self.device(), Some("fuse"), MsFlags::empty(), Some(options.as_str()))?;
-        // If the answering process dies, no other process may hold its end open.
+        // If the responding process dies, no other process may hold its end open.
         dup2_stdin(File::open("/dev/null")?)?;
         Ok(())
     }

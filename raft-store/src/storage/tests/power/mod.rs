@@ -4,7 +4,7 @@
 //! and each flush in order (`device.rs`). A power cut is a prefix of that record. The disk after it has
 //! either the whole prefix, or everything up to the last flush and some of the blocks written since, in no
 //! order, like a disk with a volatile cache. A real disk may have either after a power cut at that moment,
-//! because the kernel continues after a flush only once it was answered. The process need not stop for a cut.
+//! because the kernel continues after a flush only once it was acknowledged. The process need not stop for a cut.
 //! So one run of a writer can be cut at any number of moments, also during a sync.
 //!
 //! After a cut, the test mounts the disk, which replays the journal of the file system. It opens the
