@@ -12,6 +12,7 @@ use ureq::{Agent, http::header};
 /// The time limit of one call.
 const CALL_MAX: Duration = Duration::from_secs(10);
 
+/// Delivers the completion callbacks of tasks.
 pub trait Callbacks: Send + Sync {
     /// Sends a JSON body to a URL, once, and returns the status of the response.
     ///

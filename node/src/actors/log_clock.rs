@@ -6,7 +6,7 @@ use std::time::Duration;
 use capstan_model::time::Timestamp;
 use capstan_raft_store::handle::View;
 
-/// Counts from the newest stamp, and is never ahead of the next one.
+/// Estimates the present log time. It counts from the newest stamp, and is never ahead of the next one.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LogClock {
     /// The newest stamp, and its arrival on the monotonic clock.
@@ -25,7 +25,7 @@ impl LogClock {
     }
 
     /// `age` is the time since the newest stamp arrived. Most entries do not wake an actor, so it may have
-    /// arrived long before this look. The estimate lags by a fiftieth, because the clock of the leader may be
+    /// arrived long before this poll. The estimate lags by a fiftieth, because the clock of the leader may be
     /// slower than this one by a hundredth.
     fn after(&mut self, newest: Timestamp, age: Duration, now: Duration) -> Timestamp {
         if self.stamp.0 != newest {

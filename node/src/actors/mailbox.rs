@@ -2,7 +2,7 @@
 
 use actix::{Actor, Addr, Context, Handler, Message, dev::ToEnvelope, prelude::SendError};
 
-/// Whether a message was not delivered because the mailbox is full. The sender repeats it at its next look.
+/// Whether a message was not delivered because the mailbox is full. The sender repeats it at its next poll.
 pub(super) fn is_full<M>(sent: &Result<(), SendError<M>>) -> bool {
     matches!(sent, Err(SendError::Full(_)))
 }

@@ -28,6 +28,7 @@ pub trait BackupFirst: Send + Sync {
     fn is_made(&self) -> bool;
 }
 
+/// The dependencies that all actors of a node share.
 #[derive(Clone)]
 pub struct Tools {
     pub cluster: ClusterHandle,
@@ -48,11 +49,11 @@ pub struct Tools {
     pub issuer: Arc<dyn Issuer>,
     /// For new ids.
     pub entropy: Arc<dyn Entropy>,
-    /// Silence after which a node's requests go to other nodes; see `Timing::owner_lost_after`.
+    /// Time without heartbeats after which a node's requests go to other nodes; see `Timing::owner_lost_after`.
     pub owner_lost_after: Duration,
     /// The time that a guardian takes to kill a job; see `Timing::kill`.
     pub kill: Duration,
-    /// Silence after which the instances of a cell are placed elsewhere; see
+    /// Time without heartbeats after which the instances of a cell are placed elsewhere; see
     /// [`super::leader::liveness::cell_silent_after`].
     pub cell_silent_after: Duration,
     /// The heartbeats of workers, and the brake.

@@ -17,7 +17,7 @@ use nix::{
 };
 use toml::toml;
 
-/// Dropping it stops the node and removes its data.
+/// A temporary local node. Dropping it stops the node and removes its data.
 pub struct TemporaryNode {
     process: Child,
     directory: PathBuf,

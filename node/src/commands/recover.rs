@@ -125,7 +125,7 @@ fn check_owner(data: &Path) -> Result<(), RecoverCommandError> {
     Err(RecoverCommandError::OtherUser { path: data.to_owned(), owner: name })
 }
 
-/// The plan as a text for the operator.
+/// The plan as text for the operator.
 fn text(plan: &RecoveryPlan) -> String {
     let RecoveryPlan { cluster, node, last, committed, uncommitted, .. } = plan;
     let voters = plan.voters.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");

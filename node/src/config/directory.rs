@@ -1,7 +1,7 @@
 //! Small files in the data directory that decide how its node starts.
 //!
 //! An operator or a package writes [`FOUND_WANTED`] or [`JOIN_WANTED`], in place of `--found` and `--join`.
-//! These files are on the disk of the node. If that disk is not mounted, the node finds neither, so it founds
+//! These files are on the disk of the node. If that disk is not mounted, the node finds neither, so it bootstraps
 //! and joins nothing. The node itself writes [`FOUNDING`], [`HOST`], [`REMOVED`] and
 //! [`WORK_USER`].
 
@@ -22,11 +22,11 @@ use capstan_raft_store::{
 use super::unreadable::cannot_read;
 use crate::config::worker_identity::{self, WorkerIdentity};
 
-/// Makes the node found a cluster. Its content does not matter.
+/// Makes the node bootstrap a cluster. Its content does not matter.
 pub(crate) const FOUND_WANTED: &str = "found.wanted";
 /// Makes the node join a cluster. It contains a join token.
 pub(crate) const JOIN_WANTED: &str = "join.wanted";
-/// Exists from the start of a founding to its end, so that a node completes it after a crash.
+/// Exists from the start of a bootstrap to its end, so that a node completes it after a crash.
 pub(crate) const FOUNDING: &str = "founding";
 /// Shows `capstan dev` that the cluster has removed the node, which cannot start any more.
 const REMOVED: &str = "removed";
@@ -44,7 +44,7 @@ pub(super) struct Directory {
     pub(super) owner: Option<NodeId>,
     /// The worker that it belongs to.
     pub(super) worker: Option<NodeId>,
-    /// Whether its node has begun to found a cluster.
+    /// Whether its node has begun to bootstrap a cluster.
     pub(super) is_bootstrapping: bool,
     /// Whether it has a log and no owner.
     pub(super) is_incomplete: bool,
@@ -120,7 +120,7 @@ pub(crate) fn has_owner(data: &Path) -> io::Result<bool> {
     Ok(data.join(IDENTITY).try_exists()? || data.join(worker_identity::FILE).try_exists()?)
 }
 
-/// Notes that the node founds a cluster. Call this before the store is opened.
+/// Notes that the node bootstraps a cluster. Call this before the store is opened.
 pub(crate) fn begin_bootstrap(data: &Path) -> io::Result<()> {
     write(data, FOUNDING, "")?;
     remove(data, FOUND_WANTED)

@@ -14,7 +14,7 @@ use clap::{
 use super::flags::ServerArgs;
 
 const PREFIX: &str = "CAPSTAN_";
-/// The variable with the name of the machine, for placed tries. It is no setting, because a job may start a node.
+/// The variable with the name of the machine, for placed tries. It is not a setting, because a job may start a node.
 pub const MACHINE_NAME: &str = "CAPSTAN_MACHINE_NAME";
 
 /// The guardian sets it for its processes. One of them may start a node, which must not report it.

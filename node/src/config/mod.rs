@@ -85,7 +85,7 @@ pub struct Config {
     /// The credentials that callers of `/v1` need.
     pub receptor: Access,
     pub peer_listen: SocketAddr,
-    /// The configured voters, in order of their ids. They found a cluster together, and help to find it
+    /// The configured voters, in order of their ids. They bootstrap a cluster together, and help to find it
     /// later. A node that joined a cluster is not among them.
     pub voters: Vec<Voter>,
     pub timing: Timing,
@@ -193,7 +193,7 @@ impl Config {
         dialled.filter_map(|(id, address)| Some((NodeId(id.parse().ok()?), address.clone()))).collect()
     }
 
-    /// The nodes that found the cluster if it does not exist yet: this node alone, or the configured voters.
+    /// The nodes that bootstrap the cluster if it does not exist yet: this node alone, or the configured voters.
     /// Empty for every other node.
     pub fn founders(&self) -> Vec<NodeId> {
         match &self.start {

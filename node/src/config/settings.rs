@@ -298,7 +298,7 @@ pub struct EndpointsSettings {
     pub dns: Option<SocketAddr>,
 }
 
-/// The defaults are those of [`Timing`], which also has the rules between the periods.
+/// The timing settings. The defaults are those of [`Timing`], which also has the rules between the periods.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Args)]
 #[command(next_help_heading = "Periods")]
 #[serde(deny_unknown_fields, default)]
@@ -337,7 +337,7 @@ pub struct TimingSettings {
     #[arg(default_value_t = Timing::default().kill.into())]
     #[serde(deserialize_with = "text", serialize_with = "as_text")]
     pub kill: Duration,
-    /// Silence after which other nodes take over a node's jobs
+    /// Time without heartbeats after which other nodes take over a node's jobs
     #[arg(id = "timing.owner_lost_after", long, value_name = "DURATION")]
     #[arg(default_value_t = Timing::default().owner_lost_after.into())]
     #[serde(deserialize_with = "text", serialize_with = "as_text")]
@@ -379,7 +379,7 @@ pub enum LogFormat {
     Json,
 }
 
-/// `ID=HOST:PORT`.
+/// The value of a dial flag: `ID=HOST:PORT`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct DialFlag {
     pub(super) id: String,

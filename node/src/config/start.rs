@@ -1,5 +1,5 @@
 //! The way in which a node starts: as the owner of its data directory, as one of the configured voters, as
-//! the founder of a cluster, perhaps with the content of another one, as a new member, or as a worker.
+//! the bootstrap node of a cluster, perhaps with the content of another one, as a new member, or as a worker.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use capstan_model::{cluster::members::JoinToken, ids::NodeId, time::Timestamp};
 
 use super::{Voter, directory::Directory};
 
-/// The id of a node that founds a cluster alone.
+/// The id of a node that bootstraps a cluster alone.
 const FOUNDER: NodeId = NodeId(1);
 
 /// The ways for a node without a cluster.
@@ -19,17 +19,18 @@ next: choose how this node begins:
   [[voter]] and node.id    bootstrap a cluster together with the other voters
 before the first start, --check needs one of these too: --check --bootstrap changes nothing";
 
+/// How a node starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Start {
     /// As this node: the owner of the data directory, or one of the configured voters.
     Node(NodeId),
     /// As this worker, the owner of the data directory.
     Worker(NodeId),
-    /// It founds a cluster alone, or completes that after a crash.
+    /// It bootstraps a cluster alone, or completes that after a crash.
     Found,
     /// It joins a cluster, which chooses its id. The token says whether it becomes a server or a worker.
     Join(JoinToken),
-    /// It founds a cluster with the content of another one, and gets an id that no node had there.
+    /// It bootstraps a cluster with the content of another one, and gets an id that no node had there.
     Restore(RestoreSource),
 }
 
@@ -137,7 +138,7 @@ impl Start {
         matches!(self, Self::Worker(_) | Self::Join(JoinToken { is_worker: true, .. }))
     }
 
-    /// Decides how a node starts. On a directory in use, wishes to found, join or restore have no effect:
+    /// Decides how a node starts. On a directory in use, requests to bootstrap, join or restore have no effect:
     /// see [`StartFlags::unmet`].
     ///
     /// # Errors
@@ -196,7 +197,7 @@ fn restore(id: Option<NodeId>, voters: &[Voter], restoration: &RestoreSource) ->
     }
 }
 
-/// Starts as one of the voters that found a cluster together.
+/// Starts as one of the voters that bootstrap a cluster together.
 fn vote(id: Option<NodeId>, voters: &[Voter]) -> Result<Start, StartError> {
     match id {
         None if voters.is_empty() => Err(StartError::NoVotersOrId),

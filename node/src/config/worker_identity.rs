@@ -12,7 +12,7 @@ use crate::config::directory;
 
 pub const FILE: &str = "worker.json";
 
-/// Later releases may add fields, but never change one.
+/// The stored identity of a worker. Later releases may add fields, but never change one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkerIdentity {
     pub cluster: ClusterId,

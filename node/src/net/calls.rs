@@ -23,11 +23,11 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 pub const LIVE_STATUS: PeerCall<Option<RequestId>, Vec<TryStatus>> = PeerCall::new(9, 7);
 /// Reads the output of an instance on a node. The error is the reason that the files cannot be read.
 pub const READ_OUTPUT: PeerCall<ReadOutput, Result<OutputPage, String>> = PeerCall::new(10, 8);
-/// Gets the status of a node, as the JSON of `GET /cluster/v1/status`. Later versions may add members. Nodes
+/// Gets the status of a node, as the JSON of `GET /cluster/v1/status`. Later versions may add fields. Nodes
 /// know this call from [`capstan_model::machine::versions::MEMBERS`] on.
 pub const NODE_STATUS: PeerCall<(), Vec<u8>> = PeerCall::new(12, 10);
 /// Reads the output of a try that runs on a node. Only programs that know
-/// [`capstan_model::machine::versions::MEMBERS`] answer it.
+/// [`capstan_model::machine::versions::MEMBERS`] respond to it.
 pub const READ_JOB_OUTPUT: PeerCall<ReadJobOutput, JobOutputRead> = PeerCall::new(13, 11);
 /// Reads a page of the log of a try. Nodes know this call and the next one from
 /// [`capstan_model::machine::versions::V5`] on.

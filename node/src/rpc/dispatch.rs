@@ -53,7 +53,7 @@ pub struct Dispatcher {
     pub guardian: InstanceClient,
     /// For [`USAGE_HISTORY`].
     pub sampler: UsageSampler,
-    /// For each [`ImageQuery`]; `None` if the node is no cell.
+    /// For each [`ImageQuery`]; `None` if the node is not a cell.
     pub drivers: Option<Arc<dyn Drivers>>,
     /// For [`CREATE_EXEC`], [`WRITE_EXEC`] and [`READ_EXEC`].
     pub sessions: Sessions,

@@ -40,12 +40,12 @@ impl ImageQuery {
 pub struct TagResolver {
     pub cluster: ClusterHandle,
     pub blobs: BlobStore,
-    /// `None` if the node is no cell.
+    /// `None` if the node is not a cell.
     pub drivers: Option<Arc<dyn Drivers>>,
     pub transport: Arc<dyn Transport>,
 }
 
-/// Asks the registry, with the logins of this node. It has no `drivers` if it is no cell.
+/// Asks the registry, with the logins of this node. It has no `drivers` if it is not a cell.
 pub(crate) fn of_this_node(
     drivers: Option<&dyn Drivers>,
     query: ImageQuery,

@@ -33,6 +33,7 @@ const SEARCHES_MAX: usize = 2;
 
 static SEARCHES: Semaphore = Semaphore::const_new(SEARCHES_MAX);
 
+/// Reads the output of instances, locally or from another node.
 #[derive(Clone)]
 pub struct Outputs {
     pub directories: CellDirectories,

@@ -20,6 +20,7 @@ const CALL_MAX: Duration = Duration::from_secs(1);
 /// The largest history that this node parses. An hour has about 10 KiB, but a worker may send anything.
 const HISTORY_BYTES_MAX: usize = 64 * 1024;
 
+/// Reads the resource usage of instances, locally or from another node.
 #[derive(Clone)]
 pub struct Usages {
     pub guardian: InstanceClient,

@@ -22,6 +22,7 @@ const CALL_MAX: Duration = Duration::from_secs(1);
 /// The limit of Linux. A worker may send anything.
 const HOST_NAME_CHARS_MAX: usize = 64;
 
+/// Fetches the status of other nodes.
 pub struct AskedNodes {
     pub me: NodeId,
     pub transport: Arc<dyn Transport>,
@@ -91,7 +92,7 @@ mod tests {
         r#""committed":8,"applied":8,"snapshot":0,"voters":[1],"learners":[],"nodes":[],"later":"member"}"#
     );
 
-    /// Node 1 answers, node 2 is starting, node 3 sends another reply, and there is no node 4.
+    /// Node 1 responds, node 2 is starting, node 3 sends another reply, and there is no node 4.
     struct Three;
 
     impl Transport for Three {

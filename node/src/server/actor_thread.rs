@@ -9,7 +9,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// Dropping this ends the actors.
+/// The thread that runs the actors. Dropping this ends the actors.
 pub(super) struct ActorThread {
     stop: CancellationToken,
     ended: oneshot::Receiver<()>,

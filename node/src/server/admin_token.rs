@@ -21,7 +21,7 @@ use super::own_token;
 pub(crate) const WANTED: &str = "admin-token.wanted";
 /// The file with the token, as callers send it.
 pub(super) const TOKEN: &str = "admin-token";
-/// The caller name of a requested token in lists and in the audit.
+/// The caller name of a requested token in lists and in the audit log.
 const RECOVERED: &str = "recovered";
 /// The caller name of the first token.
 const FIRST: &str = "admin";

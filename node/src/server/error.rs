@@ -66,7 +66,7 @@ pub enum ServerError {
     Backups(#[from] FilesError),
     #[error("cannot restore {}: {source}", backup.display())]
     Restore { backup: PathBuf, source: Box<RestoreError> },
-    /// The new cluster refuses a command of its founder.
+    /// The new cluster refuses a command of its bootstrap node.
     #[error("cannot bootstrap the cluster: {0}")]
     Found(#[from] Rejection),
     #[error("{}\nnext: empty {} and join again", removal(.node, .cluster, .removed), data.display())]

@@ -33,6 +33,7 @@ const MACHINES_POLL_EVERY: Duration = Duration::from_secs(2);
 /// The others can still serve, so they are ready after this time.
 const VERSION_PATIENCE: Duration = Duration::from_secs(20);
 
+/// The sources of a node's health status.
 pub(super) struct Health {
     /// The cluster, if this incarnation takes part in its bootstrap.
     new_cluster: Option<ClusterHandle>,

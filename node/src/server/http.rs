@@ -29,7 +29,7 @@ pub(super) struct ApiListeners {
 pub(super) enum ServeCondition {
     /// No condition.
     AtOnce,
-    /// The founding of the cluster is complete, so callers must authenticate.
+    /// The bootstrap of the cluster is complete, so callers must authenticate.
     Founded(Box<Bootstrap>),
     /// The node knows the rules for callers.
     Informed {
@@ -43,7 +43,7 @@ impl ServeCondition {
     /// Waits until the node may serve callers.
     ///
     /// # Errors
-    /// The node must not serve callers, or the founding has failed.
+    /// The node must not serve callers, or the bootstrap has failed.
     async fn wait(self) -> Result<(), ServerError> {
         match self {
             Self::AtOnce => Ok(()),

@@ -1,7 +1,7 @@
 //! Keeps the addresses and the token of `lrp/…` jobs current.
 //!
 //! While callers must authenticate and the configuration has no token for jobs, the node makes one.
-//! It waits for the cluster version that has members. Before that, a node can go back to its old program, and
+//! It waits for the cluster version that has members. Before that, a node can go back to its old binary, and
 //! leaves no such token behind. A file keeps the token, so that jobs have one as soon as the node has
 //! started again.
 
@@ -53,7 +53,7 @@ pub(super) struct JobApiAccess {
 }
 
 impl JobApiAccess {
-    /// Starts with the token of the last start. `newest` is for the jobs, and has the surface of the
+    /// Starts with the token of the last start. `newest` is for the jobs, and has the API of the
     /// configuration.
     pub(super) fn new(
         data: &Path,

@@ -20,11 +20,12 @@ use tokio::time::interval;
 use crate::os::clock::SystemClock;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
-/// The number of looks in an hour. A shorter time shows no trend.
+/// The number of polls in an hour. A shorter time shows no trend.
 const POLLS_MIN: usize = 60;
-/// The number of looks in six hours.
+/// The number of polls in six hours.
 const POLLS_MAX: usize = 360;
 
+/// Monitors the disk of this node, and nodes that stay drained.
 #[derive(Debug)]
 pub(super) struct Machine {
     cluster: ClusterHandle,
@@ -35,7 +36,7 @@ pub(super) struct Machine {
 
 #[derive(Debug, Default)]
 struct MachineSamples {
-    /// The free bytes of the disk at each look, oldest first.
+    /// The free bytes of the disk at each poll, oldest first.
     free: VecDeque<u64>,
     /// The time at which this node first saw that a node was drained.
     drained: BTreeMap<NodeId, Timestamp>,
@@ -46,7 +47,7 @@ impl Machine {
         Self { cluster, data, work_is_admin, seen: Mutex::default() }
     }
 
-    /// Looks at the machine as long as the node runs.
+    /// Checks the machine as long as the node runs.
     pub(super) async fn watch(self: Arc<Self>) {
         let mut tick = interval(POLL_INTERVAL);
         loop {
@@ -99,7 +100,7 @@ impl MachineSamples {
 }
 
 /// The time until the disk is full, if it continues to fill as between the first and the second half of the
-/// looks. Averages even out the data that databases write and remove again.
+/// polls. Averages even out the data that databases write and remove again.
 fn full_in(free: &VecDeque<u64>) -> Option<Duration> {
     if free.len() < POLLS_MIN {
         return None;

@@ -7,7 +7,7 @@
 //! 3. It locks the data directory. So no other process of this node runs.
 //! 4. It ends the processes that an earlier incarnation left. A guardian service spares the instances.
 //! 5. It connects to its peers, and starts the actors.
-//! 6. It completes the founding of its cluster, or waits for the cluster's rules for callers. Then it serves
+//! 6. It completes the bootstrap of its cluster, or waits for the cluster's rules for callers. Then it serves
 //!    the HTTP API.
 //!
 //! * `startup` has these steps, and [`shutdown`] their reverse. `open_node` has the parts that both use.
@@ -58,6 +58,7 @@ use crate::{
     work::jobs::{JobTypes, plugin},
 };
 
+/// Whether a parent process supervises the node through its standard input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Supervision {
     None,

@@ -44,8 +44,8 @@ impl OpenNode {
         Ok(())
     }
 
-    /// Lets the cluster version rise at once if this node founds the cluster. The nodes of a new cluster have
-    /// no older program to go back to.
+    /// Lets the cluster version rise at once if this node bootstraps the cluster. The nodes of a new cluster have
+    /// no older binary to go back to.
     pub(super) fn raise_version_if_bootstrapping(&self) -> Result<(), ServerError> {
         if !self.founds() {
             return Ok(());
@@ -54,7 +54,7 @@ impl OpenNode {
         stored.map_err(|source| ServerError::Data { path: self.config.data.clone(), source })
     }
 
-    /// Whether this node founds its cluster, alone or as the first of the configured voters.
+    /// Whether this node bootstraps its cluster, alone or as the first of the configured voters.
     fn founds(&self) -> bool {
         let Self { config, cluster, .. } = self;
         let is_first = config.founders().into_iter().min() == Some(cluster.node_id());

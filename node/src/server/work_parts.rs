@@ -40,6 +40,7 @@ use crate::{
     },
 };
 
+/// The components that run work, on servers and workers alike.
 pub(super) struct Host {
     pub(super) sessions: SessionTable,
     pub(super) machine: OwnMachine,

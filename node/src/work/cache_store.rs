@@ -31,6 +31,7 @@ pub struct CacheStore {
     pub(crate) bytes_max: u64,
 }
 
+/// Whether the copy of a cache may be corrupt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CopyCondition {
     Sound = 0,

@@ -56,7 +56,7 @@ use crate::{
     },
 };
 
-/// The wait before another look while the cell is not announced, or has kept units. Otherwise it needs no timer.
+/// The wait before another poll while the cell is not announced, or has kept units. Otherwise it needs no timer.
 const REPOLL_AFTER: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Message)]
@@ -87,7 +87,7 @@ pub(crate) struct Cell {
     preparations: Preparations,
     /// Whether a transfer may have left data, also in an earlier incarnation.
     needs_sweep: bool,
-    /// The assignment of the last look.
+    /// The assignment of the last poll.
     known: Arc<Assignment>,
     is_announcing: bool,
     has_timer: bool,
@@ -184,7 +184,7 @@ impl Cell {
         keys.collect()
     }
 
-    /// Whether the assignment differs from that of the last look in more than tries and networks.
+    /// Whether the assignment differs from that of the last poll in more than tries and networks.
     fn has_news(&self) -> bool {
         let (known, now) = (&self.known, self.link.assignment());
         let is_same = now.instances.ptr_eq(&known.instances) && now.tasks.ptr_eq(&known.tasks);

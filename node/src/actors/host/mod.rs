@@ -90,7 +90,7 @@ async fn dispatch(tools: HostTools, owner: Option<&Addr<Owner>>) {
                 }
                 placed.reconcile(link.assignment());
                 if let Some(cell) = &cell {
-                    // With a full mailbox, the cell looks anyway.
+                    // With a full mailbox, the cell checks anyway.
                     drop(cell.try_send(CellMessage::AssignmentChanged));
                 }
             }

@@ -36,7 +36,7 @@ impl PlacedJobs {
         Self { adopter, tools, known, sequences: BTreeMap::new() }
     }
 
-    /// Takes a newer assignment. The sequences look only at the tries that have changed.
+    /// Takes a newer assignment. The sequences check only the tries that have changed.
     pub(crate) fn reconcile(&mut self, now: Arc<Assignment>) {
         if !self.adopter.settle(&self.tools, &now) {
             return;

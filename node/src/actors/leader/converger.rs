@@ -1,6 +1,6 @@
 //! The leader's converger: proposes the changes that time, lost cells and drained cells require.
 //!
-//! The model lists them. This actor decides when to look, and how fast to replace lost instances.
+//! The model lists them. This actor decides when to check, and how fast to replace lost instances.
 
 use std::time::Duration;
 
@@ -29,17 +29,17 @@ use crate::actors::{Tools, log_clock::LogClock, state_changes::StateChanges};
 /// The most instances of lost cells that start elsewhere in a second, unless there are more open cells: then one
 /// for each. More at once would only slow each other down.
 const REPLACED_A_SECOND: u32 = 200;
-/// A look that took some time is followed by this many times as long a rest. Only thousands of simultaneous updates
+/// A poll that took some time is followed by this many times as long a rest. Only thousands of simultaneous updates
 /// or drains make it noticeable.
 const REST_FACTOR: u32 = 9;
-/// A shorter look needs no rest.
+/// A shorter poll needs no rest.
 const SHORT_POLL: Duration = Duration::from_millis(1);
-/// A look may also be slow because the process was paused.
+/// A poll may also be slow because the process was paused.
 const REST_MAX: Duration = Duration::from_millis(500);
 /// The longest sleep. Changes that are due earlier end it.
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The sleep before an early look in simulations.
+/// The sleep before an early poll in simulations.
 const EARLY_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The delay of a late convergence in simulations. A silent cell may report again in that time.
@@ -68,7 +68,7 @@ const STEPS: Metric = Metric::counter(
 );
 pub(crate) const METRICS: &[Metric] = &[PASSES, STEPS];
 
-/// All its knowledge comes from State, except for the times of its next steps.
+/// The convergence actor. All its knowledge comes from State, except for the times of its next steps.
 pub struct Converger {
     tools: Tools,
     changes: StateChanges,
@@ -77,11 +77,11 @@ pub struct Converger {
     replaces_from: Duration,
     /// The next time to look for rows beyond the limits, on the monotonic clock.
     trims_from: Duration,
-    /// The end of the rest after the last look, on the monotonic clock.
+    /// The end of the rest after the last poll, on the monotonic clock.
     rests_until: Duration,
     counted: ConvergerMetrics,
     is_proposing: bool,
-    /// For the next look.
+    /// For the next poll.
     timer: Option<SpawnHandle>,
 }
 

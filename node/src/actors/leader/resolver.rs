@@ -36,7 +36,8 @@ pub enum ResolverMessage {
     TermEnded,
 }
 
-/// The state shows the tasks whose callbacks are being called. If a call takes too long, another one follows.
+/// The actor that delivers task callbacks. The state shows the tasks whose callbacks are being called. If a call takes
+/// too long, another one follows.
 pub struct Resolver {
     tools: Tools,
     changes: StateChanges,

@@ -1,7 +1,7 @@
 //! The leader's steward: raises the cluster version, and adapts Raft's membership to the members in State.
 //!
 //! The model decides about both: [`versions::next`] and [`plan()`]. The actor executes one step at a time,
-//! and looks again a second later. So it need not remember a step that failed, or that an earlier leader left
+//! and checks again a second later. So it need not remember a step that failed, or that an earlier leader left
 //! unfinished. It also forgets the workers that [`workers::to_forget`] lists.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -25,7 +25,7 @@ use capstan_raft_store::handle::{ChangeError, LeadError, ProposeError, ProposeOp
 use crate::{actors::Tools, work::jobs::lrp};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// A new cluster is founded just after its first election, and its users wait for the newest version.
+/// A new cluster is bootstrapped just after its first election, and its users wait for the newest version.
 const EARLY_POLLS: [Duration; 3] =
     [Duration::from_millis(20), Duration::from_millis(80), Duration::from_millis(300)];
 /// A younger cluster raises its version without a backup, because it has hardly any data yet.
@@ -40,7 +40,7 @@ pub enum StewardMessage {
     TermEnded,
 }
 
-/// All its knowledge comes from State, Raft and the heartbeats.
+/// The membership controller. All its knowledge comes from State, Raft and the heartbeats.
 pub struct Steward {
     term: u64,
     tools: Tools,
@@ -132,7 +132,7 @@ impl Steward {
     /// The next version, if it is due.
     fn raise(&self, state: &State, raft: &RaftMembers) -> Option<Raise> {
         let (cluster, now) = (&self.tools.cluster, self.tools.clock.wall());
-        // Before the founding there is nothing to raise.
+        // Before the bootstrap there is nothing to raise.
         state.cluster?;
         let next = cluster.upgrade()?;
         let is_due = next.missing.is_empty() && next.at.is_some_and(|at| at <= now);
@@ -170,7 +170,7 @@ fn token_of_removed(state: &State) -> Option<TokenId> {
 }
 
 impl Work {
-    /// Fails with a reason for the log. The next look decides again.
+    /// Fails with a reason for the log. The next poll decides again.
     async fn execute(self, term: u64, tools: &Tools) -> Result<(), StewardError> {
         let cluster = &tools.cluster;
         match self {

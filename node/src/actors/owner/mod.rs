@@ -25,7 +25,7 @@ use crate::{
     work::executor::{Outcome, ProcessKey, TryKey},
 };
 
-/// The time between looks without a hint. A full mailbox drops hints, and in an idle cluster no other hint
+/// The time between polls without a hint. A full mailbox drops hints, and in an idle cluster no other hint
 /// follows.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -51,7 +51,7 @@ pub struct Owner {
 pub(super) async fn wake(owner: &Addr<Owner>, cluster: &ClusterHandle) {
     let mut hints = cluster.request_changes();
     while let Some(touched) = hints.next().await {
-        // This waits until the look has ended. So all changes meanwhile lead to one more look.
+        // This waits until the poll has ended. So all changes meanwhile lead to one more poll.
         if owner.send(OwnerMessage::Changed(touched)).await.is_err() {
             return;
         }

@@ -35,13 +35,14 @@ pub enum RequestMessage {
     NothingLeft,
 }
 
+/// The actor that runs one request on its owner.
 pub struct Request {
     id: RequestId,
     span: Span,
     cluster: ClusterHandle,
     tools: Rc<TryTools>,
     _alarm: Alarm,
-    /// The version of the request that the sequences know. They only look at jobs that differ from it, since
+    /// The version of the request that the sequences know. They only check jobs that differ from it, since
     /// a request may have thousands that run.
     known: Option<LiveRequest>,
     sequences: BTreeMap<SequencePlace, Addr<Sequence>>,

@@ -86,7 +86,7 @@ pub enum SequenceMessage {
 
 /// All its knowledge about tries comes from its source and the register, except for the timers of `sleep`.
 ///
-/// A sequence may have ten thousand jobs that run side by side. So the end of one must not cost a look at the
+/// A sequence may have ten thousand jobs that run side by side. So the end of one must not cost a scan of the
 /// others.
 pub struct Sequence {
     request: RequestId,

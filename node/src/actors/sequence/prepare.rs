@@ -52,6 +52,7 @@ pub enum PreparedTry {
     Child(Box<StartChild>, Vec<OwnedSemaphorePermit>),
 }
 
+/// Why a try cannot be prepared: a permanent or a transient error.
 pub(super) enum Obstacle {
     /// Another try would meet it too.
     Lasting(String),

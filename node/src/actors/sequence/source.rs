@@ -34,6 +34,7 @@ pub(in crate::actors) struct TryTools {
     pub(in crate::actors) staged: RefCell<BTreeSet<TryKey>>,
 }
 
+/// Where a sequence reads its tries: State on the owner of a request, the assignment on a host.
 pub(in crate::actors) enum WorkSource {
     /// The tries that are not placed, and the waits before all retries.
     Owner(Box<Tools>, ChildStarts),

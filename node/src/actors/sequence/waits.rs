@@ -23,6 +23,7 @@ pub(super) enum Wait {
     Retry(TryKey),
 }
 
+/// The pending timers of a sequence.
 #[derive(Debug, Default)]
 pub(super) struct Waits {
     /// Ordered by their ends.

@@ -23,6 +23,7 @@ const MESSAGE_CHARS_MAX: usize = 300;
 const MONTHS: [&str; 12] =
     ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 
+/// A client of an OpenTelemetry collector.
 pub(super) struct Collector {
     url: String,
     agent: Agent,

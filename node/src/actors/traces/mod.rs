@@ -5,7 +5,7 @@
 //! If that node dies before, the trace is missing.
 //!
 //! The exporter is a cursor over the events of the cluster, and has no queue. While the collector does not
-//! answer, the cursor stays in its place.
+//! response, the cursor stays in its place.
 //!
 //! * `ids`: the ids of traces and spans. `spans`: their form. `collector`: one HTTP request and its outcome.
 

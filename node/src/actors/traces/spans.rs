@@ -91,7 +91,7 @@ fn text(key: &str, value: &str) -> Value {
     json!({ "key": key, "value": { "stringValue": value } })
 }
 
-/// JSON of OTLP has 64-bit numbers as texts.
+/// JSON of OTLP has 64-bit numbers as strings.
 fn number(key: &str, value: i64) -> Value {
     json!({ "key": key, "value": { "intValue": value.to_string() } })
 }

@@ -77,7 +77,7 @@ pub(super) enum NodeEvent {
     },
 }
 
-/// The same for all nodes.
+/// The launch settings that all nodes share.
 #[derive(Debug, Clone)]
 pub(super) struct Launch {
     pub(super) program: PathBuf,

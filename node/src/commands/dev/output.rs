@@ -44,7 +44,7 @@ pub(super) fn say(text: &str) {
     let _ = writeln!(io::stderr(), "{name} | {text}");
 }
 
-/// A path as a text: relative if it is below the current directory.
+/// A path as a string: relative if it is below the current directory.
 pub(super) fn short(path: &Path) -> String {
     let here = std::env::current_dir().unwrap_or_default();
     match path.strip_prefix(here) {

@@ -340,7 +340,7 @@ fn level(log: &mut LogSettings, problems: &mut Vec<String>, doubts: &mut Vec<Str
     });
 }
 
-/// Whether a text is an id and visible characters, separated by a dot.
+/// Whether a string is an id and visible characters, separated by a dot.
 fn is_token(token: &Secret) -> bool {
     let token = token.clone().reveal();
     token.split_once('.').is_some_and(|(id, secret)| {

@@ -11,7 +11,7 @@ use capstan_api::ports::LogLines;
 
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Cheap to clone; clones share the lines.
+/// The newest lines of this node's log. Cheap to clone; clones share the lines.
 #[derive(Debug, Clone, Default)]
 pub struct RecentLines(Arc<Mutex<VecDeque<u8>>>);
 

@@ -51,7 +51,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// The pause after a failed call to the system. Usually the process has no free file descriptor then.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The origin of the lists.
+/// The source of the endpoint lists that the DNS server reads.
 #[derive(Clone)]
 pub enum Lists {
     /// A server has all of them.

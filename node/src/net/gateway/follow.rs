@@ -20,6 +20,7 @@ const NETWORKS_PAUSE: Duration = Duration::from_millis(250);
 /// Without changes, the task checks this often whether any worker is left.
 const IDLE_AFTER: Duration = Duration::from_secs(10);
 
+/// A state and the servers of the cluster, as a gateway last saw them.
 #[derive(Clone)]
 pub(super) struct FollowedState {
     pub(super) state: Arc<State>,

@@ -74,6 +74,7 @@ enum RelayError {
     Rpc(#[from] RpcError),
 }
 
+/// The dependencies of a gateway.
 pub struct GatewayParts {
     pub cluster: ClusterHandle,
     /// Reaches the other servers.
@@ -85,7 +86,7 @@ pub struct GatewayParts {
     pub timing: Timing,
 }
 
-/// Cheap to clone.
+/// Serves the workers that are connected to this server. Cheap to clone.
 #[derive(Clone)]
 pub struct Gateway(Arc<GatewayState>);
 

@@ -1,7 +1,7 @@
 //! The leader's table of the heartbeats of workers, for one term. Heartbeats never enter the log.
 //!
 //! The proof of `docs/design/adr/0005` holds for workers because of three rules. A heartbeat is recorded before it
-//! is acknowledged, so its lease begins before its silence. Only a leader with a recent quorum records any.
+//! is acknowledged, so its lease begins before its heartbeat timeout. Only a leader with a recent quorum records any.
 //! And after [`RosterTable::give_up`] the incarnation gets no acknowledgement in this term.
 
 use std::{
@@ -34,6 +34,7 @@ pub struct Roster {
     table: Arc<Mutex<RosterTable>>,
 }
 
+/// The leader's table of worker heartbeats for one term.
 pub(crate) struct RosterTable {
     term: u64,
     timing: WorkerTiming,

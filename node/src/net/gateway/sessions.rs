@@ -15,6 +15,7 @@ use tokio::sync::{Notify, oneshot};
 
 use super::protocol::{Acknowledgement, Closure, NumberedPayload};
 
+/// The open worker sessions of a gateway.
 #[derive(Default)]
 pub(super) struct Sessions {
     inner: Mutex<Inner>,
@@ -29,6 +30,7 @@ struct Inner {
     serial: u64,
 }
 
+/// The mailbox through which other tasks of a gateway reach one session.
 pub(super) struct Mailbox {
     pub(super) node: NodeId,
     /// Unique on this gateway.
@@ -49,6 +51,7 @@ pub(super) struct Mail {
     pub(super) calls: Vec<Call>,
 }
 
+/// An RPC to a worker, with its timeout and the channel for its reply.
 pub(super) struct Call {
     pub(super) request: NumberedPayload,
     pub(super) time_max: Duration,

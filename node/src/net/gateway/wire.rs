@@ -38,6 +38,7 @@ pub enum GatewayFrame {
     V1(Piece, Bytes),
 }
 
+/// Marks a frame as a whole message, or as a part of one.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Piece {
     /// A whole message, which may come between the pieces of another.
@@ -64,6 +65,7 @@ impl WireError {
     }
 }
 
+/// One end of a framed connection between a worker and a gateway.
 pub struct Wire {
     stream: Box<dyn Stream>,
     frames: Frames,

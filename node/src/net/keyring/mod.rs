@@ -52,7 +52,7 @@ pub trait KeyStore: Send + Sync + 'static {
     fn save(&self, keys: &[Key]) -> io::Result<()>;
 }
 
-/// Cheap to clone.
+/// The keys of secrets on this node. Cheap to clone.
 #[derive(Clone)]
 pub struct Keyring(Arc<KeyringState>);
 

@@ -23,6 +23,7 @@ use tokio::sync::watch;
 pub use self::server::{ServerLink, propose};
 use crate::net::blobs::{BlobCall, BlobCaller, BlobReply};
 
+/// The interface between the actors that run work and the cluster.
 pub trait Link: Send + Sync {
     fn incarnation(&self) -> Incarnation;
 

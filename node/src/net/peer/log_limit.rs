@@ -8,6 +8,7 @@ use std::{
 /// The time after which the same text may be logged again.
 const REPEAT_AFTER: Duration = Duration::from_secs(30);
 
+/// Rate-limits a repeated log line.
 #[derive(Debug, Default)]
 pub(crate) struct LogLimit(Mutex<Option<LastLogLine>>);
 

@@ -1,6 +1,6 @@
 //! The messages between two nodes: a hello each way, then calls in one direction and replies in the other.
 //!
-//! On an encrypted connection the hello is a [`Hello2`]. A machine that is no member yet sends a
+//! On an encrypted connection the hello is a [`Hello2`]. A machine that is not a member yet sends a
 //! [`Message::Join`] instead; the module `join` describes the messages after it.
 
 use std::{fmt, sync::Arc};
@@ -74,7 +74,7 @@ pub struct Hello {
     pub identity: PeerIdentity,
 }
 
-/// The hello of programs that know [`capstan_model::machine::versions::MEMBERS`].
+/// The hello of binaries that know [`capstan_model::machine::versions::MEMBERS`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello2 {
     /// [`PROTOCOL`] of the sender.

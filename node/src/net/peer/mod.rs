@@ -11,7 +11,7 @@
 //! says so, and only without `peer.secret`.
 //!
 //! * `link`: the calls of one outgoing connection. `dialer`: connects a link and moves its bytes.
-//! * `listener`: accepts connections. `serving`: answers their calls.
+//! * `listener`: accepts connections. `serving`: serves their calls.
 //! * `connect`: opens connections. `secure`: encrypts them. `socket`: their options.
 //! * `hello`: the handshake of nodes. `join`: that of a new machine. `proof`: proofs of a common secret.
 //! * `workers`: the connections of workers to the same port.

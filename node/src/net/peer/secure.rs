@@ -71,7 +71,7 @@ pub(super) struct Tls {
 impl Tls {
     /// This node shows `key` on all connections, whichever end has dialled.
     pub(super) fn new(key: &NodeKey) -> Self {
-        // The fastest suite comes first. The other one is for processors without instructions for AES.
+        // The fastest suite comes first. The other one is for CPUs without instructions for AES.
         let cipher_suites = vec![TLS13_AES_128_GCM_SHA256, TLS13_CHACHA20_POLY1305_SHA256];
         let provider = Arc::new(CryptoProvider { cipher_suites, ..default_provider() });
         let any_key = Arc::new(AnyKey(provider.signature_verification_algorithms));
@@ -100,7 +100,7 @@ impl Tls {
     /// Encrypts a connection that this node has dialled.
     ///
     /// # Errors
-    /// The other end refuses, closes the connection or is silent.
+    /// The other end refuses, closes the connection or is unresponsive.
     pub(super) async fn connect(&self, tcp: TcpStream) -> io::Result<(ClientTlsStream, TlsFacts)> {
         self.connect_on(BufReader::with_capacity(READ_BYTES, tcp)).await
     }
@@ -121,7 +121,7 @@ impl Tls {
     /// Encrypts a connection to this node. [`FIRST_BYTES`] have been read from it.
     ///
     /// # Errors
-    /// The other end refuses, closes the connection or is silent.
+    /// The other end refuses, closes the connection or is unresponsive.
     pub(super) async fn accept(&self, tcp: TcpStream) -> io::Result<(ServerTlsStream, TlsFacts)> {
         let (read, write) = tcp.into_split();
         let read = BufReader::with_capacity(READ_BYTES, Cursor::new(FIRST_BYTES).chain(read));

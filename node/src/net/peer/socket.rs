@@ -5,7 +5,7 @@ use std::io;
 use nix::sys::socket::{setsockopt, sockopt};
 use tokio::net::TcpStream;
 
-/// The time after which the kernel closes a connection whose other end is silent. The defaults of TCP are
+/// The time after which the kernel closes a connection whose other end is unresponsive. The defaults of TCP are
 /// many minutes, for which a peer without power would delay calls.
 const PATIENCE_SECS: u32 = 3;
 

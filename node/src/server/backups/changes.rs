@@ -26,6 +26,7 @@ use super::{Backups, directory::BackupDirectory};
 
 const WRITE_EVERY: Duration = Duration::from_secs(1);
 
+/// Appends the applied log entries to the backup directory.
 pub(super) struct Changes {
     dir: BackupDirectory,
     cluster: ClusterHandle,

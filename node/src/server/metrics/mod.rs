@@ -108,6 +108,7 @@ fn of_cluster() -> impl Iterator<Item = &'static Metric> {
     OF_WORK.iter().chain(standing::OF_CLUSTER)
 }
 
+/// The metrics page of a server.
 pub(super) struct Page {
     process: Arc<Metrics>,
     cluster: ClusterHandle,

@@ -18,6 +18,7 @@ use crate::server::{
 /// Longer than the time for which the leader still sends its log to a removed node.
 const REMOVAL_PATIENCE: Duration = Duration::from_secs(15);
 
+/// The parts of a server that it stops at shutdown.
 pub(crate) struct Server {
     pub(crate) node: OpenNode,
     pub(crate) health: Arc<Health>,

@@ -13,6 +13,7 @@ use tokio::{
 
 use crate::server::Supervision;
 
+/// Receives the requests to stop the node.
 pub(crate) struct Stop {
     interrupt: Signal,
     terminate: Signal,

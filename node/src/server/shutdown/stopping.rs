@@ -74,7 +74,7 @@ pub(crate) struct RunningNode<R> {
     pub(crate) executor: Arc<HostExecutor>,
     pub(crate) guardian_end: GuardianEnd,
     pub(crate) actors: ActorThread,
-    /// `None` if the node is no cell.
+    /// `None` if the node is not a cell.
     pub(crate) cell: Option<CellTools>,
 }
 

@@ -19,7 +19,7 @@ use tokio::signal::unix::Signal;
 
 use crate::server::specs::directory::{SpecsDir, SpecsDirError};
 
-/// Cheap to clone.
+/// The request specs in this node's directory. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub(super) struct OwnSpecs {
     specs: Arc<Specs>,

@@ -1,8 +1,8 @@
-//! Completes the founding of a cluster by this node alone: members with keys, an admin token, and rules for
+//! Completes the bootstrap of a cluster by this node alone: members with keys, an admin token, and rules for
 //! callers.
 //!
 //! Each step can be repeated, and the file `founding` stays until all are done. So the next start completes a
-//! founding that a crash has interrupted.
+//! bootstrap that a crash has interrupted.
 
 use std::{
     io::{self, IsTerminal, Write},
@@ -27,7 +27,7 @@ use crate::{
     server::{admin_token, error::ServerError, own_token::commit},
 };
 
-/// The number of machines that can join with the printed command. With the founder, they are the most voters
+/// The number of machines that can join with the printed command. With the bootstrap node, they are the most voters
 /// that a cluster can have.
 const INVITED: u32 = 6;
 const INVITED_SECS: u64 = 24 * 3_600;

@@ -29,6 +29,7 @@ pub(crate) struct Descriptors {
     limit: u64,
 }
 
+/// The division of the open-file limit between API connections, workers and databases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Shares {
     /// Connections to the HTTP API.

@@ -60,7 +60,7 @@ pub(super) struct ProcessViews {
 /// A node that can begin to serve.
 pub(crate) struct PreparedNode {
     pub(crate) node: OpenNode,
-    /// `None` if the node is no cell.
+    /// `None` if the node is not a cell.
     pub(crate) cell: Option<CellTools>,
     pub(crate) guardian_end: GuardianEnd,
     /// Passes addresses and credentials to `lrp/…` jobs.

@@ -50,7 +50,7 @@ pub(super) async fn identify(
     };
     let host = host.ok_or_else(|| in_data(io::Error::other("another process has joined in it just now")))?;
     identity.boot += 1;
-    // A full disk is no reason for a supervisor to give up.
+    // A full disk is not a reason for a supervisor to give up.
     identity.write(&config.data).map_err(ServerError::system("store the identity of this worker"))?;
     directory::remove(&config.data, JOIN_WANTED).map_err(in_data)?;
     Ok((identity, host))

@@ -14,7 +14,7 @@ const TASKS: Metric =
     Metric::counter("capstan_cell_tasks_total", &["what"], "Tasks on this node: started, succeeded, failed");
 pub(crate) const METRICS: &[Metric] = &[INSTANCES, TASKS];
 
-/// Cheap to clone.
+/// The metrics of this node as a cell. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct CellMetrics {
     /// Attempts to start an instance.

@@ -1,4 +1,4 @@
-//! The memory that control groups leave this process, in a container or in a unit with `MemoryMax=`.
+//! The memory that cgroups leave this process, in a container or in a unit with `MemoryMax=`.
 //!
 //! The group and each one above it may have a limit, and a machine may have groups of both versions. The
 //! smallest limit counts.
@@ -75,7 +75,7 @@ impl Version {
     }
 }
 
-/// `max` is no limit. Version 1 writes a number instead that is larger than any machine.
+/// `max` means no limit. Version 1 writes a number instead that is larger than any machine.
 fn limit_bytes(text: &str) -> Option<u64> {
     text.trim().parse().ok()
 }

@@ -31,6 +31,7 @@ const CONTACT_WAIT: Duration = Duration::from_secs(3);
 /// The cluster may still list a restarted instance as healthy. Once contact is back, it has this long to become so.
 const RECOVERY_WAIT: Duration = Duration::from_secs(10);
 
+/// Restarts a crashed instance in place while its cell cannot reach a majority of the servers.
 pub(crate) struct Healer {
     pub(crate) drivers: Arc<dyn Drivers>,
     pub(crate) reporter: Reporter,

@@ -6,7 +6,7 @@
 //! * `volumes` decides when the directories of volumes are created and deleted; [`transfers`] copies them.
 //! * [`Shutdown`] stops all instances and tasks before the node ends.
 //! * [`local`] makes instances and tasks processes of this machine; `contents` translates their definitions.
-//! * [`capacity`] reads the size of the machine; `group_limit` reads the memory limits of control groups.
+//! * [`capacity`] reads the size of the machine; `group_limit` reads the memory limits of cgroups.
 
 pub mod capacity;
 mod contents;
@@ -195,6 +195,7 @@ pub trait Drivers: Send + Sync {
     }
 }
 
+/// The driver of an instance or a task, with its network addresses.
 pub struct DrivenUnit {
     pub driver: Arc<dyn Driver>,
     /// The address and the ports for callers of the instance.

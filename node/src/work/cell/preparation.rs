@@ -19,6 +19,7 @@ const TRY_AGAIN: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(crate) struct Preparations(BTreeMap<(u128, u32), DropGuard>);
 
+/// The preparation of an instance's next version while the present one runs.
 #[derive(Debug, Clone)]
 pub(crate) struct Preparation {
     id: (u128, u32),

@@ -32,7 +32,7 @@ use crate::{
 /// The wait before a report that found no leader is sent again.
 const TRY_AGAIN: Duration = Duration::from_millis(200);
 
-/// Dropping the future of a report gives it up.
+/// Sends the reports of a cell. Dropping the future of a report gives it up.
 #[derive(Clone)]
 pub(crate) struct Reporter {
     pub(crate) link: Arc<dyn Link>,
@@ -41,6 +41,7 @@ pub(crate) struct Reporter {
     pub(crate) lingering: watch::Sender<BTreeSet<ActualKey>>,
 }
 
+/// The instance that a report is about.
 #[derive(Clone)]
 pub(crate) struct Subject {
     pub(crate) key: ActualKey,

@@ -29,6 +29,7 @@ use crate::{
     },
 };
 
+/// Keeps free space on the disks of a machine.
 #[derive(Debug)]
 pub struct DiskKeeper {
     /// The data directory. All paths are absolute.

@@ -25,10 +25,10 @@ use crate::work::cell::Drivers;
 /// [`capstan_types::cluster::EXEC_BYTES_MAX`].
 const SESSIONS_MAX: u32 = 64;
 
-/// Cheap to clone.
+/// The exec sessions of one cell. Cheap to clone.
 #[derive(Clone)]
 pub struct Sessions {
-    /// `None` if the node is no cell.
+    /// `None` if the node is not a cell.
     drivers: Option<Arc<dyn Drivers>>,
     /// For the sockets of helpers. Work must be able to enter it.
     directory: PathBuf,
@@ -41,7 +41,7 @@ pub struct Sessions {
 #[derive(Clone, Default)]
 pub struct SessionTable(Arc<Mutex<BTreeMap<u128, Arc<Session>>>>);
 
-/// Dropping it ends the command.
+/// An exec session. Dropping it ends the command.
 pub(super) struct Session {
     /// `None` if its number is the secret of its client.
     owner: Option<Author>,
@@ -59,7 +59,7 @@ impl Sessions {
     /// Returns the number of a new session.
     ///
     /// # Errors
-    /// The node is no cell, or has too many sessions.
+    /// The node is not a cell, or has too many sessions.
     pub fn create(&self, owner: Author, instance: u128, start: ExecStart) -> Result<u128, ExecError> {
         let drivers = self.drivers.clone().ok_or_else(|| ExecError::NotRunning("this LRP".to_owned()))?;
         let _turn = self.creating.lock().expect("no holder panics");

@@ -31,7 +31,7 @@ pub const STATUS_CHARS_MAX: usize = 1_024;
 /// The part of a status file that is read, from its end.
 const STATUS_BYTES: u64 = 4 * 1_024;
 
-/// The content of the file that `CAPSTAN_RESULT` names. Every member may be missing.
+/// The content of the file that `CAPSTAN_RESULT` names. Every field may be missing.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase", expecting = "an object such as {\"exit\":3}")]
 pub struct ResultFile {
@@ -52,7 +52,7 @@ pub struct ResultFile {
     pub job_data: JsonMap,
 }
 
-/// The try fails with this text.
+/// An invalid result file. The try fails with this message.
 #[derive(Debug, thiserror::Error)]
 pub enum ResultError {
     #[error("the result file cannot be read: {0}")]

@@ -1,4 +1,4 @@
-//! One file for each network, with the names, doors and tickets of its members.
+//! One file for each network, with the names, tunnel ports and tokens of its members.
 //!
 //! Launchers read the files themselves, so calls continue while the node restarts. The node cannot
 //! give a file to the work user. So every user may read the files, in a directory whose random name only the

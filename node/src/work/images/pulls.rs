@@ -12,6 +12,7 @@ use capstan_raft_store::ports::Clock;
 
 use crate::os::clock::SystemClock;
 
+/// The image pulls in progress, by instance.
 #[derive(Debug, Default)]
 pub(crate) struct Pulls(Mutex<BTreeMap<InstanceId, ImagePull>>);
 

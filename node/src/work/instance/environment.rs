@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::ports::PortMapping;
 
-/// The same for all processes of an instance or task.
+/// The inputs for the environment variables that all processes of an instance or task share.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Environment {
     /// `None` for a task.

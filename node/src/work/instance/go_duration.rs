@@ -1,4 +1,4 @@
-//! Writes durations as Go does, for the texts of failures.
+//! Writes durations as Go does, for the messages of failures.
 
 use std::fmt::Write;
 

@@ -38,7 +38,7 @@ pub struct Monitor<'a> {
     /// Whether the instance was healthy when its node restarted. Nothing has checked it since, so the first
     /// check comes at once.
     pub was_healthy: bool,
-    /// The time for the first success; zero is no limit.
+    /// The time for the first success; zero means no limit.
     pub start_timeout_secs: u32,
     /// All instances of the cell share these [`CHECKS_MAX`] permits.
     pub checks: &'a Semaphore,

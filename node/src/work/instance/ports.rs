@@ -44,6 +44,7 @@ pub struct PortMapping {
     pub host: u16,
 }
 
+/// The error when the cell has too few free host ports.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{wanted} host ports wanted; of {first} to {last} only {free} are free")]
 pub struct NoPorts {

@@ -14,7 +14,7 @@ use futures::future::{BoxFuture, FutureExt, ready};
 use super::{ArgError, Description, JobType, Run, RunInput, optional_text_arg};
 use crate::work::executor::Outcome;
 
-/// Its optional arg `message` is a text for the caller who decides.
+/// The job type that waits for an approval. Its optional arg `message` is a string for the caller who decides.
 #[derive(Debug, Clone, Copy)]
 pub struct Approval;
 

@@ -7,7 +7,7 @@ use capstan_model::requests::{
 };
 use serde_json::Value;
 
-/// The caller who starts the request gets its message.
+/// An invalid arg of a job. The caller who starts the request gets its message.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ArgError {
     #[error("required arg {0} is not set")]

@@ -21,6 +21,7 @@ use crate::work::{executor::Outcome, images::Images};
 /// A plugin may have this name too, because 0.2.0 had no such type. It then replaces this one.
 pub(crate) const NAME: &str = CONTAINER_JOB;
 
+/// The `container` job type.
 #[derive(Debug, Clone, Copy)]
 pub struct Container;
 

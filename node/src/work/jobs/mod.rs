@@ -67,7 +67,7 @@ pub trait JobType: Send + Sync {
     fn run(&self, input: RunInput) -> Run;
 }
 
-/// The model decides whether jobs of a type take a slot.
+/// The description of a job type. The model decides whether jobs of a type take a slot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Description {
     /// In specs.
@@ -108,7 +108,7 @@ pub enum Run {
 #[derive(Clone, Default)]
 pub struct JobTypes {
     types: BTreeMap<Cow<'static, str>, Arc<dyn JobType>>,
-    /// Files in the jobs directory that are not executable, with the reason as a text.
+    /// Files in the jobs directory that are not executable, with the reason as a string.
     unusable: BTreeMap<Arc<str>, String>,
     /// Set if this node runs images.
     containers: Option<Arc<dyn Containers>>,
@@ -208,7 +208,7 @@ fn optional_text_arg(args: &JsonMap, name: &'static str) -> Result<Option<String
     }
 }
 
-/// A text for a message, in quotes and escaped as in JSON, like the args themselves.
+/// A string for a message, in quotes and escaped as in JSON, like the args themselves.
 fn quoted(text: &str) -> Value {
     Value::from(text)
 }

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::{JobLaunch, LaunchRequest, StagedInput, artifacts, caches};
 use crate::work::helper::{self, Subcommand};
 
+/// The inputs and caches to put into the directory of a step.
 #[derive(Serialize, Deserialize)]
 pub struct Delivery {
     scratch: PathBuf,

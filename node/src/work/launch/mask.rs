@@ -8,6 +8,7 @@ use super::quoting;
 /// Shorter values would hide ordinary words and numbers.
 const BYTES_MIN: usize = 8;
 
+/// Masks the values of secrets in output.
 #[derive(Clone)]
 pub struct Masks {
     /// Sorted.

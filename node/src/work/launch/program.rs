@@ -39,6 +39,7 @@ use super::{JobLaunch, Masks};
 /// The signal that makes the helper kill the process group of its program.
 pub(super) const KILL_GROUP: Signal = Signal::SIGPWR;
 
+/// A running program that a launcher supervises.
 pub(crate) struct Program {
     pub(crate) pid: Pid,
     signals: SignalFd,

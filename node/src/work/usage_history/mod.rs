@@ -1,6 +1,6 @@
 //! Samples the CPU and memory usage of this machine and its instances, and keeps the last hour in memory.
 //!
-//! The sampler is no actor: it proposes nothing, and the simulator does not run it.
+//! The sampler is not an actor: it proposes nothing, and the simulator does not run it.
 
 mod machine;
 mod ring;
@@ -35,7 +35,7 @@ const INSTANCES_MAX: usize = 4_096;
 /// The time limit of the guardian's reply.
 const MEASURE_MAX: Duration = Duration::from_secs(1);
 
-/// Cheap to clone.
+/// Samples the CPU and memory usage of this machine and its instances. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct UsageSampler(Arc<Mutex<Rings>>);
 

@@ -22,7 +22,7 @@ struct PackedSample {
     memory_kib: u32,
 }
 
-/// All times are monotonic, and count from the same moment.
+/// A ring buffer of usage samples. All times are monotonic, and count from the same moment.
 #[derive(Debug, Default)]
 pub(super) struct Ring {
     /// Oldest first. The last slot is that of `previous`.

@@ -58,7 +58,7 @@ const PLAN_SECONDS: Metric =
     Metric::histogram("capstan_auction_plan_seconds", &[], "Time to plan an auction");
 pub(crate) const METRICS: &[Metric] = &[AUCTIONS, OUTCOMES, PLAN_SECONDS];
 
-/// Places waiting instances and tasks. All its knowledge comes from State, except for its last look at the
+/// Places waiting instances and tasks. All its knowledge comes from State, except for its last poll of the
 /// cells.
 pub struct Auctioneer {
     tools: Tools,
@@ -68,7 +68,7 @@ pub struct Auctioneer {
     round: Round,
     counted: AuctionMetrics,
     is_proposing: bool,
-    /// For the next look.
+    /// For the next poll.
     timer: Option<SpawnHandle>,
 }
 
@@ -99,10 +99,10 @@ impl AuctionMetrics {
     }
 }
 
-/// The memory of an auctioneer between two looks.
+/// The memory of an auctioneer between two polls.
 #[derive(Debug, Default)]
 struct Round {
-    /// The cells as of the last look.
+    /// The cells as of the last poll.
     auction: Auction,
     /// Work that found no cell before this moment goes into another auction, because a cell has opened since.
     again_before: Timestamp,

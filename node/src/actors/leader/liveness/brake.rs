@@ -11,6 +11,7 @@ const HALF_OF_MIN: usize = 10;
 /// From this many on, all of them do.
 const ALL_OF_MIN: usize = 3;
 
+/// The state of the circuit breaker that keeps the leader from declaring many workers lost at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum MassLossBrake {
     Off,

@@ -25,13 +25,13 @@ use self::{
 };
 use crate::actors::{Tools, log_clock::LogClock};
 
-/// The time between looks at the table of heartbeats.
+/// The time between polls of the table of heartbeats.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// With this many running proposals, those about workers wait.
 const PROPOSED_MAX: usize = 512;
 /// A cell is silent after this number of missing reports.
 const MISSED_MAX: u32 = 6;
-/// The shortest silence that counts, even if reports are frequent.
+/// The shortest outage that counts, even if reports are frequent.
 const SILENT_AFTER_MIN: Duration = Duration::from_secs(3);
 
 /// Its mailbox holds actix's default of 16 messages. The actor sends itself at most one for each running
@@ -45,13 +45,13 @@ pub enum LivenessMessage {
     TermEnded,
 }
 
-/// Silence after which the instances of a cell are placed elsewhere. It is shorter than that for owners:
-/// instances may run twice for a while.
+/// Time without heartbeats after which the instances of a cell are placed elsewhere. It is shorter than that for
+/// owners: instances may run twice for a while.
 pub fn cell_silent_after(timing: &Timing) -> Duration {
     (timing.node_heartbeat * MISSED_MAX).max(SILENT_AFTER_MIN)
 }
 
-/// All its knowledge comes from State and the heartbeats, except for its running proposals.
+/// The liveness actor. All its knowledge comes from State and the heartbeats, except for its running proposals.
 pub struct Liveness {
     term: u64,
     tools: Tools,
@@ -59,7 +59,7 @@ pub struct Liveness {
     began: Duration,
     /// The last time at which reports may have been missed.
     interrupted: Duration,
-    /// The time of the last look.
+    /// The time of the last poll.
     looked: Duration,
     clock: LogClock,
     workers: WorkerJudge,
@@ -82,7 +82,7 @@ impl Liveness {
         let cluster = self.tools.cluster.clone();
         let (seen, view) = (cluster.heartbeats(), cluster.view());
         let now = self.tools.clock.monotonic();
-        // Without a quorum this node acknowledges no report. While it stood still, it has missed some.
+        // Without a quorum this node acknowledges no report. While it hung, it has missed some.
         let mut may_miss_reports = !cluster.has_quorum() || now.saturating_sub(self.looked) > RECEIVING_MIN;
         capstan_model::mutant!("missed-reports-ignored", may_miss_reports = false);
         if may_miss_reports {

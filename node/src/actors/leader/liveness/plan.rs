@@ -12,30 +12,30 @@ use capstan_raft_store::handle::SeenNode;
 
 use super::step::LivenessChange;
 
-/// Silence counts only after this leader has received reports without a break for this time. Every living
-/// node has reported by then.
+/// Time without heartbeats counts only after this leader has received reports without a break for this time. Every
+/// living node has reported by then.
 pub(super) const RECEIVING_MIN: Duration = Duration::from_secs(1);
-/// The most requests to end in one look, and the most tries and requests to stop at their deadlines.
+/// The most requests to end in one poll, and the most tries and requests to stop at their deadlines.
 const ENDED_MAX: usize = 256;
 
-/// The heartbeats that this leader has received, and the limits of silence.
+/// The heartbeats that this leader has received, and the heartbeat timeouts.
 pub(super) struct HeartbeatView<'a> {
     pub(super) seen: &'a [SeenNode],
     /// Whether an incarnation of a worker has sent a heartbeat in this term.
     pub(super) has_heard_worker: &'a dyn Fn(Incarnation) -> bool,
-    /// The time since this node began to lead. A node without a report has been silent for at least this
+    /// The time since this node began to lead. A node without a report has been unreachable for at least this
     /// time.
     pub(super) leading_for: Duration,
     /// The time for which this node has received reports without a break.
     pub(super) receiving_for: Duration,
-    /// Silence after which a node is lost.
+    /// Time without heartbeats after which a node is lost.
     pub(super) lost_after: Duration,
-    /// Silence after which a cell is silent.
+    /// Time without heartbeats after which a cell is silent.
     pub(super) cell_silent_after: Duration,
 }
 
 impl HeartbeatView<'_> {
-    /// The silence of an incarnation; `None` for some time after reports may have been missed.
+    /// The time without heartbeats of an incarnation; `None` for some time after reports may have been missed.
     fn of(&self, incarnation: Incarnation) -> Option<Duration> {
         let report = self.seen.iter().find(|node| node.incarnation == incarnation);
         let mut without_report = self.leading_for;
@@ -182,7 +182,7 @@ mod tests {
         }
     }
 
-    /// A leader that has just begun to lead, so silence does not count yet.
+    /// A leader that has just begun to lead, so time without heartbeats does not count yet.
     fn new_leader(seen: &[SeenNode]) -> HeartbeatView<'_> {
         HeartbeatView { leading_for: Duration::ZERO, ..old_leader(seen) }
     }

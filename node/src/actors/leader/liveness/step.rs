@@ -17,7 +17,7 @@ pub(super) enum LivenessChange {
     Admit(NodeJoined),
     /// The same for a worker, with the newest version that it knows.
     AdmitWorker(NodeJoined, u32),
-    /// This incarnation has been silent for too long.
+    /// This incarnation has been unreachable for too long.
     Lose(Incarnation),
     /// Some requests need another owner.
     TakeOver,

@@ -36,7 +36,7 @@ fn usable(names: impl Iterator<Item = String>) -> Vec<String> {
 
 fn address_of(interface: InterfaceAddress) -> Option<IpAddr> {
     let ip = ip_of(&interface.address?)?;
-    // Addresses of a single link are no use without its name.
+    // Addresses of a single link are useless without its name.
     let is_of_link = match ip {
         IpAddr::V4(ip) => ip.is_link_local(),
         IpAddr::V6(ip) => ip.is_unicast_link_local(),

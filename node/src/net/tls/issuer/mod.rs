@@ -71,6 +71,7 @@ pub struct CertifiedPem {
     pub expires_at: Timestamp,
 }
 
+/// Issues certificates for the ingress.
 pub trait Issuer: Send + Sync {
     /// The keys of the ACME account and of the internal CA: their public and their private halves.
     fn generate_keys(&self, now: Timestamp) -> (PublicKeys, Vec<u8>);

@@ -19,6 +19,7 @@ const FETCH_MAX: Duration = Duration::from_secs(1);
 /// The most names in the cache.
 const NAMES_MAX: usize = 1_024;
 
+/// A worker's cache of endpoint tables, by name.
 #[derive(Default)]
 pub(super) struct Cache {
     tables: Mutex<BTreeMap<String, (Instant, Arc<EndpointTable>)>>,

@@ -64,6 +64,7 @@ pub trait Dialer: Send + Sync + 'static {
 /// Serves the calls of [`crate::net::calls`].
 pub type CallHandler = Arc<dyn Fn(Opaque) -> BoxFuture<'static, PeerReply> + Send + Sync>;
 
+/// The dependencies of a worker's connection.
 pub struct WorkerParts {
     pub dialer: Arc<dyn Dialer>,
     pub incarnation: Incarnation,
@@ -94,7 +95,7 @@ pub enum DisconnectReason {
     Refused { reason: String },
 }
 
-/// Cheap to clone.
+/// A worker's link to the cluster. Cheap to clone.
 #[derive(Clone)]
 pub struct WorkerLink(Arc<ConnectionState>);
 

@@ -184,7 +184,7 @@ impl<'a> Session<'a> {
         let connection = &mut *self.connection;
         (connection.timing, connection.workers) = (timing.bounded(), workers);
         let now = connection.parts.clock.monotonic();
-        // The leader counts silence from a moment after the heartbeat was sent, but before this one.
+        // The leader counts time without heartbeats from a moment after the heartbeat was sent, but before this one.
         let from = if mutant!("lease-from-answer") { now } else { sent.min(now) };
         connection.shared.lease.send_replace(Some(from + connection.timing.lease));
         if self.is_assigned {

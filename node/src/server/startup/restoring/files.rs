@@ -16,6 +16,7 @@ use tracing::warn;
 
 use crate::server::backups::{BACKUP, LOG, first_needed};
 
+/// The backup and the log files to restore from.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Files {
     pub(super) backup: PathBuf,
@@ -111,7 +112,7 @@ impl Files {
 }
 
 impl Backup {
-    /// Reads the header of a file. The error is a text for the operator.
+    /// Reads the header of a file. The error is a message for the operator.
     fn read(path: &Path) -> Result<Self, String> {
         let file = File::open(path).map_err(|error| error.to_string())?;
         let reader = BackupReader::new(file).map_err(|error| error.to_string())?;

@@ -1,4 +1,4 @@
-//! Founds a new cluster with the content of a backup, before the first start of its node.
+//! Bootstraps a new cluster with the content of a backup, before the first start of its node.
 //!
 //! `files` chooses the backup, and reads the changes after it.
 

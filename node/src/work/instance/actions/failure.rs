@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// The reason, for the owner of the step.
+/// The reason why a step failed, for its owner.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ActionFailure {
     text: String,

@@ -1,6 +1,6 @@
 //! Runs a tree of actions. Each kind has a file.
 //!
-//! A step succeeds, or fails with a text that its owner reads as a crash reason. These texts are exactly
+//! A step succeeds, or fails with a string that its owner reads as a crash reason. These strings are exactly
 //! those of Diego. A cancelled step ends its processes and fails, usually with `cancelled`. Steps that run at
 //! the same time share one task of the runtime.
 //!

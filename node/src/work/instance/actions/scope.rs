@@ -19,7 +19,7 @@ use crate::work::instance::{
 /// The most bytes of output that are held back.
 const HELD_BYTES_MAX: usize = 64 * 1024;
 
-/// A step takes this from the steps around it, and passes it to those inside.
+/// The context of a step, which it inherits from the steps around it and passes to those inside.
 #[derive(Debug, Clone)]
 pub struct Scope {
     source: Arc<str>,

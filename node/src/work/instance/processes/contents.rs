@@ -72,7 +72,7 @@ pub struct ContainerContents {
     pub publish: Vec<Port>,
 }
 
-/// The host port at which the members of a network reach a container, and the ticket for it.
+/// The host port at which the members of a network reach a container, and the token for it.
 #[derive(Debug)]
 pub struct TunnelPortLease {
     /// Has one port.

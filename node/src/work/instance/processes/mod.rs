@@ -81,7 +81,7 @@ const UPLOADS_MAX: usize = 5;
 /// Has the outputs of tasks, below [`CellDirectories::outputs`].
 const TASKS: &str = ".tasks";
 
-/// The same for all instances of a cell.
+/// The resources that all instances of a cell share.
 #[derive(Debug)]
 pub struct HostCell {
     host: InstanceClient,

@@ -22,7 +22,7 @@ pub struct ResumableInstance {
     pub ports: Vec<PortMapping>,
     /// Whether its processes have their own network.
     pub own_network: bool,
-    /// The host port and the ticket of a container in a network.
+    /// The host port and the token of a container in a network.
     pub tunnel_port: Option<(u16, [u8; 16])>,
     /// The number of its last process.
     pub last_number: u32,
@@ -31,7 +31,7 @@ pub struct ResumableInstance {
     pub crash: Option<Crash>,
 }
 
-/// The note that the guardian keeps for the next incarnation of the node, which may be of a later program. A
+/// The note that the guardian keeps for the next incarnation of the node, which may run a newer binary. A
 /// released variant never changes, and new ones go at the end.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Note {
@@ -64,7 +64,7 @@ impl Note {
 }
 
 impl ResumableInstance {
-    /// `None` if no driver can continue the instance: its note is of a later program, or it has a relay but
+    /// `None` if no driver can continue the instance: a newer binary wrote its note, or it has a relay but
     /// its own processes had not begun. Then only the relay has its network, and no other process can enter
     /// it.
     pub fn read(kept: &KeptInstance) -> Option<Self> {

@@ -19,7 +19,7 @@ use super::{
     stop::{StopRules, pass_on},
 };
 
-/// Longer crash reasons are cut off.
+/// Longer crash reasons are truncated.
 pub const REASON_BYTES_MAX: usize = 1024;
 /// The name of a source without a name.
 const LOG_SOURCE: &str = "LOG";

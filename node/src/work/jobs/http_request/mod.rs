@@ -245,7 +245,7 @@ mod tests {
             types(r#""body":{"a":1},"headers":{"content-TYPE":"application/ld+json"}"#),
             ["content-TYPE: application/ld+json"]
         );
-        // The type of a text is unknown.
+        // The type of a string is unknown.
         assert_eq!(types(r#""body":"{}""#), [""; 0]);
         assert_eq!(types(r#""body":null"#), [""; 0]);
     }

@@ -44,7 +44,7 @@ pub(super) fn order(kind: LrpJobKind, args: &JsonMap) -> Result<LrpOrder, ArgErr
 }
 
 fn desire(args: &JsonMap) -> Result<LrpOrder, ArgError> {
-    // Stricter than the API, which ignores misspelt members: a shell would run without its script.
+    // Stricter than the API, which ignores misspelt fields: a shell would run without its script.
     let mut lrp = manifest_arg(args, manifest::lrp_of_text)?;
     if args.get("processGuid").is_some() {
         lrp.process_guid = guid(args)?;
@@ -162,7 +162,7 @@ fn json_arg<T: DeserializeOwned>(args: &JsonMap, name: &'static str) -> Result<O
     serde_json::from_str(&text).map(Some).map_err(wrong)
 }
 
-/// The arg may be an object, or a text with JSON. An empty text counts as not set, because the default of an
+/// The arg may be an object, or a string with JSON. An empty string counts as not set, because the default of an
 /// arg in a spec is often one.
 fn json_text(args: &JsonMap, name: &str) -> Option<String> {
     let arg = args.get(name).filter(|arg| arg.as_str() != "null")?;

@@ -12,7 +12,7 @@ const FORM: &str =
     r#"{"create":"none" or "run","idempotent":true or false,"args":["NAME",…],"sets":["NAME",…]}"#;
 
 /// The description of a plugin: `{"create":"none"|"run","idempotent":bool,"args":[…],"sets":[…]}`. Every
-/// member may be missing.
+/// field may be missing.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Manifest {
@@ -61,7 +61,7 @@ impl Manifest {
     pub fn parse(printed: &[u8]) -> Result<Self, ManifestError> {
         let text = text_file::decode(printed)?;
         let wrong = |error| ManifestError::Json(json_error::describe(text.as_bytes(), &error));
-        // Of two members with one name, the last counts.
+        // Of two fields with one name, the last counts.
         let object: Map<String, Value> = serde_json::from_str(&text).map_err(wrong)?;
         // An error gets its place from the text, which is refused for the same reason.
         Self::deserialize(Value::Object(object)).or_else(|_| serde_json::from_str(&text)).map_err(wrong)

@@ -123,7 +123,7 @@ impl Plugin {
             TryEnd::CutOff => return Err(CreateError::Unavailable(self.message(verb, &outcome.error))),
             _ => {}
         }
-        // If `env` finds no interpreter because of a Windows line end, its last line is about the option -S.
+        // If `env` finds no interpreter because of a Windows line ending, its last line is about the option -S.
         let cause = start_failure::windows_line_ends(&self.program).filter(|_| outcome.exit == NOT_FOUND);
         let quote = cause.map(str::to_owned).or_else(|| last_line(&outcome.stderr.bytes));
         let quote = quote.map_or_else(String::new, |line| format!(": {line}"));

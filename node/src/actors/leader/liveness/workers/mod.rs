@@ -1,7 +1,7 @@
 //! Chooses the proposals about workers: new incarnations, alarms, silent cells and lost workers.
 //!
-//! Silence never counts from before the term began, which the proof of `docs/design/adr/0005` needs. All other rules
-//! here only make the leader wait longer.
+//! Time without heartbeats never counts from before the term began, which the proof of `docs/design/adr/0005` needs.
+//! All other rules here only make the leader wait longer.
 
 #[cfg(test)]
 mod tests;
@@ -28,7 +28,7 @@ const SCANS: u32 = 4;
 /// The most workers that a summary names for each problem.
 const NAMES_MAX: usize = 10;
 
-/// Its times are on the monotonic clock.
+/// The failure detector for workers. Its times are on the monotonic clock.
 pub(super) struct WorkerJudge {
     timing: WorkerTiming,
     /// The last poll. There is none without a quorum.
@@ -36,7 +36,7 @@ pub(super) struct WorkerJudge {
     scan_due: Duration,
     /// This leader has received heartbeats without a break since then.
     receiving_since: Duration,
-    /// Silence counts from then: the end of the last break, or of the brake.
+    /// Time without heartbeats counts from then: the end of the last break, or of the brake.
     judging_since: Duration,
     brake: MassLossBrake,
 }
@@ -98,7 +98,7 @@ impl WorkerJudge {
             let heard = table.heard(node);
             let since = heard.map_or(self.receiving_since, |heard| heard.at.max(self.receiving_since));
             let is_silent = now.saturating_sub(since) > self.timing.unreachable_after();
-            // The silence of a worker that has announced its end says nothing about the network.
+            // The time without heartbeats of a worker that has announced its end says nothing about the network.
             if !record.lost && !record.leaving {
                 (running, silent) = (running + 1, silent + usize::from(is_silent));
             }

@@ -14,7 +14,7 @@ use capstan_container::{
 };
 use serde::{Deserialize, Serialize};
 
-/// All paths inside the instance are relative.
+/// The mounts and files to create for a host process. All paths inside the instance are relative.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::work::instance::processes) struct Provision {
     pub(in crate::work::instance::processes) mounts: Vec<Bind>,

@@ -7,7 +7,7 @@ use capstan_client::{
 };
 use humantime::FormattedDuration;
 
-/// Its message becomes the error of the try.
+/// The error of an LRP job. Its message becomes the error of the try.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LrpJobError {
     #[error(transparent)]

@@ -285,7 +285,7 @@ async fn a_delete_waits_until_all_instances_have_stopped_and_can_be_repeated() {
     assert_eq!((result, &*notes[0]), (Ok(()), "p did not exist"));
 }
 
-/// A look at an update of two instances, of which `updated` have the version.
+/// A poll of an update of two instances, of which `updated` have the version.
 fn update(version: u32, stage: &str, updated: u32, failed: Option<u32>) -> Expected {
     let failed = failed
         .map(|version| json!({"version": version, "reason": "p/1 crashed", "at": "2026-11-20T14:16:50Z"}));
