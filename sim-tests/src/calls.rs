@@ -180,7 +180,7 @@ impl Calls {
         self.attempt(node, call.request(bearer, None)).await
     }
 
-    /// Reads a streamed answer to its end, through any node. Returns the index in its head and all bytes, or
+    /// Reads a streamed response to its end, through any node. Returns the index in its head and all bytes, or
     /// `None` if no response came or it broke off.
     pub(crate) async fn stream(&self, rng: &mut SmallRng, call: &Call) -> Option<(u64, Vec<u8>)> {
         self.count.set(self.count.get() + 1);
@@ -240,7 +240,7 @@ impl Calls {
     }
 
     /// Chooses one of the responses to copies of one call, if possible one that only the log gives. The log
-    /// responds to a key only once, so those answers must agree.
+    /// responds to a key only once, so those responses must agree.
     fn foremost(&self, responses: Vec<Response<Bytes>>) -> Option<Response<Bytes>> {
         let statuses: Vec<StatusCode> = responses.iter().map(Response::status).collect();
         let mut by_log = statuses.iter().filter(|status| is_by_log(**status));

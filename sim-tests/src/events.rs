@@ -36,7 +36,7 @@ const TAILERS_MIN: u64 = 4;
 /// After healing, each tailer must receive all events of the past within this time. It notices a silent
 /// stream within [`tailer::SILENCE_MAX`], and needs at most half of that to open another one and read.
 const TOLD_WITHIN: Duration = Duration::from_millis(1_500 * tailer::SILENCE_MAX.as_secs());
-/// The pause between two looks at the tailers.
+/// The pause between two polls of the tailers.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The load of the tailers, and the retention of events.

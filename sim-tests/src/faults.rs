@@ -1,6 +1,6 @@
-//! Faults, and their schedule, which follows from the seed and is drawn before the run begins.
+//! Faults, and their schedule, which follows from the seed and is generated before the run begins.
 //!
-//! Each kind of thing that breaks has a file, with its faults, how to draw them and how to carry them out. A
+//! Each kind of thing that breaks has a file, with its faults, how to generate them and how to carry them out. A
 //! fault chooses its target when it strikes, because the leader is not known earlier.
 
 mod clock;
@@ -98,9 +98,9 @@ impl Fault {
     }
 }
 
-/// A kind of fault that schedules draw from.
+/// A kind of fault that schedules choose from.
 pub(crate) struct Kind {
-    /// Whether it silences a node for as long as it lasts.
+    /// Whether it makes a node unreachable for as long as it lasts.
     silences: bool,
     draw: fn(&mut Draw) -> Fault,
 }
@@ -143,7 +143,7 @@ pub(crate) fn names_of_workers() -> impl Iterator<Item = &'static str> {
     kinds.chain(failpoint::OF_WORKERS.iter().copied())
 }
 
-/// Draws the details of faults.
+/// Generates the details of faults.
 pub(crate) struct Draw {
     rng: SmallRng,
     nodes: u64,
@@ -246,7 +246,7 @@ pub fn heal(world: &World) {
     world.boot_all();
 }
 
-/// Heals a majority, and returns the nodes that must serve then. The others stay down, cut off, deaf or mute
+/// Heals a majority, and returns the nodes that must serve then. The others stay down, partitioned, deaf or mute
 /// until [`heal`]. Or all nodes are up but two halves cannot reach each other. Then the one node that reaches
 /// both must serve.
 pub fn heal_core(world: &World, rng: &mut SmallRng) -> Vec<Place> {

@@ -229,10 +229,10 @@ impl Guardian {
         }
     }
 
-    /// Waits while the machine stands still, and delays the ends of its processes by as much.
+    /// Waits while the machine hangs, and delays the ends of its processes by as much.
     async fn stand_still(&mut self) {
         let since = Instant::now();
-        // A machine that crashes meanwhile no longer stands still.
+        // A machine that crashes meanwhile no longer hangs.
         let _ = self.still.wait_for(|is_still| !is_still).await;
         let stood = since.elapsed();
         if stood.is_zero() {

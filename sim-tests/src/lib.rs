@@ -12,7 +12,7 @@
 //! [`processes`]. At the end the run judges the [`history`] of the clients. [`mutants`] are planted bugs,
 //! which the checks must catch.
 //!
-//! [`counted`] is no simulation: real nodes do a fixed amount of work, so that valgrind can count its
+//! [`counted`] is not a simulation: real nodes do a fixed amount of work, so that valgrind can count its
 //! instructions.
 
 pub mod auth_load;

@@ -115,7 +115,7 @@ struct Inner {
     distrusted: BTreeSet<Place>,
     /// Pairs of incarnations that have exchanged a hello.
     introduced: BTreeSet<(u64, u64)>,
-    /// Pairs of incarnations of which the second got a message that its old program cannot read.
+    /// Pairs of incarnations of which the second got a message that its old binary cannot read.
     baffled: BTreeSet<(u64, u64)>,
     next_call: u64,
     /// Added to calls of clients that have no credentials.
@@ -450,7 +450,7 @@ impl Inner {
         }
     }
 
-    /// A machine that is up refuses the connection at once. One that is down stays silent.
+    /// A machine that is up refuses the connection at once. One that is down does not respond.
     fn nobody_listens(&mut self, from: Place, to: Place, call: u64) {
         if self.post.rng.random_bool(0.5) {
             self.refuse(from, to, call);

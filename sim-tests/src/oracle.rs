@@ -1,7 +1,7 @@
 //! Collects observations of the nodes, and checks all invariants.
 //!
 //! Every observation goes to every [`Invariant`]. The first violation fails the run. The oracle also keeps
-//! the state at each index, with which the checks compare answers later.
+//! the state at each index, with which the checks compare responses later.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -115,9 +115,9 @@ pub enum Observation<'a> {
     Leased { incarnation: Incarnation, until: Duration, clock: Arc<dyn Clock> },
     /// The server at the other end of a worker's only connection has crashed.
     GatewayLost { worker: Place, silent_after: Duration },
-    /// A node stands still.
+    /// A node hangs.
     Paused { node: u64 },
-    /// A node continues after it stood still.
+    /// A node continues after it hung.
     Resumed {
         node: u64,
         /// In microseconds of virtual time.
@@ -434,7 +434,7 @@ impl Oracle {
         }
     }
 
-    /// Notes that a node continues after it stood still.
+    /// Notes that a node continues after it hung.
     pub fn resumed(&self, node: u64) {
         self.observe(&Observation::Resumed { node, at_us: self.trace.now_us() });
     }

@@ -1,4 +1,4 @@
-//! Plans: everything that decides a run. A plan is drawn from the seed before the start, and can be saved as
+//! Plans: everything that decides a run. A plan is generated from the seed before the start, and can be saved as
 //! a file.
 
 mod area;
@@ -49,7 +49,7 @@ use crate::{
 pub struct Plan {
     /// The seed of all choices that the plan does not name.
     pub seed: u64,
-    /// The number of nodes that found the cluster.
+    /// The number of nodes that bootstrap the cluster.
     pub nodes: u64,
     /// The time in which faults occur.
     #[serde(with = "humantime_serde")]
@@ -84,7 +84,7 @@ pub struct Plan {
     /// The load of the operators that add, remove and replace nodes.
     #[serde(default)]
     pub members: MembersLoad,
-    /// The nodes with old programs, and the operators that replace these.
+    /// The nodes with old binaries, and the operators that replace these.
     #[serde(default)]
     pub versions: VersionsLoad,
     /// The guardians that outlive their nodes, and the operators that restart nodes.

@@ -90,7 +90,7 @@ fn involved<'a>(events: &'a [Event], violation: &Violation) -> Vec<&'a Event> {
     before
 }
 
-/// The nodes and ids in a text. Ids are long words with a digit.
+/// The nodes and ids in a string. Ids are long words with a digit.
 fn named(text: &str) -> (BTreeSet<u64>, BTreeSet<&str>) {
     let words: Vec<&str> = text
         .split(|c: char| !(c.is_ascii_alphanumeric() || c == '-'))

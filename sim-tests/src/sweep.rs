@@ -62,7 +62,7 @@ pub struct Summary {
 }
 
 impl Summary {
-    /// Virtual seconds for each second of processor time.
+    /// Virtual seconds for each second of CPU time.
     pub fn virtual_per_cpu(&self) -> f64 {
         self.virtual_time.as_secs_f64() / self.cpu_time.as_secs_f64().max(f64::EPSILON)
     }
@@ -182,7 +182,7 @@ pub fn sweep(sweep: &Sweep, mut tell: impl FnMut(&Report)) -> Summary {
     }
 }
 
-/// The processor time of this thread. Where Linux does not report it, the time of day.
+/// The CPU time of this thread. Where Linux does not report it, the time of day.
 fn cpu_time() -> Duration {
     let counted = fs::read_to_string("/proc/thread-self/schedstat").ok();
     let nanos = counted.and_then(|text| text.split_whitespace().next()?.parse().ok());

@@ -173,7 +173,7 @@ pub(crate) async fn settle(client: &mut PipelineClient) {
     }
 }
 
-/// It is no part of another value, so a search for it finds only this secret.
+/// It is not part of another value, so a search for it finds only this secret.
 fn hook_secret() -> String {
     format!("{PLANTED}-hook")
 }

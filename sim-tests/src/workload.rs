@@ -54,7 +54,7 @@ pub struct Workload {
     oracle: Arc<Oracle>,
     trace: Arc<Trace>,
     history: Rc<RefCell<Vec<Operation>>>,
-    /// Calls that were answered under a key.
+    /// Calls that got a response under a key.
     answered: Rc<RefCell<Vec<Answered>>>,
     /// The number of clients so far.
     clients: Rc<Cell<u64>>,

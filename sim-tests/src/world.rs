@@ -73,7 +73,7 @@ pub struct Machines {
     pub(crate) start: Instant,
     /// The machine of each node, also of those that are gone.
     by_place: Mutex<BTreeMap<Place, Arc<Machine>>>,
-    /// Nodes that the cluster has removed, or whose machine is lost. They are no part of the world any more.
+    /// Nodes that the cluster has removed, or whose machine is lost. They are not part of the world any more.
     gone: Mutex<BTreeSet<Place>>,
     /// Counts the addresses of machines that came or moved later.
     next_address: AtomicU64,
@@ -117,7 +117,7 @@ pub struct World {
     peace: Rc<watch::Sender<bool>>,
 }
 
-/// The address of a node that founds the cluster. All others know it from their configuration.
+/// The address of a node that bootstraps the cluster. All others know it from their configuration.
 fn address_of_founder(node: Place) -> Arc<str> {
     format!("node-{node}:8741").into()
 }
@@ -125,7 +125,7 @@ fn address_of_founder(node: Place) -> Arc<str> {
 /// The configuration of all nodes.
 #[derive(Clone)]
 pub struct Ground {
-    /// The nodes that found the cluster.
+    /// The nodes that bootstrap the cluster.
     pub nodes: u64,
     /// Whether the members of the cluster change.
     pub are_members_changing: bool,
@@ -280,17 +280,17 @@ impl World {
         self.ground.are_members_changing
     }
 
-    /// Whether some nodes have older programs in this run.
+    /// Whether some nodes have older binaries in this run.
     pub(crate) fn are_programs_changing(&self) -> bool {
         self.ground.versions.is_on()
     }
 
-    /// The newest version that old programs know.
+    /// The newest version that old binaries know.
     pub(crate) fn old_version(&self) -> u32 {
         self.ground.versions.old_version
     }
 
-    /// The number of nodes that have founded the cluster.
+    /// The number of nodes that have bootstrapped the cluster.
     pub(crate) fn founders(&self) -> u64 {
         self.ground.nodes
     }

@@ -3,7 +3,7 @@
 //!
 //! All other clients use one lasting token, which the network adds ([`Net::call_as`]). `history/callers.rs`
 //! checks which commands the log accepted. At the end [`Calls::judge`] compares the responses to clients with
-//! the log, and [`verdict`] compares the audit.
+//! the log, and [`verdict`] compares the audit log.
 
 mod rights;
 mod setup;

@@ -91,7 +91,7 @@ fn judge(old: &OldCluster<'_>, plan: &RecoveryPlan) -> Result<(), Broken> {
     if oracle.was_clock_off() {
         return Ok(());
     }
-    // A leader that is cut off keeps answering for this long.
+    // A leader that is partitioned keeps responding for this long.
     let until = plan.complete_until.before(old.world.timing().ack_age_max);
     let lost = oracle.with_registers(|registers| {
         let mut told = old.history.iter().filter(|operation| is_told_before(operation, until));

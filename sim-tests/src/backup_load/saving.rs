@@ -156,7 +156,7 @@ impl Saver {
 }
 
 /// Compares a backup with the log. It must have the entry `least`, and `index` comes from the head of the
-/// answer.
+/// response.
 fn check(file: &[u8], index: u64, least: u64, log: &[Committed]) -> Result<(), Broken> {
     let broken = |error: BackupError| {
         ("a backup that has arrived is intact", format!("{} bytes: {error}", file.len()))

@@ -354,7 +354,7 @@ impl Engine for SimEngine {
     }
 }
 
-/// Syncs until no caller waits. Each round makes durable the batches written before its calls, and answers
+/// Syncs until no caller waits. Each round makes durable the batches written before its calls, and responds to
 /// them in order.
 async fn flush_all(disk: DiskHandle, path: Arc<str>, syncs: Arc<Mutex<Syncs>>) {
     loop {

@@ -35,7 +35,7 @@ pub enum Step<'a> {
 pub struct Beginning {
     /// The event after which it resumes; `None` if it starts now.
     pub behind: Option<EventId>,
-    /// The index of the state in which the node looked.
+    /// The index of the state in which the node checked.
     pub index: u64,
     /// The newest index in any response to a client before the tailer opened the stream.
     pub acknowledged: u64,

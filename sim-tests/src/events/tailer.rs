@@ -18,11 +18,11 @@ use crate::net::{Item, Opened, Pieces, Place};
 /// A tailer waits this long for the head of a stream. A node waits less for the event after which a stream
 /// resumes.
 const PATIENCE: Duration = Duration::from_secs(6);
-/// A tailer gives up a stream after this silence. Two heartbeats may be late.
+/// A tailer gives up a stream after this idle time. Two heartbeats may be late.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(25);
 /// The longest pause of a slow tailer.
 const PAUSE_MAX: Duration = Duration::from_secs(4);
-/// The probability of a much longer pause, and its length. A node ends a connection that stands still for so
+/// The probability of a much longer pause, and its length. A node ends a connection that hangs for so
 /// long.
 const STUCK_ODDS: f64 = 0.05;
 const STUCK_FOR: Duration = Duration::from_secs(35);
@@ -139,7 +139,7 @@ impl Tailer {
         (place.told, place.follows) = (first, true);
     }
 
-    /// Reads until it is time to leave, or the stream breaks off or goes silent.
+    /// Reads until it is time to leave, or the stream breaks off or goes idle.
     async fn follow(&mut self, node: Place, mut pieces: Pieces) {
         let mut frames = Frames::default();
         let leaves_at = Instant::now() + self.rng.random_range(Duration::ZERO..=self.stay_max);

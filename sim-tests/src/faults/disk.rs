@@ -83,7 +83,7 @@ pub(super) const KINDS: &[Kind] = &[
 
 /// The most voters of a larger cluster, by the default setting.
 const VOTERS_MAX: usize = 5;
-/// The pause between two looks at a node.
+/// The pause between two polls of a node.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A node is down for this long before it reads its data again.
 const READS_AGAIN_AFTER: Duration = Duration::from_millis(500);

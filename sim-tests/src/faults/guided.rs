@@ -17,8 +17,8 @@ use crate::{
     probes::{self, Ambush},
 };
 
-/// A node that is cut off for this much longer than the limit has been declared lost: it allows for an
-/// election, and for the pauses between looks.
+/// A node that is partitioned for this much longer than the limit has been declared lost: it allows for an
+/// election, and for the pauses between polls.
 const LOST_WITHIN: Duration = Duration::from_secs(4);
 /// A fault waits this long for a process that will run for long.
 const RUNNER_WITHIN: Duration = Duration::from_secs(8);
@@ -51,7 +51,7 @@ pub enum GuidedFault {
     /// All disks are slow. This many milliseconds after the next acknowledged write all machines lose their
     /// power. By then nodes have applied entries that are not yet on their own disks.
     PowerLossAfterAcknowledgement(u64),
-    /// The leader is cut off from the other nodes, but not from clients. This many milliseconds after it is
+    /// The leader is partitioned from the other nodes, but not from clients. This many milliseconds after it is
     /// back, its machine loses its power.
     PowerLossAfterDeposal(u64),
     /// The next node that receives a snapshot loses its power this many milliseconds after a piece has
@@ -85,7 +85,7 @@ pub enum Blow {
     Panic,
 }
 
-/// The payload of a planned panic, which is no bug of the product.
+/// The payload of a planned panic, which is not a bug of the product.
 pub(crate) struct OnPurpose;
 
 pub(super) const KINDS: &[Kind] = &[

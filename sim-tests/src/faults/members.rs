@@ -29,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const FIRST_LEARNERS: usize = 2;
 /// The log gets new entries this long after a learner has received its last one.
 const WORK_AFTER: Duration = Duration::from_secs(2);
-/// The clock of a founder is wrong for this much longer than the fault lasts, so that the nodes report it and
+/// The clock of a bootstrap node is wrong for this much longer than the fault lasts, so that the nodes report it and
 /// the log gets new entries.
 const AHEAD_LONGER: Duration = Duration::from_secs(6);
 
@@ -54,12 +54,13 @@ pub enum MembersFault {
     /// A node and the others receive nothing from each other for this many milliseconds. Its vote may move
     /// then.
     SilentVoter(Target, u64),
-    /// One node has founded the cluster, and two others join. The newer one reports, but receives no entries
+    /// One node has bootstrapped the cluster, and two others join. The newer one reports, but receives no entries
     /// for the first number of milliseconds, in which its vote would be due. Once all three vote, the wall
-    /// clock of the founder is ahead by the second number. Before that, it was the only clock that counted.
+    /// clock of the bootstrap node is ahead by the second number. Before that, it was the only clock that counted.
     Growth(u64, i64),
-    /// All nodes move while the founder is still the only voter. An operator names the address of a learner, which
-    /// is unreachable for this many milliseconds. By then the founder leads again, and still has to look for it.
+    /// All nodes move while the bootstrap node is still the only voter. An operator names the address of a learner,
+    /// which is unreachable for this many milliseconds. By then the bootstrap node leads again, and still has to look
+    /// for it.
     AllMoveBeforeVotes(u64),
 }
 
@@ -81,9 +82,9 @@ pub(super) const LONG_KINDS: &[Kind] = &[Kind::new(|draw| {
     members(MembersFault::SilentVoter(draw.target(), draw.rng.random_range(62_000..75_000)))
 })];
 
-/// Kinds for a cluster that one node has founded. They need a leader that leads until the others vote.
+/// Kinds for a cluster that one node has bootstrapped. They need a leader that leads until the others vote.
 pub(super) const GROWTH_KINDS: &[Kind] = &[Kind::new(|draw| {
-    // A node has reported for ten seconds when its vote is due, and the leader looks once a second.
+    // A node has reported for ten seconds when its vote is due, and the leader checks once a second.
     let behind_ms = draw.rng.random_range(14_000..17_000);
     members(MembersFault::Growth(behind_ms, draw.rng.random_range(3_000..3_600_000)))
 })];
@@ -176,7 +177,7 @@ impl Strike {
 
     /// Starts nodes again at new addresses. The operator names that of one node to the others.
     fn relocate(&self, nodes: &[Place], named: Option<Place>) {
-        // The founders would need a new configuration too.
+        // The bootstrap nodes would need a new configuration too.
         if self.world.founders() > 1 {
             return;
         }
@@ -212,7 +213,7 @@ impl Strike {
         join(self.during(self.without_entries(learner), behind), work).await;
     }
 
-    /// Waits until the first learners vote. Then the wall clock of the founder is ahead for a while.
+    /// Waits until the first learners vote. Then the wall clock of the bootstrap node is ahead for a while.
     async fn mislead_founder(&self, ahead_ms: i64) {
         let machines = &self.world.machines;
         let is_outvoted = || matches!(&*machines.oracle.voters(), [voters] if voters.len() > FIRST_LEARNERS);

@@ -43,7 +43,7 @@ pub(crate) enum Moment {
     Clock,
     /// Machines join and leave, and votes move.
     Members,
-    /// A voter is silent for so long that its vote may move.
+    /// A voter is unreachable for so long that its vote may move.
     Silence,
     /// A cluster of one node gets two others, which then vote.
     Growth,
@@ -66,7 +66,7 @@ pub(crate) enum Moment {
 type Kind = fn(&mut Draw) -> Fault;
 
 impl Moment {
-    /// Draws the faults for this moment.
+    /// Generates the faults for this moment.
     pub(crate) fn schedule(self, swarm: &Swarm) -> Vec<Planned> {
         let mut draw = Draw { rng: SmallRng::seed_from_u64(swarm.seed), nodes: swarm.nodes };
         let (kinds, gap_ms_max) = self.kinds();
@@ -380,7 +380,7 @@ mod tests {
                 let time = Duration::from_secs(40);
                 let swarm = Swarm { seed, time, nodes: 3, timing: Timing::default() };
                 let schedule = moment.schedule(&swarm);
-                // A silence of more than a minute comes alone, and a cluster grows once.
+                // An outage of more than a minute comes alone, and a cluster grows once.
                 let least = if matches!(moment, Moment::Silence | Moment::Growth) { 1 } else { 3 };
                 assert!(schedule.len() >= least, "{moment:?}, seed {seed}: {schedule:?}");
                 assert!(schedule.is_sorted_by_key(|planned| planned.at), "{moment:?}: {schedule:?}");

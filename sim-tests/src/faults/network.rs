@@ -13,7 +13,7 @@ use crate::net::{CLIENTS, Place, Rule, Stranger};
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, IntoStaticStr)]
 #[strum(prefix = "fault: ", serialize_all = "kebab-case")]
 pub enum NetworkFault {
-    /// A node is cut off from the other nodes, but not from clients.
+    /// A node is partitioned from the other nodes, but not from clients.
     Isolate(Target),
     /// A node receives messages from the other nodes, but they receive none from it.
     Mute(Target),
@@ -23,14 +23,14 @@ pub enum NetworkFault {
     OneWay(Target, Target),
     /// Two groups of nodes cannot reach each other. The set bits name one group; the lowest bit is node 1.
     Partition(u64),
-    /// The leader and a minority are cut off from the rest. The number decides which nodes are with the
+    /// The leader and a minority are partitioned from the rest. The number decides which nodes are with the
     /// leader.
     LeaderInMinority(u64),
     /// Two halves cannot reach each other, but this node reaches both.
     Bridge(Target),
     /// Messages are lost with this probability.
     Loss(f64),
-    /// Answers to clients and to forwarded batches are lost with this probability.
+    /// Responses to clients and to forwarded batches are lost with this probability.
     AnswerLoss(f64),
     /// Messages arrive twice with this probability.
     Duplicate(f64),
@@ -62,7 +62,7 @@ pub enum NetworkFault {
     Bandwidth(u64),
     /// The second node responds at the address of the first.
     WrongPeer(Target, Target),
-    /// A node of another cluster answers at this node's address.
+    /// A node of another cluster responds at this node's address.
     OtherCluster(Target),
     /// Clients and a node cannot reach each other.
     ClientsApart(Target),
@@ -205,7 +205,7 @@ impl Strike {
         let leader = self.resolve(Target::Leader);
         let mut others: Vec<Place> = self.others(leader).collect();
         others.shuffle(&mut SmallRng::seed_from_u64(choice));
-        // Half of an even number of nodes is no majority either.
+        // Half of an even number of nodes is not a majority either.
         let company = others.len().div_ceil(2).saturating_sub(1);
         let majority = others.split_off(company);
         others.push(leader);

@@ -1,4 +1,4 @@
-//! Nodes that are killed, stand still, or lose their power.
+//! Nodes that are killed, hang, or lose their power.
 
 use std::time::Duration;
 
@@ -26,12 +26,12 @@ pub enum ProcessFault {
     CrashLoop(Target, u32, u64),
     PowerLoss(Target),
     TotalPowerLoss,
-    /// The process of a node stands still.
+    /// The process of a node hangs.
     Pause(Target),
-    /// The process of a node stands still for this many milliseconds. Its guardian runs on, and kills its
+    /// The process of a node hangs for this many milliseconds. Its guardian runs on, and kills its
     /// processes.
     LongPause(Target, u64),
-    /// A whole machine stands still for this many milliseconds, like a virtual machine whose host pauses it.
+    /// A whole machine hangs for this many milliseconds, like a virtual machine whose host pauses it.
     /// Afterwards its wall clock is behind by as much for a while.
     MachinePause(Target, u64),
     /// All reactions of a node are up to this many milliseconds late.

@@ -1,4 +1,4 @@
-//! Draws a schedule of faults.
+//! Generates a schedule of faults.
 
 use std::{ops::Range, time::Duration};
 
@@ -21,7 +21,7 @@ pub struct Swarm {
     pub timing: Timing,
 }
 
-/// Draws a schedule. It leaves out most kinds of faults. It draws the thing that breaks before the kind,
+/// Generates a schedule. It leaves out most kinds of faults. It chooses the thing that breaks before the kind,
 /// because a network has many kinds of faults and a clock has few.
 pub fn schedule(swarm: &Swarm) -> Vec<Planned> {
     let mut rng = SmallRng::seed_from_u64(swarm.seed);
@@ -85,7 +85,7 @@ impl Mood {
         }
     }
 
-    /// The schedule surely has one of these kinds, and draws it as often as this many families of others.
+    /// The schedule surely has one of these kinds, and chooses it as often as this many families of others.
     fn preferred(self) -> (Vec<&'static Kind>, usize) {
         match self {
             Self::Crowded => (Vec::new(), 0),
@@ -94,7 +94,7 @@ impl Mood {
         }
     }
 
-    /// The range from which the longest pause between faults is drawn, in milliseconds.
+    /// The range from which the longest pause between faults is chosen, in milliseconds.
     fn gap_ms_max(self) -> Range<u64> {
         match self {
             Self::Crowded => 500..6_000,

@@ -31,13 +31,13 @@ const LONG_RUN: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The number of short drains in a row.
 const MOMENTS: u32 = 10;
-/// A node that is silent for this much longer than the limit has been declared lost.
+/// A node that is unreachable for this much longer than the limit has been declared lost.
 const LOST_WITHIN: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, IntoStaticStr)]
 #[strum(prefix = "fault: ", serialize_all = "kebab-case")]
 pub enum StagedFault {
-    /// The leader is cut off from the other nodes, but not from clients. It is struck when it truncates the
+    /// The leader is partitioned from the other nodes, but not from clients. It is struck when it truncates the
     /// entries that only it has.
     TruncationStruck(Blow),
     /// The same, but its disk becomes slow there. This many milliseconds later it loses its power, and no
@@ -45,9 +45,9 @@ pub enum StagedFault {
     TruncationOnSlowDisk(u64),
     /// The same, but it is killed at once. So its state keeps the effects of entries that were never synced.
     TruncationAppliedUnsynced,
-    /// A node is cut off until it needs a snapshot, and struck at this place while it installs it.
+    /// A node is partitioned until it needs a snapshot, and struck at this place while it installs it.
     InstallStruck(Target, Failpoint, Blow),
-    /// A node is cut off until it needs a snapshot. Its pieces arrive damaged with this probability.
+    /// A node is partitioned until it needs a snapshot. Its pieces arrive damaged with this probability.
     InstallOfDamaged(Target, f64),
     /// The others receive messages from the leader, but it receives none until its clients have given up.
     LeaderDeafened,

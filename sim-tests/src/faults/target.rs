@@ -23,7 +23,7 @@ impl Target {
         let leader = leader.unwrap_or_else(|| *nth(&nodes, 0).expect("a world has nodes"));
         match self {
             Self::Leader => leader,
-            // A shrunk plan may have fewer nodes than the schedule was drawn for.
+            // A shrunk plan may have fewer nodes than the schedule was generated for.
             Self::Node(node) => *nth(&nodes, node - 1).expect("a world has nodes"),
             Self::Worker(which) => {
                 *nth(&world.machines.workers(), which).or(nth(&nodes, which)).expect("a world has nodes")

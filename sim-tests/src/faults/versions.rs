@@ -23,7 +23,7 @@ pub enum VersionsFault {
     BackAtRaise(Target, u64),
     /// An operator wants the next version now. This many milliseconds later the leader is killed.
     LeaderKilledAtRaise(u64),
-    /// A node with the old program is silent, and an operator wants the next version now.
+    /// A node with the old binary is unreachable, and an operator wants the next version now.
     SilentAtRaise(Target),
 }
 

@@ -31,8 +31,8 @@ const RECONNECTS_EVERY: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, IntoStaticStr)]
 #[strum(prefix = "fault: ", serialize_all = "kebab-case")]
 pub enum WorkerFault {
-    /// The gateway of a worker is killed. The worker then reaches no server for one and a half times the silence
-    /// after which its instances would move if it had failed itself.
+    /// The gateway of a worker is killed. The worker then reaches no server for one and a half times the heartbeat
+    /// timeout after which its instances would move if it had failed itself.
     GatewayLost(u64),
     /// A follower receives no entries, and all workers reconnect a few times. Then it is the only server that any worker reaches.
     GatewayLags(u64),

@@ -276,7 +276,7 @@ impl Units {
         }
     }
 
-    /// Delays all ends, because the machine stood still.
+    /// Delays all ends, because the machine hung.
     pub(super) fn put_off(&mut self, by: Duration) {
         self.children.values_mut().for_each(|child| child.ends_at += by);
     }

@@ -1,7 +1,7 @@
 //! Checks whether a history is linearizable, key by key, with the search of Wing and Gong and the memory of
 //! Lowe.
 //!
-//! It uses no index and no clock of the system, only the times of calls and answers. See Lowe, "Testing for
+//! It uses no index and no clock of the system, only the times of calls and responses. See Lowe, "Testing for
 //! linearizability" (2017). Three rules speed it up, and still find every order. An operation that does not
 //! change the register comes as early as possible. An operation that may never have happened comes only if it
 //! changes something. Of several equal writes, the first comes first.
@@ -287,7 +287,7 @@ mod tests {
     fn what_one_register_could_have_answered_is_accepted() {
         let histories = [
             vec![put((0, 10), "a", done(1, true)), get((20, 30), Some(("a", 1)))],
-            // Concurrent with the write, so both answers are possible.
+            // Concurrent with the write, so both responses are possible.
             vec![put((0, 10), "a", done(1, true)), get((5, 6), None), get((7, 8), Some(("a", 1)))],
             // The outcome is unknown, and the write took effect late.
             vec![put((0, 1), "a", Outcome::Unknown), get((5, 6), None), get((7, 8), Some(("a", 1)))],

@@ -25,7 +25,7 @@ use crate::ledger::{Broken, Committed, Sent};
 
 const NAME: &str = "the log answers as registers do, and a call made again as it was answered first";
 
-/// All variables and answers so far.
+/// All variables and responses so far.
 #[derive(Debug, Default)]
 pub(crate) struct Registers {
     variables: BTreeMap<VariableName, (u64, Bytes)>,

@@ -86,7 +86,7 @@ impl SpecVersions {
     pub(crate) fn revert(&mut self, revert: &RevertSpecs, reply: &Reply) -> Reply {
         let gone = Err(Rejection::NoSuchSpecs { version: revert.to });
         let is_kept = self.kept.values().any(|id| *id == revert.to);
-        // The revert may come before or after the push that drops this version, so both answers are correct.
+        // The revert may come before or after the push that drops this version, so both responses are correct.
         let may_be_gone = self.dropped.contains(&revert.to);
         let current = self.kept.values().next_back().copied();
         if !is_kept || (may_be_gone && *reply == gone) {

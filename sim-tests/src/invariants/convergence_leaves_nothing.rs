@@ -16,7 +16,7 @@ use super::{Invariant, indexes_keep_their_past::is_awaited, sites_stay_online::k
 use crate::{ledger::Committed, oracle::Observation};
 
 /// A leader gives up an overdue node before it appends more than this many entries. Only one entry in each
-/// second of log time counts. A jump of log time is no long wait, so the check does not use the time itself.
+/// second of log time counts. A jump of log time is not a long wait, so the check does not use the time itself.
 const ENTRIES_MAX: u32 = 8;
 
 #[derive(Default)]

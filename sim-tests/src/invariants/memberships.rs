@@ -23,7 +23,7 @@ pub(crate) struct Membership {
 }
 
 impl Memberships {
-    /// The committed configuration. Until another one is committed, it is that of the founding.
+    /// The committed configuration. Until another one is committed, it is that of the bootstrap.
     pub(crate) fn committed(&self) -> &Voters {
         &self.committed.voters
     }
@@ -34,7 +34,7 @@ impl Memberships {
             Observation::Stepped { step: StorageChange::Appended(rows), .. } => {
                 for row in *rows {
                     let Some(voters) = &row.voters else { continue };
-                    // No node reports that the founding is committed.
+                    // No node reports that the bootstrap is committed.
                     if row.at.index == 0 && self.committed.voters.is_empty() {
                         self.committed = Membership { term: row.at.term, voters: voters.clone() };
                     } else {

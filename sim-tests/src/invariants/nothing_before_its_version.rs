@@ -1,4 +1,4 @@
-//! The log has nothing that the version of the cluster does not allow. Otherwise older programs could not
+//! The log has nothing that the version of the cluster does not allow. Otherwise older binaries could not
 //! read it.
 
 use std::collections::BTreeMap;
@@ -205,7 +205,7 @@ mod tests {
 
     use super::*;
 
-    /// The state of a cluster at this version; 0 before the founding.
+    /// The state of a cluster at this version; 0 before the bootstrap.
     fn at(version: u32) -> State {
         let mut state = State::default();
         if version > 0 {

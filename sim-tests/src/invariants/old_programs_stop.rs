@@ -9,11 +9,11 @@ use capstan_raft_store::witness::StorageChange;
 use super::{Invariant, memberships::Memberships};
 use crate::oracle::Observation;
 
-/// A voter that went back to an older program less than this long ago, in microseconds, may still count as
+/// A voter that went back to an older binary less than this long ago, in microseconds, may still count as
 /// one that knows the next version.
 const GONE_BACK_US_MAX: u64 = 10_000_000;
 
-/// * An old program applies nothing from the raise on.
+/// * An old binary applies nothing from the raise on.
 /// * The version is raised only when all voters have a program that knows it.
 #[derive(Default)]
 pub(crate) struct OldProgramsStop {
@@ -27,7 +27,7 @@ pub(crate) struct OldProgramsStop {
 #[derive(Debug, Clone, Copy)]
 struct Program {
     newest: u32,
-    /// The newest version that the program before it knew.
+    /// The newest version that the binary before it knew.
     before: u32,
     since_us: u64,
 }

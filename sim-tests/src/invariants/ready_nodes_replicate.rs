@@ -1,7 +1,7 @@
 //! A node that lacks a committed entry does not stay ready, and does not keep its lease.
 //!
 //! Heartbeats may pass while entries do not. Without its lease the node is unreachable for the leader, which
-//! gives its work to others. The check polls the node, so it is no [`super::Invariant`] of observations.
+//! gives its work to others. The check polls the node, so it is not a [`super::Invariant`] of observations.
 
 use std::{sync::Arc, time::Duration};
 

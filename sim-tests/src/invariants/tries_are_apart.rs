@@ -1,5 +1,5 @@
 //! J8: two tries of a job never run at the same time, on any nodes. This needs leases, which do not hold if a
-//! machine stands still with its guardian, or if clocks run at very different rates.
+//! machine hangs with its guardian, or if clocks run at very different rates.
 
 use std::collections::BTreeMap;
 

@@ -22,7 +22,7 @@ pub(crate) struct VotersHaveCaughtUp {
     now_us: u64,
     /// The last change of voters in any log.
     changed: Option<Position>,
-    /// The time at which each node continued after it stood still. Its decisions may be older.
+    /// The time at which each node continued after it hung. Its decisions may be older.
     resumed: BTreeMap<u64, u64>,
 }
 

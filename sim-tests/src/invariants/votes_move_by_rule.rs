@@ -1,4 +1,4 @@
-//! Votes move only so that no entry is lost, and no majority becomes smaller because a node is silent.
+//! Votes move only so that no entry is lost, and no majority becomes smaller because a node is unreachable.
 
 use std::collections::BTreeSet;
 

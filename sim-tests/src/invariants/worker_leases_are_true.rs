@@ -20,11 +20,11 @@ pub(crate) struct WorkerLeasesAreTrue {
 #[derive(Debug)]
 struct Silence {
     since: Instant,
-    /// The silence after which the leader may move its instances.
+    /// The time without heartbeats after which the leader may move its instances.
     allowed: Duration,
     /// Whether another gateway may have heard it since.
     has_dialled: bool,
-    /// Whether an earlier silence was long enough. The leader's proposal may be committed late.
+    /// Whether an earlier outage was long enough. The leader's proposal may be committed late.
     was_long: bool,
 }
 

@@ -15,7 +15,7 @@ use crate::{rollout_load::waits, world::World};
 
 /// The log GUID of the LRPs of scenarios. In a restored cluster, no case is left to remove them.
 pub(crate) const OF_SCENARIO: &str = "scenario";
-/// The pause between two looks.
+/// The pause between two polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The cleaner waits this long for a response.
 const PATIENCE: Duration = Duration::from_secs(3);

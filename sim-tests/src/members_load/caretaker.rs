@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::{console, faults, net::Place, world::World};
 
-/// The pause between two looks.
+/// The pause between two polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A removed node that can be reached ends by itself within this time.
 const ENDS_WITHIN: Duration = Duration::from_secs(15);

@@ -34,13 +34,13 @@ use crate::{console, disk::Loss, net::Place, world::World};
 const STAYING_MIN: usize = 3;
 /// The numbers of voters that operators want.
 const VOTERS: [u32; 4] = [3, 3, 5, 7];
-/// Here the vote of a silent node moves after the shortest legal time, in minutes.
+/// Here the vote of a unreachable node moves after the shortest legal time, in minutes.
 const SILENT_AFTER: (&str, &str) = ("voter_silent_minutes", "1");
 /// The usual probability that a machine joins as a lasting learner.
 pub(crate) const LEARNER_ODDS: f64 = 0.15;
 /// A replaced node is removed at the latest after this time, even if no other node has its vote yet.
 const REPLACED_WITHIN: Duration = Duration::from_secs(40);
-/// The pause between two looks at the cluster.
+/// The pause between two polls of the cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The load of the operators.

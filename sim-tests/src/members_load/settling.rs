@@ -17,7 +17,7 @@ const CHANGED_WITHIN: Duration = Duration::from_secs(10);
 /// The cluster has its final voters within this time, beside an election. A node votes only after it has
 /// reported for ten seconds, and votes may move several times.
 const SETTLED_WITHIN: Duration = Duration::from_secs(90);
-/// The pause between two looks.
+/// The pause between two polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Waits until a healed cluster has the members and the voters that its operators want. `elections` is the

@@ -111,7 +111,7 @@ impl Net {
         let mut request: PeerRequest = decode(&arrived.bytes);
         {
             let inner = &mut *self.lock();
-            // Once the cluster has the next version, old programs are about to stop.
+            // Once the cluster has the next version, old binaries are about to stop.
             if is_new(&request)
                 && inner.endpoint(to).is_some_and(|to| to.newest < versions::MEMBERS)
                 && !self.oracle.committed_state().allows(versions::MEMBERS)

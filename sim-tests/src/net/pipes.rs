@@ -76,7 +76,7 @@ enum EndState {
     Broken,
     /// Its process has closed it, or has ended. Its kernel resets the connection when bytes arrive.
     Closed,
-    /// Its machine has lost its power, and stays silent until it runs again.
+    /// Its machine has lost its power, and does not respond until it runs again.
     Powerless,
 }
 

@@ -1,10 +1,10 @@
-//! Streamed answers, on connections that deliver pieces in order, as TCP does.
+//! Streamed responses, on connections that deliver pieces in order, as TCP does.
 //!
 //! A lost piece is sent again, and a piece that overtakes others waits for them. A node sends no more than
 //! fits into the window until the reader has taken some. So a slow reader holds its stream up, and a cut
 //! connection stalls it.
 //!
-//! A connection ends abruptly: the reader leaves, the node closes it or crashes, it stands still for too
+//! A connection ends abruptly: the reader leaves, the node closes it or crashes, it hangs for too
 //! long, or the network breaks it. After a power loss, or across a cut, the other end learns nothing.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -23,7 +23,7 @@ use super::{
     rules::{Leg, Way},
 };
 
-/// A node closes a connection that stands still for this long, as `capstan_api::server` does.
+/// A node closes a connection that hangs for this long, as `capstan_api::server` does.
 const STALLED_MAX: Duration = Duration::from_secs(30);
 /// The window holds at most two to this power of pieces.
 const WINDOW_LOG_MAX: u32 = 5;

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::{Browsers, Open, PATIENCE, PagesLoad, shown::Shown};
 use crate::net::{Item, Opened, Pieces};
 
-/// A browser gives up a stream after this silence, as the script of the pages does.
+/// A browser gives up a stream after this idle time, as the script of the pages does.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The longest pause of a slow browser.
 const PAUSE_MAX: Duration = Duration::from_secs(3);

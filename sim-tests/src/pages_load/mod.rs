@@ -32,7 +32,7 @@ const CURRENT_WITHIN: Duration = Duration::from_secs(60);
 const CHANGED_WITHIN: Duration = Duration::from_secs(5);
 /// The time in which the pages of a drained node end.
 const ENDED_WITHIN: Duration = Duration::from_secs(15);
-/// The pause between two looks at the browsers.
+/// The pause between two polls of the browsers.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The load of the browsers.

@@ -13,7 +13,7 @@ pub(super) struct Shown {
     content: String,
 }
 
-/// The places of an element in a text.
+/// The places of an element in a string.
 #[derive(Debug, PartialEq, Eq)]
 struct Element {
     /// Of its first character.

@@ -73,7 +73,7 @@ pub(super) fn draw(seed: u64, moment: Moment) -> Plan {
         seed,
         nodes: match moment {
             Moment::Growth => 1,
-            // Half of these clusters have one founder.
+            // Half of these clusters have one bootstrap node.
             Moment::Members if seed.is_multiple_of(2) => 1,
             _ => NODES,
         },
@@ -309,7 +309,7 @@ fn rollouts(seed: u64, moment: Moment) -> RolloutLoad {
 fn members(rng: &mut SmallRng, moment: Moment) -> MembersLoad {
     match moment {
         Moment::Members => MembersLoad::draw_some(rng),
-        // The vote of a silent node moves to a fourth one, if there is any.
+        // The vote of a unreachable node moves to a fourth one, if there is any.
         Moment::Silence => MembersLoad {
             operators: 1,
             think_max: Duration::from_secs(2),

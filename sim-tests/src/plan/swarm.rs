@@ -1,4 +1,4 @@
-//! Draws plans that combine many kinds of calls and faults. Each leaves out some of them, and has much of
+//! Generates plans that combine many kinds of calls and faults. Each leaves out some of them, and has much of
 //! others. So a run also shows rare combinations.
 
 use std::time::Duration;

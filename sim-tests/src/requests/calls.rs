@@ -108,7 +108,7 @@ impl RequestClient {
         state.log_time().since(begun) >= state.settings.idempotency_window()
     }
 
-    /// The common answer to two copies of one call. They must not have started two requests.
+    /// The common response to two copies of one call. They must not have started two requests.
     fn same(&self, both: (Answer, Answer)) -> Answer {
         match both {
             (Answer::Response(one), Answer::Response(other)) => {

@@ -40,7 +40,7 @@ pub(crate) fn files(seed: u64) -> [(String, String); 4] {
     .map(|(path, text)| (path.to_owned(), text.to_owned()))
 }
 
-/// Draws three sequences. The last one is the request. Each may contain the one before it.
+/// Generates three sequences. The last one is the request. Each may contain the one before it.
 fn draw(request: &str, rng: &mut SmallRng) -> String {
     let mut text = "sequences:\n".to_owned();
     let (inmost, inner) = (format!("{request}-inmost"), format!("{request}-inner"));

@@ -79,7 +79,7 @@ pub enum Mishap {
     KilledJoined,
     /// The machine loses its power while the node is away.
     PowerLoss,
-    /// The guardian gets another program too, which cannot read the saved state. So all instances end.
+    /// The guardian gets another binary too, which cannot read the saved state. So all instances end.
     Unreadable,
 }
 

@@ -16,7 +16,7 @@ const CRASHES_WITHIN_MS: u64 = 8_000;
 /// After this many seconds, an instance that is not healthy counts as crashed.
 const START_TIMEOUT: u64 = 4;
 
-/// Draws a manifest with a new version.
+/// Generates a manifest with a new version.
 pub(super) fn draw(rng: &mut SmallRng, guid: &str, mark: &str, load: &RolloutLoad) -> Value {
     let is_faulty = rng.random_bool(FAULTY_ODDS);
     let (program, health) = if is_faulty { faulty(rng, mark) } else { sound(rng, mark) };
@@ -43,7 +43,7 @@ pub(super) fn draw(rng: &mut SmallRng, guid: &str, mark: &str, load: &RolloutLoa
     manifest
 }
 
-/// Draws a manifest with a good version, and rules that such a version always meets.
+/// Generates a manifest with a good version, and rules that such a version always meets.
 pub(super) fn draw_calm(rng: &mut SmallRng, guid: &str, mark: &str, load: &RolloutLoad) -> Value {
     let (program, health) = sound(rng, mark);
     let mut manifest = manifest(guid, mark, rng.random_range(0..=load.memory_mb_max), program, health);

@@ -26,7 +26,7 @@ use crate::calls::{Answer, Call};
 /// An update may take this much longer than its plan says: the plan leaves out the starts of instances, and
 /// the pauses before the next step of the cluster.
 const LONGER_MAX: Duration = Duration::from_secs(30);
-/// The pause between two looks at the state.
+/// The pause between two polls of the state.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The state in which an update stops changing instances.

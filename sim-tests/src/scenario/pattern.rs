@@ -6,7 +6,7 @@ use serde_json::Value;
 
 pub(super) type Variables = BTreeMap<String, String>;
 
-/// Replaces each `$name` by its value. The name ends before the first character that is no lowercase letter.
+/// Replaces each `$name` by its value. The name ends before the first character that is not a lowercase letter.
 pub(super) fn substitute(text: &str, variables: &Variables) -> anyhow::Result<String> {
     let mut pieces = text.split('$');
     let mut replaced = pieces.next().unwrap_or_default().to_owned();

@@ -36,7 +36,7 @@ impl Directories {
         Self((1..=nodes).map(|node| (node, of(node))).collect())
     }
 
-    /// Nodes that join later have the files of the founders.
+    /// Nodes that join later have the files of the bootstrap nodes.
     pub(crate) fn of(&self, node: Place) -> &Directory {
         let founders = self.0.len() as u64;
         &self.0[&((node - 1) % founders + 1)]

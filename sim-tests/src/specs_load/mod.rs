@@ -1,6 +1,6 @@
 //! Clients that push, revert and read specs, and start requests from them, through any node.
 //!
-//! [`Calls::judge`] compares the responses to writes with the log at the end. Answers to reads are compared at
+//! [`Calls::judge`] compares the responses to writes with the log at the end. Responses to reads are compared at
 //! once with the state at their index. `history/spec_versions.rs` has the model of versions, and
 //! `invariants/requests_keep_their_specs.rs` checks which specs a request was built from.
 
@@ -67,7 +67,7 @@ impl SpecLoad {
         Self {
             is_seeded: rng.random_bool(0.8),
             clients: if has_clients { rng.random_range(1..=3) } else { 0 },
-            // Every node parses every version, which takes more processor time than most other things.
+            // Every node parses every version, which takes more CPU time than most other things.
             think_max: Duration::from_millis(2_000 << rng.random_range(0..4)),
             has_projects: has_clients && rng.random_bool(0.3),
         }

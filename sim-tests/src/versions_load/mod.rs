@@ -1,7 +1,7 @@
-//! Nodes with old programs, and operators that replace them one by one, forward and back. Meanwhile the
+//! Nodes with old binaries, and operators that replace them one by one, forward and back. Meanwhile the
 //! cluster gets its next version, after a day or because an operator wants it.
 //!
-//! An old program is the new one, limited to an earlier version. A test in `node` runs the real one.
+//! An old binary is the new one, limited to an earlier version. A test in `node` runs the real one.
 //!
 //! `invariants/nothing_before_its_version.rs` and `old_programs_stop.rs` check the log and the nodes.
 
@@ -32,23 +32,23 @@ const REPLACED_WITHIN: Duration = Duration::from_millis(300);
 /// A healed cluster has its newest version within this time, beside an election. Nodes report once a second
 /// which versions they know.
 const RAISED_WITHIN: Duration = Duration::from_secs(15);
-/// The pause between two looks at the version.
+/// The pause between two polls of the version.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The programs of the nodes, and the operators that replace them.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct VersionsLoad {
-    /// This many nodes begin with the old program, counted from the last one.
+    /// This many nodes begin with the old binary, counted from the last one.
     pub old: u64,
-    /// The newest version that the old program knows.
+    /// The newest version that the old binary knows.
     #[serde(default = "first")]
     pub old_version: u32,
     pub operators: u64,
     /// The longest pause between two changes of an operator.
     #[serde(with = "humantime_serde")]
     pub think_max: Duration,
-    /// The cluster raises its version by itself when all nodes have run the new program for this long. `None`
+    /// The cluster raises its version by itself when all nodes have run the new binary for this long. `None`
     /// for a day, which is longer than any run.
     #[serde(with = "humantime_serde")]
     pub due_after: Option<Duration>,
@@ -66,7 +66,7 @@ impl Default for VersionsLoad {
 }
 
 impl VersionsLoad {
-    /// One run in fifteen has old programs.
+    /// One run in fifteen has old binaries.
     pub(crate) fn draw(seed: u64, nodes: u64) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
         if rng.random_ratio(1, 15) { Self::draw_some(&mut rng, nodes) } else { Self::default() }
@@ -132,14 +132,14 @@ fn has_old_program(world: &World, node: Place) -> bool {
     world.machines.machine(node).setup().endpoint.newest < NEWEST
 }
 
-/// Stops a node, and starts it again with another program.
+/// Stops a node, and starts it again with another binary.
 pub(crate) fn install(world: &World, node: Place, newest: u32, loss: Loss) {
     world.machines.strike(node, loss);
     world.machines.machine(node).set_up(|setup| setup.endpoint.newest = newest);
     world.boot_later(node, REPLACED_WITHIN);
 }
 
-/// Gives a node the wish of its operator about the next version. An old program has no such call.
+/// Gives a node the choice of its operator about the next version. An old binary has no such call.
 pub(crate) async fn wish(world: &World, node: Place, wish: UpgradeChoice) {
     if !has_old_program(world, node) {
         // If its disk has failed, the node stops by itself.

@@ -1,4 +1,4 @@
-//! Draws manifests with images, volumes, pins and fixed ports. `guardian/program.rs` has their programs, and
+//! Generates manifests with images, volumes, pins and fixed ports. `guardian/program.rs` has their programs, and
 //! `guardian/images.rs` their images.
 
 use rand::{RngExt, rngs::SmallRng, seq::IndexedRandom};

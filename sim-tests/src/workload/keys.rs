@@ -12,7 +12,7 @@ use rand::RngExt;
 use super::{Client, PATIENCE, Sending, request};
 use crate::history::{Call, Outcome};
 
-/// A call that was answered under a key.
+/// A call that got a response under a key.
 #[derive(Debug, Clone)]
 pub(super) struct Answered {
     /// The log time before the call.
@@ -44,7 +44,7 @@ impl Told {
 }
 
 impl Client {
-    /// Keeps an answered call for later repeats.
+    /// Keeps a completed call for later repeats.
     pub(super) fn keep(&self, at: Timestamp, name: &str, call: &Call, sending: &Sending, answer: Told) {
         let Some(idempotency_key) = sending.idempotency_key.clone() else { return };
         let (name, call) = (name.to_owned(), call.clone());
@@ -72,7 +72,7 @@ impl Client {
     }
 
     /// Writes another value under a used key. The cluster must refuse it, so it has no effect even if the
-    /// answer is lost.
+    /// response is lost.
     pub(super) async fn reuse_some(&mut self) {
         let Some(first) = self.some_answered().filter(|it| matches!(it.call, Call::Put { .. })) else {
             return;

@@ -17,7 +17,7 @@ pub(crate) const EPOCH_NS: u64 = 1_795_132_800_000_000_000;
 pub(crate) const RIGHT: u32 = 1_000;
 
 /// The clocks of one machine. The wall clock may be wrong. The monotonic clock may run too fast or too slow,
-/// or stand still.
+/// or hang.
 pub(crate) struct MachineClock {
     start: Instant,
     inner: Mutex<Inner>,
@@ -61,7 +61,7 @@ impl MachineClock {
         self.lock().behind = behind;
     }
 
-    /// Sets the rate of the monotonic clock, in thousandths. At 0 it stands still.
+    /// Sets the rate of the monotonic clock, in thousandths. At 0 it does not advance.
     pub(super) fn set_rate(&self, rate: u32) {
         let inner = &mut *self.lock();
         (inner.read, inner.since, inner.rate) = (inner.monotonic(), Instant::now(), rate);

@@ -16,7 +16,7 @@ impl Machines {
     }
 
     /// Sets the rate of a node's monotonic clock, in thousandths. Timers run at the true rate. Only readings
-    /// of the clock change, which decide about leases and silence.
+    /// of the clock change, which decide about leases and heartbeat timeouts.
     pub(crate) fn set_clock_rate(&self, node: Place, rate: u32) {
         self.machine(node).clock.set_rate(rate);
         self.oracle.observe(&Observation::ClockRate { node, rate });

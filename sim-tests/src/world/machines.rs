@@ -151,7 +151,7 @@ impl Machines {
         self.end_units(node);
     }
 
-    /// The servers that are no part of the world any more.
+    /// The servers that are not part of the world any more.
     pub(crate) fn gone(&self) -> Vec<Place> {
         let gone = self.gone.lock().expect("nothing panics while holding it").clone();
         gone.into_iter().filter(|node| !self.is_worker(*node)).collect()

@@ -226,7 +226,7 @@ impl NodeParts {
             kill: self.ground.timing.kill,
             cell_silent_after: liveness::cell_silent_after(&self.ground.timing),
             authorities: Arc::clone(&authorities) as _,
-            // These are the values for clusters of one founder, and of several.
+            // These are the values for clusters of one bootstrap node, and of several.
             plain_http: if self.ground.nodes == 1 { PlainHttp::Loopback } else { PlainHttp::Anywhere },
             backup_first: None,
             state_bytes_max: self.ground.budget.bytes_of(self.node),
@@ -261,13 +261,13 @@ impl NodeParts {
         }
     }
 
-    /// The founders of the cluster, if this node is one of them.
+    /// The bootstrap nodes of the cluster, if this node is one of them.
     fn founders(&self) -> RangeInclusive<Place> {
         let last = if self.node <= self.ground.nodes { self.ground.nodes } else { 0 };
         1..=last
     }
 
-    /// The other founders, as the configuration of this node names them. A node that founds a cluster alone,
+    /// The other bootstrap nodes, as the configuration of this node names them. A node that bootstraps a cluster alone,
     /// or joins one, needs no such configuration.
     fn configured_peers(&self) -> Vec<KnownPeer> {
         let others = self.founders().filter(|place| *place != self.node);

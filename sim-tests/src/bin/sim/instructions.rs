@@ -27,7 +27,7 @@ const LAST: [(Work, u64); 4] = [
     (Work::SmallRequests, 353_000),
     (Work::LargeRequest, 409_000),
 ];
-/// The check fails if one of these numbers has grown by more than this. Other compilers and processors may
+/// The check fails if one of these numbers has grown by more than this. Other compilers and CPUs may
 /// change them a little.
 const GROWTH_MAX_PERCENT: u64 = 10;
 const THIS_FILE: &str = "sim-tests/src/bin/sim/instructions.rs";

@@ -1,4 +1,4 @@
-//! The program `sim`. `README.md` explains its output.
+//! The binary `sim`. `README.md` explains its output.
 
 mod corpus;
 mod determinism;

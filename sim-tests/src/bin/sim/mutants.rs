@@ -25,10 +25,10 @@ pub(crate) struct Args {
     /// Only the bugs of these areas, separated by commas
     #[arg(long, value_delimiter = ',')]
     area: Vec<Area>,
-    /// Only the bugs drawn for this date, such as 2026-11-20
+    /// Only the bugs chosen for this date, such as 2026-11-20
     #[arg(long, value_name = "DATE", conflicts_with_all = ["only", "area"])]
     of_the_day: Option<String>,
-    /// The number of bugs drawn for a date
+    /// The number of bugs chosen for a date
     #[arg(long, default_value_t = 5)]
     pick: usize,
     /// The first seed

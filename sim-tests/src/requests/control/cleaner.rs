@@ -8,7 +8,7 @@ use http::{Method, Request};
 
 use crate::world::World;
 
-/// The pause between two looks.
+/// The pause between two polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The cleaner waits this long for a response.
 const PATIENCE: Duration = Duration::from_secs(3);
