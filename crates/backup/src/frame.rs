@@ -21,7 +21,7 @@ pub(crate) const LAST: u8 = 2;
 pub(crate) const KEYS: u8 = 3;
 /// The most content of a frame, with its kind.
 pub(crate) const CONTENT_BYTES_MAX: usize = 1 << 20;
-/// The fastest of zstd's ordinary levels, because a backup shares its processor with the cluster.
+/// The fastest of zstd's ordinary levels, because a backup shares its CPU with the cluster.
 const LEVEL: i32 = 1;
 
 pub(crate) struct FrameWriter<W> {

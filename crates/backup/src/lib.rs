@@ -19,7 +19,7 @@
 //! before, and the first one that of the two lines.
 //!
 //! The last frame has the number of rows and their hash, so readers detect an interrupted transfer. The rows
-//! have their stored form, so every later version of the program can read them.
+//! have their stored form, so every later version of the binary can read them.
 
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
@@ -60,7 +60,7 @@ pub struct Header {
     pub time: String,
     /// The cluster version.
     pub version: u32,
-    /// The version of the program that wrote the backup, such as `0.2.0`.
+    /// The version of the binary that wrote the backup, such as `0.2.0`.
     pub program: String,
     /// The node that wrote the backup.
     pub node: u64,
@@ -93,7 +93,7 @@ pub enum BackupError {
     Damaged { reason: String },
     #[error("its cluster had version {found}; this binary knows versions up to {known}: use a newer one")]
     NewerVersion { found: u32, known: u32 },
-    /// The rows are intact, but are no state that this binary can load.
+    /// The rows are intact, but are not a state that this binary can load.
     #[error("its rows are not a valid state: {reason}")]
     Invalid { reason: String },
     #[error("cannot read it: {0}")]
