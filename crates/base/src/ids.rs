@@ -1,6 +1,6 @@
 //! One newtype per identifier, so that two of them cannot be swapped.
 //!
-//! The proposer of a command draws the ids that it needs. Nothing in this crate draws one.
+//! The proposer of a command generates the ids that it needs. Nothing in this crate generates one.
 
 use std::{borrow::Borrow, fmt, ops::RangeInclusive, str::FromStr};
 
@@ -12,11 +12,11 @@ use smol_str::SmolStr;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct NodeId(pub u64);
 
-/// Identifies one cluster for ever; drawn once, by the voter with the lowest id.
+/// Identifies one cluster for ever; generated once, by the voter with the lowest id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClusterId(pub u128);
 
-/// Identifies one data directory for ever; drawn when the directory is first opened.
+/// Identifies one data directory for ever; generated when the directory is first opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct DiskId(pub u128);
 
@@ -78,7 +78,7 @@ pub struct TryId {
 #[serde(try_from = "SmolStr", into = "SmolStr")]
 pub struct VariableName(SmolStr);
 
-/// A text that is not an id of the expected kind.
+/// A string that is not an id of the expected kind.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not {expected}")]
 pub struct InvalidId {

@@ -13,6 +13,7 @@ pub struct Isolation {
     pub unlimited: Vec<Unlimited>,
 }
 
+/// A resource that a cell cannot limit, and the reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unlimited {
     pub limit: Limit,
@@ -20,7 +21,7 @@ pub struct Unlimited {
     pub reason: Arc<str>,
 }
 
-/// New variants go at the end.
+/// A resource that a cell can limit. New variants go at the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Limit {
     Memory,
