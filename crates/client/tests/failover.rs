@@ -1,4 +1,4 @@
-//! The client when a node refuses connections, hangs up, answers 503 or does not respond.
+//! The client when a node refuses connections, hangs up, responds with 503 or does not respond.
 //!
 //! Each node is a socket with a script: one entry per connection, answered with `Connection: close`.
 
@@ -20,7 +20,7 @@ use tokio::{
 /// The reaction of a scripted node to one call.
 #[derive(Clone, Copy)]
 enum Step {
-    /// Answers with this status, extra header lines and body.
+    /// Responds with this status, extra header lines and body.
     Answer(&'static str, &'static str, &'static str),
     /// Responds with 202 and this body, after more than one attempt of an [`impatient`] client.
     Late(&'static str),
@@ -58,7 +58,7 @@ impl Node {
                     Step::Silence => kept_open.push(stream),
                 }
             }
-            // After its script, the node is gone. The silent connections stay open.
+            // After its script, the node is gone. The idle connections stay open.
             drop(listener);
             if !kept_open.is_empty() {
                 std::future::pending::<()>().await;

@@ -150,7 +150,7 @@ async fn a_break_of_output_is_reported_once_after_its_lines() {
     assert_eq!(lines.next().await.unwrap(), None, "the break is reported once");
 }
 
-/// A stream without line ends, of this many MiB.
+/// A stream without line endings, of this many MiB.
 fn endless(mebibytes: usize) -> &'static [&'static str] {
     let mebibyte: &'static str = Box::leak("x".repeat(1 << 20).into_boxed_str());
     Box::leak(vec![mebibyte; mebibytes].into_boxed_slice())

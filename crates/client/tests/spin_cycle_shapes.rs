@@ -1,11 +1,11 @@
-//! The wire types read and write the recorded answers of Spin Cycle 2.1.1. No byte may change.
+//! The wire types read and write the recorded responses of Spin Cycle 2.1.1. No byte may change.
 
 use capstan_client::spin_cycle::{
     CreateRequest, FrameworkError, HandlerError, JobLogEntry, Request, RequestListEntry, RunningStatus, State,
 };
 use serde::{Serialize, de::DeserializeOwned};
 
-/// Reads one recorded answer as `T` and asserts that writing it gives the recorded bytes again.
+/// Reads one recorded response as `T` and asserts that writing it gives the recorded bytes again.
 macro_rules! unchanged {
     ($t:ty, $name:literal) => {
         read_and_compare::<$t>($name, include_str!(concat!("spin_cycle/", $name, ".json")))

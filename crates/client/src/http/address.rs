@@ -13,7 +13,7 @@ pub enum AddressError {
     /// The list of addresses is empty.
     #[error("no address given: name at least one node as host:port")]
     None,
-    /// One of the given texts is not an address.
+    /// One of the given strings is not an address.
     #[error("\"{address}\" is not an address: {reason}; an address is host:port or https://host:port")]
     Malformed {
         /// The text.
@@ -36,6 +36,7 @@ pub(super) struct AddressBook {
     preferred: AtomicUsize,
 }
 
+/// An entry of the address book.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Node<'a> {
     /// The index in the address book.

@@ -1,4 +1,4 @@
-//! Calls about authentication, tokens and the audit.
+//! Calls about authentication, tokens and the audit log.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use crate::cluster::{
 /// The time that a server may need to redeem a code at its provider, and to read UserInfo.
 const PROVIDER_TIME: Duration = Duration::from_secs(15);
 
-/// Selects records of the audit.
+/// Selects records of the audit log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AuditQuery {
     /// Only changes by this user.
@@ -132,7 +132,7 @@ impl Client {
         self.call(&call.with_json(&body)).await?.json()
     }
 
-    /// Lists one page of the audit, newest record first.
+    /// Lists one page of the audit log, newest record first.
     pub async fn audit(&self, query: &AuditQuery) -> Result<AuditPage, CallError> {
         let AuditQuery { caller, operation, after, limit } = query;
         let texts = [("caller", caller.clone()), ("operation", operation.clone())];

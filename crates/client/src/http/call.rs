@@ -61,6 +61,7 @@ pub(super) struct HttpResponse {
     pub(super) address: String,
 }
 
+/// The result of an API call after all its attempts.
 pub(super) struct Outcome {
     pub(super) result: Result<HttpResponse, CallError>,
     /// Whether an earlier attempt may already have taken effect.

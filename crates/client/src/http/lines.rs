@@ -9,6 +9,7 @@ use super::{error::CallError, opened::OpenResponse};
 /// The longest line of an output in bytes. Nodes send much shorter ones.
 pub(super) const OUTPUT_LINE_BYTES_MAX: usize = 1024 * 1024;
 
+/// Splits a streaming response into lines of bounded length.
 #[derive(Debug)]
 pub(super) struct Lines {
     opened: OpenResponse,

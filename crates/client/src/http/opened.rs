@@ -15,7 +15,7 @@ use super::{
     error::{CallError, Tried},
 };
 
-/// A stream that is silent for longer counts as broken, because a machine that fails sends no end. Nodes send
+/// A stream that is idle for longer counts as broken, because a machine that fails sends no end. Nodes send
 /// pieces or heartbeats every few seconds.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
 
@@ -33,7 +33,7 @@ impl OpenResponse {
     /// Waits for the next piece of the response; `None` at its end.
     ///
     /// # Errors
-    /// The connection broke, or the node is silent.
+    /// The connection broke, or the node is unresponsive.
     pub(super) async fn piece(&mut self) -> Result<Option<Bytes>, CallError> {
         match tokio::time::timeout(SILENCE_MAX, self.response.chunk()).await {
             Ok(Ok(piece)) => Ok(piece),

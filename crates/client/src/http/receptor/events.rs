@@ -76,7 +76,7 @@ impl EventStream {
                         });
                     }
                 }
-                // The stream ended, broke, or was silent for too long.
+                // The stream ended, broke, or was idle for too long.
                 Ok(Ok(None) | Err(_)) | Err(_) => self.connection = None,
             }
         }
@@ -89,7 +89,7 @@ impl EventStream {
 
     async fn connect(&mut self) -> Result<(), CallError> {
         let mut call = HttpRequest::read("/v1/events".to_owned(), ReadOptions::default());
-        // Ids have only digits and a hyphen, so a text that is not legal in a header is not an id.
+        // Ids have only digits and a hyphen, so a string that is not legal in a header is not an id.
         if let Ok(id) = HeaderValue::try_from(self.frames.last_id())
             && !id.is_empty()
         {

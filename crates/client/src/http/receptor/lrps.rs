@@ -10,11 +10,11 @@ use super::super::{
 };
 use crate::receptor::{ActualLrp, DesiredLrp, DesiredLrpCreate, DesiredLrpUpdate};
 
-/// Lists members of the manifest that the cells do not enforce.
+/// Lists fields of the manifest that the cells do not enforce.
 const NOT_ENFORCED: HeaderName = HeaderName::from_static("x-capstan-not-enforced");
 
 impl Client {
-    /// Creates an LRP. Returns the names of members that are stored, but not enforced. If the guid is taken,
+    /// Creates an LRP. Returns the names of fields that are stored, but not enforced. If the guid is taken,
     /// the status is 409.
     pub async fn desire_lrp(&self, create: &DesiredLrpCreate) -> Result<Vec<String>, CallError> {
         let call = self.keyed(Method::POST, "/v1/desired_lrps".to_owned()).with_json(create);
@@ -31,7 +31,7 @@ impl Client {
         self.read_json(desired(guid)?, Vec::new(), ReadOptions::default()).await
     }
 
-    /// Changes the members that the update has.
+    /// Changes the fields that the update has.
     pub async fn update_lrp(&self, guid: &str, update: &DesiredLrpUpdate) -> Result<(), CallError> {
         let call = self.keyed(Method::PUT, desired(guid)?).with_json(update);
         self.call(&call).await.map(drop)
@@ -102,7 +102,7 @@ impl Client {
     }
 }
 
-/// The members of a manifest that the cells do not enforce.
+/// The fields of a manifest that the cells do not enforce.
 pub(in crate::http) fn not_enforced(response: &HttpResponse) -> Vec<String> {
     let names = response.header(&NOT_ENFORCED).unwrap_or_default();
     names.split(", ").filter(|name| !name.is_empty()).map(str::to_owned).collect()
