@@ -34,7 +34,7 @@ pub struct Edns {
 }
 
 pub enum InvalidQuery {
-    /// The message is no query. An answer to it could begin an endless exchange with another server.
+    /// The message is not a query. An answer to it could begin an endless exchange with another server.
     Ignored,
     /// The message gets this answer: a header with the reason, and an OPT record if it has one.
     Refused(Vec<u8>),
@@ -117,7 +117,7 @@ fn record_heads(message: &[u8], mut at: usize, count: usize) -> Option<Vec<Recor
 /// The answer to a query that cannot be read: its own header with the reason, and no question.
 fn refusal(header: &[u8; HEADER], code: ResponseCode, edns: Option<Edns>) -> Vec<u8> {
     let [id_high, id_low, flags, ..] = *header;
-    // An answer has the operation of its query, and its wish for recursion.
+    // An answer has the operation of its query, and its recursion-desired flag.
     let mut refusal =
         vec![id_high, id_low, 0x80 | (flags & 0x79), code.low(), 0, 0, 0, 0, 0, 0, 0, edns.is_some().into()];
     if let Some(edns) = edns {

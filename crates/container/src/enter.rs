@@ -45,6 +45,7 @@ const SOCKET: &str = "enter.sock";
 const SOCKET_WAIT: Duration = Duration::from_secs(30);
 const SOCKET_POLL: Duration = Duration::from_millis(5);
 
+/// A request to the launcher of a running container.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Call {
     /// The three streams follow. After [`Reply::Started`], each byte is a signal for the program.
@@ -58,6 +59,7 @@ pub(crate) enum Call {
     Network,
 }
 
+/// The launcher's response to a [`Call`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Reply {
     /// The first message: the container runs.

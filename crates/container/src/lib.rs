@@ -1,6 +1,6 @@
 //! Runs OCI images without a daemon and without root. Knows neither the replicated state nor Raft.
 //!
-//! A node describes its wish as a [`request`], and lets the guardian run the request's `invocation()` as the
+//! A node describes what it needs as a [`request`], and lets the guardian run the request's `invocation()` as the
 //! work user. [`run_process`] is the other end.
 //!
 //! | process | request | does |

@@ -76,7 +76,7 @@ pub enum ChunkResponse {
     Unavailable(String),
 }
 
-/// `capstan __image`.
+/// The request to `capstan __image`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ImageRequest {
     /// Prints the digest of a tag.
@@ -232,16 +232,17 @@ pub struct Port {
     pub udp: bool,
 }
 
+/// A container's membership in a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Membership {
     /// Holds a [`NetworkFile`] in JSON. The node replaces it by rename. A missing file is an empty network.
     pub file: PathBuf,
     /// Names that lead to the container itself.
     pub names: Vec<String>,
-    /// Where other members connect. Tasks and jobs have no door.
+    /// Where other members connect. Tasks and jobs have no tunnel port.
     #[serde(rename = "door")]
     pub tunnel_port: Option<TunnelPort>,
-    /// Without one, the container reaches other members only through their doors.
+    /// Without one, the container reaches other members only through their tunnel ports.
     #[serde(default)]
     pub address: Option<Ipv4Addr>,
     /// The files of its further networks.
@@ -258,7 +259,7 @@ impl Membership {
     }
 }
 
-/// A host port that leads into a container, for callers with the ticket.
+/// A host port that leads into a container, for callers with the token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TunnelPort {
     pub address: IpAddr,
@@ -271,7 +272,7 @@ pub struct TunnelPort {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NetworkFile {
     V1 {
-        /// The doors of the healthy instances, by the names of their LRPs. A name may have none.
+        /// The tunnel ports of the healthy instances, by the names of their LRPs. A name may have none.
         names: BTreeMap<String, Vec<TunnelPort>>,
         #[serde(default)]
         instances: Vec<Instance>,

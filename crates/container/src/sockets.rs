@@ -35,6 +35,7 @@ const FIRST: RawFd = 3;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The listening sockets that a program gets through socket activation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sockets {
     /// By name. `[::]` stands for IPv4 too.

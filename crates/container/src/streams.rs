@@ -1,7 +1,7 @@
 //! The standard streams of a program in a container.
 //!
 //! A container gets only pipes. crun gives the streams to the container's user, and would do so with
-//! `/dev/null` or a file of the machine too. So threads copy the streams that are no pipes.
+//! `/dev/null` or a file of the machine too. So threads copy the streams that are not pipes.
 
 use std::{
     fs::File,
@@ -24,7 +24,7 @@ const BUFFER_BYTES: usize = 16 * 1024;
 /// The largest pipe. Output beyond this after the end of a program comes from a daemon.
 const REST_BYTES: usize = 1024 * 1024;
 
-/// Dropping it waits until all output so far is copied.
+/// Copies the output of a process. Dropping it waits until all output so far is copied.
 pub(crate) struct OutputCopiers {
     /// Nothing is written: it closes when the program has ended.
     running: Option<PipeWriter>,

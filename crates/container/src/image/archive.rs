@@ -15,6 +15,7 @@ use tar::{EntryType, GnuExtSparseHeader, GnuSparseHeader, Header};
 const HEADERS_BYTES_MAX: u64 = 1 << 20;
 const BLOCK_BYTES: u64 = 512;
 
+/// An entry of the tar archive of a layer.
 pub(crate) struct Entry {
     pub(crate) header: Header,
     /// The keys and values of pax, which override the header.
@@ -22,7 +23,7 @@ pub(crate) struct Entry {
     pub(crate) header_bytes: u64,
     /// With the holes of a sparse file.
     pub(crate) size: u64,
-    /// The offset and the length of each part that is no hole, in turns.
+    /// The offset and the length of each part that is not a hole, in turns.
     extents: Vec<u64>,
 }
 

@@ -26,6 +26,7 @@ use crate::request::Store;
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const REPORT_EVERY: Duration = Duration::from_secs(5);
 
+/// An image pull in progress.
 pub(super) struct Pull<'a> {
     store: &'a Store,
     image: Image,

@@ -52,7 +52,7 @@ pub(super) fn open(
     open(path, false, hand_over)
 }
 
-/// Warns if `user` cannot use the mount `staged` of `path`. It is no error, because the program may only read it.
+/// Warns if `user` cannot use the mount `staged` of `path`. It is not an error, because the program may only read it.
 pub(super) fn warn(staged: &Path, path: &Path, user: (u32, u32), read_only: bool) {
     if TIME_ZONE_PATHS.iter().any(|zone| path.starts_with(zone)) {
         return;

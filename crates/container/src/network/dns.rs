@@ -37,6 +37,7 @@ const TTL_SECS: u32 = 5;
 /// So many fit into the 512 bytes that every client takes.
 const ANSWERS: usize = 24;
 
+/// The DNS resolver of a container.
 pub(super) struct Resolver {
     router: Option<Arc<Router>>,
     /// `.NETWORK` for each network. With `like_docker`, a name may end with one.
@@ -100,7 +101,7 @@ impl Resolver {
         }
     }
 
-    /// `None` if the bytes are no query.
+    /// `None` if the bytes are not a query.
     async fn respond(&self, bytes: &[u8], is_tcp: bool) -> Option<Vec<u8>> {
         let query = match dns_query::read(bytes) {
             Ok(query) => query,

@@ -34,7 +34,7 @@ pub(super) const TUN: &str = "peers";
 pub(super) struct Sockets {
     pub(super) dns_udp: UdpSocket,
     pub(super) dns_tcp: TcpListener,
-    /// Gets the connections to members that have only a door.
+    /// Gets the connections to members that have only a tunnel port.
     pub(super) calls: TcpListener,
 }
 

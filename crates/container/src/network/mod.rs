@@ -119,8 +119,8 @@ pub(crate) struct Network {
 impl Network {
     /// Connects a created container.
     ///
-    /// Published ports, the door and calls to doors may each have that many `connections`. With one bound for all,
-    /// incoming calls could block the outgoing calls that they wait for.
+    /// Published ports, the tunnel port and calls to tunnel ports may each have that many `connections`. With one
+    /// bound for all, incoming calls could block the outgoing calls that they wait for.
     pub(crate) fn start(
         launch: &Launch,
         container: Pid,

@@ -11,6 +11,7 @@ use std::{
 use super::AddressRange;
 use crate::request::{Instance, NetworkFile, TunnelPort};
 
+/// Maps the host names of a container's networks to addresses, and addresses to instances.
 pub(super) struct Names {
     range: AddressRange,
     own: Ipv4Addr,
@@ -61,7 +62,7 @@ impl Names {
             for (name, tunnel_ports) in names {
                 self.tunnel_ports.entry(name.to_ascii_lowercase()).or_default().extend(tunnel_ports);
             }
-            // A container without an address of its own calls only doors.
+            // A container without an address of its own calls only tunnel ports.
             for instance in instances.into_iter().filter(|_| self.own != self.range.common()) {
                 let known = self.instances.entry(instance.address);
                 known.and_modify(|known| known.names.extend_from_slice(&instance.names)).or_insert(instance);
@@ -200,7 +201,7 @@ impl Names {
         self.instances.keys().chain(self.given.keys()).copied()
     }
 
-    /// The doors behind an address, each time with another one first. `None` if no name has the address.
+    /// The tunnel ports behind an address, each time with another one first. `None` if no name has the address.
     pub(super) fn listeners_at(&mut self, address: Ipv4Addr) -> Option<Vec<TunnelPort>> {
         let mut tunnel_ports =
             self.tunnel_ports.get(&self.given.get(&address)?.name).cloned().unwrap_or_default();

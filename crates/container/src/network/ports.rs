@@ -25,7 +25,7 @@ use crate::{
 pub(super) enum PortTarget {
     Tcp(u16),
     Udp(u16),
-    /// For callers with this ticket.
+    /// For callers with this token.
     Tunnel([u8; 16]),
 }
 
@@ -92,7 +92,7 @@ fn open(address: SocketAddr, transport: Transport) -> io::Result<OwnedFd> {
     Ok(socket)
 }
 
-/// Serves the sockets of [`listen`] in the background. Published ports and the door may each have that many
+/// Serves the sockets of [`listen`] in the background. Published ports and the tunnel port may each have that many
 /// `connections`.
 pub(super) fn serve(
     launch: &Launch,

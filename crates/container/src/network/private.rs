@@ -1,7 +1,7 @@
 //! A network that one process creates for the containers below it (ADR 55).
 //!
-//! It works as a network of LRPs does. But its file never changes, and its doors are on loopback, with tickets that
-//! only this file has.
+//! It works as a network of LRPs does. But its file never changes, and its tunnel ports are on loopback, with tokens
+//! that only this file has.
 
 use std::{
     fs, io,
@@ -30,7 +30,7 @@ use crate::{
     request::{Forward, Instance, Launch, Membership, NetworkFile, TunnelPort},
 };
 
-/// Holds the ports of its doors, so that no other process takes one before its container listens.
+/// Holds the ports of its tunnel ports, so that no other process takes one before its container listens.
 pub struct PrivateNetwork {
     _ports: Vec<TcpSocket>,
 }
@@ -116,7 +116,7 @@ fn reserve_tunnel_port() -> io::Result<(TcpSocket, TunnelPort)> {
 }
 
 impl Launch {
-    /// Connects to a port of the container, through its door.
+    /// Connects to a port of the container, through its tunnel port.
     pub async fn connect(&self, port: u16) -> Option<TcpStream> {
         tunnel_port::knock(self.network.as_ref()?.tunnel_port?, port).await
     }

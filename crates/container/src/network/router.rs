@@ -33,9 +33,9 @@ use super::{
 };
 use crate::{failure::report, request::Membership};
 
-/// The time between two looks at the files. A user may have too few instances of inotify for all containers.
+/// The time between two polls of the files. A user may have too few instances of inotify for all containers.
 const TICK: Duration = Duration::from_millis(100);
-/// How long a packet waits for a tunnel. It suffices to give up on one door, and to try another.
+/// How long a packet waits for a tunnel. It suffices to give up on one tunnel port, and to try another.
 const TUNNEL_WAIT: Duration = Duration::from_secs(5);
 /// Further packets that would have to wait are dropped.
 const WAITING_BYTES: usize = 1 << 20;

@@ -29,7 +29,7 @@ pub(crate) const SYSCTLS: [(&str, &str); 6] = [
 /// Resets take no bridge, because the caller's launcher may offer a refused call to another instance.
 const RESET_MARK: u32 = 2;
 
-/// The part that follows the members of the networks.
+/// The routes and nft rules that change with the members of the networks.
 #[derive(Default)]
 pub(super) struct Rules {
     /// The other addresses of the cell's range lead to the tunnels.
@@ -38,6 +38,7 @@ pub(super) struct Rules {
     pub(super) relayed: BTreeSet<Ipv4Addr>,
 }
 
+/// The route to another container: a tunnel or a bridge.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Path {
     Tunnel,

@@ -1,7 +1,7 @@
 //! The host port at which the members of its networks reach a container.
 //!
-//! The caller's launcher connects to a door, and sends the 16 bytes of its ticket and a port in two bytes,
-//! big-endian. The door connects to that port and sends [`CONNECTED`], or it resets the connection. Launchers
+//! The caller's launcher connects to a tunnel port, and sends the 16 bytes of its token and a port in two bytes,
+//! big-endian. The tunnel port connects to that port and sends [`CONNECTED`], or it resets the connection. Launchers
 //! of different releases call each other, so this protocol never changes.
 //!
 //! Members with addresses ask only for a [tunnel](super::tunnel). Those that started before cluster version 5 have none.
@@ -19,13 +19,13 @@ use super::router::Router;
 use crate::request::TunnelPort;
 
 const CONNECTED: u8 = 1;
-/// The longest wait for the other side. A caller then tries the next door.
+/// The longest wait for the other side. A caller then tries the next tunnel port.
 pub(super) const GREETING_WAIT: Duration = Duration::from_secs(3);
 /// How long a caller waits for a server that is starting. Its `connect` has already succeeded.
 const CALL_WAIT: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// The port that a caller asks for, if it has the ticket.
+/// The port that a caller asks for, if it has the token.
 pub(super) async fn read_port(caller: &mut TcpStream, token: [u8; 16]) -> Option<u16> {
     let greeting = async { Some((caller.read_u128().await.ok()?, caller.read_u16().await.ok()?)) };
     let (shown, port) = timeout(GREETING_WAIT, greeting).await.ok()??;

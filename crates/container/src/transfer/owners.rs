@@ -12,7 +12,7 @@ use nix::unistd::geteuid;
 
 use crate::userns::{IDS, enter_image_namespace, range_start};
 
-/// How this process sees them. Each pair is for users and for groups.
+/// The user and group ids of work and of the root of containers, as this process sees them.
 #[derive(Debug, Clone, Copy)]
 pub struct Owners {
     pub work: [u32; 2],

@@ -185,7 +185,7 @@ impl Packer<'_> {
     }
 }
 
-/// The offset and the length of each part that is no hole. The last one reaches the end, and may be empty.
+/// The offset and the length of each part that is not a hole. The last one reaches the end, and may be empty.
 fn extents(file: &File, size: u64) -> io::Result<Vec<(u64, u64)>> {
     let next = |what| match seek(file, what) {
         Err(Errno::NXIO) => Ok(size),

@@ -56,7 +56,7 @@ fn a_tag_is_read_each_time_and_its_last_digest_serves_while_the_registry_fails()
     assert_eq!(pulled.digest, second);
     assert!(progress.starts_with("using the last digest") && progress.contains("503"), "{progress}");
 
-    // A tag that was deleted is no failure of the registry.
+    // A tag that was deleted is not a failure of the registry.
     (0..2).for_each(|_| proxy.spoil("/manifests/", Fault::Status("404 Not Found")));
     cell.assert_refused(&image, "404");
 }

@@ -59,7 +59,7 @@ fn launch(cell: &Cell, instance: &Instance, networks: &[&str]) -> Launch {
     launch
 }
 
-/// An instance without a host name has only a door.
+/// An instance without a host name has only a tunnel port.
 fn publish(cell: &Cell, network: &str, members: &[&Instance]) {
     let mut names = BTreeMap::<_, Vec<_>>::new();
     for member in members {

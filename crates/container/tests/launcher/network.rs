@@ -149,7 +149,7 @@ fn members_without_addresses_call_each_other_by_name_and_strangers_are_refused()
     let over_tcp = r"printf '\0\26\0\1\1\0\0\1\0\0\0\0\0\0\4db_1\0\0\1\0\1' | nc 127.0.0.11 53 | tail -c4 | od -An -tu1 | xargs";
     assert_eq!(cell.run("web", over_tcp), "172 17 1 1\n");
 
-    // The call waits for an instance, and passes over doors that are gone or have another ticket.
+    // The call waits for an instance, and passes over tunnel ports that are gone or have another token.
     let _db = cell.start(&member("db_1", tunnel_port(9002, 2)));
     let mut caller = cell.spawn(cell.enter("web", "wget -qO- http://db_1/cgi-bin/who").invocation());
     until("the call", || cell.run("web", "netstat -tn").contains("172.17.1.1:80").then_some(()));
