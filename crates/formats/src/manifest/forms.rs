@@ -100,7 +100,7 @@ fn search(tree: &Tree, path: &str, message: &str, found: &mut Vec<(String, Posit
     }
 }
 
-/// Whether a text has this path as a whole, and not as a part of a longer one.
+/// Whether a string has this path as a whole, and not as a part of a longer one.
 fn has_name(text: &str, path: &str) -> bool {
     let is_part = |c: char| c.is_alphanumeric() || matches!(c, '_' | '-');
     text.match_indices(path).any(|(start, _)| {

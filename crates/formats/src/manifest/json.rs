@@ -9,7 +9,7 @@ use crate::{
     yaml::{OUTSIDE, Text, Tree, Value},
 };
 
-/// Turns a part of a manifest into JSON. Members keep their order, and numbers their digits.
+/// Turns a part of a manifest into JSON. Fields keep their order, and numbers their digits.
 pub(super) fn of(tree: &Tree) -> String {
     let quoted = |text: &str| Json::from(text).to_string();
     match &tree.value {
@@ -21,7 +21,7 @@ pub(super) fn of(tree: &Tree) -> String {
             if serde_json::from_str::<Number>(literal).is_ok() {
                 return literal.to_owned();
             }
-            // Numbers that only YAML has: 0x1F, .5, and .inf, which is a text in JSON.
+            // Numbers that only YAML has: 0x1F, .5, and .inf, which is a string in JSON.
             match (whole_number(tree), &tree.value) {
                 (Some(number), _) => number.to_string(),
                 (_, Value::Number(number)) if number.is_finite() => number.to_string(),

@@ -18,10 +18,10 @@ use crate::{
     yaml::{self, CustomTag, Tree, Value},
 };
 
-/// Reads the manifest of an LRP from a text. The `modification_tag` of an LRP from the API is ignored.
+/// Reads the manifest of an LRP from a string. The `modification_tag` of an LRP from the API is ignored.
 ///
 /// # Errors
-/// The text is neither YAML nor JSON, or has other members than an LRP.
+/// The text is neither YAML nor JSON, or has other fields than an LRP.
 pub fn lrp_of_text(text: &str) -> Result<DesiredLrpCreate, ParseError> {
     let mut tree = tree_of(text)?;
     if let Value::Mapping(members) = &mut tree.value {
@@ -30,10 +30,10 @@ pub fn lrp_of_text(text: &str) -> Result<DesiredLrpCreate, ParseError> {
     forms::lrp(&tree)
 }
 
-/// Reads the manifest of an LRP with versions from a text.
+/// Reads the manifest of an LRP with versions from a string.
 ///
 /// # Errors
-/// The text is neither YAML nor JSON, or has other members than such a manifest.
+/// The text is neither YAML nor JSON, or has other fields than such a manifest.
 pub fn versioned_lrp_of_text(text: &str) -> Result<Extended<LrpManifest>, ParseError> {
     forms::versioned_lrp(&tree_of(text)?)
 }

@@ -1,6 +1,6 @@
 //! Reads the wire types from a manifest.
 //!
-//! Unlike the API, this reader refuses unknown members. Where a text belongs, it takes a number or `yes` as
+//! Unlike the API, this reader refuses unknown fields. Where a string belongs, it takes a number or `yes` as
 //! written in the file, as in request specs.
 
 use std::fmt;
@@ -21,7 +21,7 @@ use crate::{
 /// `others` are the fields that other types read.
 ///
 /// # Errors
-/// Names the first member that is unknown or has the wrong type.
+/// Names the first field that is unknown or has the wrong type.
 pub fn read<T: DeserializeOwned>(tree: &Tree, others: &[&str]) -> Result<T, ParseError> {
     T::deserialize(Node { tree, path: &Path::Whole, others })
 }
@@ -36,11 +36,11 @@ pub fn suggestion(unknown: &str, known: &[&str]) -> String {
 struct Node<'a> {
     tree: &'a Tree,
     path: &'a Path<'a>,
-    /// The members of this mapping that another type reads.
+    /// The fields of this mapping that another type reads.
     others: &'a [&'a str],
 }
 
-/// Shown as `action.run.args[1]`.
+/// The path of a field in a manifest, shown as `action.run.args[1]`.
 pub(crate) enum Path<'a> {
     Whole,
     Member(&'a Self, &'a str),
@@ -225,7 +225,7 @@ impl<'de> Deserializer<'de> for Node<'_> {
 struct Members<'a> {
     parent: Node<'a>,
     rest: std::slice::Iter<'a, (Text, Tree)>,
-    /// The member whose name was read last.
+    /// The field whose name was read last.
     value: Option<&'a (Text, Tree)>,
 }
 

@@ -152,7 +152,7 @@ impl Decode for bool {
 }
 
 impl Decode for u32 {
-    /// Reads a number that is not negative; a fraction is cut off, as in Spin Cycle.
+    /// Reads a number that is not negative; a fraction is truncated, as in Spin Cycle.
     fn decode(tree: &Tree, field: &str, reader: &mut SpecReader) -> Option<Self> {
         let count = match tree.value {
             #[expect(

@@ -19,6 +19,7 @@ use super::{
     words::invalid,
 };
 
+/// The job types against which specs are checked.
 #[derive(Debug, Clone, Default)]
 pub struct JobTypes {
     /// By name.

@@ -21,7 +21,7 @@ pub(super) fn quoted<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
     names.into_iter().map(|name| format!("'{name}'")).collect::<Vec<_>>().join(", ")
 }
 
-/// A text as messages show it: escaped, and shortened if it is long.
+/// A string as messages show it: escaped, and shortened if it is long.
 pub(crate) fn quote(text: &str) -> String {
     const CHARS_MAX: usize = 100;
     match text.char_indices().nth(CHARS_MAX) {

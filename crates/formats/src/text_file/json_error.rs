@@ -1,4 +1,4 @@
-//! Describes errors in JSON: the line, the member, and the expected value.
+//! Describes errors in JSON: the line, the field, and the expected value.
 
 use std::fmt::Write;
 
@@ -41,12 +41,12 @@ pub fn describe(text: &[u8], error: &Error) -> String {
 }
 
 enum PathSegment<'a> {
-    /// The name of the member; empty between members.
+    /// The name of the field; empty between fields.
     Member(&'a [u8]),
     Element(usize),
 }
 
-/// The path of the last member in `read`, such as `env[0].name`.
+/// The path of the last field in `read`, such as `env[0].name`.
 fn member_after(read: &[u8]) -> String {
     let mut places = Vec::new();
     let (mut string, mut at) = (&read[..0], 0);

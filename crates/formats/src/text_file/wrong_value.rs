@@ -1,4 +1,4 @@
-//! Rewords serde's errors about values. serde gives them only as texts, with the names of Rust types.
+//! Rewords serde's errors about values. serde gives them only as strings, with the names of Rust types.
 
 /// The most characters of a value or name that an error repeats.
 const SHOWN_MAX: usize = 100;
@@ -76,7 +76,7 @@ fn is_quoted(found: &str, expected: &str) -> bool {
     })
 }
 
-/// Cuts a text that is too long for an error.
+/// Cuts a string that is too long for an error.
 pub(super) fn quote(text: &str) -> String {
     match text.char_indices().nth(SHOWN_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),

@@ -10,7 +10,7 @@ use crate::text_file::{ParseError, Position};
 pub(super) const SECOND_DOCUMENT: &str =
     "a second YAML document begins here; remove it or move it into a file of its own";
 
-/// The one document of a text. All values keep their positions. Ignores empty documents around it. Fails if a
+/// The one document of a string. All values keep their positions. Ignores empty documents around it. Fails if a
 /// second document follows.
 pub(super) fn only_document(text: &str) -> Result<Cow<'_, str>, ParseError> {
     // The positions of the markers before the first content.
@@ -124,7 +124,7 @@ fn name(character: char) -> String {
 }
 
 /// The first line whose indentation has a character that only looks like a space, such as the no-break spaces
-/// of web pages. YAML treats it as text, so the field after it gets another name. Texts in quotes and blocks
+/// of web pages. YAML treats it as text, so the field after it gets another name. Strings in quotes and blocks
 /// may have such lines.
 pub(super) fn false_indent(document: &str) -> Option<ParseError> {
     let mut found = indents(document);
@@ -186,7 +186,7 @@ fn indents(document: &str) -> Vec<Indent> {
     found
 }
 
-/// Whether a character is blank on a screen, and neither a space, a tab nor a line end.
+/// Whether a character is blank on a screen, and neither a space, a tab nor a line ending.
 fn looks_like_space(character: char) -> bool {
     let is_invisible = matches!(character, '\u{200b}'..='\u{200d}' | '\u{2060}' | '\u{feff}');
     is_invisible || (character.is_whitespace() && !character.is_ascii())

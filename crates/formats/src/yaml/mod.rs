@@ -74,7 +74,7 @@ pub struct CustomTag {
     pub after: Position,
 }
 
-/// Reads the one document of a text. Fails if it is not YAML or has a duplicate key, if a second document
+/// Reads the one document of a string. Fails if it is not YAML or has a duplicate key, if a second document
 /// follows, or if a line is indented with characters that YAML treats as text.
 pub fn read(text: &str) -> Result<Document, ParseError> {
     let document = read_leniently(&layout::only_document(text)?)?;

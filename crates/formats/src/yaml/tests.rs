@@ -101,7 +101,7 @@ fn empty_documents_around_the_one_are_passed_over() {
     ] {
         assert_eq!(read(text), Ok(BTreeMap::from([("a".to_owned(), 1)])), "{text:?}");
     }
-    // A script in a file with Windows line ends gets line ends that a shell accepts.
+    // A script in a file with Windows line endings gets line endings that a shell accepts.
     let script = read("a: |\r\n  x\r\n  y\r\n");
     assert_eq!(script, Ok(BTreeMap::from([("a".to_owned(), "x\ny\n".to_owned())])));
     let text = read::<BTreeMap<String, String>>("a: |\n  x\n  ---\n  y\nb: ---x\n");

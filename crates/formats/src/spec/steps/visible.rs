@@ -15,6 +15,7 @@ const STATES: [&str; 5] = ["COMPLETE", "FAIL", "SKIPPED", "STOPPED", "PENDING"];
 /// Steps that have ended, by name.
 pub(super) type EndedSteps = BTreeMap<Arc<str>, EndedStep>;
 
+/// An earlier step, as the expressions of later steps can reference it.
 #[derive(Debug, Clone)]
 pub(super) struct EndedStep {
     /// Whether it has other outputs than its state.
