@@ -19,14 +19,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::{processes::descends_from, protocol::instance::Resources};
 
-/// The directory in which the kernel shows control groups.
+/// The directory in which the kernel shows cgroups.
 const MOUNT: &str = "/sys/fs/cgroup";
 /// The usual `cpu.shares` of version 1, for a weight of 100.
 const SHARES_USUAL: u64 = 1024;
 /// The microseconds that a thousandth of a core gets of the kernel's default period, 100 ms.
 const QUOTA_PER_MILLI: u64 = 100;
 
-/// Makes groups. The first one also makes their parent, and dropping this removes it.
+/// Creates cgroups. The first one also creates their parent, and dropping this removes it.
 #[derive(Debug)]
 pub(crate) struct Cgroups {
     name: String,
@@ -39,14 +39,14 @@ pub(crate) enum CgroupParents {
     V2(PathBuf),
     V1 {
         memory: PathBuf,
-        /// An error if this machine has no usable group for the processor.
+        /// An error if this machine has no usable group for the CPU.
         cpu: Result<PathBuf, String>,
     },
     /// The reason that no group can be made.
     None(String),
 }
 
-/// The control group of one instance. Also stored for another version of this binary (`service/state.rs`).
+/// The cgroup of one instance. Also stored for another version of this binary (`service/state.rs`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Cgroup {
     #[serde(rename = "folders")]
@@ -61,7 +61,7 @@ impl Cgroups {
         Self { name, place: OnceCell::new() }
     }
 
-    /// Continues with the parent that another program has made. A new search would remove groups that have no
+    /// Continues with the parent that another binary has made. A new search would remove groups that have no
     /// process at the moment.
     pub(crate) fn resume(name: String, place: Option<CgroupParents>) -> Self {
         Self { name, place: place.map_or_else(OnceCell::new, OnceCell::from) }
@@ -193,7 +193,7 @@ impl Cgroup {
         bytes.trim().parse().ok()
     }
 
-    /// The processor time of all processes that were in the group. `None` if the group does not count it: in
+    /// The CPU time of all processes that were in the group. `None` if the group does not count it: in
     /// version 1, only the controller `cpuacct` does.
     pub(crate) fn cpu_ms(&self) -> Option<u64> {
         let of_v2 = self.read("cpu.stat").and_then(|stat| used_micros(&stat)).map(|micros| micros / 1_000);
@@ -258,7 +258,7 @@ fn oom_kills(events: &str) -> u64 {
     events.lines().find_map(|line| line.strip_prefix("oom_kill ")?.trim().parse().ok()).unwrap_or(0)
 }
 
-/// The processor time in `cpu.stat`. In version 1 this file does not have it.
+/// The CPU time in `cpu.stat`. In version 1 this file does not have it.
 fn used_micros(stat: &str) -> Option<u64> {
     stat.lines().find_map(|line| line.strip_prefix("usage_usec ")?.trim().parse().ok())
 }

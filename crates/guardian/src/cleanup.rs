@@ -95,7 +95,7 @@ fn end_left(data: &Path, lock: &mut Lock) -> io::Result<usize> {
     Ok(killed)
 }
 
-/// Kills every process that is marked with this data directory or in a control group of its instances, except
+/// Kills every process that is marked with this data directory or in a cgroup of its instances, except
 /// the caller's own guardian. Waits until they are gone, and returns their number. Spares all of them while a
 /// service listens in the directory, because they belong to it.
 ///

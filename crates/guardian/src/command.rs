@@ -121,7 +121,7 @@ fn claim(data: &Path) -> io::Result<Lock> {
     }
 }
 
-/// Continues the work of the program that ran in this process before.
+/// Continues the work of the binary that ran in this process before.
 fn resume() -> io::Result<()> {
     close_inherited()?;
     prepare_process()?;
@@ -138,7 +138,7 @@ fn run(event_loop: EventLoop) -> io::Result<()> {
 fn prepare_process() -> io::Result<()> {
     signals::blocked().thread_block()?;
     signals::of_keeper().thread_block()?;
-    // Without this, lists of processes show "exe" or a number, because the program was executed through
+    // Without this, lists of processes show "exe" or a number, because the binary was executed through
     // `/proc`.
     prctl::set_name(c"capstan-guard")?;
     prctl::set_child_subreaper(true)?;

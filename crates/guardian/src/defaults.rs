@@ -20,7 +20,7 @@ use crate::{
     work::WorkIdentity,
 };
 
-/// The same for all processes of one guardian. Their descriptions may replace these values.
+/// The default environment and limits of a guardian's processes. Their descriptions may override these.
 #[derive(Debug)]
 pub(crate) struct ProcessDefaults {
     /// The data directory, canonical.

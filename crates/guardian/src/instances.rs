@@ -37,7 +37,7 @@ pub(crate) struct Instances {
     all: BTreeMap<InstanceId, Instance>,
     recorder: Recorder,
     cgroups: Cgroups,
-    /// For instances that have no control group.
+    /// For instances that have no cgroup.
     seen: ProcessTable,
 }
 
@@ -60,7 +60,7 @@ impl Instances {
         })
     }
 
-    /// The instances for another program. Waits until all output so far is in the files.
+    /// The instances for another binary. Waits until all output so far is in the files.
     ///
     /// # Errors
     /// The disk is too slow.

@@ -14,10 +14,10 @@ use crate::{
     protocol::{InheritedJobs, StartContext, StartSpec, key::ProcessKey},
 };
 
-/// `R` is the report of an end. It belongs to the saved state.
+/// The tries that outlive their node. `R` is the report of an end. It belongs to the saved state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeptTries<R> {
-    /// `None` before the first incarnation, and in a guardian that is no service.
+    /// `None` before the first incarnation, and in a guardian that is not a service.
     id: Option<GuardianId>,
     tries: BTreeMap<ProcessKey, KeptTry<R>>,
 }

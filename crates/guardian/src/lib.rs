@@ -25,9 +25,9 @@
 //!   with the times. A try that writes more has all its output in [files](logs).
 //!
 //! Instances of long-running processes do not depend on the lease. Daemons that they start may run until the
-//! instance ends. Control groups limit them, where the machine allows that.
+//! instance ends. Cgroups limit them, where the machine allows that.
 //!
-//! A service always runs the program of its node. After an upgrade it continues with the new program in the
+//! A service always runs the binary of its node. After an upgrade it continues with the new binary in the
 //! same process, and no process below it ends.
 //!
 //! If the guardian dies, each keeper kills everything below it. The node kills the marked processes that are

@@ -1,6 +1,6 @@
 //! Finds and signals other processes through `/proc`.
 //!
-//! The responses may be stale at once. Callers that kill processes look again until none is left.
+//! The responses may be stale at once. Callers that kill processes check again until none is left.
 
 use std::{
     collections::BTreeMap,
@@ -36,9 +36,9 @@ pub(crate) struct Process {
     pub(crate) session: Pid,
     /// Whether it is dead, and its parent has not reaped it yet.
     pub(crate) zombie: bool,
-    /// Its processor time, in clock ticks.
+    /// Its CPU time, in clock ticks.
     pub(crate) own_ticks: u64,
-    /// The processor time of the children that it has reaped, and of those that they have reaped.
+    /// The CPU time of the children that it has reaped, and of those that they have reaped.
     pub(crate) reaped_ticks: u64,
     /// Its memory in use, in pages.
     pub(crate) resident_pages: u64,
@@ -175,7 +175,7 @@ pub(crate) fn name(pid: Pid) -> String {
 }
 
 fn parse_stat(line: &[u8]) -> Option<Process> {
-    // The second field is the name in parentheses. It may contain anything, even parentheses and blanks.
+    // The second field is the name in parentheses. It may contain anything, even parentheses and whitespace.
     let name_end = line.iter().rposition(|byte| *byte == b')')?;
     let pid = std::str::from_utf8(&line[..line.iter().position(|byte| *byte == b' ')?]).ok()?;
     let mut fields = std::str::from_utf8(&line[name_end + 1..]).ok()?.split_ascii_whitespace();

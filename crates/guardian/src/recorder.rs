@@ -27,7 +27,7 @@ use crate::{
 const QUEUE_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// The time to write the rest when the guardian ends.
 const LAST_WAIT: Duration = Duration::from_secs(1);
-/// The time to write the rest before another program continues the streams. The guardian reads no output
+/// The time to write the rest before another binary continues the streams. The guardian reads no output
 /// meanwhile, so instances that write much have to wait.
 const FLUSH_WAIT: Duration = Duration::from_secs(5);
 

@@ -1,4 +1,4 @@
-//! The memory and processor time of instances, where no control group counts them: the sum over their
+//! The memory and CPU time of instances, where no cgroup counts them: the sum over their
 //! processes in `/proc`.
 
 use std::{
@@ -22,13 +22,13 @@ const VALID_FOR: Duration = Duration::from_secs(1);
 /// The processes of the machine at a recent moment.
 #[derive(Debug, Default)]
 pub(crate) struct ProcessTable {
-    /// `None` before the first look.
+    /// `None` before the first poll.
     at: Option<BootTime>,
     by_parent: BTreeMap<Pid, Vec<Process>>,
 }
 
 impl ProcessTable {
-    /// Looks at all processes again if the last look is too old.
+    /// Scans all processes again if the last poll is too old.
     ///
     /// # Errors
     /// `/proc` cannot be read.
@@ -50,14 +50,14 @@ impl ProcessTable {
     }
 
     /// The usage of everything below some children of `parent`, without these children. They are keepers, and
-    /// do not belong to the instance. `None` if none of them had started at the last look.
+    /// do not belong to the instance. `None` if none of them had started at the last poll.
     pub(crate) fn below(&self, parent: Pid, keepers: &BTreeSet<Pid>) -> Option<Usage> {
         let seen: Vec<&Process> =
             self.children(parent).filter(|process| keepers.contains(&process.pid)).collect();
         let mut ticks: u64 = seen.iter().map(|keeper| keeper.reaped_ticks).sum();
         let mut pages = 0;
         let mut parents: Vec<Pid> = seen.iter().map(|keeper| keeper.pid).collect();
-        // The kernel can reuse a process id during a look, so the parents may form a circle.
+        // The kernel can reuse a process id during a poll, so the parents may form a circle.
         let mut known: BTreeSet<Pid> = parents.iter().copied().collect();
         while let Some(parent) = parents.pop() {
             for child in self.children(parent).filter(|child| known.insert(child.pid)) {

@@ -137,7 +137,7 @@ impl InstanceClient {
         }
     }
 
-    /// The resources that instances use now. Leaves out those that do not run. Without a control group, the
+    /// The resources that instances use now. Leaves out those that do not run. Without a cgroup, the
     /// numbers may be a second old, and an instance may have none in its first second.
     ///
     /// # Errors

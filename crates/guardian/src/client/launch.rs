@@ -35,7 +35,7 @@ impl Guardian {
         Self::launch_program(Path::new("/proc/self/exe"), data)
     }
 
-    /// The same for a caller that is another program, such as a test.
+    /// The same for a caller that is another binary, such as a test.
     ///
     /// # Errors
     /// As [`Guardian::launch`].

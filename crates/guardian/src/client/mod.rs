@@ -58,7 +58,7 @@ pub struct Client(Arc<ClientState>);
 struct ClientState {
     last_question: AtomicU64,
     /// Encoded frames on their way to the guardian. Unbounded: it always reads, and callers wait for their
-    /// answers.
+    /// responses.
     outgoing: Mutex<Option<mpsc::UnboundedSender<Vec<u8>>>>,
     waiting: Mutex<PendingCalls>,
 }

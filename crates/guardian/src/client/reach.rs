@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// The longest wait for a response. The guardian first ends the jobs of an earlier node, and may have to
-/// continue with a new program.
+/// continue with a new binary.
 const RESPONSE_MAX: Duration = Duration::from_secs(30);
 /// The time for a guardian to return after a crash, which leaves its socket behind. A supervisor may start
 /// the node first. With a guardian of its own, the node would then keep the service from starting.
@@ -46,7 +46,7 @@ pub enum ServiceError {
 }
 
 impl Guardian {
-    /// Whether it is no service, but the guardian that an earlier incarnation in this process has started.
+    /// Whether it is not a service, but the guardian that an earlier incarnation in this process has started.
     pub fn is_inherited(&self) -> bool {
         let is_of_node = |pid| processes::variable(Pid::from_raw(pid), environment::GUARDIAN_OF).is_some();
         self.process.is_none()
@@ -63,7 +63,7 @@ impl Guardian {
         Self::reach_as(Path::new("/proc/self/exe"), data)
     }
 
-    /// The same for a caller that gives the program file of the node, such as a test.
+    /// The same for a caller that gives the binary of the node, such as a test.
     ///
     /// # Errors
     /// As [`Guardian::reach`].
@@ -90,7 +90,7 @@ impl Guardian {
                     io::ErrorKind::ConnectionRefused if !is_known && began.elapsed() >= return_max => {
                         return Ok(None);
                     }
-                    // The guardian has ended, or starts again with the program of this node.
+                    // The guardian has ended, or starts again with the binary of this node.
                     io::ErrorKind::NotFound
                     | io::ErrorKind::ConnectionRefused
                     | io::ErrorKind::ConnectionReset

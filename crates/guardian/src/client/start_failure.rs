@@ -16,7 +16,7 @@ use crate::protocol::{StartFailure, StartStep};
 const HEAD_BYTES: u64 = 256;
 
 /// The reason in the words of Go's `os/exec`, as in the job logs of Spin Cycle, and the cause if it is known.
-/// `directory` is the working directory from the description of the process. May read the program's file.
+/// `directory` is the working directory from the description of the process. May read the binary.
 pub fn text(failure: StartFailure, program: &str, directory: &str) -> String {
     let reason = errno_text(failure.errno);
     match failure.step {
@@ -93,7 +93,7 @@ pub fn not_executable(program: &Path) -> String {
     format!("{} is not executable; run chmod +x on it", program.display())
 }
 
-/// The text for a script with Windows line ends. The system takes the carriage return for a part of the
+/// The text for a script with Windows line endings. The system takes the carriage return for a part of the
 /// interpreter's name.
 pub fn windows_line_ends(program: &Path) -> Option<&'static str> {
     let has_them = interpreter(program)?.ends_with('\r');

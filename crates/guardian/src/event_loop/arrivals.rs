@@ -32,7 +32,7 @@ use crate::{
 const SUCCESSOR_WAIT: Duration = Duration::from_secs(30);
 
 impl EventLoop {
-    /// Takes over from another program, which has called [`upgrade::replace`] in this process. Serves the
+    /// Takes over from another binary, which has called [`upgrade::replace`] in this process. Serves the
     /// node that runs this binary.
     ///
     /// # Errors
@@ -98,8 +98,8 @@ impl EventLoop {
         }
     }
 
-    /// Continues with the program of a node. If that program cannot read the state of this one, all instances
-    /// end, and the service starts again with the new program. The node then connects again.
+    /// Continues with the binary of a node. If that binary cannot read the state of this one, all instances
+    /// end, and the service starts again with the new binary. The node then connects again.
     fn upgrade(&mut self, node: &UnixStream, program: File) {
         let Some(service) = &self.service else { return };
         match self.try_upgrade(service, node, &program) {
@@ -115,7 +115,7 @@ impl EventLoop {
         }
     }
 
-    /// Continues with the program of a node. Returns only if that fails, and has changed nothing then.
+    /// Continues with the binary of a node. Returns only if that fails, and has changed nothing then.
     fn try_upgrade(
         &self,
         service: &Service,

@@ -51,7 +51,7 @@ use crate::{
 /// One read from a pipe or the socket, in bytes.
 const READ_BYTES: usize = 64 * 1024;
 
-/// The fields are dropped in this order: a service removes its socket before it releases the lock.
+/// The guardian's event loop. Fields drop in this order: a service removes its socket before it releases the lock.
 #[derive(Debug)]
 pub(crate) struct EventLoop {
     defaults: ProcessDefaults,
@@ -155,7 +155,7 @@ impl EventLoop {
     /// A system call fails unexpectedly. The processes then end with the guardian.
     pub(crate) fn run(mut self) -> io::Result<FinalAction> {
         let mut buffer = vec![0; READ_BYTES];
-        // The first turn finds the processes that ended while this process had another program.
+        // The first turn finds the processes that ended while this process had another binary.
         let mut events = vec![Source::Signals];
         loop {
             self.take_turn(events, &mut buffer)?;

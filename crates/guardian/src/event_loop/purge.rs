@@ -18,6 +18,7 @@ use crate::{
 /// The time between two rounds of killing while processes are left that have to end.
 const SWEEP_EVERY: Duration = Duration::from_millis(20);
 
+/// A purge in progress: repeated sweeps that kill all processes except the exempt ones.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Purge {
     spared: PurgeExemption,

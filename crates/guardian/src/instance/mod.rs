@@ -63,12 +63,12 @@ pub(crate) struct Instance {
     cgroup: Option<Cgroup>,
     /// Its own network. Its path may vanish with the node, so the guardian keeps the network open.
     network: Option<File>,
-    /// The processor time of its processes whose keepers have ended.
+    /// The CPU time of its processes whose keepers have ended.
     ended_cpu_ms: u64,
     /// Whether a keeper was killed, and processes that were below it may be left. Their parent is the
     /// guardian now.
     lost_keeper: bool,
-    /// The questions to answer when nothing is left; `None` until the node asks to end the instance.
+    /// The queries to respond to when nothing is left; `None` until the node asks to end the instance.
     ended_for: Option<Vec<QuestionId>>,
     /// When its processes get SIGKILL, while they have time to end after SIGTERM.
     kill_at: Option<BootTime>,
@@ -97,7 +97,7 @@ impl Main {
         Pid::from_raw(self.keeper)
     }
 
-    /// The processor time of everything that its keeper has reaped, if that belongs to the instance. Call
+    /// The CPU time of everything that its keeper has reaped, if that belongs to the instance. Call
     /// this before the guardian reaps the keeper itself.
     fn reaped_ms(&self) -> u64 {
         let keeper = if self.is_inside { processes::look(self.keeper()) } else { None };
@@ -155,7 +155,7 @@ impl Instance {
         Some(events)
     }
 
-    /// Makes the control group before the first process.
+    /// Makes the cgroup before the first process.
     ///
     /// # Errors
     /// A limit cannot be set.
@@ -304,7 +304,7 @@ impl Instance {
         self.processes.values().filter(move |main| main.step.is_some() && !is_ending).map(Main::keeper)
     }
 
-    /// The resources that the instance uses. `seen` is for numbers that its control group does not have.
+    /// The resources that the instance uses. `seen` is for numbers that its cgroup does not have.
     /// `None` if they are not known yet.
     pub(crate) fn usage(&self, seen: &mut ProcessTable) -> Option<Usage> {
         let memory_bytes = self.cgroup.as_ref().and_then(Cgroup::memory_bytes);
@@ -379,8 +379,8 @@ impl Instance {
         self.ended_for.is_some() && self.processes.is_empty() && !self.lost_keeper
     }
 
-    /// Closes the files and removes the control group of an instance that has ended. Returns the questions to
-    /// answer.
+    /// Closes the files and removes the cgroup of an instance that has ended. Returns the questions to
+    /// response.
     pub(crate) fn close(self, recorder: &Recorder) -> Vec<QuestionId> {
         drop(self.streams);
         self.outputs.into_iter().for_each(|directory| recorder.close(directory));

@@ -12,7 +12,7 @@ use crate::{
     protocol::instance::{InstanceEnd, StepId},
 };
 
-/// Also stored for another version of this binary (`service/state.rs`).
+/// The progress of an instance through its steps. Also stored for another version of this binary (`service/state.rs`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Steps {
     ended: BTreeMap<StepId, StepEnd>,

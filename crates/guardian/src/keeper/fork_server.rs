@@ -42,7 +42,7 @@ const USAGE: u8 = 64;
 /// The longest wait for a reply, during which the guardian does nothing else. A fork takes a millisecond.
 const REPLY_WAIT: Duration = Duration::from_secs(5);
 
-/// The guardian's side.
+/// The guardian's handle of the process from which all keepers are forked.
 #[derive(Debug)]
 pub(super) struct ForkServer {
     pub(super) pid: Pid,

@@ -52,7 +52,7 @@ pub type Environment = Vec<(OsString, OsString)>;
 /// process is not.
 pub type Launch = fn(Environment) -> ExitCode;
 
-/// The keeper's side.
+/// The keeper's handle of its forked launcher.
 pub(super) struct Launcher {
     pub(super) pid: Pid,
     socket: UnixStream,
@@ -69,6 +69,7 @@ struct Scope {
     open_files: (u64, u64),
 }
 
+/// The side of the fork on which the caller continues.
 pub(super) enum ForkSide {
     InKeeper(Launcher),
     /// The caller must close all files of the keeper, and then call [`serve`].

@@ -4,10 +4,10 @@
 //! becomes a child of the keeper, because the keeper is their subreaper. This holds for daemons too, with any
 //! session, name and environment. So the process tree alone shows which program a process belongs to.
 //!
-//! The guardian sends a task through a socket and orders as signals ([`Order`](crate::signals::KeeperOrder)), and reads
-//! the end of the program from a pipe ([`KeeperReport`]). When nothing is left below it, the keeper of a job waits for
-//! the next job, and that of an instance exits. If the guardian dies, its keepers kill everything below them. If
-//! a keeper is killed, the guardian kills the processes that were below it.
+//! The guardian sends a task through a socket and orders as signals ([`KeeperOrder`](crate::signals::KeeperOrder)),
+//! and reads the end of the program from a pipe ([`KeeperReport`]). When nothing is left below it, the keeper of a job
+//! waits for the next job, and that of an instance exits. If the guardian dies, its keepers kill everything below
+//! them. If a keeper is killed, the guardian kills the processes that were below it.
 //!
 //! A keeper does not get the environment of its program: a library in `LD_PRELOAD` could start threads in it,
 //! and a process with several threads must not fork.
@@ -76,7 +76,7 @@ pub(crate) struct KeeperReport {
     pub(crate) is_scratch_removed: bool,
 }
 
-/// One message in the pipe to the guardian, which may run a later program than its keeper. So a released
+/// One message in the pipe to the guardian, which may run a later binary than its keeper. So a released
 /// variant never changes, and new ones go at the end.
 #[derive(Debug, Serialize, Deserialize)]
 enum Message {

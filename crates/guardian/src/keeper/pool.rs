@@ -34,7 +34,7 @@ pub(crate) struct KeeperPool {
 
 impl KeeperPool {
     /// Gives a task to a keeper. Returns the keeper, and the pipe to which it writes its
-    /// [`Report`](super::KeeperReport).
+    /// [`KeeperReport`](super::KeeperReport).
     ///
     /// # Errors
     /// No process can be made. The program has not started then.

@@ -32,6 +32,7 @@ pub(crate) struct Task {
     pub(crate) files: Files,
 }
 
+/// The open files that a keeper passes to its program.
 #[derive(Debug)]
 pub(crate) struct Files {
     /// Standard input, output and error.

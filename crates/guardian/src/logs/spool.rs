@@ -29,6 +29,7 @@ const FLUSH_WAIT: Duration = Duration::from_secs(5);
 
 type Work = Box<dyn FnOnce(&mut LogStore) + Send>;
 
+/// A bounded queue of output that waits to be written to a log.
 #[derive(Debug)]
 pub(crate) struct Spool {
     queue: Sender<Work>,

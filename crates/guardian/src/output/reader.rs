@@ -32,6 +32,7 @@ pub struct Cursor {
     pub offset: u64,
 }
 
+/// One page of output records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page {
     /// Oldest first.
@@ -153,7 +154,7 @@ impl Iterator for Lines {
         if let Err(error) = self.file.read_until(b'\n', &mut bytes) {
             return Some(Err(error));
         }
-        // The rest after the last line end is not written completely yet.
+        // The rest after the last line ending is not written completely yet.
         let complete = bytes.strip_suffix(b"\n")?;
         self.at += bytes.len() as u64;
         Some(Ok(Line { record: OutputRecord::decode(&String::from_utf8_lossy(complete)), end: self.at }))

@@ -1,6 +1,6 @@
 //! One line of a file: `NANOSECONDS STREAM[,VERSION[,EVENT]] SOURCE TEXT` and a line feed.
 //!
-//! The time is that of the cell's wall clock. The stream is `out` or `err`. Blanks, control characters and
+//! The time is that of the cell's wall clock. The stream is `out` or `err`. Whitespace, control characters and
 //! `%` in the event and the source become `%XX`. So people can read the files without Capstan. Release 0.3.0
 //! skips lines with a version.
 
@@ -25,7 +25,7 @@ pub struct OutputRecord {
     pub event: Option<String>,
     /// The name of the part of the instance that wrote it.
     pub source: String,
-    /// Without the line end.
+    /// Without the line ending.
     pub text: String,
 }
 

@@ -2,7 +2,7 @@
 //!
 //! The two programs may have any versions, so this format never changes. The node sends [`HELLO_BYTES`]
 //! bytes: [`MAGIC`], and then the device, the inode and the change time (seconds and nanoseconds) of its
-//! program file, as four numbers of 8 bytes. The guardian responds with a byte, the length of a text in 2
+//! program file, as four numbers of 8 bytes. The guardian responds with a byte, the length of a string in 2
 //! bytes, and the text. The byte is 0 if the guardian is ready, and frames follow. It is 1 if the guardian
 //! refuses the node for the reason in the text. All numbers are little endian.
 
@@ -54,7 +54,7 @@ impl ProgramId {
         [MAGIC].into_iter().chain(file).flatten().collect()
     }
 
-    /// `None` if the bytes are no greeting.
+    /// `None` if the bytes are not a greeting.
     pub(crate) fn from_hello(hello: &[u8]) -> Option<Self> {
         let (numbers, []) = hello.strip_prefix(&MAGIC)?.as_chunks::<8>() else { return None };
         let &[device, inode, seconds, nanos] = numbers else { return None };

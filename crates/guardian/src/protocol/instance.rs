@@ -98,11 +98,11 @@ pub struct InstanceSpec {
 /// The limits of an instance, where the machine supports them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resources {
-    /// Zero is no limit.
+    /// Zero means no limit.
     pub memory_bytes: u64,
-    /// The share of the processors among instances that compete, from 1 to 100; zero is the usual share.
+    /// The share of the CPUs among instances that compete, from 1 to 100; zero is the usual share.
     pub cpu_weight: u32,
-    /// The limit of CPU time, in thousandths of a core; zero is no limit.
+    /// The limit of CPU time, in thousandths of a core; zero means no limit.
     pub cpu_millis: u32,
 }
 
@@ -174,10 +174,10 @@ pub struct InstanceEnd {
 /// The resources of this machine that an instance uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
-    /// The memory that counts towards the limit of the instance. Without a control group it is the resident
+    /// The memory that counts towards the limit of the instance. Without a cgroup it is the resident
     /// memory of all its processes together.
     pub memory_bytes: u64,
-    /// The processor time of all its processes, ended ones included.
+    /// The CPU time of all its processes, ended ones included.
     pub cpu_ms: u64,
 }
 

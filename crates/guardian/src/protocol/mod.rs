@@ -34,10 +34,10 @@ pub const PROTOCOL_VERSION: u8 = 5;
 /// Matches a response to its question. The node uses each number once on a socket.
 pub type QuestionId = u64;
 
-/// From the node. New variants go at the end.
+/// A message from the node to the guardian. New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ToGuardian {
-    /// Begins an incarnation. The guardian kills everything of an earlier one, forgets its keys, and answers
+    /// Begins an incarnation. The guardian kills everything of an earlier one, forgets its keys, and responds
     /// with [`ToNode::Begun`]. It starts nothing before the first of these. `keeps` spares the instances of
     /// earlier incarnations, with all processes that have a step. A service always spares tries with a grace period.
     Begin { id: QuestionId, incarnation: Incarnation, keeps: bool },
@@ -59,7 +59,7 @@ pub enum ToGuardian {
     StartInInstance { id: QuestionId, spec: InstanceSpec },
     /// Signals a process of an instance. Has no effect if the process is unknown or has ended.
     SignalInInstance { process: InstanceProcess, signal: InstanceSignal },
-    /// Kills everything that is left of an instance. [`ToNode::InstanceGone`] answers afterwards.
+    /// Kills everything that is left of an instance. [`ToNode::InstanceGone`] responds afterwards.
     EndInstance { id: QuestionId, instance: InstanceId },
     /// Adds lines of the cell itself to an output.
     Say(OwnLines),
@@ -103,7 +103,7 @@ pub enum ToGuardian {
     ExtendWait,
 }
 
-/// From the guardian. New variants go at the end. An `id` is that of the question.
+/// A message from the guardian to the node. New variants go at the end. An `id` is that of the question.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ToNode {
     /// The incarnation has begun, and only the spared processes of earlier ones are alive.

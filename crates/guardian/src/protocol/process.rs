@@ -164,7 +164,7 @@ pub enum StartStep {
     Exec,
     /// Becoming its user: the user is unknown, or this node lacks the right.
     User,
-    /// Joining the control groups of its instance.
+    /// Joining the cgroups of its instance.
     Limits,
     /// Joining the network of its instance.
     Network,

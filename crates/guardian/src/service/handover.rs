@@ -1,6 +1,6 @@
-//! Passes open files to the program that replaces this one in the same process.
+//! Passes open files to the binary that replaces this one in the same process.
 //!
-//! The files travel as messages in a socket, which is the only descriptor that the new program inherits. So
+//! The files travel as messages in a socket, which is the only descriptor that the new binary inherits. So
 //! no descriptor loses its mark that closes it in other programs, and a keeper can never inherit one. Locks,
 //! pipes and sockets stay the same: the kernel counts a file in a message like an open one.
 
@@ -15,7 +15,7 @@ use std::{
 use capstan_os::socket_files::{self, FILES_MAX};
 use serde::{Deserialize, Serialize};
 
-/// The place of a file in the order in which the new program gets them.
+/// The place of a file in the order in which the new binary gets them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Handle(u32);
 

@@ -6,7 +6,7 @@
 //! | module | does |
 //! |---|---|
 //! | [`node_listener`] | receives nodes |
-//! | [`origin`] | finds the file of a newer program |
+//! | [`origin`] | finds the file of a newer binary |
 //! | [`upgrade`], [`state`], [`handover`] | continue with that program in the same process |
 
 pub(crate) mod handover;
@@ -49,6 +49,7 @@ use crate::{
 /// The time for the next node to begin, before the instances end. The cluster replaces them a little later.
 pub const NODE_WAIT: Duration = Duration::from_secs(60);
 
+/// A guardian that runs as a service, and so outlives its node.
 #[derive(Debug)]
 pub(crate) struct Service {
     node_listener: NodeListener,
@@ -74,7 +75,7 @@ pub(crate) struct SavedService {
 #[derive(Debug)]
 pub(crate) enum NodeConnection {
     Node(UnixStream),
-    /// The node runs another program, which this guardian has to run too.
+    /// The node runs another binary, which this guardian has to run too.
     Newer {
         node: UnixStream,
         program: File,
@@ -148,7 +149,7 @@ impl Service {
         self.rest = None;
     }
 
-    /// A new start of this service, with another program.
+    /// A new start of this service, with another binary.
     pub(crate) fn restart(&self, program: File, open_files: (u64, u64)) -> Restart {
         Restart { program, arguments: self.origin.arguments.clone(), open_files }
     }
@@ -166,7 +167,7 @@ impl Service {
         }
     }
 
-    /// The program that this guardian has to run to serve a caller; `None` is the present one.
+    /// The binary that this guardian has to run to serve a caller; `None` is the present one.
     ///
     /// # Errors
     /// The reason for which it refuses the caller.
@@ -212,7 +213,7 @@ impl Drop for Service {
 /// Sends a refusal to a caller, whose socket does not block.
 pub(crate) fn refuse(caller: &UnixStream, reason: String) {
     log_line(format_args!("refusing a node: {reason}"));
-    // The caller may be gone. The socket has room for a text, because nothing was sent before.
+    // The caller may be gone. The socket has room for a string, because nothing was sent before.
     let _ = HelloReply::Refused(reason).write(caller);
 }
 

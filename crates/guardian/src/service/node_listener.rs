@@ -33,6 +33,7 @@ enum Stage {
     Closed { until: BootTime },
 }
 
+/// A process that has connected to the service, with its greeting.
 #[derive(Debug)]
 pub(super) struct Caller {
     pub(super) socket: UnixStream,

@@ -1,4 +1,4 @@
-//! The program file from which a service was started. A package may put a newer program at its path.
+//! The binary from which a service was started. A package may put a newer binary at its path.
 
 use std::{
     env,
@@ -11,11 +11,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::protocol::hello::ProgramId;
 
-/// Also stored for another version of this binary (`state.rs`).
+/// The command line that started a service. Also stored for another version of this binary (`state.rs`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct GuardianCommand {
     pub(super) program: OsString,
-    /// With the name of the program.
+    /// With the name of the binary.
     pub(super) arguments: Vec<OsString>,
 }
 

@@ -1,6 +1,6 @@
-//! The state of a service, for the program that replaces this one.
+//! The state of a service, for the binary that replaces this one.
 //!
-//! One version of the program writes it, and another one reads it. So the bytes of a version of the state
+//! One version of the binary writes it, and another one reads it. So the bytes of a version of the state
 //! never change. To store more, append a variant that only a later cluster version uses, or write the next
 //! version and keep the types of this one for reading. The types that say so in their comments belong to
 //! the state.
@@ -29,7 +29,7 @@ const VERSION: u32 = 1;
 /// The same for [`SavedTries`].
 const TRIES_VERSION: u32 = 1;
 
-/// A service replaces its program only between two nodes.
+/// The state that a service hands to the binary that replaces it. That happens only between two nodes.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct State {
     pub(crate) data: OsString,
@@ -111,9 +111,9 @@ mod tests {
         // A pipe to files, in the middle of a line, and the tail of a closed pipe.
         &[2], &[1], &[1, 3], &[0], b"\x04/out", b"\x03APP", &[0], b"\x04half", &[0],
         &[3], &[0], &[1], &[1, 0], &[0], &[3],
-        // Its outputs, control group and network, its processor time, and no flag.
+        // Its outputs, cgroup and network, its CPU time, and no flag.
         &[1], b"\x04/out", &[1, 1], b"\x06/group", b"\x07/events", &[1, 4], &[50], &[0, 0],
-        // The parent of all control groups.
+        // The parent of all cgroups.
         &[1, 0], b"\x07/groups",
     ];
 

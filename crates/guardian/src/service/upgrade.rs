@@ -1,4 +1,4 @@
-//! Continues with another program in this process. The process id, the children and the open files stay.
+//! Continues with another binary in this process. The process id, the children and the open files stay.
 
 use std::{
     convert::Infallible,
@@ -25,7 +25,7 @@ use super::{
 };
 use crate::{capabilities, memory_file};
 
-/// The argument of `__guardian` with which the new program takes over.
+/// The argument of `__guardian` with which the new binary takes over.
 pub(crate) const RESUME: &str = "--resume";
 /// The argument of `__guardian` with which a program checks whether it could take over.
 pub(crate) const CAN_READ: &str = "--can-read";
@@ -34,7 +34,7 @@ pub(crate) const DROPS_CAPABILITIES: &str = "--drops-capabilities";
 /// The time for a response to [`CAN_READ`], in milliseconds. It takes a few.
 const ANSWER_MS: u16 = 10_000;
 
-/// The reason that another program has not taken over.
+/// The reason that another binary has not taken over.
 #[derive(Debug)]
 pub(crate) enum UpgradeError {
     /// The other program does not understand the state.
@@ -48,10 +48,10 @@ impl From<io::Error> for UpgradeError {
     }
 }
 
-/// Replaces the program of this process. Returns only if that fails, and has changed nothing then.
+/// Replaces the binary of this process. Returns only if that fails, and has changed nothing then.
 ///
 /// Only the main thread may call it: the kernel ends the other threads, and signals the children of an ended
-/// thread. The new program gets the pending signals, and the mask that blocks them.
+/// thread. The new binary gets the pending signals, and the mask that blocks them.
 pub(crate) fn replace(
     program: &File,
     state: &State,
@@ -86,12 +86,12 @@ pub(crate) fn take_over() -> io::Result<(State, InheritedFiles)> {
     Ok((State::read(File::from(state))?, files))
 }
 
-/// Checks for another program whether this one could take over the state in standard input.
+/// Checks for another binary whether this one could take over the state in standard input.
 pub(crate) fn check_state() -> io::Result<()> {
     State::read(File::from(io::stdin().as_fd().try_clone_to_owned()?)).map(drop)
 }
 
-/// Asks another program a question, with the state as its standard input.
+/// Asks another binary a question, with the state as its standard input.
 fn confirms(program: &File, question: &str, state: &File) -> io::Result<bool> {
     let mut command = Command::new(path_of(program));
     command.arg0("capstan").args(["__guardian", question]).env_clear();
@@ -108,13 +108,13 @@ fn confirms(program: &File, question: &str, state: &File) -> io::Result<bool> {
 }
 
 /// The response of a program to [`CAN_READ`]. A program that a signal ended has given none: the machine may be
-/// out of memory. Instances end only if the program itself refuses their state.
+/// out of memory. Instances end only if the binary itself refuses their state.
 fn answer_of(status: ExitStatus) -> io::Result<bool> {
     let no_response = || io::Error::other(format!("the new binary did not respond: {status}"));
     status.code().map(|code| code == 0).ok_or_else(no_response)
 }
 
-/// A service that starts from its beginning, with another program.
+/// A service that starts from its beginning, with another binary.
 #[derive(Debug)]
 pub(crate) struct Restart {
     pub(super) program: File,
