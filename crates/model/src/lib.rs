@@ -1,6 +1,6 @@
 //! The pure core of Capstan: commands in; replies, events and changed rows out.
 //!
-//! Nothing here waits, reads a clock or a file, or draws a random number. So every node that applies the same
+//! Nothing here waits, reads a clock or a file, or generates a random number. So every node that applies the same
 //! log has the same [`machine::state::State`], and a test needs no runtime.
 //!
 //! | module | has |

@@ -98,7 +98,7 @@ enum Sent {
     Changes(Box<Difference>),
 }
 
-/// Two servers that are no cells, and some workers.
+/// Two servers that are not cells, and some workers.
 struct World {
     steps: steps_world::World,
     workers: Vec<Incarnation>,
@@ -337,7 +337,7 @@ fn sandbox(number: u8) -> Sandbox {
     Sandbox { network, ..Sandbox::default() }
 }
 
-/// The port of its door is its index.
+/// The port of its tunnel port is its index.
 fn running(key: ActualKey, instance_guid: u128) -> HostReport {
     let tunnel_port =
         Some(TunnelPort { port: key.index.try_into().unwrap(), token: instance_guid.to_be_bytes() });

@@ -344,7 +344,7 @@ fn of_two_administrators_who_revoke_each_other_one_stays() {
     let replies = world.apply_batch(vec![revoke(root(), 2), revoke(of_token(2), 1)]);
     assert_eq!(replies, [Ok(CommandOutput::Done), Err(NotAuthenticated::NoSuchToken.into())]);
     assert_eq!(world.replica.state.auth.tokens().map(|token| &*token.caller).collect::<Vec<_>>(), ["root"]);
-    // Changes of different members do not undo each other.
+    // Changes of different fields do not undo each other.
     world.make_token(3, "bob", &["admin"], None).unwrap();
     let roles = Some(vec!["root".into(), "admin".into()]);
     world.change(&root(), PolicyChange { admin_roles: roles, ..PolicyChange::default() }).unwrap();

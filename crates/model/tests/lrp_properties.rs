@@ -112,7 +112,7 @@ struct World {
     replica: Replica,
     secs: u64,
     seq: u64,
-    /// The count of drawn numbers.
+    /// The count of generated numbers.
     drawn: u128,
     boots: [u64; NODES as usize + 1],
     /// All entries.

@@ -82,7 +82,7 @@ enum Report {
     Stopped,
 }
 
-/// Steps in which only the service of a node restarts it, and no node is cut off.
+/// Steps in which only the service of a node restarts it, and no node is partitioned.
 fn orderly_op() -> impl Strategy<Value = Op> {
     let node = || 1..=NODES;
     let report =
@@ -134,7 +134,7 @@ struct World {
     secs: u64,
     /// The number of the last command that needs a session.
     seq: u64,
-    /// The count of drawn numbers.
+    /// The count of generated numbers.
     drawn: u128,
     /// By node.
     machines: [Machine; NODES as usize + 1],

@@ -29,7 +29,7 @@ use crate::{
 enum Command {
     /// Stamps the entry, in seconds.
     At(u64),
-    /// Founds the cluster. The number is its id.
+    /// Bootstraps the cluster. The number is its id.
     Found(u128),
     /// The first heartbeat of an incarnation.
     Join {

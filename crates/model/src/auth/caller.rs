@@ -53,7 +53,7 @@ pub enum Credential {
 /// have no author.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Author {
-    /// For the audit. If there is a token, its name counts instead.
+    /// For the audit log. If there is a token, its name counts instead.
     pub name: SmolStr,
     pub credential: Credential,
     /// The ACL of the request's spec at the called node; `None` if there is no such spec, or the command

@@ -16,7 +16,7 @@ use crate::{
     time::Timestamp,
 };
 
-/// Tokens, policy and the range of the audit.
+/// Tokens, policy and the range of the audit log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Auth {
     policy: Arc<AuthPolicy>,

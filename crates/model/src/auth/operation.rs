@@ -17,7 +17,7 @@ use crate::{
     requests::triggers::TriggerCommand,
 };
 
-/// An operation that takes a permission. Stored in the audit: new variants go at the end.
+/// An operation that requires a permission. Stored in the audit log: new variants go at the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Operation {
     /// Reading requests, their logs and the list of request types: granted to every authenticated caller.
@@ -36,7 +36,7 @@ pub enum Operation {
     WriteLrps,
     /// Draining nodes and changing settings.
     WriteCluster,
-    /// Creating and revoking tokens, changing the policy, reading the audit, changing the members of the
+    /// Creating and revoking tokens, changing the policy, reading the audit log, changing the members of the
     /// cluster, and releasing a restored one: granted to the admin roles only.
     Administer,
     /// Pushing request specs, and reverting to older ones. They define the roles that may start and stop
@@ -78,7 +78,7 @@ impl Operation {
         Self::Administer,
     ];
 
-    /// The name in messages and in the audit, and of the role that grants the operation.
+    /// The name in messages and in the audit log, and of the role that grants the operation.
     pub fn name(self) -> &'static str {
         match self {
             Self::ReadRequests => "requests:read",

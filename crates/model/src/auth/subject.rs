@@ -1,4 +1,4 @@
-//! Describes a command for the audit.
+//! Describes a command for the audit log.
 
 use super::AuthCommand;
 use crate::{

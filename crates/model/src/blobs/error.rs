@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{BLOB_BYTES_MAX, MIB};
 
-/// Nodes send these to each other, so new variants go at the end.
+/// An error of the blob store. Nodes send these to each other, so new variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum BlobError {
     /// The only error after which another attempt may succeed.

@@ -15,7 +15,7 @@ use crate::{
 /// One command reports or removes so many blobs. Further ones follow.
 pub const BATCH_BLOBS: usize = 1_024;
 
-/// New variants go at the end.
+/// A command about blobs. New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BlobCommand {
     /// Makes room for a blob, and keeps it for the root of its request, which must be live.

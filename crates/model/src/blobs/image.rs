@@ -11,7 +11,7 @@ use crate::{ids, machine::sha256, time::Timestamp};
 /// The manifest and the configuration together. They travel in one message.
 pub const IMAGE_METADATA_BYTES_MAX: usize = 512 * 1024;
 
-/// Written as `images.capstan/NAME@sha256:HEX`.
+/// The reference of a stored image, written as `images.capstan/NAME@sha256:HEX`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ImageId {
     pub name: Arc<str>,

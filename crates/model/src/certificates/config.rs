@@ -12,7 +12,7 @@ use crate::{
 const INTERNAL_DOMAINS: [&str; 10] =
     ["internal", "localhost", "local", "lan", "home", "corp", "home.arpa", "test", "example", "invalid"];
 
-/// [`IngressConfig`] describes the fields.
+/// The stored configuration of the ingress. [`IngressConfig`] describes the fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Config {
     pub email: String,

@@ -24,7 +24,7 @@ use crate::{
 /// Only apply replaces a managed secret, so it needs no other revision.
 const REVISION: u64 = 1;
 
-/// Users propose the first two, and the leader the others. New variants go at the end.
+/// A command about certificates. Users propose the first two, and the leader the others. New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CertificateCommand {
     /// `None` disables the ingress. Drops what was encrypted with `lost_keys`, so that the leader replaces it.

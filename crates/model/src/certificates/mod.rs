@@ -46,6 +46,7 @@ pub struct PublicKeys {
     pub thumbprint: String,
 }
 
+/// The configuration and the public keys of the ingress.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Setup {
     /// `None` while the ingress is disabled.
@@ -53,6 +54,7 @@ pub struct Setup {
     pub keys: Option<PublicKeys>,
 }
 
+/// The certificate of a host, and the attempts to get one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostRecord {
     /// The certificate in [`host_secret`].

@@ -64,7 +64,7 @@ fn found(state: &State, at: Timestamp, new: &NewCluster) -> Vec<Event> {
 
 /// Ends every cell, every restart and every incarnation. If the new cluster may run jobs at once, other
 /// nodes only count as leaving, because the leases of their jobs may still last. Its leader declares them
-/// lost after the usual silence.
+/// lost after the usual heartbeat timeout.
 fn end_nodes(state: &State, _: Timestamp, new: &NewCluster) -> Vec<Event> {
     let cells = state.lrps.cells().map(|(_, cell)| LrpEvent::CellEnded { incarnation: cell.incarnation });
     let ended = state.records().flat_map(|record| {

@@ -25,7 +25,7 @@ use crate::{
 /// Every server that ever joined, by id.
 pub type Nodes = imbl::OrdMap<NodeId, Arc<NodeRecord>>;
 
-/// Written when the node joins.
+/// The record of a node, written when it joins.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRecord {
     /// The newest one.
@@ -118,7 +118,7 @@ fn is_leaving_worker(state: &State, node: NodeId) -> bool {
 }
 
 /// Decides on `NodeLost`. An older incarnation, or one that is lost already, changes nothing. A leader that
-/// was cut off or suspended receives no heartbeats, and may declare nodes lost long after another leader has
+/// was partitioned or suspended receives no heartbeats, and may declare nodes lost long after another leader has
 /// replaced it. The term shows that.
 pub(crate) fn lose(state: &State, incarnation: Incarnation, term: u64) -> Result<Vec<Event>, Rejection> {
     check_term(state, term)?;

@@ -239,12 +239,12 @@ impl Settings {
         self.voters as usize
     }
 
-    /// After this silence, the vote of a node moves to another one.
+    /// After this long without heartbeats, the vote of a node moves to another one.
     pub fn voter_silence_max(&self) -> Duration {
         MINUTE * self.voter_silent_minutes
     }
 
-    /// After this silence, a node without a vote is removed; `None` for never.
+    /// After this long without heartbeats, a node without a vote is removed; `None` for never.
     pub fn forget_after(&self) -> Option<Duration> {
         (self.forget_after_hours > 0).then(|| HOUR * self.forget_after_hours)
     }

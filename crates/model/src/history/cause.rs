@@ -29,7 +29,7 @@ use crate::{
     secrets::{KeyId, SecretsCommand},
 };
 
-/// Names the callers who caused events. Consecutive events of one log entry share the reads of the audit.
+/// Names the callers who caused events. Consecutive events of one log entry share the reads of the audit log.
 pub struct Causes<'a>(audit::Callers<'a>);
 
 impl<'a> Causes<'a> {
@@ -98,7 +98,7 @@ fn command_for(event: &PublicEvent) -> Option<Command> {
 }
 
 /// The command with a manifest that may have caused the same event. The audit describes it only by its LRP,
-/// so its other members do not matter.
+/// so its other fields do not matter.
 fn apply_for(event: &PublicEvent) -> Option<Command> {
     let desired = match event {
         PublicEvent::Lrp(LrpEvent::DesiredCreated(desired)) => desired,

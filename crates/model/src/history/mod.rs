@@ -123,7 +123,7 @@ fn event_key(number: u64) -> Key {
     Key::new(Table::Event).u64(number)
 }
 
-/// A text that is not an event id.
+/// A string that is not an event id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("an event id is two whole numbers with a hyphen between them")]
 pub struct InvalidEventId;

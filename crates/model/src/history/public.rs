@@ -59,6 +59,7 @@ pub enum TaskNews {
     Removed(TaskHead),
 }
 
+/// The fields that identify a task in an event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskHead {
     pub guid: Guid,
@@ -156,7 +157,7 @@ pub struct NodeNews {
     pub step: NodeStep,
 }
 
-/// A released variant must never change; new ones go at the end.
+/// What happened to a node. A released variant must never change; new ones go at the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodeStep {
     /// It began this incarnation.

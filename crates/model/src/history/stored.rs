@@ -18,7 +18,7 @@ use crate::processes::lrp::{
     version,
 };
 
-/// A released variant must never change; new ones go at the end.
+/// The stored form of a public event. A released variant must never change; new ones go at the end.
 #[derive(Serialize, Deserialize)]
 pub(super) enum StoredEvent {
     DesiredCreated(LrpHead, ChangeableRow),
@@ -56,6 +56,7 @@ pub(super) struct LrpHead {
     definition: Arc<Definition>,
 }
 
+/// A value before and after a change.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Change<T> {
     before: T,

@@ -76,7 +76,7 @@ pub enum RouteError {
     NoSuchPort(Site, u16),
 }
 
-/// A name of RFC 1123 that is no IP address.
+/// A name of RFC 1123 that is not an IP address.
 pub fn is_host_name(name: &str) -> bool {
     let is_legal = |label: &str| is_label(label) && !label.contains('_') && label.trim_matches('-') == label;
     let is_number = name.rsplit('.').take(1).flat_map(str::bytes).all(|byte| byte.is_ascii_digit());

@@ -22,6 +22,7 @@ pub struct SiteTarget {
     pub redirect: Option<String>,
 }
 
+/// The routed sites, each with its target.
 #[derive(Debug)]
 pub struct Sites(BTreeMap<Site, SiteTarget>);
 

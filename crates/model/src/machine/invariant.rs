@@ -13,6 +13,7 @@ use crate::{
     requests::{self, spec_store},
 };
 
+/// A violated invariant of State.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{invariant}: {found}")]
 pub struct Violation {

@@ -243,7 +243,7 @@ pub enum Rejection {
     /// The node was removed. Its id and its key are refused for ever.
     #[error("node {node} was removed from the cluster: empty its data directory and join again")]
     RemovedMember { node: NodeId },
-    /// The node has returned since the proposer looked.
+    /// The node has returned since the proposer checked.
     #[error("node {node} is active: it must leave before it is removed")]
     NodeActive { node: NodeId },
     /// The cluster was restored, and nothing may run yet.
@@ -393,7 +393,7 @@ impl Rejection {
     }
 }
 
-/// Refuses a text that is too long.
+/// Refuses a string that is too long.
 pub(crate) fn check_size(what: &str, text: &str, bytes_max: usize) -> Result<(), Rejection> {
     if text.len() <= bytes_max {
         return Ok(());

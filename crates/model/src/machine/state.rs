@@ -54,7 +54,7 @@ pub struct State {
     pub(crate) term: u64,
     pub(crate) checksum: u128,
     pub(crate) usage: Usage,
-    /// `None` until the cluster is founded.
+    /// `None` until the cluster is bootstrapped.
     pub cluster: Option<Cluster>,
     /// Set while the cluster is held.
     pub unreleased: Option<ClusterHold>,
@@ -74,7 +74,7 @@ pub struct State {
     /// Desired and actual LRPs, cells and domains.
     pub lrps: Lrps,
     pub tasks: Tasks,
-    /// Tokens, the policy and the range of the audit.
+    /// Tokens, the policy and the range of the audit log.
     pub auth: Auth,
     /// The request specs and their older versions.
     pub specs: SpecStore,

@@ -1,7 +1,7 @@
 //! The cluster version: the formats and rules that the nodes of a cluster may use.
 //!
 //! Every cluster begins at [`FIRST`]. A program knows all versions up to [`NEWEST`]. It proposes and sends
-//! only what the version in State allows, so nodes of an older program can read everything until the version
+//! only what the version in State allows, so nodes of an older binary can read everything until the version
 //! is raised. `docs/design/adr/0025-one-version-for-all-formats.md` has the reasons.
 
 use std::time::Duration;
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ids::NodeId, time::Timestamp};
 
-/// The version of the first release. A founded cluster has it until its nodes raise it.
+/// The version of the first release. A bootstrapped cluster has it until its nodes raise it.
 pub const FIRST: u32 = 1;
 /// Members with keys, and a certificate authority.
 pub const MEMBERS: u32 = 2;
@@ -28,7 +28,7 @@ pub const V6: u32 = 6;
 pub const NEWEST: u32 = V6;
 
 /// The time for which all nodes must have known a version before the leader raises the cluster to it. Until
-/// then each node can go back to its older program.
+/// then each node can go back to its older binary.
 pub const RAISED_AFTER_SECS: u64 = 24 * 3_600;
 
 /// The operators' choice for the next version, as one node reports it.
@@ -61,7 +61,7 @@ pub struct UpgradeReadiness {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Upgrade {
     pub to: u32,
-    /// The time at which the leader raises the version by itself. `None` while a node is missing or a wish
+    /// The time at which the leader raises the version by itself. `None` while a node is missing or a choice
     /// holds it.
     pub at: Option<Timestamp>,
     /// Nodes that do not know the version, or have not reported it.

@@ -1,5 +1,5 @@
 //! A summary of a finished request in each of its index rows. With it a find can skip most requests that its
-//! other filters exclude. The row is read anyway, while a look into another index costs about as much as
+//! other filters exclude. The row is read anyway, while a lookup in another index costs about as much as
 //! fifty rows.
 
 use serde::{Deserialize, Serialize};

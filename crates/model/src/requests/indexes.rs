@@ -28,6 +28,7 @@ const LAST_REQUEST: RequestId = RequestId([0xff; 12]);
 /// Not above any job's id, for ranges.
 pub(super) const FIRST_JOB: JobId = JobId([0; 4]);
 
+/// The secondary indexes over live requests and their jobs.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Indexes {
     /// Newest first, then by id: the order of lists.

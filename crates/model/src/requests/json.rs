@@ -51,7 +51,7 @@ pub struct SharedMap(Option<Arc<JsonMap>>);
 
 static EMPTY: JsonMap = JsonMap::new();
 
-/// A text that is not one JSON value.
+/// A string that is not one JSON value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("not a JSON value: {0}")]
 pub struct InvalidJson(String);

@@ -29,7 +29,7 @@ use crate::{
     time::Timestamp,
 };
 
-/// By id.
+/// The requests that have not ended, by id.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct LiveRequests {
     pub(super) by_id: OrdMap<RequestId, Arc<LiveRequest>>,

@@ -36,7 +36,7 @@ use crate::{
     time::Timestamp,
 };
 
-/// Immutable.
+/// The immutable policy of a request.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestPolicy {
     /// The time limit from its start. Time without an owner does not count.
@@ -79,6 +79,7 @@ pub struct RequestPolicy {
     pub project: Option<Arc<str>>,
 }
 
+/// The settings of a job that Spin Cycle does not have.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobTerms {
     /// The time limit of each try.
@@ -113,7 +114,7 @@ pub struct RetryOf {
 /// Of a kept step and the steps of its group, those that were skipped or did not complete, by name.
 pub type StepEnds = BTreeMap<Arc<str>, FinishedJob>;
 
-/// The reason why terms do not fit a chain. Replies store these texts, so released ones must never change.
+/// The reason why terms do not fit a chain. Replies store these strings, so released ones must never change.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidTerms {
     /// The chain has no such job or sequence.

@@ -11,7 +11,7 @@ use crate::{machine::rejection::Rejection, time::Timestamp};
 /// The most earlier keys that State remembers.
 const EARLIER_KEYS_MAX: usize = 100;
 
-/// New variants go at the end.
+/// A command about secrets or their keys. New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SecretsCommand {
     /// Sets a value. It must have the next revision and the current key.

@@ -13,6 +13,7 @@ use crate::machine::sha256;
 /// The bytes that [`Key::seal`] adds to a value: the nonce and the tag.
 pub(super) const OVERHEAD_BYTES: usize = NONCE_LEN + 16;
 
+/// A 256-bit encryption key for secrets.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Key(pub [u8; 32]);
 

@@ -41,7 +41,7 @@ pub const RETIRED_KEY_KEPT: Duration = Duration::from_secs(24 * 3_600);
 /// Begins the names of managed secrets. Those of users have no colon.
 const MANAGED: &str = "ingress:";
 
-/// Such as `shop/db`.
+/// The name of a secret, such as `shop/db`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "Arc<str>", into = "Arc<str>")]
 pub struct SecretName(Arc<str>);

@@ -22,7 +22,7 @@ pub(crate) enum Command {
     Join(IncarnationArg),
     /// A cell announces itself.
     Announce(IncarnationArg),
-    /// Founds the cluster, and raises it to this version.
+    /// Bootstraps the cluster, and raises it to this version.
     Raise(u32),
     /// A node announces its restart.
     Away(IncarnationArg),
@@ -136,7 +136,7 @@ pub(crate) enum Command {
         instance: Instance,
     },
     Converge,
-    /// Applies a manifest; `updates.rs` has its members.
+    /// Applies a manifest; `updates.rs` has its fields.
     Apply {
         guid: String,
         #[arg(optional)]
@@ -241,7 +241,7 @@ pub(crate) enum Command {
     },
     /// Query: all volumes, and their users.
     Volumes,
-    /// Query: the host names of a network, and their doors.
+    /// Query: the host names of a network, and their tunnel ports.
     Network(String),
     /// Asks a node to leave, or removes a lost one.
     RemoveNode {

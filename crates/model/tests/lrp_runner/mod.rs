@@ -377,7 +377,7 @@ impl Runner {
     }
 }
 
-/// The door has the number of the instance.
+/// The tunnel port has the number of the instance.
 fn net(instance: InstanceKey, host_port: u16) -> Arc<NetInfo> {
     let address = Arc::from(format!("10.0.0.{}", instance.cell.node));
     let ports = vec![PortMapping { container_port: 8080, host_port }];

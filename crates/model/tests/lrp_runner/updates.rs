@@ -20,7 +20,7 @@ use capstan_model::{
 use super::{Runner, net, placement::selector, volumes::sandbox};
 
 impl Runner {
-    /// The manifest with these members. Durations are in seconds.
+    /// The manifest with these fields. Durations are in seconds.
     pub(super) fn manifest(
         &self,
         guid: &str,

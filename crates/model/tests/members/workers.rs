@@ -51,7 +51,7 @@ impl World {
         self.accept(1, [Command::NodeLost { incarnation: incarnation(node, 1), term }]);
     }
 
-    /// Lets the steward look, and returns the workers that remain.
+    /// Lets the steward check, and returns the workers that remain.
     fn forget(&mut self) -> Vec<u64> {
         self.work(WorkersCommand::Forget).unwrap();
         let state = &self.replica.state;

@@ -72,7 +72,7 @@ pub(crate) struct World {
     pub(crate) is_checked: bool,
     pub(crate) secs: u64,
     seq: u64,
-    /// The count of drawn numbers.
+    /// The count of generated numbers.
     drawn: u128,
     boots: BTreeMap<u64, u64>,
     /// The memory of each node's cell.

@@ -163,7 +163,7 @@ fn cases() -> Vec<(Rule, String, &'static [&'static str])> {
     ]
 }
 
-/// A text without its marks, and their lines and columns.
+/// A string without its marks, and their lines and columns.
 fn unmarked(text: &str) -> (String, Vec<(u64, u64)>) {
     let (mut clean, mut places) = (String::new(), Vec::new());
     let (mut line, mut column) = (1, 1);

@@ -31,7 +31,7 @@ pub(crate) fn build(
     finish(Builder::new(specs.clone(), request_type, args, ids()), pick)
 }
 
-/// Draws the ids 0000, 0001, …
+/// Generates the ids 0000, 0001, …
 pub(crate) fn ids() -> impl FnMut() -> JobId {
     let mut next = 0_u32;
     move || {

@@ -49,7 +49,7 @@ fn shape(chain: &ValidChain) -> BTreeSet<(String, String, Vec<String>)> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
-    /// The graph does not depend on the order in which job types answer.
+    /// The graph does not depend on the order in which job types respond.
     #[test]
     fn answers_may_come_in_any_order(picks in vec(any::<Index>(), 40)) {
         let specs = Arc::new(capstan_formats::spec::load([("specs.yaml", SPECS)]).unwrap());
@@ -64,7 +64,7 @@ proptest! {
     }
 }
 
-/// The error names the reason for which parts are no chain.
+/// The error names the reason for which parts are not a chain.
 #[test]
 fn parts_that_are_no_chain_are_refused() {
     let job = |id: &str, sequence, successors: &[u32]| JobSpec {

@@ -187,7 +187,7 @@ impl World {
         self.check_changed_work(&before);
     }
 
-    /// An owner that only looks at the changed jobs of its requests misses no change of its work.
+    /// An owner that only checks the changed jobs of its requests misses no change of its work.
     fn check_changed_work(&self, before: &State) {
         let now = &self.replica.state;
         for live in now.requests.iter() {

@@ -21,7 +21,7 @@ pub struct ProjectChange {
     pub action: ProjectAction,
 }
 
-/// New variants go at the end.
+/// A change to a project. New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ProjectAction {
     Create {

@@ -11,7 +11,7 @@ use crate::{
     secrets::SecretsCommand,
 };
 
-/// A scoped role permits a command only if all of this lies within its one project.
+/// The objects that a command changes or references. A scoped role permits it only if all lie within its project.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Footprint<'a> {
     /// The object that the command changes.

@@ -28,7 +28,7 @@ pub use self::{
 };
 use crate::{ingress::PROXY, machine::encoding::added};
 
-/// It occurs only in an added field, so the names of its fields are stored.
+/// All projects. It occurs only in an added field, so the names of its fields are stored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Projects {
     live: BTreeMap<Arc<str>, Project>,

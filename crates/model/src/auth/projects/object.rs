@@ -14,7 +14,7 @@ pub struct Object<'a> {
     pub name: Cow<'a, str>,
 }
 
-/// Stored in replies: new variants go at the end.
+/// The kind of an [`Object`]. Stored in replies: new variants go at the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ObjectKind {
     Lrp,

@@ -1,4 +1,4 @@
-//! Roles that do not grant what they seem to. Any name is a valid role, so most of these are no errors.
+//! Roles that do not grant what they seem to. Any name is a valid role, so most of these are not errors.
 
 use std::{slice, sync::Arc};
 

@@ -103,6 +103,7 @@ pub(super) fn of_exec<'a>(state: &'a State, key: &'a ActualKey) -> Option<Footpr
     Some(found.of(ObjectKind::Lrp, key.guid.as_str()))
 }
 
+/// Collects the objects and images that LRPs and tasks reference.
 pub(super) struct References<'a> {
     state: &'a State,
     pub(super) objects: Vec<Object<'static>>,

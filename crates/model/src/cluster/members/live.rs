@@ -26,7 +26,7 @@ pub enum Role {
     Leaving,
 }
 
-/// A row. Rows of removed nodes stay, so that no id and no key is used again.
+/// The row of a member. Rows of removed nodes stay, so that no id and no key is used again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Member {
     Present(PresentMember),

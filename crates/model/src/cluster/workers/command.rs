@@ -14,7 +14,7 @@ use crate::{
     machine::command::NodeJoined,
 };
 
-/// New variants go at the end.
+/// A command about workers. New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WorkersCommand {
     /// Creates an invitation. [`crate::cluster::members::MembersCommand::Withdraw`] withdraws it.

@@ -15,7 +15,7 @@ use crate::{
     time::Timestamp,
 };
 
-/// A row.
+/// The row of a worker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Worker {
     pub key: KeyHash,

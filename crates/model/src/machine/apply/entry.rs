@@ -24,6 +24,7 @@ use crate::{
     time::Timestamp,
 };
 
+/// The context in which the commands of one log entry are applied.
 pub(super) struct Run<'a, D> {
     pub(super) state: &'a mut State,
     pub(super) events: Vec<Event>,

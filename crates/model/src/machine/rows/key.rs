@@ -2,6 +2,7 @@
 
 use super::{LoadError, Table};
 
+/// The encoded key of a row.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Key(Vec<u8>);
 
@@ -43,7 +44,7 @@ impl Key {
     }
 
     /// Appends text that may be followed by more parts. A zero byte becomes `00 ff`, and `00 00` ends the
-    /// text, so that the order of texts is kept and none is a prefix of another.
+    /// text, so that the order of strings is kept and none is a prefix of another.
     #[must_use]
     pub fn text(mut self, part: &str) -> Self {
         for byte in part.bytes() {

@@ -315,7 +315,7 @@ pub(crate) fn first_number(
     Ok(range.start)
 }
 
-/// Rows that are not a valid State for this binary: the disk is damaged, or a newer program wrote them.
+/// Rows that are not a valid State for this binary: the disk is damaged, or a newer version wrote them.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LoadError {
     /// The key has no known form.

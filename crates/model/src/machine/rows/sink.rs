@@ -8,6 +8,7 @@ use serde::Serialize;
 use super::{ARCHIVE_FROM, ArchiveRow, Key, LiveRow, RowChange, Table, row_hash};
 use crate::machine::{budget::Usage, encoding::encode_into};
 
+/// Collects the row changes of one log entry.
 #[derive(Debug)]
 pub struct RowSink {
     index: u64,
@@ -73,7 +74,7 @@ impl RowSink {
         self.ordinals - 1
     }
 
-    /// Replaces one live row; `None` is no row. The sink adds the version.
+    /// Replaces one live row; `None` means no row. The sink adds the version.
     pub fn replace<V: Serialize>(&mut self, key: &Key, old: Option<&V>, new: Option<&V>) {
         self.replace_form(key, old.map(LiveRow::V1).as_ref(), new.map(LiveRow::V1).as_ref());
     }

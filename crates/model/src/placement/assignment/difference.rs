@@ -22,7 +22,7 @@ use crate::{
 /// New and changed entries of a map. `None` removes one.
 type Changes<K, V> = Vec<(K, Option<V>)>;
 
-/// Its fields are those of [`Assignment`], and it is encoded in the same way.
+/// A change of an assignment. Its fields are those of [`Assignment`], and it is encoded in the same way.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Difference {
     /// That of the later assignment.

@@ -41,7 +41,7 @@ const REPORTED_VALUE_BYTES_MAX: usize = 64 * 1024;
 /// The longest DNS name. The address of an instance goes to every worker in its network.
 const HOST_BYTES_MAX: usize = 255;
 
-/// Workers of older releases send these, so new variants go at the end.
+/// A report of a host to the cluster. Workers of older releases send these, so new variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HostReport {
     /// The machine is a cell.
@@ -112,7 +112,8 @@ pub enum HostReport {
         instance_guid: u128,
         attach: Box<Attach>,
     },
-    /// The guardian of this incarnation, for [adoption](crate::requests::placement::adoption); `None` if it is no service.
+    /// The guardian of this incarnation, for [adoption](crate::requests::placement::adoption); `None` if it is not a
+    /// service.
     Guardian(Option<GuardianId>),
     /// The node restarts, and its guardian keeps the steps and workspaces.
     Restarting,

@@ -12,6 +12,7 @@ use crate::{
     },
 };
 
+/// A cell as an auction sees it, including the work that the auction has already given it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bidder {
     pub incarnation: Incarnation,

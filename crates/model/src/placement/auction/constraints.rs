@@ -18,7 +18,7 @@ use crate::{
     },
 };
 
-/// [`Bindings`] with the present places of their volumes, and the fields `where` and `per_cell`.
+/// The placement constraints of a piece of work: pin, fixed ports, `where` and `per_cell`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Constraints {
     pub pin: Pin,
@@ -40,6 +40,7 @@ pub struct PerCell {
     pub(super) own: Option<NodeId>,
 }
 
+/// Whether a piece of work is pinned to one cell.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Pin {
     #[default]
@@ -99,7 +100,7 @@ impl Constraints {
         {
             (constraints.pin, constraints.ignores_labels) = (Pin::To(home), true);
         }
-        // Neither a short silence nor a lack of room is a reason to leave the data behind.
+        // Neither a short outage nor a lack of room is a reason to leave the data behind.
         if constraints.pin == Pin::Anywhere
             && !definition.sandbox.kept_paths().is_empty()
             && let Some((_, volume)) = volumes::instance::attached(&state.volumes, key)

@@ -23,6 +23,7 @@ pub struct CellRating {
     pub reason: Reason,
 }
 
+/// Why a cell can or cannot take an instance.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reason {
     /// It fits, with this score. The lowest score in the zones with the fewest instances wins.

@@ -20,6 +20,7 @@ use crate::{
 /// a restart.
 const LOAD_PERCENT: u64 = 90;
 
+/// An instance that rebalancing moves to another cell.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Move {
     pub key: ActualKey,

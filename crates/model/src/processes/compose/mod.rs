@@ -58,7 +58,7 @@ pub struct ComposeEvent {
     pub now: Option<Arc<ComposeRecord>>,
 }
 
-/// Stored in replies: new variants go at the end.
+/// Why a command about a compose project was refused. Stored in replies: new variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ComposeRefusal {
     #[error("there is no compose project {0}")]

@@ -19,7 +19,7 @@ pub struct Action {
     pub kinds: Vec<ActionKind>,
 }
 
-/// If a caller sends several kinds, the one that comes first here counts.
+/// The kind of an action. If a caller sends several kinds, the one that comes first here counts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ActionKind {
     /// Fetches an archive and unpacks it into the instance.
@@ -114,12 +114,14 @@ pub struct EmitProgress {
     pub log_source: Arc<str>,
 }
 
+/// Wraps an action whose failure is ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Try {
     pub action: Option<Box<Action>>,
     pub log_source: Arc<str>,
 }
 
+/// The inner actions of a composite action.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct List {
     /// `None` where a caller sent `null`. Validation refuses it, unless another kind counts instead of this

@@ -124,7 +124,7 @@ pub enum StopCause {
 /// Identifies one instance of an index. Every report has it, so that a late one changes nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct InstanceKey {
-    /// Drawn when the index was placed; shown as a UUID.
+    /// Generated when the index was placed; shown as a UUID.
     pub instance_guid: u128,
     /// The incarnation of the cell that received the instance.
     pub cell: Incarnation,
@@ -149,12 +149,12 @@ pub struct NetInfo {
     #[serde(rename = "door")]
     pub tunnel_port: Option<TunnelPort>,
     /// The instance has exited with 0, and its [policy](super::definition::RestartPolicy) wants no restart. It
-    /// has no process, ports or door. Its record stays until it is stopped or loses its cell.
+    /// has no process, ports or tunnel port. Its record stays until it is stopped or loses its cell.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub is_idle: bool,
 }
 
-/// A port of the cell that leads into a container, for callers with the ticket.
+/// A port of the cell that leads into a container, for callers with the token.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TunnelPort {
     pub port: u16,
@@ -162,7 +162,7 @@ pub struct TunnelPort {
     pub token: [u8; 16],
 }
 
-/// Keeps the ticket out of logs.
+/// Keeps the token out of logs.
 impl std::fmt::Debug for TunnelPort {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("TunnelPort").field("port", &self.port).finish_non_exhaustive()

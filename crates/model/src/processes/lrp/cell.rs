@@ -56,6 +56,7 @@ pub struct RootfsProviders {
     pub schemes: Vec<Arc<str>>,
 }
 
+/// The properties that a cell announces to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Announcement {
     pub incarnation: Incarnation,

@@ -27,7 +27,7 @@ use crate::{
 /// The most placements and failures in one command, together.
 pub const PLACED_MAX: usize = 256;
 
-/// New variants go at the end.
+/// A command about LRPs or cells. New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LrpCommand {
     /// Creates a desired LRP, and the records of its indices.
@@ -121,7 +121,7 @@ pub struct Apply {
     pub guid: ProcessGuid,
     pub definition: Arc<Definition>,
     pub health: Option<Health>,
-    /// `None` members keep their values. A new LRP gets one instance.
+    /// `None` fields keep their values. A new LRP gets one instance.
     pub changeable: Update,
     pub rules: Rules,
     /// The command is refused if the LRP's wanted version is another one.
@@ -137,7 +137,7 @@ pub struct Apply {
     pub request: Option<crate::ids::RequestId>,
 }
 
-/// The parts that all commands about the update of an LRP have.
+/// The fields that all commands about the update of an LRP share.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OfVersion {
     pub guid: ProcessGuid,
@@ -148,6 +148,7 @@ pub struct OfVersion {
     pub draw: u128,
 }
 
+/// The command that creates a desired LRP.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Desire {
     /// Refused if another LRP has it.

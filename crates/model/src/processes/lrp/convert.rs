@@ -1,7 +1,7 @@
 //! Converts between the JSON of callers ([`capstan_types`]) and the stored types.
 //!
 //! Both sides have types for an LRP, a task and an action. Their fields have the same names, but another
-//! order and other types of texts and numbers. So [`both_ways`] takes only the names. Each use of it stands
+//! order and other types of strings and numbers. So [`both_ways`] takes only the names. Each use of it stands
 //! below the stored type.
 
 use std::{collections::BTreeMap, sync::Arc};

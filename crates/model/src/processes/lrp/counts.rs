@@ -1,7 +1,8 @@
-//! Numbers of records, kept up to date so that metrics need not look at every record.
+//! Numbers of records, kept up to date so that metrics need not scan every record.
 
 use super::actual::{InstancePhase, Presence};
 
+/// The numbers of instances, by state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Of all LRPs together.

@@ -35,13 +35,13 @@ pub struct Definition {
     pub action: Action,
     /// Runs again and again. An instance is healthy as long as this succeeds.
     pub monitor: Option<Action>,
-    /// An instance that takes longer to become healthy counts as crashed; zero is no limit.
+    /// An instance that takes longer to become healthy counts as crashed; zero means no limit.
     pub start_timeout_secs: u32,
     /// Zero is unlimited.
     pub disk_mb: u32,
     /// Zero is unlimited.
     pub memory_mb: u32,
-    /// From 0 to 100: the share of the processors among instances that compete for them.
+    /// From 0 to 100: the share of the CPUs among instances that compete for them.
     pub cpu_weight: u32,
     /// Whether instances run without a user namespace.
     pub privileged: bool,

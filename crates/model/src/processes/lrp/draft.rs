@@ -20,6 +20,7 @@ use crate::{
     time::Timestamp,
 };
 
+/// Collects the events of one command, and applies them to a copy of the LRPs.
 pub(super) struct LrpDraft {
     pub(super) lrps: Lrps,
     pub(super) at: Timestamp,

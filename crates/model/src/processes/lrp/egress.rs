@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::convert::{Convert, both_ways};
 
-/// Of several rules the last one that matches counts.
+/// A rule for outbound traffic. Of several rules the last one that matches counts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EgressRule {
     /// `tcp`, `udp`, `icmp` or `all`.
@@ -21,7 +21,7 @@ pub struct EgressRule {
     pub log: bool,
 }
 
-/// Both ends are included.
+/// A range of ports that includes both ends.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortRange {
     pub start: u32,

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 #[error("a guid has 1 to {} characters of A-Z a-z 0-9 _ -", Guid::LEN_MAX)]
 pub struct InvalidGuid;
 
-/// 1 to 255 characters of `[A-Za-z0-9_-]`, unique among the LRPs or tasks of all domains.
+/// The id of an LRP or a task: 1 to 255 characters of `[A-Za-z0-9_-]`, unique among those of all domains.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "Arc<str>", into = "Arc<str>")]
 pub struct Guid(Arc<str>);

@@ -23,6 +23,7 @@ use crate::{
     time::Timestamp,
 };
 
+/// The secondary indexes over LRPs and their instances.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Indexes {
     pub(super) by_cell: OrdSet<(Incarnation, ActualKey, Presence)>,

@@ -35,6 +35,7 @@ use crate::{
     time::Timestamp,
 };
 
+/// The part of State that holds LRPs, instances and cells.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Lrps {
     pub(super) desired: OrdMap<ProcessGuid, Arc<DesiredRecord>>,

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::convert::Convert;
 
-/// Written as `[ADDRESS:]HOST_PORT:PORT[/udp]`.
+/// A published port, written as `[ADDRESS:]HOST_PORT:PORT[/udp]`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Publish {
     /// `None` for all addresses of the cell.

@@ -23,6 +23,7 @@ use crate::{
 /// The mode of a file whose manifest has none.
 const FILE_MODE: u32 = 0o644;
 
+/// The container, network, volume and placement settings of a process.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sandbox {
     /// Only with an image. It is stored as it was sent, because only the launcher interprets it.

@@ -1,7 +1,7 @@
 //! Instances that were healthy when their cell became unreachable, and that nothing has replaced (ADR 71).
 //!
-//! The cluster cannot tell a silent node from a dead one. So it gives the index a new record, as Diego does, and keeps
-//! the last one aside. Callers reach a *stranded* instance while no other instance of its LRP serves. If its node
+//! The cluster cannot tell a unreachable node from a dead one. So it gives the index a new record, as Diego does, and
+//! keeps the last one aside. Callers reach a *stranded* instance while no other instance of its LRP serves. If its node
 //! returns and still runs it, the record returns too.
 
 use std::{collections::BTreeSet, sync::Arc};

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::time::Timestamp;
 
-/// A start is no problem for this long, or for the start timeout of the LRP if that is longer.
+/// A start is not a problem for this long, or for the start timeout of the LRP if that is longer.
 const STARTS_WITHIN: Duration = Duration::from_secs(60);
 
 /// The desired instances of an LRP, as clients see them: a drained cell runs an instance until another does.

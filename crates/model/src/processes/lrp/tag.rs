@@ -8,7 +8,7 @@ use super::{actual::Presence, guid::Guid};
 /// Orders the versions of one record by their index. Another epoch means another record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ModificationTag {
-    /// Drawn when the record is created; shown as a UUID.
+    /// Generated when the record is created; shown as a UUID.
     pub epoch: u128,
     /// Counts the changes of the record, from 0.
     pub index: u64,

@@ -12,7 +12,7 @@ use crate::{
     time::Timestamp,
 };
 
-/// New variants go at the end.
+/// A command about tasks. New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TaskCommand {
     Desire(Arc<DesireTask>),

@@ -34,11 +34,11 @@ pub struct TaskDefinition {
     pub disk_mb: u32,
     /// Zero is unlimited.
     pub memory_mb: u32,
-    /// From 0 to 100: the share of the processors among tasks and instances that compete for them.
+    /// From 0 to 100: the share of the CPUs among tasks and instances that compete for them.
     pub cpu_weight: u32,
     /// Whether the task runs without a user namespace.
     pub privileged: bool,
-    /// The file whose content becomes the result, as an absolute path; empty is no result.
+    /// The file whose content becomes the result, as an absolute path; empty means no result.
     pub result_file: Arc<str>,
     /// The URL that is called when the task has ended; empty is none.
     pub completion_callback_url: Arc<str>,

@@ -9,6 +9,7 @@ use crate::{
     time::Timestamp,
 };
 
+/// The secondary indexes over tasks.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Indexes {
     /// Tasks that wait for a cell, oldest first.

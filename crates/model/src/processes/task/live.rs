@@ -64,7 +64,7 @@ pub(super) struct TaskRow {
     pub(super) phase: TaskPhase,
 }
 
-/// All are public except [`TaskEvent::Adopted`].
+/// A change of a task. All are public except [`TaskEvent::Adopted`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum TaskEvent {
     Created(Arc<Task>),

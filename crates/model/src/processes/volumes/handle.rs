@@ -16,7 +16,7 @@ use crate::{
 /// The most volumes that a refusal names.
 const NAMED: usize = 5;
 
-/// New variants go at the end.
+/// A command about volumes. New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VolumeCommand {
     /// Also succeeds if the volume exists on this node.

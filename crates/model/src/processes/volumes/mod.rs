@@ -29,7 +29,7 @@ use crate::{
 pub const VOLUMES_MAX: usize = 10_000;
 pub const VOLUME_NAME_BYTES_MAX: usize = 128;
 
-/// Such as `shop-data`. It is safe as the name of a directory.
+/// The name of a volume, such as `shop-data`. It is safe as the name of a directory.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "Arc<str>", into = "Arc<str>")]
 pub struct VolumeName(Arc<str>);

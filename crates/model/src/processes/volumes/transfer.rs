@@ -45,6 +45,7 @@ pub enum TransferPhase {
     Discarding,
 }
 
+/// A transfer of a volume's data that is in progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transfer {
     /// The log index of its start, and the revision of the volume with the new data.

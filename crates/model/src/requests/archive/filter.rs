@@ -1,4 +1,4 @@
-//! The filter of a list of requests, and the indexes that answer it.
+//! The filter of a list of requests, and the indexes that serve it.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 

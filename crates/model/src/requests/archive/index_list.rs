@@ -73,7 +73,7 @@ impl<'a> IndexList<'a> {
         self
     }
 
-    /// As [`Sorted::seek`](super::sorted::SortedList::seek). Reads one page at most.
+    /// As [`SortedList::seek`](super::sorted::SortedList::seek). Reads one page at most.
     pub(super) fn seek(&mut self, from: ArchiveCursor) -> Result<SeekResult, LoadError> {
         let passed = self.page[self.at..].partition_point(|row| row.place < from);
         self.at += passed;

@@ -94,7 +94,7 @@ impl ArchiveCursor {
     }
 }
 
-/// A text that is not a place.
+/// A string that is not a place.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a place in a list is a whole number, a hyphen and a request id")]
 pub struct InvalidPlace;

@@ -18,6 +18,7 @@ use crate::requests::{
     json::JsonMap,
 };
 
+/// Identifies the `noop` jobs that the builder added to a chain.
 pub(super) struct OutlineFrame<'a> {
     chain: &'a ValidChain,
     /// By place.

@@ -8,6 +8,7 @@ use crate::{
     time::Timestamp,
 };
 
+/// The reason why a step does not run yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Waits {
     /// Steps before it are not complete: the first three of them, by position.

@@ -52,7 +52,7 @@ pub enum Adoption {
     Done,
 }
 
-/// Repeats change nothing. New variants go at the end.
+/// A command about work that outlives an incarnation. Repeats change nothing. New variants go at the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AdoptionCommand {
     /// An incarnation reports its guardian; `None` if that ends with it.

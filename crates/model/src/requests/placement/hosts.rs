@@ -24,7 +24,7 @@ use crate::{
     },
 };
 
-/// One row.
+/// The row of the host of a part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Host {
     pub incarnation: Incarnation,

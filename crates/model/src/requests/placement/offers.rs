@@ -1,7 +1,7 @@
 //! Offers: placed tries that start only after their host's acceptance is committed.
 //!
-//! Silence does not tell whether a machine has started a try, so a lost try cannot run again. But apply refuses
-//! the acceptance of an offer that it has withdrawn. So an open offer has not run, and can move at any time
+//! A missed heartbeat does not tell whether a machine has started a try, so a lost try cannot run again. But apply
+//! refuses the acceptance of an offer that it has withdrawn. So an open offer has not run, and can move at any time
 //! (`docs/design/adr/0046-hosts-accept-tries.md`).
 
 use serde::{Deserialize, Serialize};

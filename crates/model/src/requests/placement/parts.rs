@@ -28,6 +28,7 @@ use crate::{
 /// The most machines that a message names.
 const NAMED: usize = 5;
 
+/// The placement requirements of jobs that run on a host instead of the owner of their request.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Part {
     pub needs: Arc<HostNeeds>,

@@ -9,7 +9,7 @@ use crate::{ids::RequestId, machine::encoding::added, requests::build::chain::Jo
 /// The longest name of a caller that pauses, resumes or decides.
 pub const CALLER_BYTES_MAX: usize = 256;
 
-/// One row, absent until something is recorded.
+/// The pause, timeout and rejection state of a live request: one row, absent until something is recorded.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Control {
     /// If it is paused, none of its jobs starts.

@@ -24,6 +24,7 @@ use crate::{
     time::Timestamp,
 };
 
+/// Collects the events of one command about a request.
 pub(crate) struct RequestDraft<'a> {
     /// For nodes and their labels. Its requests lack the events of this draft.
     pub(crate) machines: &'a State,

@@ -33,7 +33,7 @@ pub struct Expansion {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ParallelPlace(pub u32);
 
-/// One row, absent while no expansion is admitted.
+/// The progress of a [`ParallelSpec`]: one row, absent while no expansion is admitted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ParallelProgress {
     /// The number of expansions that may run or have run, counted from the first.

@@ -21,7 +21,7 @@ pub struct Backoff {
 #[serde(try_from = "u32", into = "u32")]
 pub struct Factor(u32);
 
-/// A text or number that is not a factor.
+/// A string or number that is not a factor.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a factor from 1 to {max} with at most three decimals, such as 2 or 1.5", max = Factor::MAX)]
 pub struct InvalidFactor(String);

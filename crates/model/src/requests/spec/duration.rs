@@ -13,7 +13,7 @@ pub struct Wait {
     duration: Duration,
 }
 
-/// A text that is not a duration in Go's syntax.
+/// A string that is not a duration in Go's syntax.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a duration such as 500ms, 3s or 1h30m{hint}", hint = unit_hint(.0))]
 pub struct InvalidWait(String);

@@ -13,7 +13,7 @@ pub struct Position {
 }
 
 impl Position {
-    /// The place at the end of a text.
+    /// The place at the end of a string.
     pub fn after(text: &str) -> Self {
         let line_start = text.rfind('\n').map_or(0, |end| end + 1);
         let lines_before = text.bytes().filter(|byte| *byte == b'\n').count();
@@ -40,6 +40,7 @@ pub struct Finding {
     pub message: String,
 }
 
+/// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
     /// Probably a mistake, but the spec can be used.

@@ -19,11 +19,11 @@ pub struct SpecsId(pub [u8; 32]);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TextHash(pub [u8; 32]);
 
-/// Counts the pushes and reverts, from 1.
+/// The number of a version of the specs. It counts the pushes and reverts, from 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct VersionNumber(pub u64);
 
-/// Two versions may have the same content.
+/// A stored version of the specs. Two versions may have the same content.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VersionRecord {
     pub number: VersionNumber,

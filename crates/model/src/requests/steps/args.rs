@@ -75,7 +75,7 @@ impl ArgRules {
     }
 }
 
-/// The message continues a sentence that begins with the arg.
+/// An arg that violates its rules. The message continues a sentence that begins with the arg.
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidArg {
     #[error("is {0}: expected {1}")]

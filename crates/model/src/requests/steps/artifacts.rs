@@ -37,7 +37,7 @@ impl ArtifactPath {
     /// Checks the text around its expressions.
     ///
     /// # Errors
-    /// It is no pattern, or has syntax that only a shell would expand.
+    /// It is not a pattern, or has syntax that only a shell would expand.
     pub fn check(&self) -> Result<(), StepError> {
         let text = self.pattern.render_with(|_, _| Ok("…".to_owned()))?;
         let has_bare = |sign: char| text.replace(&format!("[{sign}]"), "").contains(sign);
@@ -54,7 +54,7 @@ impl ArtifactPath {
     /// The value of an expression is text, and has no wildcards.
     ///
     /// # Errors
-    /// An expression fails, or the result is no pattern.
+    /// An expression fails, or the result is not a pattern.
     pub fn render(&self, scope: &Scope) -> Result<PathPattern, StepError> {
         let text = self.pattern.render_with(|_, part| Ok(glob::Pattern::escape(&part.text(scope)?)))?;
         let invalid = |error| StepError::Artifacts(text.clone(), error);

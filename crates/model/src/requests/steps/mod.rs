@@ -134,6 +134,7 @@ pub enum FrameShape {
     Finally,
 }
 
+/// The directory in which the steps of a request run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Workspace {
     /// Each try gets a new directory.
@@ -184,6 +185,7 @@ pub struct Step {
     pub cache_names: BTreeMap<Arc<str>, Template>,
 }
 
+/// The work that a step does.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
     /// For a shell. It is never a template.
@@ -209,6 +211,7 @@ pub enum Action {
     },
 }
 
+/// Repeats a step for each item of a list, or on each matching machine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Each {
     /// The list; or the selector of `everywhere`, whose items are the names of the matching machines.
@@ -227,6 +230,7 @@ pub struct Each {
     pub skip_down: bool,
 }
 
+/// The retry policy of a step.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retry {
     pub times: u32,

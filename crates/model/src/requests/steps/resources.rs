@@ -12,12 +12,12 @@ use crate::{
 /// The values of `memory_mb`. The launcher of the step needs a part of it.
 pub const MEMORY_MB: RangeInclusive<u32> = 16..=1 << 30;
 
-/// Stored: never rename a field.
+/// The resources that a step asks for. Stored: never rename a field.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepResources {
-    /// Zero is no limit.
+    /// Zero means no limit.
     pub memory_mb: u32,
-    /// In thousandths of a core; zero is no limit.
+    /// In thousandths of a core; zero means no limit.
     pub cpu_millis: u32,
     pub volumes: Vec<Mount>,
 }

@@ -9,7 +9,7 @@ use crate::{machine::encoding::added, requests::spec::Wait};
 
 const DEFAULT_START_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Stored: never rename a field.
+/// A service container that runs beside a step. Stored: never rename a field.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Service {
     /// Its host name.

@@ -17,6 +17,7 @@ use crate::requests::json::{JsonMap, JsonText};
 /// The bytes of a value that a URL encodes: all but the unreserved characters of RFC 3986.
 pub(super) const IN_URL: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
+/// A string with embedded expressions, parsed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Template(Vec<Part>);
 

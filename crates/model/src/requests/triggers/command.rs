@@ -12,7 +12,7 @@ use crate::{
     time::Timestamp,
 };
 
-/// New variants go at the end.
+/// A command about triggers. New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TriggerCommand {
     /// Replaces the triggers by those of the current specs. Unchanged ones keep their due times, and all keep
@@ -65,7 +65,7 @@ pub struct Fire {
     pub request: Result<CreateWithTerms, Arc<str>>,
 }
 
-/// New variants go at the end.
+/// What fired a trigger. New variants go at the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Cause {
     /// The time of a schedule has come.

@@ -28,7 +28,7 @@ pub const CLUSTER_PROBLEMS: [(&str, &[Problem]); 6] = [
     ("cluster/worker", &[Problem::WorkerAlarm, Problem::WorkerBrake]),
 ];
 
-/// By name: `lrp/GUID`, `node/NAME` or `cluster/CODE`.
+/// The problems of a cluster, by name: `lrp/GUID`, `node/NAME` or `cluster/CODE`.
 pub type Problems = BTreeMap<Arc<str>, IncidentReason>;
 
 /// What people hear of a problem.

@@ -68,7 +68,7 @@ pub struct TriggerSpec {
     pub paths: Vec<crate::requests::steps::PathPattern>,
 }
 
-/// New variants go at the end.
+/// The kind of event that fires a trigger. New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TriggerSource {
     Cron {

@@ -163,7 +163,7 @@ impl PlanInput<'_> {
         })
     }
 
-    /// Whether a member has left, never started, or was silent for too long.
+    /// Whether a member has left, never started, or was unreachable for too long.
     fn is_over(&self, node: NodeId, member: &PresentMember) -> bool {
         let is_unwanted = member.role == Role::Leaving;
         let seen = self.seen.get(&node);

@@ -1,7 +1,7 @@
 //! Chooses the voters.
 //!
-//! The vote of a node that leaves, was replaced or is silent moves to a learner, in one change. If there is
-//! none, a silent node keeps its vote: it may return, and the cluster must not shrink to the nodes that
+//! The vote of a node that leaves, was replaced or is unreachable moves to a learner, in one change. If there is
+//! none, a unreachable node keeps its vote: it may return, and the cluster must not shrink to the nodes that
 //! survived one fault.
 //!
 //! The number of voters is odd, because four voters tolerate no more losses than three. Two voters stay two,
@@ -109,7 +109,7 @@ impl PlanInput<'_> {
         votes.iter().filter(|voter| **voter != node && self.zone(**voter) == zone).count()
     }
 
-    /// `None` if the node is no cell.
+    /// `None` if the node is not a cell.
     fn zone(&self, node: NodeId) -> Option<&str> {
         let record = self.state.nodes.get(&node)?;
         self.state.lrps.cell_of(record.incarnation).map(|cell| &*cell.zone)

@@ -1,7 +1,7 @@
 //! The healthy endpoints of LRPs, by name.
 //!
 //! Each node has one [`EndpointTable`] for its HTTP API and its DNS server. [`Endpoints`] brings it up to date with a
-//! state. It looks only at the LRPs and instances that differ from the state before, so a change costs the
+//! state. It checks only the LRPs and instances that differ from the state before, so a change costs the
 //! same in a cluster of any size.
 
 #[cfg(test)]
@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{ids::NodeId, machine::state::State, placement::assignment::diff};
 
-/// The member of `routes` that has the names of an LRP.
+/// The field of `routes` that has the names of an LRP.
 pub(crate) const NAMES: &str = "names";
 /// The longest label in DNS.
 const LABEL_BYTES_MAX: usize = 63;
@@ -57,6 +57,7 @@ pub struct List {
     lrps: u32,
 }
 
+/// The network addresses and the node of a healthy instance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Instance {
     pub(crate) net: Arc<NetInfo>,
@@ -100,7 +101,7 @@ pub fn names_of(desired: &DesiredRecord) -> BTreeSet<Arc<str>> {
     }
 }
 
-/// The names in a value of `routes.names`. `None` if it is no list of texts.
+/// The names in a value of `routes.names`. `None` if it is not a list of strings.
 pub(crate) fn names_in(value: &str) -> Option<Vec<String>> {
     serde_json::from_str(value).ok()
 }
@@ -326,7 +327,7 @@ impl EndpointTable {
         let Some(start) = start else { return window };
         let before = from(&lowest).take_while(|((_, key), _)| *key < start);
         for (place, Instance { net, node }) in from(&start).chain(before).take(count_max) {
-            // The ticket of a door is only for the members of its network.
+            // The token of a tunnel port is only for the members of its network.
             let net = Arc::new(NetInfo { tunnel_port: None, ..NetInfo::clone(net) });
             window.instances.insert(place.clone(), Instance { net, node: *node });
         }

@@ -18,6 +18,7 @@ use crate::{
     time::Timestamp,
 };
 
+/// A view of an update in progress, from which its next step is decided.
 #[derive(Clone, Copy)]
 pub(super) struct ActiveRollout<'a> {
     pub(super) desired: &'a DesiredRecord,
@@ -289,7 +290,7 @@ impl<'a> ActiveRollout<'a> {
         version == *wanted || (*stage == RolloutStage::Canaries && good.is_none_or(|good| good == version))
     }
 
-    /// The version of an index that is no canary.
+    /// The version of an index that is not a canary.
     fn others(&self) -> u32 {
         let Rollout { stage, wanted, good, .. } = self.rollout;
         good.filter(|_| *stage == RolloutStage::Canaries).unwrap_or(*wanted)

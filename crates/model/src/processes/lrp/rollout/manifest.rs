@@ -16,7 +16,7 @@ use crate::{
     },
 };
 
-/// The manifest of a version, with the present values of the members that do not belong to a version. Members
+/// The manifest of a version, with the present values of the fields that do not belong to a version. Fields
 /// with their default value are left out. `None` if the version does not exist.
 pub fn manifest(state: &State, guid: &ProcessGuid, version: u32) -> Option<Extended<LrpManifest>> {
     let desired = state.lrps.desired(guid.as_str())?;

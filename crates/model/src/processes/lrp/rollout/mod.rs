@@ -4,7 +4,7 @@
 //! and the ordinary one gets a new instance. `docs/design/adr/0032-updates-are-evacuations.md` has the reasons.
 //!
 //! * `handle` decides on the commands of owners. `change` begins and ends updates.
-//! * `progress` sorts the indexes of an LRP, `active` looks at them, and [`steps`] lists and executes what is
+//! * `progress` sorts the indexes of an LRP, `active` checks them, and [`steps`] lists and executes what is
 //!   due. The leader proposes `Converge` for them, as for every other step.
 //! * `preparation` lets a cell pull the next image before it stops an instance.
 //! * `records` chooses the version of a new record, and stores versions for as long as they are needed.
@@ -92,7 +92,7 @@ pub struct Rollout {
     pub request: Option<crate::ids::RequestId>,
 }
 
-/// New variants go at the end.
+/// The stage of an update. New variants go at the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RolloutStage {
     /// The canaries get the new version. When all are healthy, the update waits for a promotion.
@@ -177,7 +177,7 @@ pub struct UpdateNews {
     pub label: Arc<str>,
 }
 
-/// A released variant must never change; new ones go at the end.
+/// What happened to an update. A released variant must never change; new ones go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UpdateStep {
     /// A caller began it; `by` is empty without authentication.

@@ -11,7 +11,7 @@ use crate::{
 /// The longest part of an instance's own reason, in characters.
 pub(super) const REASON_CHARS_MAX: usize = 200;
 
-/// The worst comes first.
+/// How badly an index holds up an update. The worst comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Severity {
     Crashed,

@@ -87,7 +87,7 @@ struct Trial<'a> {
     at: Timestamp,
     /// The time of the last change.
     changed_at: Timestamp,
-    /// The last number that was drawn.
+    /// The last number that was generated.
     drawn: u128,
     /// Indexes that waited for a cell when they were noted. Some may wait no longer.
     waiting: Vec<ActualKey>,

@@ -13,6 +13,7 @@ use crate::{
     time::Timestamp,
 };
 
+/// The progress of an LRP's last update.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Status {
     /// The desired indexes with a healthy copy of the wanted version.
@@ -38,7 +39,7 @@ pub fn status(state: &State, desired: &DesiredRecord, at: Timestamp) -> Option<S
         return Some(Status { updated, waits_for, ..Status::default() });
     };
     let waits_for_promotion = rollout.waits_since.is_some();
-    // A start is no obstacle before the limit has passed.
+    // A start is not an obstacle before the limit has passed.
     let worst =
         obstacle::worst(&active).filter(|(severity, ..)| *severity < Severity::Slow || active.is_late());
     let (text, obstacle) = worst.map(|(_, text, cause)| (text, cause)).unzip();

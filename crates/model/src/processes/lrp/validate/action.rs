@@ -21,9 +21,9 @@ pub(super) struct Fault {
 pub(super) enum ActionProblem {
     /// Actions are nested more than [`DEPTH_MAX`] deep.
     TooDeep,
-    /// No member names the kind of the action.
+    /// No field names the kind of the action.
     NoKind,
-    /// A member is missing, empty, or not above zero.
+    /// A field is missing, empty, or not above zero.
     Member(&'static str),
     /// The list of actions has a null at this place.
     Null(usize),
@@ -89,7 +89,7 @@ fn found(place: &str, action: &Action) -> Vec<Fault> {
     search.faults
 }
 
-/// The member of a manifest that holds this kind.
+/// The field of a manifest that holds this kind.
 pub(super) fn name(kind: &ActionKind) -> &'static str {
     match kind {
         ActionKind::Download(_) => "download",

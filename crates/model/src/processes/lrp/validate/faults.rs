@@ -28,6 +28,7 @@ use crate::{
 /// Strings in faults are truncated to this number of characters.
 pub(super) const SHOWN_CHARS_MAX: usize = 100;
 
+/// The wording of validation errors: that of Diego's API, or that of manifests.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum MessageStyle {
     /// `Invalid field: NAME`, which Diego's clients know.

@@ -42,7 +42,7 @@ use super::{
 pub const ANNOTATION_BYTES_MAX: usize = 10 * 1024;
 /// The most bytes in the values of all routes together, as they were sent.
 pub const ROUTES_BYTES_MAX: usize = 4 * 1024;
-/// The largest share of the processors.
+/// The largest share of the CPUs.
 pub const CPU_WEIGHT_MAX: u32 = 100;
 /// The values of `cpu_millis`. The shortest quota of Linux is a hundredth of its period.
 pub const CPU_MILLIS: RangeInclusive<u32> = 10..=10_000_000;

@@ -1,16 +1,16 @@
-//! Routes are any JSON values of bounded size. They are stored without blanks, except those in strings.
+//! Routes are any JSON values of bounded size. They are stored without whitespace, except in strings.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use capstan_types::Routes;
 
-/// The routes in their stored form: each value without blanks, with its members in the order in which they
+/// The routes in their stored form: each value without whitespace, with its fields in the order in which they
 /// were sent.
 pub(super) fn compacted(routes: &Routes) -> BTreeMap<Arc<str>, Arc<str>> {
     routes.iter().map(|(name, value)| (name.as_str().into(), compact(value.get()).into())).collect()
 }
 
-/// Leaves out the blanks that are not in a string.
+/// Leaves out the whitespace that is not in a string.
 pub(super) fn compact(json: &str) -> String {
     let mut compacted = String::with_capacity(json.len());
     let (mut in_string, mut escaped) = (false, false);

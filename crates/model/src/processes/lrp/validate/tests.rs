@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 use super::*;
 use crate::processes::lrp::desired::INSTANCES_MAX;
 
-/// A change of a valid LRP, and the faults that it causes: names of fields, or whole texts.
+/// A change of a valid LRP, and the faults that it causes: names of fields, or whole strings.
 type Case = (fn(&mut DesiredLrpCreate), &'static [&'static str]);
 
 fn valid() -> DesiredLrpCreate {

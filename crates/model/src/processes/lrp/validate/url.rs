@@ -1,6 +1,6 @@
 //! Checks URLs as far as the rules for LRPs and tasks need it.
 
-/// True for texts such as `preloaded:NAME` and `docker:///image`.
+/// True for strings such as `preloaded:NAME` and `docker:///image`.
 pub(crate) fn has_scheme(text: &str) -> bool {
     let (url, fragment) = text.split_once('#').unwrap_or((text, ""));
     let Some(rest) = after_scheme(url) else { return false };
@@ -9,7 +9,7 @@ pub(crate) fn has_scheme(text: &str) -> bool {
     is_decodable(fragment) && (!path.starts_with('/') || is_decodable(path))
 }
 
-/// Whether a text can be the target of an HTTP call: an absolute URL, or a path from the root.
+/// Whether a string can be the target of an HTTP call: an absolute URL, or a path from the root.
 pub(crate) fn is_request_uri(text: &str) -> bool {
     text == "*" || text.starts_with('/') || after_scheme(text).is_some()
 }

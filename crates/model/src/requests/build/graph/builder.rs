@@ -34,6 +34,7 @@ use crate::{
 /// The jobs around a sequence and around its nodes.
 const JOBS_PER_CALL: usize = 4;
 
+/// Builds the job chain of one request, step by step.
 pub struct Builder<D> {
     args: Vec<RequestArg>,
     /// The time limit of the request.
@@ -76,8 +77,8 @@ struct CallAs<'a> {
 }
 
 impl<D: FnMut() -> JobId> Builder<D> {
-    /// Begins a request of a type with the args that a caller gave. `draw_id` draws an id at random; the
-    /// builder draws again if the id is taken.
+    /// Begins a request of a type with the args that a caller gave. `draw_id` generates an id at random; the
+    /// builder generates another if the id is taken.
     pub fn new(specs: Arc<Specs>, request_type: &str, args: &JsonMap, draw_id: D) -> Self {
         let mut builder = Self {
             args: Vec::new(),

@@ -36,6 +36,7 @@ pub(super) struct SequenceCall {
     pub(super) is_everywhere: bool,
 }
 
+/// The progress of one node of a sequence that is being built.
 #[derive(Default)]
 pub(super) struct NodeProgress {
     pub(super) deps_left: usize,

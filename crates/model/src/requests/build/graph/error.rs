@@ -5,10 +5,10 @@ use std::{fmt, sync::Arc};
 use super::CreateError;
 use crate::{machine::command::COMMAND_BYTES_MAX, requests::build::chain::JOBS_MAX};
 
-/// Building fails after this many drawn ids for a job, if all of them were taken.
+/// Building fails after this many generated ids for a job, if all of them were taken.
 pub(super) const DRAWS_MAX: usize = 100;
 
-/// All are faults of the caller or the spec, except [`CreateError::Unavailable`], which passes.
+/// Why a chain cannot be built: a fault of the caller or the spec, except the transient [`CreateError::Unavailable`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BuildError {
     #[error("Type is empty, must be a request name")]
@@ -49,7 +49,7 @@ pub enum BuildError {
         path: NodePath,
         reason: EachError,
     },
-    /// The value that chooses a sequence is not a text.
+    /// The value that chooses a sequence is not a string.
     #[error("{path}'if' arg '{arg}' is not a string")]
     ConditionNotText {
         /// From the request inwards.

@@ -61,7 +61,7 @@ pub(super) struct Span {
 }
 
 impl<D: FnMut() -> JobId> ChainPlan<D> {
-    /// No jobs; `draw_id` draws an id at random.
+    /// No jobs; `draw_id` generates an id at random.
     pub(super) fn new(draw_id: D) -> Self {
         Self {
             draw_id,
@@ -205,7 +205,7 @@ impl<D: FnMut() -> JobId> ChainPlan<D> {
         self.labels.push((job, label.to_bytes()));
     }
 
-    /// Reassigns the drawn ids, so that they ascend in this order of the jobs, and stores the labels.
+    /// Reassigns the generated ids, so that they ascend in this order of the jobs, and stores the labels.
     pub(super) fn keep_outline(&mut self, order: &[usize]) {
         for (job, id) in order.iter().zip(&self.ids) {
             self.jobs[*job].spec.id = *id;

@@ -12,7 +12,7 @@ const QUICK_BYTES: usize = 64 * 1024;
 /// The size of a value without its text and its elements.
 pub(super) const ELEMENT_BYTES: usize = 32;
 
-/// The work so far. A copy starts at zero, and all are equal.
+/// Counts the work of evaluating expressions. A copy starts at zero, and all are equal.
 #[derive(Debug, Default)]
 pub struct Budget(AtomicUsize);
 

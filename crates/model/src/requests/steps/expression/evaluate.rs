@@ -19,6 +19,7 @@ use super::{
 /// The most levels of a syntax tree. Each operator of a chain adds one, and each level needs room on the stack.
 const DEPTH_MAX: usize = 256;
 
+/// The state of the evaluation of one expression.
 pub(super) struct Evaluation<'a> {
     pub(super) scope: &'a Scope,
     /// The last name that had no value.

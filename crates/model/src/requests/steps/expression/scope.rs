@@ -9,6 +9,7 @@ use crate::requests::{
     steps::{GUARDED, STATE},
 };
 
+/// The values that an expression can read.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scope {
     pub args: JsonMap,

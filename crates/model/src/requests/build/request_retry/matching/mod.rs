@@ -1,6 +1,6 @@
 //! Finds the jobs of one chain in another: by their sequences, and by their nodes' names, types and args.
 //!
-//! Job ids do not help, since each request draws its own. Expansions of one node that are sequences differ by
+//! Job ids do not help, since each request generates its own. Expansions of one node that are sequences differ by
 //! their number in the list. Expansions that are jobs need no number: they differ by their args.
 
 use std::{

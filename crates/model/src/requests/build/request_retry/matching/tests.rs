@@ -8,7 +8,7 @@ use capstan_model::{
 
 use super::*;
 
-/// The order in which the ids of a chain are drawn.
+/// The order in which the ids of a chain are generated.
 #[derive(Clone, Copy)]
 enum Ids {
     Ascending,
