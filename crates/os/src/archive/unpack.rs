@@ -24,7 +24,7 @@ use super::{ArchiveError, EntryError, MODE_MASK, PATH_DEPTH_MAX, Totals, check_l
 /// The bytes before the content of an entry. `tar` holds them in memory.
 const HEADER_BYTES: u64 = 64 * 1024;
 
-/// Its archives replace the files that the directory has, but not those of each other.
+/// Extracts archives into a directory. They replace the files that it has, but not those of each other.
 pub struct Unpacker {
     top: File,
     /// Each entry is written under this name and then renamed, because other steps may be reading the old one.
