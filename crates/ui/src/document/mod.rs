@@ -6,7 +6,7 @@
 //!
 //! The script follows the page at `GET /ui/live?page=ADDRESS&version=VERSION`. `ADDRESS` is the path of the
 //! page with its query, and `VERSION` is [`PageContext::version`]. Each line of the response is a step or a list of
-//! steps, as JSON: [`Sent::steps_to`](crate::changes::SentPage::steps_to) and [`PageContext::state`] make them. An
+//! steps, as JSON: [`SentPage::steps_to`](crate::changes::SentPage::steps_to) and [`PageContext::state`] make them. An
 //! empty line is a heartbeat. The script connects again after 30 s without any line.
 
 mod dialogs;
@@ -23,7 +23,7 @@ use crate::{assets, page::Page};
 /// The facts around a page: its version, the user, the node and the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PageContext {
-    /// The version of the page, from [`Sent::version`](crate::changes::SentPage::version). The script does not
+    /// The version of the page, from [`SentPage::version`](crate::changes::SentPage::version). The script does not
     /// follow a page with an empty one, such as an error.
     pub version: String,
     /// The user's name; `None` for an anonymous caller.

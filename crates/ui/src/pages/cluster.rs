@@ -35,7 +35,7 @@ use crate::{
     parts::{StatusStyle, at, command, empty, failure, head, icon, until},
 };
 
-/// What the page shows.
+/// The data of the cluster page.
 #[derive(Debug, Clone)]
 pub struct Cluster {
     /// The servers, by id.

@@ -9,7 +9,7 @@ use crate::{
     parts::{StatusStyle, Tab, badge, command, head, tabs},
 };
 
-/// What the page shows.
+/// The data of the page that shows the manifest of a version.
 #[derive(Debug, Clone)]
 pub struct VersionManifest {
     /// It has the names of secrets, and never their values.

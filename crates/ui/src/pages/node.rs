@@ -35,7 +35,7 @@ use crate::{
 /// The most requests, and the most instances, on the page.
 pub const ROWS_MAX: usize = 50;
 
-/// What the page shows.
+/// The data of the page of a node.
 #[derive(Debug, Clone)]
 pub struct Node {
     pub machine: Machine,

@@ -48,7 +48,7 @@ use crate::{
 /// The most instances on a page.
 const INSTANCES_MAX: u32 = 50;
 
-/// What the page shows.
+/// The data of the page of a process.
 #[derive(Debug, Clone)]
 pub struct Process {
     pub explanation: LrpExplanation,

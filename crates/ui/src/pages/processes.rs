@@ -25,7 +25,7 @@ use crate::{
 /// The most processes, and the most tasks, on a page.
 pub const ROWS_MAX: usize = 50;
 
-/// What the page shows.
+/// The data of the list of processes.
 #[derive(Debug, Clone)]
 pub struct Processes {
     pub filter: Filter,

@@ -1,4 +1,4 @@
-//! Texts of users in addresses, and where there is little room.
+//! Strings of users in addresses, and where there is little room.
 
 use capstan_types::words;
 use maud::{Markup, html};
@@ -7,7 +7,7 @@ use serde_json::Value;
 /// The most elements of a list that [`readable`] writes.
 const ELEMENTS_MAX: usize = 5;
 
-/// A text as a segment of a path, or as a value in a query.
+/// A string as a segment of a path, or as a value in a query.
 pub fn encoded(text: &str) -> String {
     let is_plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.' | b'_' | b'~');
     text.bytes().map(|b| if is_plain(b) { char::from(b).to_string() } else { format!("%{b:02X}") }).collect()
@@ -25,7 +25,7 @@ pub(super) fn node_link(node: u64, name: Option<&str>) -> Markup {
     html! { a href={ "/ui/nodes/" (node) } { "node " (words::machine(node, name)) } }
 }
 
-/// The beginning of a text that may be long.
+/// The beginning of a string that may be long.
 pub fn shortened(text: &str, chars_max: usize) -> String {
     match text.char_indices().nth(chars_max) {
         Some((end, _)) => format!("{}…", &text[..end]),
@@ -33,7 +33,7 @@ pub fn shortened(text: &str, chars_max: usize) -> String {
     }
 }
 
-/// The value of an arg as people write it: a text without quotes, and a list as `web-01,web-02`. The number
+/// The value of an arg as people write it: a string without quotes, and a list as `web-01,web-02`. The number
 /// of elements follows a long list.
 pub fn readable(value: &Value) -> String {
     let is_word = |element: &Value| match element {

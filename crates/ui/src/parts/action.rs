@@ -16,7 +16,7 @@ pub struct Action {
     /// The question before the call. It names the object and the effect. `None` only if the call changes
     /// nothing that matters.
     pub ask: Option<String>,
-    /// What the user types first. Each field becomes a member of the body, unless it is empty.
+    /// What the user types first. Each field becomes a key of the body, unless it is empty.
     pub fields: Vec<Field>,
     /// The entity tag of the object that the page shows, such as `"7"` with its quotes; `*` if the object
     /// does not exist yet. The call fails if that has changed.
@@ -25,10 +25,10 @@ pub struct Action {
     pub refused: Option<String>,
     /// Whether it is the usual choice.
     pub is_main: bool,
-    /// The page that opens after the call. `{id}` stands for the member `id` of the response. `None` stays on
+    /// The page that opens after the call. `{id}` stands for the field `id` of the response. `None` stays on
     /// this one.
     pub then: Option<String>,
-    /// What the user sees of the response: one of its members, such as a new token, or all of it if this is
+    /// What the user sees of the response: one of its fields, such as a new token, or all of it if this is
     /// empty, such as the value of a variable.
     pub shows: Option<&'static str>,
 }
@@ -36,7 +36,7 @@ pub struct Action {
 /// An input of an action's dialog.
 #[derive(Debug, Clone)]
 pub struct Field {
-    /// The member of the body. If it is empty, the text is the whole body, and may have many lines.
+    /// The field of the body. If it is empty, the text is the whole body, and may have many lines.
     pub name: String,
     pub label: String,
     pub value: String,

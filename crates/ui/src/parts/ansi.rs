@@ -137,7 +137,7 @@ mod tests {
             ("\x1b[30ma\x1b[97mb", "grey:a|:b"),
             ("\x1b[38;5;12ma\x1b[38;5;226mb\x1b[38;5;240mc", "blue:a|yellow:b|grey:c"),
             ("\x1b[38;2;0;200;180;1ma\x1b[38:2::255:0:255mb", "cyan bold:a|magenta bold:b"),
-            // The values of a background are no styles.
+            // The values of a background are not styles.
             ("\x1b[48;2;1;31;4ma\x1b[41mb", ":ab"),
             ("\x1b[38ma\x1b[38;5;999mb\x1b[>4;1mc", ":abc"),
         ];

@@ -20,7 +20,7 @@ pub enum StatusStyle {
 }
 
 impl StatusStyle {
-    /// The look of a request or a job in this state, by its name in Spin Cycle.
+    /// The status style of a request or a job in this state, by its name in Spin Cycle.
     pub fn of_state(state: &str) -> Self {
         match state {
             "COMPLETE" => Self::Good,

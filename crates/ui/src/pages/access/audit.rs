@@ -37,6 +37,7 @@ pub struct Audit {
     pub found: Result<Records, String>,
 }
 
+/// One page of the audit log.
 #[derive(Debug, Clone, Default)]
 pub struct Records {
     pub page: AuditPage,

@@ -1,5 +1,5 @@
 //! The reader's name and rights, and the rules for callers. Readers with an admin role also see the tokens
-//! and the audit.
+//! and the audit log.
 
 mod audit;
 #[cfg(test)]
@@ -19,10 +19,10 @@ use crate::{
     parts::{Action, StatusStyle, Tab, command, failure, head, icon, tabs},
 };
 
-/// The most tokens, and the most records of the audit, on a page.
+/// The most tokens, and the most records of the audit log, on a page.
 pub const ROWS_MAX: usize = 50;
 
-/// What the page shows.
+/// The data of the access page.
 #[derive(Debug, Clone)]
 pub struct Access {
     /// The rules, and the reader.

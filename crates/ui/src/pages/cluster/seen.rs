@@ -21,6 +21,7 @@ pub fn behind(committed: u64, applied: u64) -> u64 {
     if behind < BEHIND_MIN { 0 } else { behind }
 }
 
+/// A node, as it sees itself and as the leader sees it.
 pub(crate) struct ObservedNode<'a> {
     pub(crate) id: u64,
     /// The status that the node reports; `None` if it did not respond.

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::{drain::StuckInstance, *};
 use crate::pages::requests::samples::{ODD, at, compare};
 
-/// Node 3 has been silent for 12 seconds.
+/// Node 3 has been unreachable for 12 seconds.
 fn known(id: u64) -> Value {
     let is_silent = id == 3;
     json!({

@@ -7,6 +7,7 @@ use capstan_types::{
 
 use crate::parts::StatusStyle;
 
+/// The numbers of reachable voters and of all voters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Votes {
     /// The voters that respond.

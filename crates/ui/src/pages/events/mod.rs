@@ -51,7 +51,7 @@ pub struct Filters {
     pub at: String,
 }
 
-/// What the page shows.
+/// The data of the events page.
 #[derive(Debug, Clone)]
 pub struct Events {
     pub filters: Filters,

@@ -26,6 +26,7 @@ use crate::{
 /// The shortest part of a bar. A single failure among thousands of jobs must be visible.
 const PART_WIDTH_MIN: i64 = 3;
 
+/// Renders the boxes of a request's graph.
 pub(super) struct Boxes<'a> {
     /// The newest try of each job.
     pub(super) tries: HashMap<&'a str, &'a JobTry>,
@@ -163,7 +164,7 @@ fn of_many(tally: &StateCounts, room: i64) -> Markup {
     }
 }
 
-/// The parts of a bar from left to right: the look of each, where it begins, and its length.
+/// The parts of a bar from left to right: the status style of each, where it begins, and its length.
 fn bar(tally: &StateCounts, width: i64) -> Vec<(StatusStyle, i64, i64)> {
     const OTHERS: [StatusStyle; 5] =
         [StatusStyle::Runs, StatusStyle::Again, StatusStyle::Asks, StatusStyle::Bad, StatusStyle::Stopped];

@@ -107,7 +107,7 @@ struct Picture<'a> {
     /// The boxes and the heads of groups, in the order in which the key Tab goes through them.
     rows: Vec<Row>,
     squares: Vec<Row>,
-    /// The ids of the first boxes with jobs of each look.
+    /// The ids of the first boxes with jobs of each status style.
     first: BTreeMap<StatusStyle, String>,
 }
 

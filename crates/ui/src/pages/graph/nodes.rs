@@ -34,6 +34,7 @@ pub(super) struct Graph<'a> {
     pub(super) edges: Vec<(usize, usize)>,
 }
 
+/// A node of a request's graph.
 #[derive(Debug)]
 pub(super) struct Node<'a> {
     pub(super) name: Cow<'a, str>,

@@ -1,4 +1,4 @@
-//! The jobs of some steps, counted by how they look.
+//! The jobs of some steps, counted by status style.
 
 use capstan_types::cluster::OutlineItem;
 
@@ -7,7 +7,7 @@ use crate::{
     parts::StatusStyle,
 };
 
-/// All looks with their words, the most urgent first.
+/// All status styles with their words, the most urgent first.
 pub(super) const WORDS: [(StatusStyle, &str); 7] = [
     (StatusStyle::Bad, "failed"),
     (StatusStyle::Asks, "waiting for approval"),
@@ -64,7 +64,7 @@ impl StateCounts {
         words.join(", ")
     }
 
-    /// The most urgent look, or how far the jobs are; `None` without jobs.
+    /// The most urgent status style, or how far the jobs are; `None` without jobs.
     fn look(&self) -> Option<StatusStyle> {
         let has = |look: &StatusStyle| self.count(*look) > 0;
         let urgent = [StatusStyle::Bad, StatusStyle::Asks, StatusStyle::Again, StatusStyle::Runs]
@@ -81,7 +81,7 @@ impl StateCounts {
     }
 }
 
-/// The look of some steps together: that of the most urgent one. They are complete once all are.
+/// The status style of some steps together: that of the most urgent one. They are complete once all are.
 pub(super) fn style_of(steps: &[&OutlineItem]) -> StatusStyle {
     if steps.iter().all(|step| step.skipped) {
         return StatusStyle::Idle;
@@ -95,7 +95,7 @@ pub(super) fn word(look: StatusStyle) -> &'static str {
     WORDS[look as usize].1
 }
 
-/// The job that a link to some steps opens: the first one with this look, or else the first one that is not
+/// The job that a link to some steps opens: the first one with this status style, or else the first one that is not
 /// complete.
 pub(super) fn job_of<'a>(steps: &[&'a OutlineItem], wanted: StatusStyle) -> &'a str {
     let first = |fits: &dyn Fn(StatusStyle) -> bool| steps.iter().find_map(|step| first_job(step, fits));

@@ -24,7 +24,7 @@ fn group(kind: &str, name: &str, called: &str, after: &[&str], items: Vec<Value>
     })
 }
 
-/// The step with other or more members.
+/// The step with other or more fields.
 fn with(mut step: Value, members: &Value) -> Value {
     step.as_object_mut().unwrap().extend(members.as_object().unwrap().clone());
     step

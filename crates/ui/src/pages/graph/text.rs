@@ -1,4 +1,4 @@
-//! The widths of texts. The server does not know the reader's fonts, so these are those of a wide one, DejaVu
+//! The widths of strings. The server does not know the reader's fonts, so these are those of a wide one, DejaVu
 //! Sans.
 
 use std::borrow::Cow;
@@ -8,12 +8,12 @@ pub(super) const NAME: i64 = 13;
 /// The size of other texts, in pixels.
 pub(super) const SMALL: i64 = 11;
 
-/// The width of a text in pixels.
+/// The width of a string in pixels.
 pub(super) fn width(text: &str, size: i64) -> i64 {
     text.chars().map(hundredths).sum::<i64>() * size / 100
 }
 
-/// The beginning of a text that is wider than this.
+/// The beginning of a string that is wider than this.
 pub(super) fn cut(text: &str, size: i64, width_max: i64) -> Cow<'_, str> {
     if width(text, size) <= width_max {
         return Cow::Borrowed(text);

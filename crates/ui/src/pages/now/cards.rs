@@ -4,6 +4,7 @@
 use super::{ListedLrp, ListedUpdate, Now};
 use crate::pages::{crash::FailedDeploy, requests::ListedRequest, updates};
 
+/// The cards of the overview page.
 pub(super) struct Cards<'a> {
     pub(super) updates: Vec<UpdateCard<'a>>,
     pub(super) lrps: Vec<LrpCard<'a>>,

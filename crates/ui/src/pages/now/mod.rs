@@ -27,7 +27,7 @@ use crate::{
 /// The most items of each kind on the page.
 pub const SHOWN_MAX: usize = 50;
 
-/// What the page shows.
+/// The data of the overview page.
 #[derive(Debug, Clone)]
 pub struct Now {
     /// The oldest first.

@@ -18,7 +18,7 @@ use crate::{
 pub const VERSIONS_MAX: usize = 10;
 /// The most differences of a version on the page.
 const DIFFERENCES_MAX: usize = 4;
-/// The longest name of a member, in characters. Members of `env` can have any name.
+/// The longest name of a field, in characters. Fields of `env` can have any name.
 const MEMBER_CHARS_MAX: usize = 60;
 
 /// A version of a process, and its differences from the one before.
@@ -34,9 +34,9 @@ pub struct Version {
     running: u32,
     /// The number of the one before; `None` if the cluster does not have it.
     before: Option<u32>,
-    /// The first members in which the two differ.
+    /// The first fields in which the two differ.
     differences: Vec<Difference>,
-    /// The number of the other such members.
+    /// The number of the other such fields.
     more: usize,
 }
 

@@ -176,7 +176,7 @@ impl fmt::Display for Address {
     }
 }
 
-/// Whether a text can be the id of a job, a group or an event. Links need not encode it.
+/// Whether a string can be the id of a job, a group or an event. Links need not encode it.
 fn is_id(text: &str) -> bool {
     (1..=ID_BYTES_MAX).contains(&text.len())
         && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-.".contains(&b))

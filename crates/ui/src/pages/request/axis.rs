@@ -25,6 +25,7 @@ const MARK_WIDTH: u64 = 150;
 /// A stretch of this width gets a second mark, in its middle.
 const HALVED_WIDTH: u64 = 450;
 
+/// The time axis of a request's timeline.
 #[derive(Debug)]
 pub(super) struct Axis {
     start: UtcTime,

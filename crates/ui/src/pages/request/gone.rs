@@ -14,7 +14,7 @@ use crate::{
 pub struct RemovedRequest {
     /// As in the address.
     pub id: String,
-    /// The time in the id; `None` if the text is no id.
+    /// The time in the id; `None` if the text is not an id.
     pub created_at: Option<UtcTime>,
     /// The days for which the cluster keeps finished requests.
     pub kept_days: u64,

@@ -67,7 +67,7 @@ pub struct ArgConstraints {
     pub pattern: Option<String>,
 }
 
-/// A text that is no value.
+/// A string that is not a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InvalidInput {
     pub text: String,
@@ -85,7 +85,7 @@ pub struct PlanPreview {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Shape {
     Text,
-    /// A text for each line.
+    /// A string for each line.
     Lines,
     Json,
 }
@@ -134,7 +134,7 @@ impl Shape {
     }
 }
 
-/// Reads the args from the decoded parameters of a query, and those with wrong texts. An empty field is no
+/// Reads the args from the decoded parameters of a query, and those with wrong strings. An empty field is no
 /// value.
 pub fn given<N: AsRef<str>, V: AsRef<str>>(
     parameters: impl Iterator<Item = (N, V)>,

@@ -134,7 +134,7 @@ pub(in crate::pages) fn state_word(state: &str) -> &'static str {
     }
 }
 
-/// The look of a step, with its word.
+/// The status style of a step, with its word.
 pub(in crate::pages) fn look(item: &OutlineItem) -> (StatusStyle, &'static str) {
     match &*item.state {
         _ if item.skipped => return (StatusStyle::Idle, "skipped"),

@@ -27,7 +27,7 @@ pub(super) trait Columns {
     /// The cells of a step: as many as in the head.
     fn cells(&self, item: &OutlineItem) -> Markup;
 
-    /// The look of a step, with its word.
+    /// The status style of a step, with its word.
     fn look(&self, item: &OutlineItem) -> (StatusStyle, &'static str) {
         look(item)
     }

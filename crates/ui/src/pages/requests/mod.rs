@@ -45,7 +45,7 @@ const FILTERS: [(&str, &str); 8] = [
     ("web", "a part of the name of a process, a task or a machine, without any filter"),
 ];
 
-/// What the page shows.
+/// The data of the list of requests.
 #[derive(Debug, Clone)]
 pub struct Requests {
     /// The text in the field.
@@ -80,7 +80,7 @@ pub struct List {
     pub searched_to: Option<UtcTime>,
 }
 
-/// The address of the list of requests that a text finds.
+/// The address of the list of requests that a search finds.
 pub fn address(find: &str) -> String {
     if find.is_empty() { "/ui/requests".to_owned() } else { format!("/ui/requests?find={}", encoded(find)) }
 }
@@ -200,7 +200,7 @@ fn nothing(shown: &Requests, list: &List) -> Markup {
     }
 }
 
-/// Whether a text has no filter. If it is valid, it is the beginning of an id then.
+/// Whether a string has no filter. If it is valid, it is the beginning of an id then.
 fn has_no_filter(find: &str) -> bool {
     !find.is_empty() && !find.contains(':')
 }

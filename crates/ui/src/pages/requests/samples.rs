@@ -68,7 +68,7 @@ fn failure() -> RequestFailure {
     }
 }
 
-/// A request all of whose texts are [`ODD`].
+/// A request all of whose strings are [`ODD`].
 pub(crate) fn odd(number: u8) -> ListedRequest {
     let mut odd = listed(number, State::Fail);
     let text = || ODD.to_owned();

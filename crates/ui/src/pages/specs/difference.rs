@@ -21,6 +21,7 @@ const LINE_CHARS_MAX: usize = 500;
 /// The most bytes of both texts of a file. Comparing longer ones takes too much time for a page.
 const COMPARED_BYTES_MAX: usize = 256 * 1024;
 
+/// The differences between two versions of the specs.
 #[derive(Debug, Clone)]
 pub struct Difference {
     pub from: SpecsVersion,

@@ -23,7 +23,7 @@ pub const ROWS_MAX: usize = 50;
 const REASON_CHARS_MAX: usize = 200;
 const PATH: &str = "/ui/tasks";
 
-/// What the list shows.
+/// The data of the list of tasks.
 #[derive(Debug, Clone)]
 pub struct Tasks {
     pub filter: Filter,

@@ -16,7 +16,7 @@ use crate::{
 /// The longest line of output, in characters.
 const LINE_CHARS_MAX: usize = 1_000;
 
-/// What the page shows.
+/// The data of the page of a task.
 #[derive(Debug, Clone)]
 pub struct TaskDetail {
     pub guid: String,
