@@ -21,7 +21,7 @@ pub struct Image {
     pub digest: Option<String>,
 }
 
-/// Why a string is no image reference.
+/// Why a string is not an image reference.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InvalidImage(&'static str);
 

@@ -42,7 +42,7 @@ pub struct DesiredLrpCreate {
     pub action: Option<Action>,
     /// The health check, which runs repeatedly. An instance is healthy as long as the check succeeds.
     pub monitor: Option<Action>,
-    /// The longest time until an instance is healthy, in seconds; 0 is no limit. A slower instance counts as
+    /// The longest time until an instance is healthy, in seconds; 0 means no limit. A slower instance counts as
     /// crashed.
     #[serde(rename = "start_timeout")]
     pub start_timeout_secs: u64,
@@ -124,7 +124,7 @@ pub struct DesiredLrp {
     pub modification_tag: ModificationTag,
 }
 
-/// Written by hand, because serde loses the text of `routes` in a flattened member.
+/// Written by hand, because serde loses the text of `routes` in a flattened field.
 impl<'de> Deserialize<'de> for DesiredLrp {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         #[derive(Default, Deserialize)]
@@ -170,7 +170,7 @@ pub struct DesiredLrpUpdate {
 }
 
 impl DesiredLrpUpdate {
-    /// The names of its members in JSON. An update without a new version can change only these.
+    /// The names of its fields in JSON. An update without a new version can change only these.
     pub const MEMBERS: [&str; 3] = ["instances", "routes", "annotation"];
 }
 

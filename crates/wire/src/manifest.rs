@@ -1,4 +1,4 @@
-//! The manifests of LRPs with versions: Diego's members, and those of Capstan.
+//! The manifests of LRPs with versions: Diego's fields, and those of Capstan.
 
 use std::collections::BTreeMap;
 
@@ -121,7 +121,7 @@ impl Serialize for LrpManifest {
     }
 }
 
-/// The members of both types in one object, with the text of `routes` as it was sent.
+/// The fields of both types in one object, with the text of `routes` as it was sent.
 fn members(manifest: &LrpManifest) -> serde_json::Result<BTreeMap<String, Box<RawValue>>> {
     let mut members = fields(&manifest.lrp)?;
     members.remove("instances");
@@ -129,7 +129,7 @@ fn members(manifest: &LrpManifest) -> serde_json::Result<BTreeMap<String, Box<Ra
     Ok(members)
 }
 
-/// Written by hand, because serde loses the text of `routes` in a flattened member.
+/// Written by hand, because serde loses the text of `routes` in a flattened field.
 impl<'de> Deserialize<'de> for LrpManifest {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = Box::<RawValue>::deserialize(deserializer)?;

@@ -1,4 +1,4 @@
-//! The names of the members of a type, so that readers can refuse others.
+//! The names of the fields of a type, so that readers can refuse others.
 
 use serde::{
     Deserializer,
@@ -6,7 +6,7 @@ use serde::{
     forward_to_deserialize_any,
 };
 
-/// The members that a struct reads. Any other type has none.
+/// The fields that a struct reads. Any other type has none.
 pub fn member_names<T: DeserializeOwned>() -> &'static [&'static str] {
     let mut names: &'static [&'static str] = &[];
     // This deserializer has no value, so it always ends with an error.

@@ -127,7 +127,7 @@ pub fn rounded_size(bytes: u64, decimals: usize) -> String {
     }
 }
 
-/// A text without quotes, anything else as JSON.
+/// A string without quotes, anything else as JSON.
 pub fn plain(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }

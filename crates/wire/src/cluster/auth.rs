@@ -1,4 +1,4 @@
-//! Tokens, the policy of authentication, and the audit.
+//! Tokens, the policy of authentication, and the audit log.
 
 use serde::{Deserialize, Serialize};
 

@@ -11,7 +11,7 @@ use crate::{
 
 /// NTP keeps clocks within a tenth of this.
 const SKEW_MS_MAX: u64 = 1_000;
-/// A disk that will be full later than this is no problem yet.
+/// A disk that will be full later than this is not a problem yet.
 const FULL_IN_HOURS: u64 = 72;
 /// The free space at which a disk needs attention, as a multiple of the reserve.
 const RESERVES_MIN: u64 = 2;

@@ -1,4 +1,4 @@
-//! The leader, the voters and silent nodes.
+//! The leader, the voters and unreachable nodes.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -113,8 +113,8 @@ fn unreachable_node(seen: &Observations<'_>, node: &NodeStatus, is_last_loss: bo
         None => "it has not reported to this leader".to_owned(),
     };
     if seen.answered(id) {
-        // A node that has not reported is no problem yet: the leader may have begun to lead just now. It
-        // declares a node lost only after a long silence.
+        // A node that has not reported is not a problem yet: the leader may have begun to lead just now. It
+        // declares a node lost only after a long outage.
         if silence.is_none() && !node.lost {
             return None;
         }

@@ -1,11 +1,11 @@
-//! Names the problems of a cluster, the facts that show them, and the commands that mend them.
+//! Names the problems of a cluster, the facts that show them, and the commands that fix them.
 //!
-//! [`findings`] is pure: it looks at the status of each node that responded. `capstan cluster doctor` prints
+//! [`findings`] is pure: it checks the status of each node that responded. `capstan cluster doctor` prints
 //! the result, and the web UI shows it. `deploy/monitoring/alerts.yaml` has an alert for almost every
 //! [`Problem`], because operators do not run the doctor all the time.
 //!
 //! * `seen`: the cluster, as its nodes describe it.
-//! * `members`: the leader, the voters and silent nodes. `machines`: clocks, disks and software.
+//! * `members`: the leader, the voters and unreachable nodes. `machines`: clocks, disks and software.
 //! * `access`: encryption and authentication. `work`: backups, and work that waits.
 //! * `containers`: images, volumes and pins. `workers`: their heartbeats, and the limit of servers.
 //! * `alarms`: what nodes report themselves. `blobs`: the blob store. `certificates`: those of the ingress.
@@ -216,7 +216,7 @@ impl Finding {
     }
 }
 
-/// A cluster that starts or elects a leader shows problems for less time than this. So look again after it,
+/// A cluster that starts or elects a leader shows problems for less time than this. So check again after it,
 /// and report only the [`lasting`] ones.
 pub const LASTS_MIN: Duration = Duration::from_secs(2);
 
@@ -236,7 +236,7 @@ pub fn findings(statuses: &[&ClusterStatus], now: UtcTime) -> Vec<Finding> {
     outages.map(Outage::finding).chain(found).collect()
 }
 
-/// The findings of a second look whose problems the first one had found too.
+/// The findings of a second poll whose problems the first one had found too.
 pub fn lasting(first: &[Finding], mut second: Vec<Finding>) -> Vec<Finding> {
     // While a node fails, one of these turns into another.
     let kind = |finding: &Finding| match finding.code {

@@ -9,6 +9,7 @@ use crate::{
 /// Nodes report every second, and a busy machine may miss some reports.
 const SILENT_MS: u64 = 5_000;
 
+/// The node statuses that the doctor's checks read.
 pub(super) struct Observations<'a> {
     /// One for each node that responded.
     pub(super) statuses: &'a [&'a ClusterStatus],

@@ -99,7 +99,7 @@ fn some_workers(count: u64) -> WorkerCount {
 /// Changes the nodes of a healthy cluster of three.
 type Plant = fn(&mut Vec<ClusterStatus>);
 
-/// A problem, its kind, and a part of the command that mends it.
+/// A problem, its kind, and a part of the command that fixes it.
 const PLANTED: &[(Plant, Problem, &str)] = &[
     (
         |all| {
@@ -557,7 +557,7 @@ fn an_alarm_with_its_own_finding_is_named_once() {
 fn an_alarm_is_named_if_nothing_else_shows_its_problem() {
     let mut all = healthy(3);
     facts(&mut all[1]).alarms = vec![alarm(Problem::AuthOff, "anybody may call")];
-    // Nodes of the first release send only the texts of their alarms.
+    // Nodes of the first release send only the strings of their alarms.
     (all[2].diagnosis, all[2].alarms) = (None, vec!["the checksum differs".to_owned()]);
     let named: Vec<String> = found(&all).into_iter().map(|finding| finding.problem).collect();
     assert_eq!(named, ["anybody may call", "the checksum differs"]);

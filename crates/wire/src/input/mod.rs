@@ -1,4 +1,4 @@
-//! Reads texts that people type. The command line and the web UI accept the same forms.
+//! Reads strings that people type. The command line and the web UI accept the same forms.
 
 pub mod arg;
 pub mod search;

@@ -12,7 +12,7 @@ use crate::{
 /// The length of a request's id.
 const ID_CHARS: usize = 20;
 
-/// The requests that a text finds.
+/// A parsed search for requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Search {
     /// The requests whose ids begin with these characters.
@@ -22,7 +22,7 @@ pub enum Search {
 }
 
 impl Search {
-    /// Reads a text. An empty one finds all requests. Quotes keep blanks inside a value, as in a shell.
+    /// Reads a string. An empty one finds all requests. Quotes keep whitespace inside a value, as in a shell.
     ///
     /// # Errors
     /// A message that names the wrong word.
@@ -39,7 +39,7 @@ impl Search {
     }
 }
 
-/// The options of `capstan request ls` that do the same as a text with filters.
+/// The options of `capstan request ls` that do the same as a string with filters.
 pub fn options(text: &str) -> String {
     let words = words(text).unwrap_or_default();
     let filters = words.iter().filter_map(|word| word.split_once(':'));
@@ -90,7 +90,7 @@ pub fn parse_state(text: &str) -> Result<State, String> {
     })
 }
 
-/// Reads an arg as `capstan request start` does. The cluster can search only texts.
+/// Reads an arg as `capstan request start` does. The cluster can search only strings.
 ///
 /// # Errors
 /// A message with the right form.

@@ -1,4 +1,4 @@
-//! The JSON under `/v1`, as Diego's Receptor of November 2015 wrote it: the order of members, and whether
+//! The JSON under `/v1`, as Diego's Receptor of November 2015 wrote it: the order of fields, and whether
 //! they are omitted or null.
 //!
 //! In bodies that callers send, a list that is null or missing is empty.

@@ -1,4 +1,4 @@
-//! The wire types under `/api/v1`, with the shapes of Spin Cycle 2.1.1: the order and case of members, and
+//! The wire types under `/api/v1`, with the shapes of Spin Cycle 2.1.1: the order and case of fields, and
 //! whether they are omitted or null.
 //!
 //! `crates/client/tests/spin_cycle/` has recorded responses of a real server. Capstan differs from them only in

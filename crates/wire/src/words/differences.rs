@@ -1,4 +1,4 @@
-//! The members in which two manifests differ.
+//! The fields in which two manifests differ.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,7 +15,7 @@ const CHARS_MAX: usize = 60;
 /// The characters of a long value that a text shows before the difference.
 const CHARS_BEFORE: usize = 15;
 
-/// A member with different values in two manifests.
+/// A field with different values in two manifests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Difference {
     /// Its path, such as `action.run.args[1]`. The elements of a list with names appear under these names:
@@ -27,7 +27,7 @@ pub struct Difference {
     pub after: Value,
 }
 
-/// Compares two manifests, or other objects, member by member. The result is ordered by path.
+/// Compares two manifests, or other objects, field by field. The result is ordered by path.
 pub fn of(before: &impl Serialize, after: &impl Serialize) -> Vec<Difference> {
     let mut found = Vec::new();
     compare("", &Value::Object(members(before)), &Value::Object(members(after)), &mut found);
@@ -35,7 +35,7 @@ pub fn of(before: &impl Serialize, after: &impl Serialize) -> Vec<Difference> {
 }
 
 impl Difference {
-    /// The member without the parts that are inside it, such as `action`.
+    /// The field without the parts that are inside it, such as `action`.
     pub fn whole_member(&self) -> &str {
         self.member.split(['.', '[']).next().unwrap_or_default()
     }
@@ -50,7 +50,7 @@ impl fmt::Display for Difference {
     }
 }
 
-/// The members of an object. Routes may be nested more deeply than `serde_json` reads, and then count as
+/// The fields of an object. Routes may be nested more deeply than `serde_json` reads, and then count as
 /// text.
 fn members(of: &impl Serialize) -> Map<String, Value> {
     let text = serde_json::to_string(of).unwrap_or_default();

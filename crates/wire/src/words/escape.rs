@@ -4,12 +4,12 @@ use std::fmt::Write as _;
 
 use super::is_invisible;
 
-/// Escapes a text for one line of a terminal, line breaks and tabs too.
+/// Escapes a string for one line of a terminal, line breaks and tabs too.
 pub fn line(text: &str) -> String {
     escaped(text, |c| !is_hostile(c) && !matches!(c, '\n' | '\t'))
 }
 
-/// Escapes a text for a terminal, and keeps its line breaks and tabs.
+/// Escapes a string for a terminal, and keeps its line breaks and tabs.
 pub fn lines(text: &str) -> String {
     escaped(text, |c| !is_hostile(c))
 }

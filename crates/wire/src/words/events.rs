@@ -28,7 +28,7 @@ pub struct Sentence {
     pub at: Option<UtcTime>,
     /// What the event means for its object.
     pub effect: Effect,
-    /// The parts of the sentence, with all blanks between them.
+    /// The parts of the sentence, with all whitespace between them.
     pub parts: Vec<Part>,
 }
 
