@@ -94,7 +94,7 @@ pub trait InstanceOutput: Send + Sync + 'static {
 
 /// Reads the output of tries on any node.
 pub trait JobOutput: Send + Sync + 'static {
-    /// Reads what a try has written, from the node that runs it. Fails after about a second without an
+    /// Reads what a try has written, from the node that runs it. Fails after about a second without a
     /// response.
     fn read(
         &self,

@@ -1,7 +1,7 @@
 //! A process with its own disk: this test binary, started again in a mount namespace where a [`Recorder`] is
 //! mounted as ext4.
 //!
-//! Its mounts vanish with it. It prints lines to its standard output, which is a socket, and waits for an
+//! Its mounts vanish with it. It prints lines to its standard output, which is a socket, and waits for a
 //! response to each. So for each line, the test knows exactly how many requests the disk had completed by then.
 
 use std::{
