@@ -120,7 +120,7 @@ pub enum Command {
     /// Create, update and show long-running processes (LRPs)
     #[command(visible_alias = "process", after_help = EXIT_CODES)]
     Lrp(ClientCommand<lrp::LrpCommand>),
-    /// Deploy and manage the services of a compose file
+    /// Deploy and manage stacks, the services of a compose file
     #[command(after_help = EXIT_CODES)]
     Compose(LeafCommand<compose::Compose>),
     /// Upload, list and delete the images that the cluster stores

@@ -1,4 +1,4 @@
-//! Makes the images of a project on this machine: those of `build`, and those of large local paths. It uploads none
+//! Makes the images of a stack on this machine: those of `build`, and those of large local paths. It uploads none
 //! before all are complete.
 
 use std::{collections::BTreeMap, path::Path, rc::Rc};

@@ -1,4 +1,4 @@
-//! The parts of a project that are in the cluster. Their annotations mark them, so that other LRPs and tasks of
+//! The parts of a stack that are in the cluster. Their annotations mark them, so that other LRPs and tasks of
 //! the domain are left alone.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,7 +36,7 @@ pub struct Marker {
     /// The images with digests that `pull` has found for the next `up`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) pulled: BTreeSet<String>,
-    /// Whether the project keeps the one network that 0.3.0 gave it, although its file has several.
+    /// Whether the stack keeps the one network that 0.3.0 gave it, although its file has several.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) one_network: bool,
     /// Whether a `run` has put other local files into one of its volumes.

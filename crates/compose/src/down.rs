@@ -128,7 +128,7 @@ pub async fn down(
     Ok(DownReport { project: name.clone(), removed, deleted_volumes, kept_volumes })
 }
 
-/// Returns the project, and whether it has errors. With `-p`, the record makes up for missing variables or files.
+/// Returns the stack, and whether it has errors. With `-p`, the record makes up for missing variables or files.
 fn read_file(
     options: &DownOptions,
     selection: &Selection,
@@ -141,7 +141,7 @@ fn read_file(
     );
     let is_recorded = !record.releases.is_empty()
         || unknown.is_empty() && (record.revision > 0 || !record.services.is_empty());
-    // `down` spares the volumes of other projects, so they are no error.
+    // `down` spares the volumes of other stacks, so they are no error.
     let existing = ExistingData { claims: Default::default(), ..existing.clone() };
     let (selection, findings) =
         (&Selection { named: options.services.clone(), existing, ..selection.clone() }, Findings::default());
@@ -236,7 +236,7 @@ async fn clean_up(
     Ok(record::update(client, project, None, forget).await.map(drop)?)
 }
 
-/// The removed LRPs of a project that still have instances.
+/// The removed LRPs of a stack that still have instances.
 async fn stopping(client: &Client, project: &str) -> Result<BTreeSet<String>, Error> {
     let (actual, desired) =
         (client.actual_lrps(Some(project)).await?, client.desired_lrps(Some(project)).await?);

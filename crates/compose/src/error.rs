@@ -27,7 +27,7 @@ pub enum Error {
          this command has stopped and reverts nothing, so the project may have services of both"
     )]
     Overtaken { guid: String, change: String },
-    /// Both the project and a program have changed files. Each line names a volume and its files.
+    /// Both the stack and a program have changed files. Each line names a volume and its files.
     #[error("local files would replace data that a program has written\n  {}", .0.join("\n  "))]
     Conflicts(Vec<String>),
     /// Nobody can answer this question.

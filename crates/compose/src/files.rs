@@ -1,4 +1,4 @@
-//! Reads the files of a project. Nothing here needs a cluster.
+//! Reads the files of a stack. Nothing here needs a cluster.
 
 use std::{
     collections::BTreeMap,
@@ -39,7 +39,7 @@ pub(crate) fn converted(mut loader: Loader<'_>, selection: &Selection, is_classi
     project
 }
 
-/// The project as 0.3.0 converted it.
+/// The stack as 0.3.0 converted it.
 pub(crate) fn classic_project(selection: &Selection) -> Result<Project, Error> {
     Ok(converted(local_loader(selection, &Findings::default())?, selection, true))
 }
@@ -56,7 +56,7 @@ pub(crate) fn read_project(
     Ok(project)
 }
 
-/// A running project can be shown and removed although its files are gone or have errors.
+/// A running stack can be shown and removed although its files are gone or have errors.
 pub fn project_name(selection: &Selection, observer: &mut dyn Observer) -> Result<String, Error> {
     let findings = Findings::default();
     let name = match &selection.project_name {
@@ -93,7 +93,7 @@ pub(crate) fn as_yaml(project: &Project) -> String {
     volumes.chain(secrets).chain(documents).collect()
 }
 
-/// Converts the project in `/project` from files in memory, by absolute path, for the fuzzer. Returns the
+/// Converts the stack in `/project` from files in memory, by absolute path, for the fuzzer. Returns the
 /// manifests as `convert` prints them, unless there is an error, and the lines with the findings.
 pub fn convert_compose_files(files: &BTreeMap<PathBuf, Vec<u8>>) -> (Option<String>, Vec<String>) {
     let findings = Findings::default();
@@ -113,18 +113,18 @@ fn merged_json(node: &Node) -> Value {
     }
 }
 
-/// Whether a command has only the name of a project.
+/// Whether a command has only the name of a stack.
 pub fn is_absent(selection: &Selection) -> Result<bool, Error> {
     Ok(selection.project_name.is_some()
         && !local_loader(selection, &Findings::default())?.has_file(selection))
 }
 
-/// The manifests of a project, as JSON and as YAML.
+/// The manifests of a stack, as JSON and as YAML.
 pub fn manifests(selection: &Selection, observer: &mut dyn Observer) -> Result<(Value, String), Error> {
     read_project(selection, false, observer).map(|project| (as_json(&project), as_yaml(&project)))
 }
 
-/// The files of a project as one, with the values of their variables, and without inactive services.
+/// The files of a stack as one, with the values of their variables, and without inactive services.
 pub fn merged(selection: &Selection, observer: &mut dyn Observer) -> Result<Value, Error> {
     let findings = Findings::default();
     let mut loader = local_loader(selection, &findings)?;

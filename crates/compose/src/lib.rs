@@ -7,7 +7,7 @@
 //! | plan | [`plan`] compares them with the cluster; `place` chooses cells, `due` tasks, and `data` finds what is at risk |
 //! | execute | [`up`], [`down`], [`control`], [`one_off`] and [`releases`]; `starter` orders the services |
 //!
-//! The LRPs are the truth about what runs ([`deployed`]). The cluster's [`record`] of a project has what outlives them:
+//! The LRPs are the truth about what runs ([`deployed`]). The cluster's [`record`] of a stack has what outlives them:
 //! the origins of its volumes, its finished tasks and its releases (ADR 69).
 
 pub mod builds;

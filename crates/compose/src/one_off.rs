@@ -29,7 +29,7 @@ use crate::{
 
 /// The path of catatonit in a container with `init`. With `-P` it only waits, so the image needs no `sleep`.
 const INIT: &str = "/dev/init";
-/// The directory of a project's secrets for single runs. No key of a compose file has a slash.
+/// The directory of a stack's secrets for single runs. No key of a compose file has a slash.
 const OWN_SECRETS: &str = "run/";
 /// Such a secret belongs to a killed or detached command if nothing uses it after this time.
 const ABANDONED_AFTER: Duration = Duration::from_secs(60 * 60);

@@ -1,4 +1,4 @@
-//! Checks a compose project against the projects of the cluster, before anything is built or stored.
+//! Checks a stack against the projects of the cluster, before anything is built or stored.
 
 use capstan_client::{CallError, Client};
 use capstan_model::auth::projects::{self, ObjectKind, Projects};
@@ -37,7 +37,7 @@ pub(crate) async fn check(
     findings.report(observer)
 }
 
-/// The service `staging-db` of `shop` would belong to the project `shop-staging`.
+/// The service `staging-db` of the stack `shop` would belong to the project `shop-staging`.
 pub(crate) fn check_generated(project: &Project, projects: &Projects, findings: &Findings) {
     let own = projects.owner(&ObjectKind::Domain.named(&project.name));
     let services =

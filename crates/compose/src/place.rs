@@ -1,4 +1,4 @@
-//! Chooses the cells of a project's volumes, and of its single services with fixed ports or data in host paths.
+//! Chooses the cells of a stack's volumes, and of its single services with fixed ports or data in host paths.
 //!
 //! Unless the file says otherwise they share one *home cell*, so that their address is stable. Nothing that
 //! exists ever moves.
@@ -30,7 +30,7 @@ const ENABLE_IMAGES: &str = "capstan cell ls; docs/guides/containers.md shows ho
 #[derive(Default)]
 pub(crate) struct Survey {
     pub(crate) version: u32,
-    /// The record of the project, with what its LRPs add to it.
+    /// The record of the stack, with what its LRPs add to it.
     pub(crate) record: ComposeRecord,
     pub(crate) cells: Vec<CellStatus>,
     /// Also those that are down, which have no cell.
@@ -43,7 +43,7 @@ pub(crate) struct Survey {
 
 #[derive(Debug, Default)]
 pub(crate) struct Placement {
-    /// The cell of each volume of the project.
+    /// The cell of each volume of the stack.
     pub(crate) volumes: BTreeMap<String, String>,
     /// Those that do not exist yet.
     pub(crate) new_volumes: BTreeMap<String, String>,

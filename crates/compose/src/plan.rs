@@ -1,4 +1,4 @@
-//! Compares a project with the cluster. `up` executes the result.
+//! Compares a stack with the cluster. `up` executes the result.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -60,7 +60,7 @@ pub struct Preview {
     pub project: String,
     /// The id and the name of the cell, by volume.
     pub new_volumes: BTreeMap<String, (String, String)>,
-    /// Those that the project sets.
+    /// Those that the stack sets.
     pub secrets: Vec<String>,
     pub services: Vec<PlannedService>,
     /// The guids of the services that are no longer in the file.
@@ -407,7 +407,7 @@ fn note_image_volumes(service: &Service, findings: &Findings) {
     }
 }
 
-/// The secrets of the cluster; none if the project uses none.
+/// The secrets of the cluster; none if the stack uses none.
 pub(crate) async fn stored_secrets(project: &Project, client: &Client) -> Result<Vec<SecretEntry>, Error> {
     if project.secrets.is_empty() {
         return Ok(Vec::new());

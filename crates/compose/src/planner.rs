@@ -16,7 +16,7 @@ use crate::{
     place::{Placement, Survey},
 };
 
-/// The stored `rootfs` of each tag that the project uses.
+/// The stored `rootfs` of each tag that the stack uses.
 pub(crate) fn digests(lrps: &[DeployedLrp]) -> BTreeMap<String, String> {
     let of_tasks = lrps.iter().flat_map(|lrp| lrp.marker.tasks.values()).map(|task| &task.rootfs);
     let all = of_tasks.chain(lrps.iter().map(|deployed| &deployed.lrp.rootfs));
@@ -132,7 +132,7 @@ impl Planner<'_> {
         Ok(plan)
     }
 
-    /// Whether another service of the project has one of its fixed ports now, and may give it up.
+    /// Whether another service of the stack has one of its fixed ports now, and may give it up.
     fn takes_over_a_port(&self, service: &Service) -> bool {
         let stays = |guid: &str| {
             guid == service.guid() || self.kept.iter().any(|orphan| orphan.lrp.process_guid == guid)

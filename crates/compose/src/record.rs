@@ -1,4 +1,4 @@
-//! The cluster's record of a project. Before cluster version 6 nothing stores it, and each command builds it anew
+//! The cluster's record of a stack. Before cluster version 6 nothing stores it, and each command builds it anew
 //! from the LRPs.
 
 use std::{
@@ -19,15 +19,15 @@ use crate::{
     deployed::DeployedLrp,
 };
 
-/// The data of all projects. A file must find its own, and must not take that of another project.
+/// The data of all stacks. A file must find its own, and must not take that of another stack.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ExistingData {
     pub(crate) volumes: BTreeSet<String>,
     /// Those that an LRP may write to.
     pub(crate) written: BTreeSet<String>,
-    /// The projects that list each volume, or mount it under a name that begins with theirs. Only a single one owns it.
+    /// The stacks that list each volume, or mount it under a name that begins with theirs. Only a single one owns it.
     pub(crate) claims: BTreeMap<String, BTreeSet<String>>,
-    /// The volumes of local directories with their sources, by project.
+    /// The volumes of local directories with their sources, by stack.
     pub(crate) directories: BTreeMap<String, Vec<(String, String)>>,
     /// The files that LRPs copy into their volumes, by guid and path.
     pub(crate) copied: BTreeSet<(String, String)>,
@@ -90,13 +90,13 @@ impl ExistingData {
         found
     }
 
-    /// Another project that has a claim to a volume.
+    /// Another stack that has a claim to a volume.
     pub(crate) fn rival(&self, volume: &str, project: &str) -> Option<&String> {
         self.claims.get(volume)?.iter().find(|other| *other != project)
     }
 }
 
-/// Adds what the LRPs of a project show: their mounts, and the volumes that no command has recorded.
+/// Adds what the LRPs of a stack show: their mounts, and the volumes that no command has recorded.
 pub(crate) fn adopt(record: &mut ComposeRecord, lrps: &[DeployedLrp], existing: &ExistingData) {
     for DeployedLrp { marker, lrp, extras, .. } in lrps.iter().filter(|lrp| !lrp.marker.one_off) {
         let service = record.services.entry(marker.service.clone()).or_default();
@@ -155,7 +155,7 @@ pub(crate) fn is_active(record: &ComposeRecord, service: &str, active: &[String]
         || active.iter().any(|profile| profile == "*" || own.contains(profile))
 }
 
-/// An unknown project is empty.
+/// An unknown stack is empty.
 pub async fn read(client: &Client, project: &str) -> Result<ComposeProject, CallError> {
     or_default(client.compose_project(project).await)
 }

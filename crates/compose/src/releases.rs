@@ -178,7 +178,7 @@ impl<'a> Release<'a> {
         }
     }
 
-    /// Returns the number of the release and the project, unless nothing has changed.
+    /// Returns the number of the release and the stack, unless nothing has changed.
     async fn store(
         &self,
         plan: &ProjectPlan,

@@ -118,7 +118,7 @@ impl<'a> Inventory<'a> {
                     && is_deletable(recorded.kind)
                     && (selects_all || users.any(|(user, _)| self.selects(user)))
             }
-            // Its LRP was removed before the project had a record, or is that of a `run`.
+            // Its LRP was removed before the stack had a record, or is that of a `run`.
             (None, None, Some(owner)) => {
                 let one_offs =
                     self.lrps.iter().filter(|lrp| lrp.marker.one_off && self.options.services.is_empty());
@@ -131,7 +131,7 @@ impl<'a> Inventory<'a> {
         }
     }
 
-    /// Another compose project with a claim, or the project of the cluster that has the name of an unrecorded volume.
+    /// Another stack with a claim, or the project that has the name of an unrecorded volume.
     fn other_owner(&self, volume: &str) -> Option<&str> {
         let by_name = self.projects.owner(&ObjectKind::Volume.named(volume)).filter(|owner| {
             let is_known = self.record.volumes.get(volume).is_some_and(|it| it.kind == VolumeKind::Named);
@@ -141,7 +141,7 @@ impl<'a> Inventory<'a> {
     }
 }
 
-/// Drops what no longer exists from a record. Releases stay while the project has a service or a volume.
+/// Drops what no longer exists from a record. Releases stay while the stack has a service or a volume.
 pub(crate) fn forget(
     record: &mut ComposeRecord,
     is_deployed: impl Fn(&String) -> bool,

@@ -1,4 +1,4 @@
-//! The `compose` step of pipelines. One machine packs the files that the project reads, and a server runs `up` on them.
+//! The `compose` step of pipelines. One machine packs the files that the stack reads, and a server runs `up` on them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -80,10 +80,10 @@ impl ComposeStep {
         step.images().map(|_| step)
     }
 
-    /// Writes an archive with the files below `top` that the project reads.
+    /// Writes an archive with the files below `top` that the stack reads.
     ///
     /// # Errors
-    /// The project has errors, or a file cannot be packed.
+    /// The stack has errors, or a file cannot be packed.
     pub fn pack(&self, top: &Path, archive: &Path, log: &mut dyn Write) -> Result<(), ComposeStepError> {
         let (files, findings) = (self.files(top)?, Findings::default());
         let selection = self.selection(&files);

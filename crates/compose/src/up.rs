@@ -16,7 +16,7 @@ use crate::{
     starter::{self, FinishedTasks, Precondition, Start, StartKind},
 };
 
-/// A project whose services are healthy.
+/// A stack whose services are healthy.
 pub struct UpReport {
     pub project: String,
     /// The guids of the services with hosts, whose [certificates](crate::certificates) may still be pending.

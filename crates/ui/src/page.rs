@@ -9,7 +9,7 @@ pub enum Section {
     Requests,
     Processes,
     Cluster,
-    /// Compose projects, tasks, events, specs, triggers, variables, secrets, volumes and access.
+    /// Stacks, tasks, events, specs, triggers, variables, secrets, volumes and access.
     More,
 }
 

@@ -1,4 +1,4 @@
-//! `capstan compose config`: the files of a project as one, with the values of their variables.
+//! `capstan compose config`: the files of a stack as one, with the values of their variables.
 
 use std::collections::BTreeSet;
 

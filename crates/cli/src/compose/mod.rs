@@ -26,20 +26,20 @@ use crate::{
     options::{CallOptions, Output},
 };
 
-/// The flags that select a project.
+/// The flags that select a stack.
 #[derive(Debug, clap::Args)]
 struct SelectionArgs {
     /// Compose file; each further one overrides the earlier ones [default: compose.yaml and
     /// compose.override.yaml, here or in a parent directory]
     #[arg(short = 'f', long = "file", global = true, value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Name of the project [default: name in the file, or that of its directory]
+    /// Name of the stack, which Docker calls a project [default: name in the file, or that of its directory]
     #[arg(short, long, global = true, value_name = "NAME")]
     project_name: Option<String>,
-    /// Directory at which relative paths begin [default: that of the first file]
+    /// Base directory for relative paths [default: the directory of the first file]
     #[arg(long, global = true, value_name = "DIR", value_hint = ValueHint::DirPath)]
     project_directory: Option<PathBuf>,
-    /// File with variables for interpolation; may be repeated [default: .env in the project's directory]
+    /// File with variables for interpolation; may be repeated [default: .env in the stack's directory]
     #[arg(long = "env-file", global = true, value_name = "FILE")]
     env_files: Vec<PathBuf>,
     /// Include the services of this profile; may be repeated
@@ -67,9 +67,9 @@ enum ComposeCommand {
     Down(down::Down),
     /// List the services with their states and addresses
     Ps(ps::Ps),
-    /// List the compose projects of the cluster
+    /// List the stacks of the cluster
     Ls(releases::Ls),
-    /// List the last releases of the project
+    /// List the last releases of the stack
     History,
     /// Return all services to an earlier release; changes no data and no secrets
     #[command(after_help = crate::EXIT_CODES)]

@@ -25,7 +25,7 @@ pub(super) struct Ls {
     /// Print only the names
     #[arg(short, long)]
     quiet: bool,
-    /// Accepted as in Docker; the list always has the projects of which only volumes are left
+    /// Accepted as in Docker; the list always includes stacks that have only volumes left
     #[arg(short = 'a', long = "all")]
     _all: bool,
 }

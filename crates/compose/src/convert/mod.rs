@@ -1,4 +1,4 @@
-//! Turns the merged files of a project into manifests. It contacts neither a cluster nor a registry.
+//! Turns the merged files of a stack into manifests. It contacts neither a cluster nor a registry.
 //!
 //! Each mapping is read by a `match` over its keys, whose last arm is an error. So no key is dropped silently.
 
@@ -110,7 +110,7 @@ struct Converter<'a> {
     is_classic: bool,
 }
 
-/// The start of the names of the secrets that a project sets. It keeps them apart from those that people set.
+/// The start of the names of the secrets that a stack sets. It keeps them apart from those that people set.
 pub(crate) fn secret_prefix(project: &str) -> String {
     format!("compose/{project}/")
 }

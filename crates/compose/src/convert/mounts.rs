@@ -147,7 +147,7 @@ impl<'a> Converter<'a> {
         })
     }
 
-    /// An absolute path within the project, as from `${PWD}`, is local too.
+    /// An absolute path within the stack's directory, as from `${PWD}`, is local too.
     fn bind(&self, written: &str, may_be_missing: bool) -> MountSource {
         let (path, dir) = (self.loader.path(written), &self.loader.dir);
         let is_in_project = path.starts_with(dir) && dir.parent().is_some();
@@ -227,7 +227,7 @@ impl<'a> Converter<'a> {
         add_volume(Mount { name, ..mount }, &volume, node, lrp, project)
     }
 
-    /// `app-data` of the project `my` has the same name as `data` of `my-app`.
+    /// `app-data` of the stack `my` has the same name as `data` of `my-app`.
     pub(super) fn check_volume_names(&self, project: &Project) {
         for (name, claimants) in &self.loader.existing.claims {
             if let Some((volume, other)) = project.volumes.get(name).zip(claimants.first())

@@ -17,7 +17,7 @@ use crate::{
 const DEFAULT_NETWORK: &str = "default";
 
 impl Converter<'_> {
-    /// Whether these services use only one network. It then has the name of the project.
+    /// Whether these services use only one network. It then has the name of the stack.
     pub(super) fn has_one_network<'n>(&self, services: impl IntoIterator<Item = &'n Node>) -> bool {
         let used = services.into_iter().flat_map(|service| self.network_entries(service));
         used.map(|entry| entry.name).collect::<BTreeSet<_>>().len() == 1
@@ -87,7 +87,7 @@ impl Converter<'_> {
                 vec![self.name.to_owned()]
             }
             (Some(name), is_external) => {
-                // Docker calls the network of the project `shop` `shop_default`.
+                // Docker calls the network of the stack `shop` `shop_default`.
                 let project = name.strip_suffix("_default").filter(|_| is_external && !self.is_classic);
                 [name.clone()].into_iter().chain(project.map(str::to_owned)).collect()
             }
@@ -119,7 +119,7 @@ impl Converter<'_> {
         Ok(aliases)
     }
 
-    /// An error if another value of the project has the address, because calls to it would fail.
+    /// An error if another value of the stack has the address, because calls to it would fail.
     fn fixed_address(&self, field: &Node, address: &str) -> Finding {
         let has_it = |text: &str| {
             text.split(address).skip(1).any(|rest| !rest.starts_with(|c: char| c.is_ascii_digit()))

@@ -21,7 +21,7 @@ impl<'a> Converter<'a> {
         })
     }
 
-    /// The name that a declaration gives, and whether the project only uses what exists under that name.
+    /// The name that a declaration gives, and whether the stack only uses what exists under that name.
     pub(super) fn given_name(&self, declared: &Node) -> KeyResult<(Option<String>, bool)> {
         let external = declared.get("external");
         // The old form is `external: {name: …}`.

@@ -230,7 +230,7 @@ impl Converter<'_> {
         Ok(Ulimit { soft: limit.required("soft")?.number()?, hard: limit.required("hard")?.number()? })
     }
 
-    /// `environment` overrides `env_file`. A name without a value takes that of the project, or is unset.
+    /// `environment` overrides `env_file`. A name without a value takes that of the stack, or is unset.
     fn environment(&self, service: &Node) -> Vec<EnvironmentVariable> {
         let mut variables = Variables::new();
         self.each(self.items_of(service, "env_file"), |item| {

@@ -1,4 +1,4 @@
-//! The files that a project reads: those of this machine, or some in memory for tests and the fuzzer.
+//! The files that a stack reads: those of this machine, or some in memory for tests and the fuzzer.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -32,7 +32,7 @@ impl Loader<'_> {
         Ok(root)
     }
 
-    /// An included project has its own directory, and its own defaults for variables.
+    /// An included file has its own directory, and its own defaults for variables.
     fn included(&mut self, item: &Node, dir: &Path, depth: usize) -> KeyResult<Node> {
         check(item, &["path", "project_directory", "env_file"], depth)?;
         let paths_in = |node: Option<&Node>| -> KeyResult<Vec<PathBuf>> {
@@ -100,7 +100,7 @@ impl Loader<'_> {
         Ok(())
     }
 
-    /// Interpolates a file, and lets its relative paths begin at the project's directory instead of `dir`.
+    /// Interpolates a file, and lets its relative paths begin at the stack's directory instead of `dir`.
     fn prepare(&self, file: &mut Node, dir: &Path) {
         self.interpolate(file);
         file.normalize();

@@ -1,4 +1,4 @@
-//! Finds the files of a project, and turns them into one tree: parse, interpolate, merge.
+//! Finds the files of a stack, and turns them into one tree: parse, interpolate, merge.
 
 mod disk;
 mod imports;
@@ -32,7 +32,7 @@ use super::{
 const FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
 
-/// Selects a project, as the global flags of `docker compose` do.
+/// Selects a stack, as the global flags of `docker compose` do.
 #[derive(Debug, Clone, Default)]
 pub struct Selection {
     pub files: Vec<PathBuf>,
@@ -47,7 +47,7 @@ pub struct Selection {
     pub(crate) step: Option<Arc<StepFiles>>,
 }
 
-/// The surroundings of a project, and the findings about it.
+/// The surroundings of a stack, and the findings about it.
 pub(crate) struct Loader<'a> {
     pub(crate) disk: &'a dyn Disk,
     pub(crate) findings: &'a Findings,
@@ -56,16 +56,16 @@ pub(crate) struct Loader<'a> {
     /// The directory at which relative paths begin.
     pub(crate) dir: PathBuf,
     pub(crate) existing: ExistingData,
-    /// Whether a `compose` step reads the project.
+    /// Whether a `compose` step reads the stack.
     pub(crate) is_step: bool,
     working_dir: PathBuf,
     expansion_left: Cell<usize>,
     imports_left: usize,
-    /// The variables of included projects, by file.
+    /// The variables of each included file.
     included: BTreeMap<String, Variables>,
 }
 
-/// All files of a project as one.
+/// All files of a stack as one.
 pub(crate) struct Document {
     pub(crate) name: String,
     pub(crate) profiles: Vec<String>,
@@ -152,7 +152,7 @@ impl<'a> Loader<'a> {
             .then_some(commit)
     }
 
-    /// Also sets the directory of the project, and reads its variables.
+    /// Also sets the directory of the stack, and reads its variables.
     fn choose_files(&mut self, selection: &Selection) -> KeyResult<Vec<PathBuf>> {
         let working_dir = self.working_dir.clone();
         let given = |path: &Path| joined(&working_dir, path);

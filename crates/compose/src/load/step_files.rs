@@ -19,12 +19,12 @@ pub(crate) struct StepFiles {
     pub(crate) variables: Variables,
     /// By service.
     pub(crate) images: BTreeMap<String, Image>,
-    /// The paths that the project has used.
+    /// The paths that the stack has used.
     pub(crate) used: Mutex<BTreeSet<PathBuf>>,
 }
 
 impl StepFiles {
-    /// `Some(true)` if the project has used a relative path, or one below it.
+    /// `Some(true)` if the stack has used a relative path, or one below it.
     pub(crate) fn select(&self, path: &Path) -> Option<bool> {
         let (used, path) = (self.used(), self.top.join(path));
         used.range(path.clone()..).next().is_some_and(|next| next.starts_with(&path)).then_some(true)

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, path::Path};
 use super::{Loader, Node, Value};
 use crate::finding::{KeyLocation, KeyResult};
 
-/// The most bytes that all variables of a project expand to. Each line of a file can double a value.
+/// The most bytes that all variables of a stack expand to. Each line of a file can double a value.
 pub(super) const EXPANDED_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// The deepest nesting of `${A:-${B:-…}}`.
 const DEPTH_MAX: usize = 32;
@@ -17,7 +17,7 @@ pub(crate) type Variables = BTreeMap<String, String>;
 struct Interpolation<'a> {
     loader: &'a Loader<'a>,
     variables: &'a Variables,
-    /// The variables of earlier lines. Those of the project take precedence.
+    /// The variables of earlier lines. Those of the stack take precedence.
     earlier: &'a Variables,
     at: &'a KeyLocation,
 }

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{Sample, sample};
 
-/// A project whose service `web` has these keys, from line 4 on.
+/// A stack whose service `web` has these keys, from line 4 on.
 fn web(keys: &str, others: &[(&str, &str)]) -> Sample {
     sample(&format!("services:\n  web:\n    image: web\n    {keys}\n"), others)
 }

@@ -24,7 +24,7 @@ use super::{
 };
 use crate::files;
 
-/// A project in `/home/ann/shop`, and the lines of its findings.
+/// A stack in `/home/ann/shop`, and the lines of its findings.
 struct Sample {
     project: Project,
     lines: Vec<String>,
@@ -60,7 +60,7 @@ fn converted(
 }
 
 impl Sample {
-    /// The manifest of a service, in a project without errors.
+    /// The manifest of a service, in a stack without errors.
     #[track_caller]
     fn manifest(&self, name: &str) -> Value {
         assert_eq!(self.errors(), [""; 0]);

@@ -1,4 +1,4 @@
-//! Compose projects in a cluster with projects.
+//! Stacks in a cluster with projects.
 
 use capstan_model::auth::projects::{Project, Projects};
 

@@ -264,7 +264,7 @@ impl Cluster {
     }
 }
 
-/// `None` if the project has errors.
+/// `None` if the stack has errors.
 fn load(call: &Call, named: &[String], existing: ExistingData) -> Option<Project> {
     let (profiles, findings) =
         (Vec::from_iter(call.has_profile.then(|| "extra".to_owned())), Findings::default());

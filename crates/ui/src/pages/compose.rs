@@ -1,4 +1,4 @@
-//! Compose projects: their services, releases, volumes and migrations.
+//! Stacks: their services, releases, volumes and migrations.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +26,7 @@ use crate::{
 /// Longer lines of output and longer messages are shortened to so many characters.
 const LINE_CHARS: usize = 1_000;
 
-/// What the page of one project shows.
+/// What the page of one stack shows.
 #[derive(Debug, Clone, Default)]
 pub struct ComposeDetail {
     pub project: ComposeProject,

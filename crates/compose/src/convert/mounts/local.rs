@@ -28,7 +28,7 @@ const REST: &str = ".rest";
 /// The names of volumes, by local directory.
 pub(super) type DirVolumes = BTreeMap<PathBuf, String>;
 
-/// The volumes for the local directories of a project.
+/// The volumes for the local directories of a stack.
 #[derive(Default)]
 pub(crate) struct LocalVolumes {
     /// Those that a service of these files may write to.
@@ -106,7 +106,7 @@ impl Converter<'_> {
         found
     }
 
-    /// A local path relative to the project, which is the same in every checkout.
+    /// A local path relative to the stack's directory, which is the same in every checkout.
     fn source_of(&self, dir: &Path) -> String {
         let mut above = self.loader.dir.ancestors().enumerate();
         let found = above
@@ -317,7 +317,7 @@ impl LocalMount<'_> {
             Entry::Directory => (None, disk.list(path).map_err(unreadable)?),
             Entry::Special => return Err(unreadable(io::Error::other("it is not a file or a directory"))),
         };
-        // The project's owner stands for the container's user. Any other owner was chosen for the container.
+        // The owner of the stack's directory stands for the container's user. Any other owner was chosen for the container.
         let (access, mut options) = (disk.access(path), PathOptions::default());
         let owner = access.filter(|(uid, ..)| disk.access(&loader.dir).is_some_and(|(own, ..)| own != *uid));
         if let Some((uid, gid, _)) = owner {
