@@ -141,5 +141,5 @@ pub fn merged(selection: &Selection, observer: &mut dyn Observer) -> Result<Valu
 }
 
 fn unreadable() -> Error {
-    Error::refused("cannot read the project", "capstan compose config")
+    Error::refused("cannot read the stack", "capstan compose config")
 }

@@ -120,7 +120,7 @@ impl Planner<'_> {
         let mut plan = self.client.plan_extended_lrp(&probe, None).await?;
         if let Some(other) = plan.before.as_ref().filter(|before| before.lrp.domain != real.domain) {
             let text = format!("the LRP {} exists in the domain {}", service.guid(), other.lrp.domain);
-            return Err(Error::refused(text, "rename the service, or the project with -p"));
+            return Err(Error::refused(text, "rename the service, or the stack with -p"));
         }
         if is_partial {
             plan.after_extras.paths.clone_from(&service.manifest.extras.paths);

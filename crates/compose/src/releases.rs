@@ -334,7 +334,7 @@ pub async fn rollback(
         .releases
         .iter()
         .rfind(|it| it.rollback_to == Some(to))
-        .ok_or_else(|| refused("the project was removed"))?;
+        .ok_or_else(|| refused("the stack was removed"))?;
     let result = follow(release, &(&plan.changes | &shown.unready), options.wait_max, client, observer).await;
     let outcome = match result {
         Ok(()) => ReleaseResult::Succeeded,

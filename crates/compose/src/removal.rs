@@ -69,7 +69,7 @@ impl<'a> Inventory<'a> {
                 .iter()
                 .find(|lrp| mounts(lrp, volume))
                 .map(|lrp| format!("{} uses it", lrp.marker.service));
-            match self.other_owner(&volume.name).map(|other| format!("the project {other} has it")).or(user) {
+            match self.other_owner(&volume.name).map(|other| format!("{other} has it")).or(user) {
                 Some(reason) => {
                     removal.notes.push(format!("the volume {} stays, because {reason}", volume.name));
                 }

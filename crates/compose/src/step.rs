@@ -97,7 +97,7 @@ impl ComposeStep {
         let mut select = |path: &Path| files.select(path);
         if let Ok((_, Some(error))) | Err(error) = Packer::pack(&files.top, &[], &mut select, &mut draft.file)
         {
-            return Err(ComposeStepError(format!("cannot pack the files of the project: {error}")));
+            return Err(ComposeStepError(format!("cannot pack the files of the stack: {error}")));
         }
         Ok(draft.rename(archive)?)
     }

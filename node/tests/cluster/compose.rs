@@ -285,7 +285,7 @@ async fn no_command_hides_a_failure_or_takes_data_unasked() {
     shop.variables.insert("CODE", "0".into());
     shop.ends("up web cache", 0, &[]).await;
     let other = format!("-f {}/other.yaml -p shop-db up", shop.dir.display());
-    shop.ends(&other, 1, &["would share the volume shop-db-d with the project shop"]).await;
+    shop.ends(&other, 1, &["would share the volume shop-db-d with the stack shop"]).await;
     shop.variables.insert("DATA", "/data".into());
     shop.ends("up cache", 2, &["no longer see its data in the image's VOLUME /data", "add --yes"]).await;
     shop.ends("run db touch /d/bad", 0, &[]).await;

@@ -60,7 +60,7 @@ pub(super) async fn list(args: &Ls, options: &CallOptions, console: &mut Console
         Output::Table if args.quiet => {
             projects.iter().try_for_each(|it| console.line(escape::line(&it.name)))?;
         }
-        Output::Table if projects.is_empty() => console.note("no compose projects")?,
+        Output::Table if projects.is_empty() => console.note("no stacks")?,
         Output::Table => console.line(table.render(console))?,
     }
     Ok(())

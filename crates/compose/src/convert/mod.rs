@@ -123,7 +123,7 @@ pub(crate) fn project(loader: &Loader<'_>, document: &Document, is_classic: bool
     converter.directories = converter.top_level(&mut project);
     let all = converter.entries_of(root, "services");
     if !(1..=SERVICES_MAX).contains(&all.len()) {
-        let text = format!("a project has 1 to {SERVICES_MAX} services, but this has {}", all.len());
+        let text = format!("a stack has 1 to {SERVICES_MAX} services, but this has {}", all.len());
         converter
             .add(root.entry("services").unwrap_or(root).at.error(text, "list them under the key services"));
         return project;
@@ -138,7 +138,7 @@ pub(crate) fn project(loader: &Loader<'_>, document: &Document, is_classic: bool
     if names.len() > NAMES_MAX {
         let text =
             format!("the services have {} host names, but a network has at most {NAMES_MAX}", names.len());
-        converter.add(root.at.error(text, "remove aliases, or split the project"));
+        converter.add(root.at.error(text, "remove aliases, or split the stack"));
     }
     converter.check_volume_names(&project);
     for secret in project.secrets.values() {

@@ -234,7 +234,7 @@ impl<'a> Converter<'a> {
                 && !matches!(volume.kind, VolumeKind::Named | VolumeKind::External)
                 && !claimants.contains(&project.name)
             {
-                let text = format!("would share the volume {name} with the project {other}");
+                let text = format!("would share the volume {name} with the stack {other}");
                 self.add(volume.at.error(text, "declare a volume with a name of its own"));
             }
         }

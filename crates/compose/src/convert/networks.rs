@@ -125,7 +125,7 @@ impl Converter<'_> {
             text.split(address).skip(1).any(|rest| !rest.starts_with(|c: char| c.is_ascii_digit()))
         };
         if !address.is_empty() && self.root.sum(&|node| usize::from(node.text().is_ok_and(has_it))) > 1 {
-            let text = format!("the cluster chooses all addresses, but the project relies on {address}");
+            let text = format!("the cluster chooses all addresses, but the stack relies on {address}");
             return field.at.error(text, "call the service by its name");
         }
         field.at.note("has no effect; the cluster chooses the address, so call the service by its name")

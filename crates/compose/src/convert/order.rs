@@ -78,7 +78,7 @@ impl Converter<'_> {
                     "add --profile, or set required: false",
                 ))
             } else {
-                Err(at.error(format!("there is no service {name}"), "name a service of the project"))
+                Err(at.error(format!("there is no service {name}"), "name a service of the stack"))
             }
         });
         dependencies

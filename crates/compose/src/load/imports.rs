@@ -95,7 +95,7 @@ impl Loader<'_> {
     }
 
     fn charge(&mut self, bytes: usize, at: &KeyLocation) -> KeyResult {
-        let too_large = || at.error("include and extends add more than 32 MiB", "split the project");
+        let too_large = || at.error("include and extends add more than 32 MiB", "split the stack");
         self.imports_left = self.imports_left.checked_sub(bytes).ok_or_else(too_large)?;
         Ok(())
     }

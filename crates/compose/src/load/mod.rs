@@ -177,7 +177,7 @@ impl<'a> Loader<'a> {
                 if self.is_step {
                     "give the step a 'dir' or a 'file'; it sees only its workspace, 'files' and 'inputs'"
                 } else {
-                    "name the file with -f; -p names a deployed project"
+                    "name the file with -f; -p names a deployed stack"
                 },
             ));
         }
@@ -282,7 +282,7 @@ pub(crate) fn checked_name(name: &str, at: &KeyLocation) -> KeyResult<String> {
     if is_project_name(name) {
         return Ok(name.to_owned());
     }
-    let text = "the name of a project must begin with a-z or 0-9, and may also have - and _";
+    let text = "the name of a stack must begin with a-z or 0-9, and may also have - and _";
     Err(at.error(text, "give another name with -p"))
 }
 

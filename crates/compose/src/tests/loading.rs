@@ -165,7 +165,7 @@ fn flags_and_variables_choose_the_files_and_the_name() {
     assert_eq!(name(Selection::default(), &[("COMPOSE_FILE", "My App/a.yaml:b.yaml")]), "infile");
     assert_eq!(name(of_files(&["b.yaml"]), &[("COMPOSE_PROJECT_NAME", "variable")]), "variable");
     assert_eq!(name(of_flag("flag"), &[("COMPOSE_PROJECT_NAME", "variable")]), "flag");
-    assert!(name(of_flag("A b"), &[]).starts_with("--project-name: the name of a project must"));
+    assert!(name(of_flag("A b"), &[]).starts_with("--project-name: the name of a stack must"));
     assert!(name(of_files(&["c.yaml"]), &[]).starts_with("c.yaml: cannot read c.yaml"));
 }
 
@@ -193,7 +193,7 @@ fn malformed_files_are_named_with_their_lines() {
         ("services:\n  a: {}\n  a: {}\n", "", "compose.yaml:3: key 'a' is given twice"),
         ("services:\n  a:\n    image: !web x\n", "", "compose.yaml:3: YAML reads !web as a tag"),
         ("- a\n", "", "compose.yaml: must be a mapping, but is a list"),
-        ("", "", "compose.yaml: a project has 1 to 127 services, but this has 0"),
+        ("", "", "compose.yaml: a stack has 1 to 127 services, but this has 0"),
         (WEB, "A=\"1\n2\"\nB='hunter2\n", ".env:3: a quote is not closed"),
         (WEB, "A=1\nhunter 2\n", ".env:2: the line does not begin with the name of a variable"),
         (WEB, &format!("V0=x\n{doubling}"), ".env:24: the variables expand to more than 8 MiB"),

@@ -53,7 +53,7 @@ fn a_step_has_only_its_own_files_and_variables() {
         ("{image: a, env_file: leaves}", "outside the files of the step"),
         ("{image: a, volumes: ['../..:/all:ro']}", "outside the files of the step"),
         ("{image: a, volumes: ['~/data:/data']}", "outside the files of the step"),
-        ("{image: a, volumes: ['../data:/data']}", "is not below the project"),
+        ("{image: a, volumes: ['../data:/data']}", "is outside the stack's directory"),
         ("{image: a, command: $PATH}", "PATH is not set"),
         ("{build: .}", "images: {db: \"${{ steps.STEP.image }}\"}"),
     ];

@@ -15,7 +15,7 @@ const SECTIONS: [(Section, &str, &str, &str); 4] = [
 
 /// The pages of [`Section::More`].
 const MORE: [(&str, &str); 9] = [
-    ("/ui/compose", "Compose"),
+    ("/ui/compose", "Stacks"),
     ("/ui/tasks", "Tasks"),
     ("/ui/events", "Events"),
     ("/ui/specs", "Specs"),

@@ -50,11 +50,11 @@ pub struct TaskOutput {
 
 pub fn list(shown: &NameMatches<ComposeProject>) -> Page {
     let listing = ListLayout {
-        title: "Compose projects",
+        title: "Stacks",
         id: "compose",
         columns: html! { th { "Name" } th { "Services" } th { "Release" } th { "Deployed" } },
         none: empty(
-            "A compose project runs the services of a compose file. There is none yet.",
+            "A stack runs the services of a compose file. There is none yet.",
             Some("capstan compose up"),
         ),
         same: "capstan compose ls",
@@ -84,7 +84,7 @@ pub fn page(shown: &ComposeDetail) -> Page {
             (problem(StatusStyle::Asks, "changed", text, None, html! {}))
         }
     };
-    let all = html! { a.go href="/ui/compose" { "All compose projects" } };
+    let all = html! { a.go href="/ui/compose" { "All stacks" } };
     let mut blocks = vec![
         Block::new("top", head(&project.name, state(project), all, &facts)),
         Block::new("problems", drift),
@@ -95,7 +95,7 @@ pub fn page(shown: &ComposeDetail) -> Page {
     blocks.extend(shown.tasks.iter().enumerate().map(|(number, task)| task_output(number, task)));
     let name = capstan_types::input::search::quoted(&project.name);
     blocks.push(Block::new("commands", command(&format!("capstan compose -p {name} history"))));
-    Page { title: format!("Compose project {}", project.name), section: Section::More, blocks }
+    Page { title: format!("Stack {}", project.name), section: Section::More, blocks }
 }
 
 fn state(project: &ComposeProject) -> Markup {

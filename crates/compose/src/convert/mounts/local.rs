@@ -212,7 +212,7 @@ impl LocalMount<'_> {
         let (loader, node) = (self.converter.loader, self.item.node);
         // The name of its volume would have the absolute path, which each try has anew.
         if loader.is_step && !dir.starts_with(&loader.dir) {
-            return Err(node.at.error("is not below the project", "use a named volume, or add :ro"));
+            return Err(node.at.error("is outside the stack's directory", "use a named volume, or add :ro"));
         }
         let name = self.writable[dir].clone();
         let mount = Mount {
