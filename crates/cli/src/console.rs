@@ -90,13 +90,13 @@ impl Console {
         ignore_closed_pipe(self.out.flush())
     }
 
-    /// Colours a text for standard output. It does not escape the text, so escape texts of callers and jobs
+    /// Colours a string for standard output. It does not escape it, so escape strings from callers and jobs
     /// first.
     pub(crate) fn painted(&self, shade: Shade, text: &str) -> String {
         paint(self.terminal.out_colour, shade, text)
     }
 
-    /// Colours a text for standard error, as [`Console::painted`] does for standard output.
+    /// Colours a string for standard error, as [`Console::painted`] does for standard output.
     pub(crate) fn painted_for_error(&self, shade: Shade, text: &str) -> String {
         paint(self.terminal.err_colour, shade, text)
     }

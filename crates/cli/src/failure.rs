@@ -76,7 +76,7 @@ impl Failure {
         Self::Message(Message { exit, text: text.into(), next: next.into() })
     }
 
-    /// Whether no node could serve the call. Nothing has changed then, and the call may be repeated.
+    /// Whether no node could serve the API call. Nothing has changed then, and the call may be repeated.
     pub(crate) fn is_unavailable(&self) -> bool {
         matches!(self, Self::Message(Message { exit: Exit::Unavailable, .. }))
     }

@@ -1,7 +1,7 @@
 //! Reads single keys from a terminal, so that a pasted text arrives whole.
 //!
 //! A terminal in its normal mode passes on whole lines. It cuts each at 4,095 bytes, and does not distinguish
-//! a pasted line end from the enter key.
+//! a pasted line ending from the enter key.
 
 use std::io::{self, Write, stderr, stdin};
 

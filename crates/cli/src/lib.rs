@@ -2,13 +2,13 @@
 //!
 //! They call a running cluster through `capstan-client`. They never open a data directory, so this crate does
 //! not link the store. `capstan spec lint` and `graph` need no cluster: they read files through [`ports`].
-//! `capstan backup inspect` and `verify` need none either. The program embeds [`Command`] in its command line
+//! `capstan backup inspect` and `verify` need none either. The binary embeds [`Command`] in its command line
 //! and passes the parsed command to [`run()`]:
 //!
 //! ```
 //! #[derive(clap::Parser)]
 //! enum Capstan {
-//!     // The program has more subcommands than these.
+//!     // The binary has more subcommands than these.
 //!     #[command(flatten)]
 //!     Client(capstan_cli::Command),
 //! }
@@ -81,7 +81,7 @@ pub enum Command {
     /// Run a pipeline from a file, or one command, and show its output
     #[command(after_help = EXIT_CODES)]
     Run(LeafCommand<run::Run>),
-    /// Show what runs, what fails and what needs a person, on one screen
+    /// Show what runs, what fails and what needs attention, on one screen
     #[command(after_help = status::EXIT_CODES)]
     Status(LeafCommand<status::Status>),
     /// Store the address, the CA and the token of a cluster, for all later commands
@@ -266,7 +266,7 @@ pub fn run(command: Command, tools: &dyn SpecTools) -> ExitCode {
     failure::conclude(result, &mut console).into()
 }
 
-/// Prints a completion script or writes the man pages, both made from `definitions`, the program's whole
+/// Prints a completion script or writes the man pages, both made from `definitions`, the binary's whole
 /// command line.
 pub fn describe(command: &ReferenceCommand, definitions: clap::Command) -> ExitCode {
     let mut console = Console::of_process();

@@ -46,12 +46,12 @@ pub struct CallOptions {
     // It comes first, because clap removes the values that it has read.
     #[command(flatten)]
     pub(crate) sources: Sources,
-    /// Cluster to call, as capstan login has stored it [default: the current context]
+    /// Cluster to use, by the name that capstan login has stored [default: the current context]
     #[arg(long, global = true, env = "CAPSTAN_CONTEXT", value_name = "NAME")]
     pub context: Option<String>,
     #[arg(skip)]
     target: Target,
-    /// Nodes to call, as host:port or https://host:port, separated by commas
+    /// Nodes to connect to, as host:port or https://host:port, separated by commas
     #[arg(
         long = "addr",
         global = true,
@@ -67,13 +67,13 @@ pub struct CallOptions {
     /// The authority that a node on this machine has named. Other nodes that it names need it.
     #[arg(skip)]
     ca_of_this_machine: Option<Ca>,
-    /// Time limit of one call, over all nodes that it tries
+    /// Timeout of one API call, including retries at other nodes
     #[arg(long, global = true, value_name = "DURATION", default_value = "10s", value_parser = humantime::parse_duration)]
     pub timeout: Duration,
-    /// Token to send, as ID.SECRET; other users can see flags, but not variables
+    /// Token to send, as ID.SECRET; prefer the environment variable, because other users can see flags
     #[arg(long, global = true, env = "CAPSTAN_TOKEN", hide_env_values = true, value_name = "TOKEN")]
     pub token: Option<Password>,
-    /// File with the token alone [default: /var/lib/capstan/admin-token, for calls to this machine]
+    /// File that contains only the token [default: /var/lib/capstan/admin-token, for a node on this machine]
     #[arg(
         long,
         global = true,
@@ -96,7 +96,7 @@ pub struct CallOptions {
     /// User name for /v1, if the nodes require one
     #[arg(long, global = true, hide = true, env = "CAPSTAN_RECEPTOR_USERNAME", value_name = "NAME")]
     pub receptor_username: Option<String>,
-    /// Password for /v1; other users can see flags, but not variables
+    /// Password for /v1; prefer the environment variable, because other users can see flags
     #[arg(
         long,
         global = true,

@@ -1,4 +1,4 @@
-//! Services that the client commands need from the program that embeds them.
+//! Services that the client commands need from the binary that embeds them.
 
 use std::{collections::BTreeMap, io, path::Path, sync::Arc};
 

@@ -20,7 +20,7 @@ use crate::{
 
 /// The pause after the proxy failed to accept a connection, for instance for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// The longest wait for a program that still sends its call after the proxy has refused it.
+/// The longest wait for a program that still sends its HTTP request after the proxy has refused it.
 const REST_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
@@ -99,7 +99,7 @@ async fn forward(mut program: TcpStream, client: Client) -> Result<(), CallError
     }
 }
 
-/// Responds to the first call with 503. Reads the rest of it, because closing with unread bytes resets the
+/// Responds to the first HTTP request with 503. Reads the rest of it, because closing with unread bytes resets the
 /// connection.
 async fn refuse(mut program: TcpStream, error: &CallError) -> io::Result<()> {
     program.read_u8().await?;

@@ -68,7 +68,7 @@ pub struct Run {
     /// Run the command on every machine with these labels; without labels, on all
     #[arg(long, value_name = "LABELS", num_args = 0..=1, default_missing_value = "", conflicts_with_all = ["file", "local"])]
     everywhere: Option<Selector>,
-    /// With --everywhere, the most machines at a time
+    /// With --everywhere, the maximum number of machines that run it at once
     #[arg(long, value_name = "COUNT", requires = "everywhere", conflicts_with_all = ["file", "selector"])]
     parallel: Option<NonZeroU32>,
     /// With --everywhere, skip machines that are unreachable or drained, instead of failing

@@ -175,7 +175,7 @@ impl Write for Sink {
     }
 }
 
-/// The response to calls that contain the text `call`. If several entries match, each answers once, in order,
+/// The response to calls that contain the text `call`. If several entries match, each responds once, in order,
 /// and the last one responds to all further calls.
 #[derive(Debug, Clone)]
 pub(crate) struct Reply {

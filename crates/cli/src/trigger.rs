@@ -27,9 +27,9 @@ pub enum TriggerCommand {
     Show(TriggerArg),
     /// Show the next five times of a schedule
     Next(TriggerArg),
-    /// Start no requests until it is resumed, also after a push
+    /// Pause a trigger until you resume it; it stays paused when you push its spec
     Pause(TriggerArg),
-    /// End a pause; the starts during it do not happen
+    /// Resume a trigger; it does not make up for the runs that it missed
     Resume(TriggerArg),
     /// Start the request of a trigger now
     #[command(after_help = crate::EXIT_CODES)]

@@ -119,7 +119,7 @@ pub(crate) fn activity(records: &[ExplainedRecord]) -> Activity {
 }
 
 impl Marker {
-    /// The annotation of a container that is no service.
+    /// The annotation of a container that is not a service.
     pub(crate) fn of_one_off(name: String) -> String {
         Self { service: name, one_off: true, ..Self::default() }.annotation()
     }

@@ -141,7 +141,7 @@ fn read_file(
     );
     let is_recorded = !record.releases.is_empty()
         || unknown.is_empty() && (record.revision > 0 || !record.services.is_empty());
-    // `down` spares the volumes of other stacks, so they are no error.
+    // `down` spares the volumes of other stacks, so they are not an error.
     let existing = ExistingData { claims: Default::default(), ..existing.clone() };
     let (selection, findings) =
         (&Selection { named: options.services.clone(), existing, ..selection.clone() }, Findings::default());

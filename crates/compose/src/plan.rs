@@ -161,7 +161,7 @@ impl ProjectPlan {
     /// Decides for these revisions of the secrets. `up` repeats this after it has set them.
     pub(crate) fn decide(&mut self, secrets: &[SecretEntry]) {
         self.decisions = due::decide(&mut self.project.services, &self.facts, secrets);
-        // The marker is no change that people have asked for.
+        // A new marker is not a change that the user asked for.
         for service in &self.project.services {
             let Some(effect) = self.effects.get_mut(&service.name) else { continue };
             for manifest in effect.before.iter_mut().chain([&mut effect.after]) {

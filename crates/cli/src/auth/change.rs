@@ -20,7 +20,7 @@ pub struct Set {
     /// Roles that may do everything, separated by commas; they replace the present ones
     #[arg(long = "admin-role", value_name = "ROLE", value_delimiter = ',')]
     admin_roles: Option<Vec<String>>,
-    /// Keep tokens with only the roles metrics and endpoints away from requests
+    /// Deny access to requests for tokens that have only the roles metrics and endpoints
     #[arg(long, value_name = "BOOL")]
     confine_monitoring: Option<bool>,
 }

@@ -25,7 +25,7 @@ pub struct Save {
     /// File to write; - is standard output. A backup is as secret as the data of a node
     #[arg(value_name = "FILE", value_hint = ValueHint::FilePath)]
     file: PathBuf,
-    /// Take the state of the called node as it is, which works without a majority
+    /// Back up one node's local state, which may be stale; works without a quorum
     #[arg(long)]
     stale: bool,
     /// Leave out the keys of secrets; after a restore, all secrets must be put again

@@ -54,7 +54,7 @@ async fn breaking_node() -> String {
     address
 }
 
-/// The names and texts of all files in a directory.
+/// The names and contents of all files in a directory.
 fn files(directory: &Path) -> Vec<(String, String)> {
     let files = fs::read_dir(directory).unwrap().map(|entry| {
         let entry = entry.unwrap();

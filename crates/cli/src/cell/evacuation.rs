@@ -22,9 +22,9 @@ const NAMED_MAX: usize = 5;
 /// The cell of a drained node, as last seen.
 pub(crate) struct Evacuation<'a> {
     node: &'a NamedNode,
-    /// Instances and tasks at the last look.
+    /// Instances and tasks at the last poll.
     left: Option<(u64, u64)>,
-    /// Instances that no other cell could take at the last look.
+    /// Instances that no other cell could take at the last poll.
     without_cell: Vec<HostedInstance>,
     /// Guid, index and reason of instances that were reported.
     reported: BTreeSet<(String, u32, String)>,
@@ -35,7 +35,7 @@ impl<'a> Evacuation<'a> {
         Self { node, left: None, without_cell: Vec::new(), reported: BTreeSet::new() }
     }
 
-    /// Looks at the cell, reports changes since the last look, and returns whether all has left that can.
+    /// Polls the cell, reports changes since the last poll, and returns whether all movable work has left.
     pub(crate) async fn poll(&mut self, client: &Client, console: &mut Console) -> Result<bool, Failure> {
         let id = format!("cell-{}", self.node.id);
         let CellDetail { status, hosted, .. } = client.cell(&id).await.map_err(about_cell)?;

@@ -1,7 +1,7 @@
-//! The responses of all nodes to the same call, for commands that compare or collect them.
+//! The responses of all nodes to the same API call, for commands that compare or collect them.
 //!
 //! Each node is called separately, so that an operator sees where nodes disagree. Nodes that the first
-//! answers name are called too, so one good address is enough.
+//! responses name are called too, so one good address is enough.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,7 +63,7 @@ pub(super) async fn statuses(options: &CallOptions) -> Result<Vec<NodeResponse>,
     Ok(responses)
 }
 
-/// Makes a call to all nodes. The responses are in the order of the ids.
+/// Makes an API call to all nodes. The responses are in the order of the ids.
 pub(super) async fn of_all_nodes<T, F>(
     options: &CallOptions,
     call: impl Fn(Client) -> F,
@@ -119,7 +119,7 @@ fn addresses_not_called<T: HasStatus>(responses: &[NodeResponse<T>]) -> Vec<Stri
     missing.into_iter().map(str::to_owned).collect()
 }
 
-/// Fills in the ids of silent nodes from the responses of the others.
+/// Fills in the ids of unreachable nodes from the responses of the others.
 fn name_unreachable_nodes<T: HasStatus>(responses: &mut [NodeResponse<T>]) {
     let known: BTreeMap<String, u64> = statuses_of(responses)
         .into_iter()

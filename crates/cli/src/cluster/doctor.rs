@@ -1,5 +1,5 @@
 //! `capstan cluster doctor`: names the problems of a cluster, the facts that show them, and the commands that
-//! mend them.
+//! fix them.
 
 use std::collections::BTreeSet;
 

@@ -15,7 +15,7 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct Finalize {
-    /// Keep the present version until somebody finalizes the next one
+    /// Keep the current cluster version until you finalize the next one
     #[arg(long)]
     hold: bool,
     /// Do not wait for a node that is lost for good; its machine can join again as a new node

@@ -24,7 +24,7 @@ pub enum ClusterCommand {
     Ca(ca::Ca),
     /// Change to the next cluster version now; no node can go back to its old binary afterwards
     Finalize(finalize::Finalize),
-    /// Let a cluster that was restored from a backup run work
+    /// Allow a cluster that was restored from a backup to start running work
     Release,
     /// Write a file for support, with the state and the log of every node, and without secrets
     Bundle(bundle::Bundle),

@@ -26,7 +26,7 @@ pub(super) struct Start {
 pub(super) struct Stop {
     #[command(flatten)]
     common: Start,
-    /// Time that a container gets to end, instead of its stop grace period
+    /// Time to wait for a container to stop; overrides its stop grace period
     #[arg(id = "grace", short = 't', value_name = "SECONDS")]
     timeout: Option<u64>,
 }

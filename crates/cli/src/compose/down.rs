@@ -20,7 +20,7 @@ pub(super) struct Down {
     /// Only these services
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
-    /// Time that a container gets to end, instead of its stop grace period
+    /// Time to wait for a container to stop; overrides its stop grace period
     #[arg(id = "grace", short = 't', value_name = "SECONDS")]
     timeout: Option<u64>,
     /// Also delete the volumes of the file with all their data, except external ones and local directories

@@ -42,7 +42,7 @@ pub(super) struct Build {
     /// Do not use the builder's cache
     #[arg(long)]
     no_cache: bool,
-    /// Read the tags of the base images again
+    /// Resolve the tags of the base images again
     #[arg(long)]
     pull: bool,
     #[command(flatten)]

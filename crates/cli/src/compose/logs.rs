@@ -44,7 +44,7 @@ pub(super) struct Logs {
     /// Show the time of each line
     #[arg(short, long)]
     timestamps: bool,
-    /// Use no colours
+    /// Do not use colours
     #[arg(long)]
     no_color: bool,
     /// Leave out the names of the services

@@ -84,7 +84,7 @@ enum ComposeCommand {
     /// Run a command in a running container of a service
     #[command(after_help = crate::exec::EXIT_CODES)]
     Exec(one_off::ExecInService),
-    /// Restart services with the manifests that they have
+    /// Restart services without applying changes in the file
     Restart(control::Stop),
     /// Stop services, and keep their manifests and volumes
     Stop(control::Stop),
@@ -92,9 +92,9 @@ enum ComposeCommand {
     Start(control::Start),
     /// Build and upload the images, for the next `up`
     Build(images::Build),
-    /// Read the tags of the images again, for the next `up`
+    /// Resolve the image tags again, for the next `up`
     Pull(images::Pull),
-    /// Check the files, and print them as one; needs no cluster
+    /// Check the files, and print the merged result; needs no cluster
     Config(config::ShowConfig),
     /// Show the output of services
     Logs(logs::Logs),

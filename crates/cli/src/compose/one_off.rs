@@ -29,7 +29,7 @@ struct Invocation {
     /// Working directory of the command
     #[arg(short, long, value_name = "DIR")]
     workdir: Option<String>,
-    /// Give the command no terminal
+    /// Do not allocate a terminal
     #[arg(short = 'T', long, alias = "no-TTY")]
     no_tty: bool,
     /// Accepted as in Docker; the command gets a terminal if standard input and output are terminals

@@ -30,7 +30,7 @@ pub(super) struct PlanArgs {
     /// Leave deployed services and their secrets as they are
     #[arg(long, conflicts_with = "force_recreate")]
     no_recreate: bool,
-    /// Read the tags of the images again; without it, each service keeps its digest
+    /// Resolve the image tags again; without it, each service keeps its digest
     #[arg(long, value_name = "POLICY", value_parser = ["always", "missing"])]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "always")]
     pull: Option<String>,

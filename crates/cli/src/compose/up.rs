@@ -37,7 +37,7 @@ pub(super) struct WaitOptions {
     /// Time limit for all services, with the pulls of their images
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = humantime::parse_duration)]
     wait_max: Duration,
-    /// The same in seconds, as in Docker
+    /// Time limit for all services in seconds, as in Docker
     #[arg(long, value_name = "SECONDS", conflicts_with = "wait_max")]
     wait_timeout: Option<u64>,
 }

@@ -54,7 +54,7 @@ impl Context {
 pub enum ContextCommand {
     /// List the contexts, and mark the current one
     Ls,
-    /// Choose the context that commands call
+    /// Choose the context that later commands use
     Use {
         /// Name of the context; local is this machine, with the nodes of capstan dev
         name: String,

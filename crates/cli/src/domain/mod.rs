@@ -16,7 +16,7 @@ use crate::{
 
 #[derive(Debug, clap::Subcommand)]
 pub enum DomainCommand {
-    /// List fresh domains
+    /// List the domains that are marked as fresh
     Ls,
     /// Mark a domain as fresh
     Set(Set),
@@ -26,7 +26,7 @@ pub enum DomainCommand {
 pub struct Set {
     /// Name of the domain
     name: String,
-    /// Time for which it stays fresh, in whole seconds [default: for ever]
+    /// Time for which it stays fresh, in whole seconds [default: no expiry]
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     ttl: Option<Duration>,
 }

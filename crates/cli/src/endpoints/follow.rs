@@ -23,19 +23,19 @@ use crate::{
 const WAIT: Duration = Duration::from_secs(10);
 /// The pause after a change, in which more changes may follow.
 const SETTLE: Duration = Duration::from_secs(1);
-/// The pause after a call without a response.
+/// The pause after an API call without a response.
 const RETRY_WAIT: Duration = Duration::from_secs(2);
 /// A node that has had no leader for longer than this may miss changes that other nodes have.
 const STALE_MAX: Duration = Duration::from_secs(10);
 /// The longest run of a command. While it runs, the file does not change.
 const RUN_MAX: Duration = Duration::from_secs(60);
 
-/// Writes the file now, and after each change. Runs the command after the first look and after each change of
+/// Writes the file now, and after each change. Runs the command after the first poll and after each change of
 /// the file. If the command fails, it runs again later.
 ///
 /// # Errors
-/// The file cannot be written, the nodes refuse the calls, or the first list lacks the port. Without an
-/// answer, the file stays as it is.
+/// The file cannot be written, the nodes refuse the calls, or the first list lacks the port. Without a
+/// response, the file stays as it is.
 pub(super) async fn follow(
     client: &Client,
     wanted: &Endpoints,

@@ -28,7 +28,7 @@ use crate::{
 pub struct Endpoints {
     /// Name of the LRPs in routes.names, or of an LRP that has none there
     name: String,
-    /// Print one endpoint alone, chosen at random, as host:port
+    /// Print only one endpoint, chosen at random, as host:port
     #[arg(long, conflicts_with_all = ["template", "write"])]
     one: bool,
     /// Only this port of the instances [default: all; for --one and files, the first]

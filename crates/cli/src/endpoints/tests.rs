@@ -89,7 +89,7 @@ async fn templates_become_configuration_files() {
     }
 }
 
-/// Follows the responses of a node until the file and the notes of its command have the expected texts.
+/// Follows the responses of a node until the file and the notes of its command have the expected contents.
 /// `before` is the first content of the file.
 async fn written(before: &str, replies: Vec<Reply>, file: &str, notes: &str) {
     let directory = tempfile::tempdir().unwrap();

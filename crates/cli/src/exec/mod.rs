@@ -41,7 +41,7 @@ pub struct Exec {
     /// Give the command a terminal [default: if standard input and output are terminals]
     #[arg(short = 't', long, conflicts_with = "no_tty")]
     pub(crate) tty: bool,
-    /// Give the command no terminal
+    /// Do not allocate a terminal
     #[arg(short = 'T', long)]
     pub(crate) no_tty: bool,
     /// User of the command [default: that of the instance]

@@ -48,10 +48,10 @@ pub struct Enable {
     /// Port for HTTPS
     #[arg(long, value_name = "PORT", default_value_t = 443, value_parser = clap::value_parser!(u16).range(1..))]
     https_port: u16,
-    /// Address or network of a load balancer or CDN, which may name the visitor; can be repeated
+    /// Address or network of a load balancer or CDN that is trusted to report the client's address; can be repeated
     #[arg(long, value_name = "NETWORK", value_delimiter = ',')]
     trusted_proxy: Vec<String>,
-    /// Treat all requests at the HTTP port as HTTPS, for a load balancer that ends TLS and uses the PROXY protocol
+    /// Treat all traffic on the HTTP port as HTTPS, for a load balancer that terminates TLS and uses the PROXY protocol
     #[arg(long, requires = "proxy_protocol")]
     tls_offload: bool,
     /// Host name at which the proxies accept webhooks

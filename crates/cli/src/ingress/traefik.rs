@@ -41,10 +41,10 @@ pub(super) struct ProxyOptions {
     /// Accept the PROXY protocol from the trusted proxies
     #[arg(long, requires = "trusted_proxy")]
     proxy_protocol: bool,
-    /// Log each request with its status and duration; capstan lrp logs capstan-ingress shows them
+    /// Log each HTTP request with its status and duration; capstan lrp logs capstan-ingress shows them
     #[arg(long)]
     access_log: bool,
-    /// Serve Traefik's metrics for Prometheus there; a port alone is on 127.0.0.1
+    /// Serve Traefik's Prometheus metrics at this address; a bare port listens on 127.0.0.1
     #[arg(long, value_name = "[ADDRESS:]PORT", value_parser = metrics_address)]
     metrics: Option<SocketAddr>,
 }

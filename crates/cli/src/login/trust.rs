@@ -1,4 +1,4 @@
-//! Decides which certificate authority to trust. No call in this module has a token.
+//! Decides which certificate authority to trust. No API call in this module sends a token.
 
 use capstan_client::{Ca, CallError, Client};
 use capstan_model::cluster::members::KeyHash;

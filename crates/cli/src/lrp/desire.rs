@@ -64,7 +64,7 @@ pub(super) fn note_misspelt_routes(
     Ok(())
 }
 
-/// Names the members that the cells do not enforce.
+/// Names the fields that the cells do not enforce.
 pub(super) fn note_not_enforced(members: &[String], console: &mut Console) -> Result<(), Failure> {
     if !members.is_empty() {
         console.note(&format!("stored, but not enforced by the cells: {}", members.join(", ")))?;

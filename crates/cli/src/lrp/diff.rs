@@ -1,4 +1,4 @@
-//! `capstan lrp diff NAME FROM [TO]`: the members in which two versions of an LRP differ.
+//! `capstan lrp diff NAME FROM [TO]`: the fields in which two versions of an LRP differ.
 
 use capstan_client::{
     cluster::{LrpVersion, LrpVersions},

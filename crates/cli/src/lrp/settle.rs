@@ -26,7 +26,7 @@ use crate::{
 
 const STAYS_HEALTHY: &str = "all instances run; they must stay healthy for update.healthy_for";
 
-/// Waits for the end of an update that a call has begun, unless `--no-wait` was given, and shows it.
+/// Waits for the end of an update that an API call has begun, unless `--no-wait` was given, and shows it.
 pub(super) async fn wait_and_show(
     applied: &LrpApplied,
     wait: Wait,

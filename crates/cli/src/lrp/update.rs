@@ -99,7 +99,7 @@ pub(super) async fn update(
     wait_and_show(&args.guid, "updated", Wait { no_wait, ..args.wait }, options, console).await
 }
 
-/// Reads an update. It may be the whole manifest of the LRP, if it differs from the cluster's only in members
+/// Reads an update. It may be the whole manifest of the LRP, if it differs from the cluster's only in fields
 /// that can change.
 async fn read(
     file: &Path,

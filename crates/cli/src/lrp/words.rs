@@ -75,7 +75,7 @@ pub(super) fn cell_with(selector: &Selector) -> String {
     if selector.is_empty() { "cell that is not reserved".to_owned() } else { format!("cell with {selector}") }
 }
 
-/// As in `postgres:16 (sha256:4f1d0c9a77b2)`; `None` if the root file system is no image.
+/// As in `postgres:16 (sha256:4f1d0c9a77b2)`; `None` if the root file system is not an image.
 pub(crate) fn image(rootfs: &str) -> Option<String> {
     let image = Image::from_rootfs(rootfs)?.ok()?;
     let digest = image.digest.as_ref().map(|digest| format!(" ({digest:.DIGEST_CHARS$})"));

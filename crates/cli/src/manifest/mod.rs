@@ -26,7 +26,7 @@ use crate::{
     failure::{Exit, Failure},
 };
 
-/// Reads a file that is no manifest, and may be an empty mapping.
+/// Reads a file that is not a manifest, and may be an empty mapping.
 pub(crate) fn read_file<T: DeserializeOwned>(file: &Path, console: &mut Console) -> Result<T, Failure> {
     let (name, text) = files::read(file, console)?;
     let read = tree_of(&text).and_then(|tree| value::read(&tree, &[]));
@@ -113,7 +113,7 @@ impl Manifest {
         Ok(())
     }
 
-    /// Adds the places of the members that the message of a failure names.
+    /// Adds the locations of the fields that the message of a failure names.
     pub(crate) fn locate(&self, mut failure: Failure) -> Failure {
         if let Failure::Message(message) = &mut failure {
             let found = forms::named(&self.tree, &message.text);

@@ -66,7 +66,7 @@ fn an_unknown_member_is_refused_at_every_depth() {
     for (text, expected) in cases {
         assert_eq!(refused(text), format!("standard input: {expected}"), "{text}");
     }
-    // Capstan does not know the members of a route.
+    // Capstan does not know the fields of a route.
     let routes = given(b"routes: {tcp-router: [{any: 1}]}", Manifest::read_lrp).unwrap();
     assert_eq!(routes.routes["tcp-router"].get(), r#"[{"any":1}]"#);
 }

@@ -33,7 +33,7 @@ pub struct Invite {
     /// Invite workers, which have no Raft log and see only their own work
     #[arg(long, conflicts_with_all = ["learner", "replaces"])]
     worker: bool,
-    /// Label of the new workers, once for each
+    /// Label of the new workers; may be repeated
     #[arg(long, value_name = "KEY=VALUE", requires = "worker", value_parser = key_value)]
     label: Vec<(String, String)>,
     /// Let the new workers take only work whose `where` names one of their labels

@@ -18,7 +18,7 @@ use crate::{console::Console, failure::Failure, machines::MachineFilter, options
 pub enum NodeCommand {
     /// List servers and workers with their labels, and why some servers do not vote
     Ls(MachineFilter),
-    /// Show a machine, and what fills its disks
+    /// Show a node and its disk usage
     Show(show::Show),
     /// Print the command with which a new machine joins the cluster
     Invite(invite::Invite),
@@ -28,7 +28,7 @@ pub enum NodeCommand {
     Drain(drain::Drain),
     /// Put a drained node back into service
     Undrain(drain::Undrain),
-    /// Remove a node for ever, after it has handed over its work and its vote
+    /// Remove a node permanently, after it has handed over its work and its vote
     Remove(remove::Remove),
     /// Make a node the leader
     Lead(lead::LeadCommand),
@@ -63,7 +63,7 @@ pub(crate) async fn machine(client: &Client, node: u64) -> Result<Option<Machine
     }
 }
 
-/// A failure with a next step that fits calls about nodes.
+/// A failure with a next step that fits API calls about nodes.
 fn about_node(error: CallError) -> Failure {
     let next = match (error.code(), error.status()) {
         // The called node runs an older program.

@@ -102,7 +102,7 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// The failure of a removal. If the others need the vote of the node, the next step names the silent ones.
+/// The failure of a removal. If the others need the vote of the node, the next step names the unreachable ones.
 fn refused(error: CallError, status: &ClusterStatus, node: &NamedNode) -> Failure {
     if error.code() == Some("node_has_volumes") {
         let next = "move or delete them (capstan volume ls lists them), or add --lose-volumes";

@@ -20,7 +20,7 @@ these:
 
 ";
 
-/// The page, in Markdown. `definitions` is the program's whole command line.
+/// The page, in Markdown. `definitions` is the binary's whole command line.
 pub fn commands_page(definitions: Command) -> String {
     let mut definitions = definitions.disable_help_subcommand(true);
     definitions.build();
@@ -109,12 +109,12 @@ pub fn help_and_default(arg: &Arg) -> (String, Option<String>) {
     }
 }
 
-/// Adds the full stop that texts of `--help` do not have.
+/// Adds the full stop that the lines of `--help` omit.
 fn sentence(text: &str) -> String {
     if text.ends_with('.') { text.to_owned() } else { format!("{text}.") }
 }
 
-/// Breaks a text into lines, and indents those after the first.
+/// Breaks a string into lines, and indents those after the first.
 fn wrapped(text: &str, indent: &str) -> String {
     let mut lines = vec![String::new()];
     for word in text.split_whitespace() {

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use clap::Command;
 
-/// The daily tasks come first.
+/// The most common tasks come first.
 const GROUPS: [(&str, &str); 7] = [
     ("Every day", "status run compose exec ui login"),
     ("Pipelines", "spec request approval trigger"),

@@ -26,7 +26,7 @@ pub(crate) enum PromptInput {
     End,
     /// Ctrl-C.
     Interrupted,
-    /// A text that cannot be used, with the reason.
+    /// Input that cannot be used, with the reason.
     Refused(&'static str),
 }
 
@@ -112,14 +112,14 @@ impl Line {
         }
     }
 
-    /// The number of characters in the last word and the blanks after it.
+    /// The number of characters in the last word and the whitespace after it.
     fn last_word_chars(&self) -> usize {
         let text = String::from_utf8_lossy(&self.text);
         let before = text.trim_end().trim_end_matches(|c: char| !c.is_whitespace());
         text[before.len()..].chars().count()
     }
 
-    /// The text with Unix line ends, and without those at its end, as in a shell's `$(…)`.
+    /// The text with Unix line endings, and without those at its end, as in a shell's `$(…)`.
     fn finish(&mut self) -> PromptInput {
         match String::from_utf8(std::mem::take(&mut self.text)) {
             Ok(text) => {

@@ -20,7 +20,7 @@ pub struct Decision {
     id: String,
     /// Name or id of the job; not needed if only one waits
     job: Option<String>,
-    /// Reason, which the log of the job keeps
+    /// Reason to record in the log of the job
     #[arg(short, long, default_value = "")]
     comment: String,
     #[command(flatten)]

@@ -28,7 +28,7 @@ use super::{
 };
 use crate::{console::Console, failure::Failure, options::Output, text::escape};
 
-/// The time between two looks at the running jobs doubles from the first value to the second.
+/// The time between two polls of the running jobs doubles from the first value to the second.
 const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The log may be large. The pause before the next read is this many times as long as the last read.

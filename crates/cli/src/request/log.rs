@@ -49,7 +49,7 @@ pub struct Log {
     /// Whether this is the output of `capstan run`.
     #[arg(skip)]
     pub(super) is_run: bool,
-    /// The flags with which a suggested command reaches the same node, after a blank.
+    /// The flags with which a suggested command reaches the same node, after a space.
     #[arg(skip)]
     pub(super) flags: String,
 }

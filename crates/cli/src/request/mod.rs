@@ -61,7 +61,7 @@ pub enum RequestCommand {
     Wait(wait::Wait),
     /// Stop a request
     Stop(stop::Stop),
-    /// Start no more jobs of a request; running jobs continue
+    /// Pause a request: no new jobs start, and running jobs continue
     Pause(pause::Pause),
     /// Continue a paused request
     Resume(pause::Pause),

@@ -139,7 +139,7 @@ async fn wait_survives_an_unavailable_cluster() {
     };
     let nothing = r#"{"jobs":[],"requests":{}}"#;
     let mut replies = vec![ok(RUNNING, running(1))];
-    // More answers than one call waits for: the calls of this test end after 300 ms, or about five attempts.
+    // More responses than one call waits for: the calls of this test end after 300 ms, or about five attempts.
     replies.extend(vec![unavailable; 16]);
     replies.extend([ok(RUNNING, nothing), ok(GET, request(3, 3))]);
     let ran = run(&node(replies).await, &["request", "wait", ID, "--timeout", "300ms"]).await;

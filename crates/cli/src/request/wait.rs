@@ -29,7 +29,7 @@ pub struct Wait {
     id: String,
 }
 
-/// The pause between two looks at the request doubles from the first value to the second.
+/// The pause between two polls of the request doubles from the first value to the second.
 const REPOLL_MIN: Duration = Duration::from_millis(50);
 const REPOLL_MAX: Duration = Duration::from_secs(1);
 
@@ -106,7 +106,7 @@ async fn follow(
     }
 }
 
-/// A request at the last look.
+/// A request at the last poll.
 struct PolledRequest {
     request: Request,
     /// The status of a job that waits for a person.

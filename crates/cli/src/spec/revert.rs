@@ -11,7 +11,7 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct Revert {
-    /// Version to return to, by its first four digits or more
+    /// Version to return to; at least its first four digits
     #[arg(value_name = "VERSION")]
     version: String,
     #[command(flatten)]

@@ -23,7 +23,7 @@ pub struct Show {
     /// Path of a file, or name of a sequence to show the file that defines it [default: the list of files]
     #[arg(value_name = "NAME")]
     name: Option<String>,
-    /// Version, by its first four digits or more
+    /// Version; at least its first four digits
     #[arg(long, value_name = "VERSION", default_value = cluster::CURRENT)]
     version: String,
     #[command(flatten)]

@@ -1,6 +1,6 @@
-//! `capstan status`: what runs, what fails and what needs a person, on one screen.
+//! `capstan status`: what runs, what fails and what needs attention, on one screen.
 //!
-//! `read` makes the calls, `report` and `items` turn their responses into a report, and `screen` draws it.
+//! `read` makes the API calls, `report` and `items` turn their responses into a report, and `screen` draws it.
 
 mod items;
 mod read;

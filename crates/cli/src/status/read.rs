@@ -1,4 +1,4 @@
-//! The calls of `capstan status`. They run at the same time, and each fails on its own.
+//! The API calls of `capstan status`. They run at the same time, and each fails on its own.
 
 use capstan_client::{
     CallError, Client, ReadOptions,
@@ -17,9 +17,9 @@ use crate::{
 
 /// The most unfinished requests that are counted.
 const UNFINISHED_MAX: u64 = 1_000;
-/// The most failed requests that are read. Each takes a call.
+/// Maximum number of failed requests to read. Each takes an API call.
 const FAILED_MAX: u64 = 50;
-/// The most of these calls at the same time.
+/// Maximum number of these API calls in flight.
 const CALLS_MAX: usize = 8;
 
 pub(super) struct Responses {

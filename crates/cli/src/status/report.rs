@@ -27,7 +27,7 @@ pub(super) struct Report {
     pub(super) unchecked: Vec<UncheckedPart>,
 }
 
-/// A part of the report, with its own call. The most urgent comes first.
+/// A part of the report, with its own API call. The most urgent comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Part {
@@ -79,7 +79,7 @@ pub(super) struct UncheckedPart {
 }
 
 impl Report {
-    /// Fails if every call has failed.
+    /// Fails if every API call has failed.
     pub(super) fn of(responses: Responses, now: UtcTime) -> Result<Self, CallError> {
         let Responses { cluster, processes, updates, requests, approvals, failures, triggers } = responses;
         let has_response = cluster.is_ok()
@@ -128,7 +128,7 @@ impl Report {
     }
 
     pub(super) fn is_healthy(&self) -> bool {
-        // More running requests are no problem, but more failures may hide one.
+        // More running requests are not a problem, but more failures may hide one.
         let hides_problems = self.truncated.iter().any(|part| *part != Part::Requests);
         self.attention.is_empty() && self.unchecked.is_empty() && !hides_problems
     }

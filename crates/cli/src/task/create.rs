@@ -33,7 +33,7 @@ pub struct Create {
     wait_max: Duration,
 }
 
-/// The pause between two looks at the task doubles from the first value to the second.
+/// The pause between two polls of the task doubles from the first value to the second.
 const REPOLL_MIN: Duration = Duration::from_millis(50);
 const REPOLL_MAX: Duration = Duration::from_secs(1);
 

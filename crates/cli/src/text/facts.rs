@@ -9,7 +9,7 @@ pub(crate) fn facts<'a>(facts: impl IntoIterator<Item = (&'a str, String)>) -> S
     facts.iter().map(|(name, value)| format!("{name:<width$}{value}")).collect::<Vec<_>>().join("\n")
 }
 
-/// A text escaped for one line, or `-` if it is empty.
+/// A string escaped for one line, or `-` if it is empty.
 pub(crate) fn or_dash(text: &str) -> String {
     if text.is_empty() { "-".to_owned() } else { escape::line(text) }
 }

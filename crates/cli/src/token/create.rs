@@ -26,7 +26,7 @@ pub struct Create {
     /// Time until the token expires, in whole seconds [default: never]
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     expires: Option<Duration>,
-    /// Accept a role that misses the name of a project by one typo, and so applies in the whole cluster
+    /// Accept a role that looks like a misspelled project role, although it applies in the whole cluster
     #[arg(long)]
     force: bool,
 }

@@ -1,7 +1,7 @@
 //! `capstan ui`: opens the web UI in a browser, signed in.
 //!
 //! Browsers do not trust certificates of the cluster's own authority. They reach such nodes through this
-//! command, which forwards their calls as `capstan proxy` does.
+//! command, which forwards their HTTP requests as `capstan proxy` does.
 
 pub(crate) mod browser;
 mod qr;

@@ -32,10 +32,10 @@ struct Condition {
 
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub(crate) struct Freshness {
-    /// Read the state of the called node, which may be out of date
+    /// Read the local state of the node that responds, which may be stale
     #[arg(long)]
     stale: bool,
-    /// Wait until the called node has applied this log index
+    /// Wait until the node that responds has applied this log index
     #[arg(long, value_name = "INDEX")]
     at_least: Option<u64>,
 }

@@ -35,7 +35,7 @@ pub struct Export {
     /// File for the uncompressed archive; - is standard output
     #[arg(default_value = "-")]
     file: PathBuf,
-    /// Export a volume that is in use; such a copy of a database is no backup
+    /// Export a volume that is in use; such a copy of a database is not a safe backup
     #[arg(long)]
     live: bool,
 }
@@ -68,7 +68,7 @@ pub struct Move {
     /// Copy the data, and then delete it on the old cell
     #[arg(long)]
     copy: bool,
-    /// Start the volume of a removed node without its data
+    /// Recreate the volume of a removed node as an empty volume
     #[arg(long, conflicts_with = "copy")]
     empty: bool,
 }

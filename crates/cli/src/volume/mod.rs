@@ -29,11 +29,11 @@ pub enum VolumeCommand {
     Ls,
     /// Delete a volume with all its data
     Rm(Rm),
-    /// Move volumes to another cell; without --copy or --empty, that must have their directories
+    /// Move volumes to another cell; without --copy or --empty, their directories must already be there
     Move(data::Move),
     /// Write the data of a volume as a tar archive
     Export(data::Export),
-    /// Replace the data of a volume by a tar archive
+    /// Replace the data of a volume with a tar archive
     Import(data::Import),
 }
 
@@ -141,7 +141,7 @@ fn users(volume: &VolumeEntry) -> Option<String> {
     (!users.is_empty()).then(|| users.join(", "))
 }
 
-/// Suggests the next step after a refused call about a volume.
+/// Suggests the next step after a refused API call about a volume.
 fn about(name: &str) -> impl Fn(CallError) -> Failure {
     move |error| match error.code() {
         // The cluster's message is for manifests, and says how to create it.

@@ -119,7 +119,7 @@ impl Converter<'_> {
         Ok(aliases)
     }
 
-    /// An error if another value of the stack has the address, because calls to it would fail.
+    /// An error if another value of the stack has the address, because connections to it would fail.
     fn fixed_address(&self, field: &Node, address: &str) -> Finding {
         let has_it = |text: &str| {
             text.split(address).skip(1).any(|rest| !rest.starts_with(|c: char| c.is_ascii_digit()))

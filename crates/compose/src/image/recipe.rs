@@ -16,7 +16,7 @@ use super::packed::hashed;
 pub(crate) struct Recipe {
     /// A directory or a URL.
     pub(crate) context: String,
-    /// The text of the Dockerfile, if it is no file.
+    /// The text of the Dockerfile, if it is not a file.
     pub(crate) inline: Option<String>,
     /// All builders know them.
     pub(crate) flags: Vec<String>,

@@ -286,7 +286,7 @@ pub(crate) fn checked_name(name: &str, at: &KeyLocation) -> KeyResult<String> {
     Err(at.error(text, "give another name with -p"))
 }
 
-/// Whether the context of a build is no path of this machine.
+/// Whether the context of a build is not a path on this machine.
 pub(crate) fn is_remote(context: &str) -> bool {
     context.contains("://")
         || ["git@", "github.com/", "service:"].iter().any(|start| context.starts_with(start))

@@ -1,4 +1,4 @@
-//! The calls of the starter about a single service.
+//! The API calls of the starter about a single service.
 
 use std::collections::BTreeSet;
 

@@ -24,7 +24,7 @@ fn refused(call: &'static str, status: &'static str, code: &str, message: &str) 
     Reply { call, status, body: json!({"code": code, "message": message}).to_string() }
 }
 
-/// A look at the update, by `explain` or by `versions`.
+/// A poll of the update, by `explain` or by `versions`.
 fn seen(update: Value) -> Reply {
     ok(LOOK, json!({"process_guid": "web", "update": update, "versions": [], "records": []}).to_string())
 }
