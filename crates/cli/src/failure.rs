@@ -26,6 +26,7 @@ pub(crate) const CHECK_NODES: &str = "check that the nodes run, and that --addr 
 pub(crate) const GIVE_TOKEN: &str =
     "give a token with --token or in CAPSTAN_TOKEN, or store one with capstan login URL";
 
+/// The outcome of a command, which determines its exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exit {
     Done,
@@ -52,6 +53,7 @@ impl From<Exit> for ExitCode {
     }
 }
 
+/// The error of a command.
 #[derive(Debug)]
 pub(crate) enum Failure {
     Message(Message),

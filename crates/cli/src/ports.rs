@@ -75,6 +75,7 @@ pub trait LocalNode {
     fn failure(&mut self) -> Option<String>;
 }
 
+/// Creates and describes jobs for the commands that check specs without a cluster.
 pub trait JobFactory: Send + Sync {
     /// Creates the job of each call. The results come in any order.
     fn create(&self, calls: Vec<CreateCall>) -> BoxFuture<'static, Vec<CreateResponse>>;

@@ -47,6 +47,7 @@ pub struct Marker {
     pub(crate) one_off: bool,
 }
 
+/// Identifies the image and the manifest with which a task has succeeded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TaskVersion {
     /// With the digest.
@@ -55,6 +56,7 @@ pub(crate) struct TaskVersion {
     pub(crate) sha256: String,
 }
 
+/// The LRP of a service, as the cluster has it.
 #[derive(Debug, Clone)]
 pub struct DeployedLrp {
     pub marker: Marker,

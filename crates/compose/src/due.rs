@@ -27,6 +27,7 @@ pub(crate) struct ServiceFacts {
     pub(crate) activity: Activity,
 }
 
+/// How the command line selects a service.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Demand {
     #[default]
@@ -37,6 +38,7 @@ pub(crate) enum Demand {
     Prepared,
 }
 
+/// Whether a deployed service is running.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Activity {
     #[default]
@@ -47,6 +49,7 @@ pub(crate) enum Activity {
     Stopped,
 }
 
+/// What `up` does with a service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ServiceAction {
     Keep,
@@ -57,6 +60,7 @@ pub enum ServiceAction {
     Restart(String),
 }
 
+/// What `up` does with each service of a stack.
 #[derive(Debug, Default)]
 pub(crate) struct Decisions {
     pub(crate) actions: BTreeMap<String, ServiceAction>,

@@ -21,6 +21,7 @@ pub(crate) struct KeyLocation {
     pub(crate) key: Arc<str>,
 }
 
+/// An error or a note about a key of a compose file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
     at: KeyLocation,

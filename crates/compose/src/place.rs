@@ -41,6 +41,7 @@ pub(crate) struct Survey {
     pub(crate) records: BTreeMap<String, Vec<ExplainedRecord>>,
 }
 
+/// The cells chosen for the volumes and services of a stack.
 #[derive(Debug, Default)]
 pub(crate) struct Placement {
     /// The cell of each volume of the stack.

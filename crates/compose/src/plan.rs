@@ -75,6 +75,7 @@ pub struct PlannedService {
     pub action: ServiceAction,
 }
 
+/// The changes that `up` will make to a stack.
 pub(crate) struct ProjectPlan {
     /// The selected services that `no_recreate` leaves as they are.
     pub(crate) untouched: BTreeSet<String>,

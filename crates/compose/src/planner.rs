@@ -37,6 +37,7 @@ pub(crate) async fn read_tag(client: &Client, service: &Service) -> Result<Strin
     Ok(client.plan_lrp(&LrpManifest { lrp, own: OwnMembers::default() }, None).await?.after.lrp.rootfs)
 }
 
+/// Resolves the image tags of services, and asks the cluster for the effect of their manifests.
 pub(crate) struct Planner<'a> {
     pub(crate) client: &'a Client,
     pub(crate) survey: &'a Survey,

@@ -30,6 +30,7 @@ pub(crate) struct Inventory<'a> {
     pub(crate) projects: &'a Projects,
 }
 
+/// The LRPs and volumes that `down` removes.
 #[derive(Default)]
 pub(crate) struct Removal<'a> {
     pub(crate) lrps: Vec<DeployedLrp>,

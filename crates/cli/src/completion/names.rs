@@ -18,6 +18,7 @@ const PATIENCE: Duration = Duration::from_millis(1_500);
 /// The number of newest requests whose ids are offered.
 const REQUESTS_MAX: u64 = 100;
 
+/// The kind of name that the shell completes for an argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Context,

@@ -28,6 +28,7 @@ use crate::{
     },
 };
 
+/// One row of `compose ps`.
 #[derive(Debug, Serialize)]
 pub(super) struct ServiceStatus {
     pub(super) service: String,

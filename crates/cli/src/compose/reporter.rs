@@ -17,6 +17,7 @@ use crate::{
 /// The time between two lines about an upload, without a terminal.
 const UPLOAD_LINE_EVERY: Duration = Duration::from_secs(5);
 
+/// Shows the events of a compose command on the console, and asks the user for consent.
 pub(crate) struct Reporter<'a> {
     console: &'a mut Console,
     consent: Consent,

@@ -29,6 +29,7 @@ backend {{ name }}
     {% endfor %}
 ";
 
+/// A template that renders a list of endpoints, such as the configuration of a proxy.
 pub(super) struct Template {
     /// For messages.
     name: String,

@@ -17,6 +17,7 @@ use crate::failure::Failure;
 /// The longest wait for the end of a session. The cell also ends it by itself.
 const CLOSE_MAX: Duration = Duration::from_secs(2);
 
+/// An exec session: one command that runs in an instance.
 pub(super) struct Session {
     pub(super) client: Client,
     pub(super) id: String,

@@ -19,6 +19,7 @@ use tokio::{
 const TIMEOUT: Duration = Duration::from_secs(3);
 const HANDSHAKES_AT_ONCE: usize = 16;
 
+/// The problems that TLS handshakes with the ingress proxies have found.
 #[derive(Default)]
 pub(crate) struct Handshakes {
     /// The addresses of the proxies that this machine does not reach.

@@ -11,6 +11,7 @@ use crate::{
     text::{bar::bar, escape, time::duration},
 };
 
+/// Shows the progress of a wait for an LRP.
 pub(crate) struct Progress {
     bar: Option<ProgressBar>,
     started: Instant,

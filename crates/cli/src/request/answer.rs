@@ -19,6 +19,7 @@ const DELETE: u8 = 0x7f;
 const SEVERAL_LINES: &str = "it has several lines, and this terminal does not mark pasted text";
 const CONTROL: &str = "it has a control character, such as an arrow key";
 
+/// The result of reading from the terminal at a prompt.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum PromptInput {
     Text(String),

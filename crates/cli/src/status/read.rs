@@ -22,6 +22,7 @@ const FAILED_MAX: u64 = 50;
 /// Maximum number of these API calls in flight.
 const CALLS_MAX: usize = 8;
 
+/// The results of the API calls from which the status report is built.
 pub(super) struct Responses {
     pub(super) cluster: Result<DoctorReport, CallError>,
     pub(super) processes: Result<Vec<LrpSummary>, CallError>,

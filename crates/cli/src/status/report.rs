@@ -71,6 +71,7 @@ pub(super) struct Item {
     pub(super) next: String,
 }
 
+/// A part of the report that could not be read, with the reason and the next step.
 #[derive(Debug, Serialize)]
 pub(super) struct UncheckedPart {
     pub(super) part: Part,

@@ -10,6 +10,7 @@ use crate::console::{Console, Shade};
 /// A table. It escapes its cells, so that names from callers and jobs cannot control the terminal.
 pub(crate) struct Table(comfy_table::Table);
 
+/// One cell of a text table.
 pub(crate) struct Cell {
     text: String,
     shade: Shade,

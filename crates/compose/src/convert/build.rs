@@ -11,6 +11,7 @@ use crate::{
     load::{Node, is_remote, joined},
 };
 
+/// An image to build for a service.
 #[derive(Debug, Clone)]
 pub(crate) struct Build {
     pub(crate) at: KeyLocation,

@@ -42,6 +42,7 @@ use super::{
 /// Each service has at least two names in its network: its own, and its guid.
 pub(crate) const SERVICES_MAX: usize = NAMES_MAX / 2;
 
+/// A stack, converted to manifests.
 #[derive(Debug, Default)]
 pub(crate) struct Project {
     pub(crate) name: String,
@@ -58,6 +59,7 @@ pub(crate) struct Project {
     pub(crate) home: Option<(String, KeyLocation)>,
 }
 
+/// A service of a stack, converted to the manifest of an LRP or a task.
 #[derive(Debug, Clone)]
 pub(crate) struct Service {
     pub(crate) name: String,

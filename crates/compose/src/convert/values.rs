@@ -14,6 +14,7 @@ const MIB: f64 = 1024.0 * 1024.0;
 const PORT_FORM: &str =
     "[ADDRESS:][HOST_PORT:]PORT[/udp], with ports from 1 to 65535 and ranges of at most 256";
 
+/// An entry of the `ports` of a service.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Port {
     /// As in `publish`.

@@ -15,6 +15,7 @@ use crate::{Error, Observer};
 /// A client hangs while the virtual machine of its engine does.
 const PROBE_TIME: Duration = Duration::from_secs(30);
 
+/// The local program that builds and exports images.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Builder {
     Docker,

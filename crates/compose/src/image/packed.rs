@@ -27,6 +27,7 @@ const DIR_PREFIX: &str = "capstan-image-upload-";
 const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
 const MEDIA: &str = "application/vnd.oci.image";
 
+/// An image in a temporary directory, ready for upload.
 pub struct PackedImage {
     dir: TempDir,
     /// Their descriptors.

@@ -11,6 +11,7 @@ use std::{
 /// The largest compose file, file of variables or mounted file.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
+/// The type of the file at a path.
 pub(crate) enum Entry {
     File {
         mode: u32,

@@ -22,6 +22,7 @@ const KEY_CHARS_MAX: usize = 200;
 /// More than any valid host name has.
 const NAME_CHARS_MAX: usize = 256;
 
+/// A YAML node of a compose file, with its location.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Node {
     /// Its key in a mapping; empty in a list.

@@ -11,6 +11,7 @@ use capstan_client::Image;
 
 use super::{Disk, Entry, LocalDisk, Variables};
 
+/// The directory, variables and images with which a `compose` step loads a stack.
 #[derive(Debug, Default)]
 pub(crate) struct StepFiles {
     /// Canonical.

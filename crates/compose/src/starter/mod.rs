@@ -30,6 +30,7 @@ pub(crate) struct Start<'a> {
     pub(crate) kind: StartKind<'a>,
 }
 
+/// How the starter brings up one service.
 pub(crate) enum StartKind<'a> {
     Apply(&'a Service, &'a ServiceAction, Precondition<'a>),
     /// Only waits for this version.
