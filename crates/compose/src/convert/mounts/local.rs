@@ -317,7 +317,7 @@ impl LocalMount<'_> {
             Entry::Directory => (None, disk.list(path).map_err(unreadable)?),
             Entry::Special => return Err(unreadable(io::Error::other("it is not a file or a directory"))),
         };
-        // The owner of the stack's directory stands for the container's user. Any other owner was chosen for the container.
+        // The owner of the stack's directory maps to the container's user. Any other owner was set on purpose.
         let (access, mut options) = (disk.access(path), PathOptions::default());
         let owner = access.filter(|(uid, ..)| disk.access(&loader.dir).is_some_and(|(own, ..)| own != *uid));
         if let Some((uid, gid, _)) = owner {
