@@ -1,4 +1,4 @@
-//! `/cluster/v1/compose`: the records of compose projects, and rollbacks to their releases.
+//! `/cluster/v1/compose`: the records of compose stacks, and rollbacks to their releases.
 
 use std::sync::Arc;
 

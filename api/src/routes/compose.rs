@@ -1,4 +1,4 @@
-//! The calls about compose projects.
+//! The calls about compose stacks.
 
 use capstan_model::{
     auth::{
@@ -17,7 +17,7 @@ const ONE: &str = "/cluster/v1/compose/{project}";
 const ROLLBACK_BYTES: usize = 1024;
 
 pub(super) const ROUTES: &[Route] = &[
-    get("list_compose_projects", "/cluster/v1/compose", Granted(Read), "List compose projects")
+    get("list_compose_projects", "/cluster/v1/compose", Granted(Read), "List compose stacks")
         .counted_as("list_lrps")
         .reads()
         .responses(&[(200, json::<ComposeList>())])
@@ -27,7 +27,7 @@ pub(super) const ROUTES: &[Route] = &[
         "get_compose_project",
         ONE,
         Granted(Read),
-        "Show a compose project, its releases, and the effect of each rollback",
+        "Show a compose stack, its releases, and the effect of each rollback",
     )
     .counted_as("read_lrp")
     .reads()
@@ -38,7 +38,7 @@ pub(super) const ROUTES: &[Route] = &[
         "put_compose_record",
         ONE,
         Granted(WriteLrps),
-        "Replace the record of a compose project, if it has that revision",
+        "Replace the record of a compose stack, if it has that revision",
     )
     .counted_as("write_lrp")
     .writes()

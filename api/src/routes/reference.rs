@@ -26,7 +26,7 @@ const TITLES: [&str; APIS.len() + 1] = [
     "Versions of processes",
     "Images",
     "Volumes",
-    "Compose projects",
+    "Compose stacks",
     "Projects",
     "Commands in instances",
     "Healthy endpoints",

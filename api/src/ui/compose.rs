@@ -1,4 +1,4 @@
-//! `/ui/compose`: the list of compose projects. `/ui/compose/{name}`: one of them.
+//! `/ui/compose`: the list of compose stacks. `/ui/compose/{name}`: one of them.
 
 use capstan_model::{
     auth::{Operation, projects::ObjectKind},

@@ -1,4 +1,4 @@
-//! The life of a compose project, with real containers.
+//! The life of a compose stack, with real containers.
 
 use std::{collections::BTreeMap, fs, path::PathBuf};
 

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2016
-# The row `builds`: a compose project with `build` and large local paths, built by buildah.
+# The row `builds`: a compose stack with `build` and large local paths, built by buildah.
 export CAPSTAN_BUILDER=buildah
 mkdir -p /run/shared/built/{web,tool,site/empty,data,bin}
 cd /run/shared/built || exit

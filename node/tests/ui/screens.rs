@@ -255,7 +255,7 @@ async fn update(world: &World) {
     }
 }
 
-/// Makes a compose project with two releases, a volume and a migration. Host processes stand in for its containers.
+/// Makes a compose stack with two releases, a volume and a migration. Host processes stand in for its containers.
 async fn releases(world: &World) {
     let client = world.client();
     until("a cell", async || client.create_volume("blog-data", "cell-1").await.ok()).await;

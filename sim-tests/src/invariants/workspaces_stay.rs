@@ -18,7 +18,7 @@ use crate::oracle::Observation;
 #[derive(Default)]
 pub(crate) struct WorkspacesStay {
     of_requests: BTreeMap<RequestId, Workspace>,
-    /// The jobs that deploy a compose project. They have the node's token, so they must get no workspace.
+    /// The jobs that deploy a compose stack. They have the node's token, so they must get no workspace.
     deployments: BTreeSet<(RequestId, JobId)>,
     /// The first path of each workspace.
     paths: BTreeMap<RequestId, String>,

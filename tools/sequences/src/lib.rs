@@ -1,4 +1,4 @@
-//! Generates sequences of ordinary actions on two compose projects, and checks that none loses data (ADR 70).
+//! Generates sequences of ordinary actions on two compose stacks, and checks that none loses data (ADR 70).
 //!
 //! Services append *marks* to the files in their mounts. After each action `oracle` looks for all of them. An [`Engine`]
 //! carries the actions out: the planner in the tests of `capstan-compose`, or real programs in `main.rs`.

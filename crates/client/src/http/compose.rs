@@ -1,4 +1,4 @@
-//! Calls about compose projects. Writes need cluster version 6.
+//! Calls about compose stacks. Writes need cluster version 6.
 
 use capstan_types::cluster::{ComposeList, ComposeProject, ComposeRecord, ComposeRollback};
 use http::Method;
@@ -8,13 +8,13 @@ use super::{CallError, Client, Consistency, ReadOptions, segment};
 const COMPOSE: &str = "/cluster/v1/compose";
 
 impl Client {
-    /// Lists the compose projects that the caller may read.
+    /// Lists the compose stacks that the caller may read.
     pub async fn compose_projects(&self) -> Result<Vec<ComposeProject>, CallError> {
         let list: ComposeList = self.read_json(COMPOSE.to_owned(), Vec::new(), newest()).await?;
         Ok(list.projects)
     }
 
-    /// Reads a compose project. The status is 404 if it has neither a record nor a service.
+    /// Reads a compose stack. The status is 404 if it has neither a record nor a service.
     pub async fn compose_project(&self, name: &str) -> Result<ComposeProject, CallError> {
         self.read_json(format!("{COMPOSE}/{}", segment(name)?), Vec::new(), newest()).await
     }

@@ -1,4 +1,4 @@
-//! Copies the local files of a compose project into a volume that programs write to (ADR 70).
+//! Copies the local files of a compose stack into a volume that programs write to (ADR 70).
 //!
 //! It is a three-way merge of whole files, as dpkg does for conffiles. The record has the hash of each file as it was
 //! last copied. A *conflict* is a file that both the project and a program have changed or created since.

@@ -57,7 +57,7 @@ pub(crate) fn subject(command: &Command, names: &MachineNames) -> String {
         Command::Workers(command) => of_workers(command, names),
         Command::Blobs(BlobCommand::DeclareImage(new)) => format!("pushed image {}", new.id),
         Command::Blobs(BlobCommand::RemoveImage(id)) => format!("removed image {id}"),
-        Command::PutCompose(put) => format!("changed compose project {:.256}", put.project),
+        Command::PutCompose(put) => format!("changed compose stack {:.256}", put.project),
         Command::Release => "released the cluster".to_owned(),
         Command::Certificates(command) => match &**command {
             CertificateCommand::Configure { config: Some(_), .. } => "configured the ingress".to_owned(),

@@ -36,7 +36,7 @@ const SHARE: u64 = 4;
 const BUDGET_BYTES_MIN: u64 = 16 * MIB;
 /// So much job data fits even into a full State, since a job takes about as much by itself.
 const SMALL_DATA_BYTES: u64 = 1024;
-/// The record of a compose project may grow to this size even in a full State.
+/// The record of a compose stack may grow to this size even in a full State.
 const SMALL_RECORD_BYTES: usize = 16 * 1024;
 /// The live children of one root, however large the budget is.
 const CHILDREN_BYTES_MAX: u64 = 64 * 1024 * 1024;

@@ -1,4 +1,4 @@
-//! Compose projects: the record that the cluster keeps of each, and its releases.
+//! Compose stacks: the record that the cluster keeps of each, and its releases.
 //!
 //! Nodes store [`ComposeRecord`] with the names of its fields. A further field must be left out while it is unset.
 
@@ -18,7 +18,7 @@ pub struct ComposeList {
     pub projects: Vec<ComposeProject>,
 }
 
-/// A compose project: its record, and how that compares with its LRPs.
+/// A compose stack: its record, and how that compares with its LRPs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(default)]

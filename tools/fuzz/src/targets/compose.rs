@@ -1,4 +1,4 @@
-//! Converts compose projects to manifests.
+//! Converts compose stacks to manifests.
 
 use std::path::Path;
 

@@ -131,7 +131,7 @@ pub enum Table {
     Ingress = 0x40,
     /// By host: its certificate, and the attempts to get one.
     Certificate = 0x41,
-    /// By name: the record of a compose project.
+    /// By name: the record of a compose stack.
     Compose = 0x42,
     /// By guid, index: the last record of an instance on an unreachable cell.
     StrandedLrp = 0x43,

@@ -1,4 +1,4 @@
-//! The records of compose projects (ADR 69).
+//! The records of compose stacks (ADR 69).
 //!
 //! Clients write a record as a whole, with compare-and-swap. The cluster bounds it, dates its releases, and lets no
 //! two projects generate the same volume. It knows no other rule of compose.
@@ -58,12 +58,12 @@ pub struct ComposeEvent {
     pub now: Option<Arc<ComposeRecord>>,
 }
 
-/// Why a command about a compose project was refused. Stored in replies: new variants go at the end.
+/// Why a command about a compose stack was refused. Stored in replies: new variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ComposeRefusal {
-    #[error("there is no compose project {0}")]
+    #[error("there is no compose stack {0}")]
     NoSuchProject(Arc<str>),
-    #[error("another command has changed the compose project {0}: read it again")]
+    #[error("another command has changed the compose stack {0}: read it again")]
     Changed(Arc<str>),
     #[error(
         "a compose record needs a name of a-z, 0-9, - and _, valid names of volumes, and at most {} releases in ascending order",
@@ -71,7 +71,7 @@ pub enum ComposeRefusal {
     )]
     Invalid,
     #[error(
-        "the volume {volume} belongs to the compose project {owner}: declare a volume with a name of its own"
+        "the volume {volume} belongs to the compose stack {owner}: declare a volume with a name of its own"
     )]
     VolumeTaken { volume: VolumeName, owner: Arc<str> },
     #[error("cannot roll back to release {to}: {reason}")]
@@ -151,7 +151,7 @@ fn check_bounds(state: &State, put: &PutCompose) -> Result<(), Rejection> {
         return Err(ComposeRefusal::Invalid.into());
     }
     if bytes > COMPOSE_RECORD_BYTES_MAX {
-        let what = "the record of a compose project".to_owned();
+        let what = "the record of a compose stack".to_owned();
         return Err(Rejection::TooLarge {
             what,
             bytes: bytes as u64,
@@ -160,7 +160,7 @@ fn check_bounds(state: &State, put: &PutCompose) -> Result<(), Rejection> {
     }
     if state.compose.get(&put.project).is_none() && state.compose.0.len() >= COMPOSE_PROJECTS_MAX {
         return Err(Rejection::TooMany {
-            what: "compose projects".to_owned(),
+            what: "compose stacks".to_owned(),
             count_max: COMPOSE_PROJECTS_MAX as u64,
         });
     }

@@ -1,4 +1,4 @@
-//! Compares the releases of a compose project with its LRPs, and plans rollbacks. Only readers use this.
+//! Compares the releases of a compose stack with its LRPs, and plans rollbacks. Only readers use this.
 
 use std::{
     cell::OnceCell,
@@ -53,7 +53,7 @@ struct Service<'a> {
     versions: OnceCell<BTreeMap<String, (u32, &'a Definition)>>,
 }
 
-/// A compose project in one state.
+/// A compose stack in one state.
 pub struct Project<'a> {
     state: &'a State,
     name: &'a Arc<str>,

@@ -99,7 +99,7 @@ impl Prefix<'_> {
 
     fn step(&self, step: &mut Step, request_type: &str) {
         self.secrets(&mut step.environment.secrets);
-        // All pipelines that deploy a compose project share its lock.
+        // All pipelines that deploy a compose stack share its lock.
         if !step.has_job_type(COMPOSE_UP) {
             step.lock.iter_mut().for_each(|lock| self.name(&mut lock.name));
         }

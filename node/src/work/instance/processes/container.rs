@@ -131,7 +131,7 @@ impl HostDriver {
         });
         let names =
             first.names.iter().map(ToString::to_string).chain(further.iter().flat_map(|it| it.names.clone()));
-        // The networks of a compose project begin with its name, as its services do.
+        // The networks of a compose stack begin with its name, as its services do.
         let likeness = |name: &str| {
             name.bytes().zip(self.contents.name.bytes()).take_while(|(one, other)| one == other).count()
         };
