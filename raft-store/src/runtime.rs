@@ -7,7 +7,6 @@
 use std::{
     cell::{Cell, RefCell},
     convert::Infallible,
-    fmt,
     future::Future,
     io, panic, thread,
     time::Duration,
@@ -152,6 +151,8 @@ where
 pub struct NodeRuntime(TokioRuntime);
 
 /// The source of openraft's random choices.
+#[derive(derive_more::Debug)]
+#[debug("NodeRng")]
 pub struct NodeRng(());
 
 impl TryRng for NodeRng {
@@ -181,12 +182,6 @@ fn draw<T>(
         Some(generator) => Ok(seeded(generator)),
         None => Ok(from_thread(&mut rand::rng())),
     })
-}
-
-impl fmt::Debug for NodeRng {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("NodeRng")
-    }
 }
 
 impl AsyncRuntime for NodeRuntime {

@@ -1,8 +1,7 @@
 //! The types with which openraft is instantiated. They are private to this crate.
 
-use std::fmt;
-
 use bytes::Bytes;
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 use crate::runtime::NodeRuntime;
@@ -19,11 +18,13 @@ openraft::declare_raft_types!(
 );
 
 /// The payload of a log entry: an encoded [`capstan_model::machine::command::Entry`]. Only apply decodes it.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug, Display)]
+#[debug("EntryData({} bytes)", self.0.len())]
+#[display("{} bytes", self.0.len())]
 pub(crate) struct EntryData(pub(crate) Bytes);
 
 /// Apply's response to openraft: the index alone. Replies reach their callers through the published view.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Display)]
 pub(crate) struct AppliedIndex(pub(crate) u64);
 
 pub(crate) type Raft = openraft::Raft<TypeConfig, crate::write::machine::StateMachine>;
@@ -32,21 +33,3 @@ pub(crate) type RaftEntry = openraft::type_config::alias::EntryOf<TypeConfig>;
 pub(crate) type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
 pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
-
-impl fmt::Debug for EntryData {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "EntryData({} bytes)", self.0.len())
-    }
-}
-
-impl fmt::Display for EntryData {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} bytes", self.0.len())
-    }
-}
-
-impl fmt::Display for AppliedIndex {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}

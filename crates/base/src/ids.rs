@@ -5,19 +5,24 @@
 use std::{borrow::Borrow, fmt, ops::RangeInclusive, str::FromStr};
 
 use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
+use derive_more::{Display, Into};
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 /// A member of the Raft group, voter or learner. Given in the configuration, never reused for another disk.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display,
+)]
 pub struct NodeId(pub u64);
 
 /// Identifies one cluster for ever; generated once, by the voter with the lowest id.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
+#[display("{_0:032x}")]
 pub struct ClusterId(pub u128);
 
 /// Identifies one data directory for ever; generated when the directory is first opened.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
+#[display("{_0:032x}")]
 pub struct DiskId(pub u128);
 
 /// Identifies a guardian service for as long as it remembers the tries that it has started. It is the first
@@ -28,7 +33,8 @@ pub struct GuardianId(pub Incarnation);
 /// One start of a node: the node, the boot count of its data directory, and random bits.
 ///
 /// Ordered by node, then `boot`: only an incarnation with a higher boot count ends another of the same node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
+#[display("{node}.{boot}.{nonce:016x}")]
 pub struct Incarnation {
     pub node: NodeId,
     /// Counts the starts with this data directory. It is durable before the node sends anything.
@@ -38,7 +44,8 @@ pub struct Incarnation {
 }
 
 /// Identifies one command for ever.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
+#[display("{incarnation}/{seq}")]
 pub struct CommandId {
     pub incarnation: Incarnation,
     /// Counts the proposer's commands, from 1.
@@ -46,19 +53,28 @@ pub struct CommandId {
 }
 
 /// A request: twelve bytes shown as the 20 characters of an xid (`[0-9a-v]`), ordered by creation second.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, derive_more::Debug)]
+#[debug("RequestId({})", self)]
 pub struct RequestId(pub [u8; 12]);
 
 /// A job within one request: four characters of `[a-zA-Z0-9]`.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display, derive_more::Debug,
+)]
+#[display("{}", std::str::from_utf8(&self.0).unwrap_or("????"))]
+#[debug("JobId({})", self)]
 pub struct JobId(pub [u8; 4]);
 
 /// One run of a job, counted from 1 and never repeated within a request.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display,
+)]
 pub struct TryNo(pub u32);
 
 /// Counts the owners of a request, from 1. A command under an older epoch changes nothing.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display,
+)]
 pub struct Epoch(pub u64);
 
 /// Identifies one try and its owner, as the sender saw them. Apply refuses it if either has changed.
@@ -74,7 +90,7 @@ pub struct TryId {
 }
 
 /// A variable's name: 1 to 256 characters of `[A-Za-z0-9._-]`.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Into, Display)]
 #[serde(try_from = "SmolStr", into = "SmolStr")]
 pub struct VariableName(SmolStr);
 
@@ -123,12 +139,6 @@ impl FromStr for VariableName {
 impl Borrow<str> for VariableName {
     fn borrow(&self) -> &str {
         &self.0
-    }
-}
-
-impl From<VariableName> for SmolStr {
-    fn from(name: VariableName) -> Self {
-        name.0
     }
 }
 
@@ -200,12 +210,6 @@ impl FromStr for RequestId {
     }
 }
 
-impl fmt::Display for JobId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(std::str::from_utf8(&self.0).unwrap_or("????"))
-    }
-}
-
 impl FromStr for JobId {
     type Err = InvalidId;
 
@@ -238,70 +242,10 @@ pub fn from_lower_hex<const N: usize>(digits: &str) -> Option<[u8; N]> {
     from_hex(digits).filter(|_| !digits.bytes().any(|digit| digit.is_ascii_uppercase()))
 }
 
-impl fmt::Debug for RequestId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "RequestId({self})")
-    }
-}
-
-impl fmt::Debug for JobId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "JobId({self})")
-    }
-}
-
-impl fmt::Display for NodeId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
 impl ClusterId {
     /// The first eight digits, which are enough for people.
     pub fn short(self) -> String {
         format!("{:08x}", self.0 >> 96)
-    }
-}
-
-impl fmt::Display for ClusterId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:032x}", self.0)
-    }
-}
-
-impl fmt::Display for DiskId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:032x}", self.0)
-    }
-}
-
-impl fmt::Display for Incarnation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}.{:016x}", self.node, self.boot, self.nonce)
-    }
-}
-
-impl fmt::Display for CommandId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.incarnation, self.seq)
-    }
-}
-
-impl fmt::Display for TryNo {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
-impl fmt::Display for Epoch {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
-impl fmt::Display for VariableName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
     }
 }
 

@@ -1,7 +1,8 @@
 //! The separation between instances and the machine on a cell, and the limits that the cell enforces.
 
-use std::{fmt, sync::Arc};
+use std::sync::Arc;
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 /// Part of a cell's announcement. Operators can read it; auctions ignore it.
@@ -22,7 +23,8 @@ pub struct Unlimited {
 }
 
 /// A resource that a cell can limit. New variants go at the end.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Display)]
+#[display("{}", self.name())]
 pub enum Limit {
     Memory,
     Cpu,
@@ -34,11 +36,5 @@ impl Limit {
             Self::Memory => "memory",
             Self::Cpu => "cpu",
         }
-    }
-}
-
-impl fmt::Display for Limit {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
     }
 }

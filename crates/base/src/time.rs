@@ -1,14 +1,18 @@
 //! Time as a plain value: nothing here can read a clock.
 
-use std::{fmt, time::Duration};
+use std::time::Duration;
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 /// A moment, in nanoseconds since the Unix epoch.
 ///
 /// In replicated code it is log time, stamped by the leader; in the times of a try it is the owner's wall
 /// clock.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display,
+)]
+#[display("{}.{:09}", self.0 / 1_000_000_000, self.0 % 1_000_000_000)]
 pub struct Timestamp(pub u64);
 
 impl Timestamp {
@@ -33,11 +37,5 @@ impl Timestamp {
     /// Whole seconds since the epoch.
     pub fn as_secs(self) -> u64 {
         self.0 / 1_000_000_000
-    }
-}
-
-impl fmt::Display for Timestamp {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{:09}", self.0 / 1_000_000_000, self.0 % 1_000_000_000)
     }
 }

@@ -1,9 +1,6 @@
 //! The names and labels of machines in tables, and the options that select machines.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_client::{
     Client, Consistency, MachineQuery, ReadOptions, Selector,
@@ -15,6 +12,7 @@ use capstan_model::{
     processes::lrp::cell::{cell_id, parse_cell_id},
 };
 use clap::builder::PossibleValuesParser;
+use derive_more::Display;
 
 use crate::{
     failure::{Exit, Failure},
@@ -69,6 +67,8 @@ pub(crate) fn columns(
 }
 
 /// A node that a command line names. It displays as its name.
+#[derive(Display)]
+#[display("{}", escape::line(&words::machine(self.id, self.name.as_deref())))]
 pub(crate) struct NamedNode {
     pub(crate) id: u64,
     pub(crate) name: Option<String>,
@@ -97,12 +97,6 @@ impl NamedNode {
     /// The name, or else the cell id.
     pub(crate) fn cell(&self) -> String {
         escape::line(&words::machine(cell_id(NodeId(self.id)), self.name.as_deref()))
-    }
-}
-
-impl fmt::Display for NamedNode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&escape::line(&words::machine(self.id, self.name.as_deref())))
     }
 }
 

@@ -7,7 +7,7 @@ mod tests;
 use std::{
     convert::Infallible,
     error::Error,
-    fmt, fs,
+    fs,
     io::{self, Read},
     path::{Path, PathBuf},
     str::FromStr,
@@ -112,7 +112,8 @@ pub struct CallOptions {
 }
 
 /// A password or token that `Debug` does not show.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize, derive_more::Debug)]
+#[debug("<secret>")]
 pub struct Password(pub(crate) String);
 
 impl FromStr for Password {
@@ -120,12 +121,6 @@ impl FromStr for Password {
 
     fn from_str(text: &str) -> Result<Self, Infallible> {
         Ok(Self(text.to_owned()))
-    }
-}
-
-impl fmt::Debug for Password {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("<secret>")
     }
 }
 

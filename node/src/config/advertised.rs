@@ -1,7 +1,8 @@
 //! The host that a node advertises: the address at which other machines reach this one.
 
-use std::{fmt, net::IpAddr};
+use std::net::IpAddr;
 
+use derive_more::Display;
 use nix::{
     ifaddrs::{InterfaceAddress, getifaddrs},
     net::if_::InterfaceFlags,
@@ -9,7 +10,8 @@ use nix::{
 };
 
 /// An address of this machine, with the name of its network interface.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Display)]
+#[display("{ip} ({interface})")]
 struct LocalAddress {
     ip: IpAddr,
     interface: String,
@@ -83,12 +85,6 @@ fn among(all: &[LocalAddress], last: Option<&str>) -> Result<String, HostError> 
 fn preferred(all: Vec<&LocalAddress>, has_it: impl Fn(&LocalAddress) -> bool) -> Vec<&LocalAddress> {
     let with_it: Vec<_> = all.iter().copied().filter(|own| has_it(own)).collect();
     if with_it.is_empty() { all } else { with_it }
-}
-
-impl fmt::Display for LocalAddress {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ({})", self.ip, self.interface)
-    }
 }
 
 /// The host of `host:port`, without the brackets of an IPv6 address. `None` if there is no port.

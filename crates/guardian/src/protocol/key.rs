@@ -3,6 +3,7 @@
 use std::fmt;
 
 use capstan_base::ids::{Epoch, JobId, RequestId, TryId, TryNo};
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 /// Identifies one start: a key is started at most once in an incarnation. New variants go at the end.
@@ -15,7 +16,8 @@ pub enum ProcessKey {
 }
 
 /// One try of a job, and the epoch of the request in which it was started.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
+#[display("{request}-{job}-{try_no}-{epoch}")]
 pub struct TryKey {
     pub request: RequestId,
     pub job: JobId,
@@ -30,12 +32,6 @@ impl fmt::Display for ProcessKey {
             Self::Try(key) => key.fmt(f),
             Self::Call(number) => write!(f, "call-{number}"),
         }
-    }
-}
-
-impl fmt::Display for TryKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}-{}-{}", self.request, self.job, self.try_no, self.epoch)
     }
 }
 

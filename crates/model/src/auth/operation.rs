@@ -1,7 +1,8 @@
 //! The operations that take a permission, and the roles that grant them.
 
-use std::{fmt, sync::Arc};
+use std::sync::Arc;
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 use super::{AuthCommand, acl::AclOperation};
@@ -18,7 +19,8 @@ use crate::{
 };
 
 /// An operation that requires a permission. Stored in the audit log: new variants go at the end.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display)]
+#[display("{}", self.name())]
 pub enum Operation {
     /// Reading requests, their logs and the list of request types: granted to every authenticated caller.
     ReadRequests,
@@ -318,12 +320,6 @@ pub fn roles_that_grant(operation: Operation) -> &'static [&'static str] {
         Operation::WriteSecrets => &[OPERATOR, "secrets:write"],
         Operation::WriteSpecs => &["specs:write"],
         Operation::Ingress => &["ingress:keys"],
-    }
-}
-
-impl fmt::Display for Operation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
     }
 }
 

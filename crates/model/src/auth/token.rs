@@ -1,7 +1,8 @@
 //! Tokens, with which callers authenticate. Only a hash of the secret is kept.
 
-use std::{fmt, str::FromStr, sync::Arc};
+use std::{str::FromStr, sync::Arc};
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 use super::Caller;
@@ -30,12 +31,18 @@ pub fn node_named(caller: &str) -> Option<NodeId> {
 
 /// Identifies a token, and serves as the name in basic authentication: 16 hexadecimal digits. It is not a
 /// secret.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display, derive_more::Debug,
+)]
+#[display("{:016x}", u64::from_be_bytes(self.0))]
+#[debug("TokenId({})", self)]
 pub struct TokenId(pub [u8; 8]);
 
 /// The SHA-256 of a token's secret. The secret has 256 random bits, so it cannot be guessed, and neither salt
 /// nor a slow hash would add anything.
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
+// Hashes stay out of logs.
+#[debug("SecretHash(..)")]
 pub struct SecretHash(pub [u8; 32]);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,31 +83,12 @@ impl SecretHash {
     }
 }
 
-impl fmt::Display for TokenId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:016x}", u64::from_be_bytes(self.0))
-    }
-}
-
 impl FromStr for TokenId {
     type Err = InvalidId;
 
     fn from_str(text: &str) -> Result<Self, InvalidId> {
         let expected = "a token's id: 16 characters of 0-9 a-f";
         from_lower_hex(text).map(Self).ok_or_else(|| invalid(text, expected))
-    }
-}
-
-impl fmt::Debug for TokenId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "TokenId({self})")
-    }
-}
-
-/// Hashes stay out of logs.
-impl fmt::Debug for SecretHash {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("SecretHash(..)")
     }
 }
 

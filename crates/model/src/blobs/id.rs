@@ -1,7 +1,8 @@
 //! The name of a blob.
 
-use std::{fmt, str::FromStr};
+use std::str::FromStr;
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -11,7 +12,11 @@ use crate::{
 
 /// Written as `REQUEST-HEX-BYTES`. As in Bazel's remote cache, the size is a part of the name. So an upload that claims a
 /// wrong size cannot take the place of the real content.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display, derive_more::Debug,
+)]
+#[display("{}-{}-{}", self.request, ids::hex(self.sha256), self.bytes)]
+#[debug("{}", self)]
 pub struct BlobId {
     /// The request whose step has uploaded it. No other one can claim it as its artifact. The blob of an
     /// image has the log index of its first push here.
@@ -23,18 +28,6 @@ pub struct BlobId {
 impl BlobId {
     pub fn of(request: RequestId, content: &[u8]) -> Self {
         Self { request, sha256: sha256::of(content), bytes: content.len() as u64 }
-    }
-}
-
-impl fmt::Display for BlobId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}-{}", self.request, ids::hex(self.sha256), self.bytes)
-    }
-}
-
-impl fmt::Debug for BlobId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
     }
 }
 

@@ -1,8 +1,9 @@
 //! An image in the store: its reference, its row, and the reader of its manifest.
 
-use std::{fmt, str::FromStr, sync::Arc};
+use std::{str::FromStr, sync::Arc};
 
 use capstan_types::{Image, cluster::ImagePush};
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 use super::{BLOB_BYTES_MAX, BlobError, BlobId};
@@ -12,7 +13,8 @@ use crate::{ids, machine::sha256, time::Timestamp};
 pub const IMAGE_METADATA_BYTES_MAX: usize = 512 * 1024;
 
 /// The reference of a stored image, written as `images.capstan/NAME@sha256:HEX`.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display)]
+#[display("{}/{}@{}", Image::STORE, self.name, self.digest())]
 pub struct ImageId {
     pub name: Arc<str>,
     /// Of its manifest.
@@ -64,12 +66,6 @@ impl FromStr for ImageId {
     fn from_str(text: &str) -> Result<Self, BlobError> {
         let invalid = |_| BlobError::ImageReference(text.escape_debug().take(400).collect());
         Self::of(&text.parse::<Image>().map_err(invalid)?)
-    }
-}
-
-impl fmt::Display for ImageId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}@{}", Image::STORE, self.name, self.digest())
     }
 }
 

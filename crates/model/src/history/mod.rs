@@ -14,8 +14,9 @@ mod read;
 mod stored;
 mod trim;
 
-use std::{fmt, ops::Range, str::FromStr};
+use std::{ops::Range, str::FromStr};
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 use self::stored::StoredEvent;
@@ -40,7 +41,8 @@ use crate::{
 };
 
 /// Identifies a public event. Clients see it as `INDEX-NUMBER`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Display)]
+#[display("{index}-{ordinal}")]
 pub struct EventId {
     /// The log index of its entry.
     pub index: u64,
@@ -135,12 +137,6 @@ impl FromStr for EventId {
         let (index, ordinal) = text.split_once('-').ok_or(InvalidEventId)?;
         let index = index.parse().map_err(|_| InvalidEventId)?;
         Ok(Self { index, ordinal: ordinal.parse().map_err(|_| InvalidEventId)? })
-    }
-}
-
-impl fmt::Display for EventId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.index, self.ordinal)
     }
 }
 

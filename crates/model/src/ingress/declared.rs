@@ -2,8 +2,9 @@
 //!
 //! Released APIs store any JSON there. So each entry is read by itself, and a wrong one spoils no other.
 
-use std::{collections::BTreeMap, fmt, str::FromStr, sync::Arc};
+use std::{collections::BTreeMap, str::FromStr, sync::Arc};
 
+use derive_more::Display;
 use ipnet::IpNet;
 use serde_json::Value;
 
@@ -18,7 +19,8 @@ pub const ENTRY_KEYS: [&str; 5] = ["host", "port", "protocol", "allow", "redirec
 pub const SITE_PART_BYTES_MAX: usize = 253;
 
 /// A host name with a path prefix. Neither has a character with a meaning in a proxy's rules.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Display)]
+#[display("{host}{path}")]
 pub struct Site {
     /// In lower case.
     pub host: Arc<str>,
@@ -109,12 +111,6 @@ impl Site {
     /// Whether its path is `prefix`, or lies below it.
     pub fn is_below(&self, prefix: &str) -> bool {
         self.path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-    }
-}
-
-impl fmt::Display for Site {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", self.host, self.path)
     }
 }
 

@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeMap, fmt, ops::Deref, sync::Arc};
 
+use derive_more::Into;
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
     de::{MapAccess, SeqAccess, Visitor},
@@ -13,7 +14,7 @@ use serde_json::value::RawValue;
 
 /// One JSON value as text that every reader accepts: its numbers fit, its escapes name characters, and it is
 /// not nested too deeply.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Into)]
 #[serde(try_from = "Arc<str>", into = "Arc<str>")]
 pub struct JsonText(Arc<str>);
 
@@ -256,12 +257,6 @@ impl<'de> Visitor<'de> for ReadableVisitor {
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<DiscardedValue, A::Error> {
         while let Some((DiscardedValue, DiscardedValue)) = members.next_entry()? {}
         Ok(DiscardedValue)
-    }
-}
-
-impl From<JsonText> for Arc<str> {
-    fn from(json: JsonText) -> Self {
-        json.0
     }
 }
 

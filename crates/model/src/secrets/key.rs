@@ -1,9 +1,8 @@
 //! Encrypts secrets with AES-256-GCM. The name and the revision are associated data, so nobody can move a
 //! value to another secret, or bring an older one back.
 
-use std::fmt;
-
 use bytes::Bytes;
+use derive_more::Display;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use serde::{Deserialize, Serialize};
 
@@ -14,11 +13,13 @@ use crate::machine::sha256;
 pub(super) const OVERHEAD_BYTES: usize = NONCE_LEN + 16;
 
 /// A 256-bit encryption key for secrets.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
+#[debug("Key({})", self.id())]
 pub struct Key(pub [u8; 32]);
 
 /// The first bytes of a key's SHA-256. So a node can check a key that it gets.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display)]
+#[display("{_0:016x}")]
 pub struct KeyId(pub u64);
 
 impl Key {
@@ -53,16 +54,4 @@ impl Key {
 
 fn context(name: &SecretName, revision: u64) -> Aad<String> {
     Aad::from(format!("{name} {revision}"))
-}
-
-impl fmt::Debug for Key {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Key({})", self.id())
-    }
-}
-
-impl fmt::Display for KeyId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:016x}", self.0)
-    }
 }

@@ -6,9 +6,10 @@
 mod handle;
 mod key;
 
-use std::{borrow::Borrow, collections::BTreeMap, fmt, str::FromStr, sync::Arc, time::Duration};
+use std::{borrow::Borrow, collections::BTreeMap, str::FromStr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use derive_more::{Display, Into};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
@@ -42,7 +43,7 @@ pub const RETIRED_KEY_KEPT: Duration = Duration::from_secs(24 * 3_600);
 const MANAGED: &str = "ingress:";
 
 /// The name of a secret, such as `shop/db`.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Into, Display)]
 #[serde(try_from = "Arc<str>", into = "Arc<str>")]
 pub struct SecretName(Arc<str>);
 
@@ -238,20 +239,8 @@ impl FromStr for SecretName {
     }
 }
 
-impl From<SecretName> for Arc<str> {
-    fn from(name: SecretName) -> Self {
-        name.0
-    }
-}
-
 impl Borrow<str> for SecretName {
     fn borrow(&self) -> &str {
         &self.0
-    }
-}
-
-impl fmt::Display for SecretName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
     }
 }

@@ -3,7 +3,7 @@
 //! On an encrypted connection the hello is a [`Hello2`]. A machine that is not a member yet sends a
 //! [`Message::Join`] instead; the module `join` describes the messages after it.
 
-use std::{fmt, sync::Arc};
+use std::sync::Arc;
 
 use capstan_model::{cluster::members::InvitationId, ids::NodeId};
 use capstan_raft_store::peer::{Channel, JoinResult, PeerIdentity, PeerReply, PeerRequest};
@@ -91,7 +91,9 @@ pub struct Hello2 {
 }
 
 /// A machine that wants to become a member.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
+// The secret stays out of logs.
+#[debug("Applicant({address}, version {newest})")]
 pub struct JoinApplicant {
     /// That of the invitation.
     pub secret: [u8; 16],
@@ -101,15 +103,10 @@ pub struct JoinApplicant {
     pub newest: u32,
 }
 
-/// The secret stays out of logs.
-impl fmt::Debug for JoinApplicant {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Applicant({}, version {})", self.address, self.newest)
-    }
-}
-
 /// A machine that wants to become a worker.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
+// The secret stays out of logs.
+#[debug("WorkerApplicant({name:?}, version {newest})")]
 pub struct WorkerApplicant {
     /// That of the invitation.
     pub secret: [u8; 16],
@@ -118,13 +115,6 @@ pub struct WorkerApplicant {
     pub newest: u32,
     /// The id of a machine that has joined before, and only asks for the servers.
     pub known_as: Option<NodeId>,
-}
-
-/// The secret stays out of logs.
-impl fmt::Debug for WorkerApplicant {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "WorkerApplicant({:?}, version {})", self.name, self.newest)
-    }
 }
 
 impl Frames {

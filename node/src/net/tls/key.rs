@@ -3,7 +3,7 @@
 //! Other nodes know a node by this key alone, so it has no name and no date, and it never expires. A node
 //! whose key is lost or leaked has to be replaced.
 
-use std::{fmt, fs, io, path::Path, sync::Arc};
+use std::{fs, io, path::Path, sync::Arc};
 
 use capstan_model::cluster::members::KeyHash;
 use capstan_os::DraftFile;
@@ -25,6 +25,9 @@ pub(crate) const FILE: &str = "node.key";
 const PART: &str = "node.key.part";
 
 /// A P-256 key.
+#[derive(derive_more::Debug)]
+// The private half stays out of logs.
+#[debug("NodeKey({hash})")]
 pub struct NodeKey {
     pkcs8: Vec<u8>,
     hash: KeyHash,
@@ -86,13 +89,6 @@ impl NodeKey {
         let hash = hash_of(&public);
         let certified = Arc::new(CertifiedKey::new(vec![CertificateDer::from(public)], signer));
         Some(Self { pkcs8, hash, certified })
-    }
-}
-
-/// The private half stays out of logs.
-impl fmt::Debug for NodeKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "NodeKey({})", self.hash)
     }
 }
 

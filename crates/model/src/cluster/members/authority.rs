@@ -1,7 +1,5 @@
 //! The certificate authority of the cluster, whose certificate clients trust.
 
-use std::fmt;
-
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +7,9 @@ use super::KeyHash;
 use crate::time::Timestamp;
 
 /// Each node signs its own certificate for clients with the key of the authority.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
+// Keys stay out of logs.
+#[debug("Authority({hash})")]
 pub struct Authority {
     /// X.509 in DER.
     pub certificate: Bytes,
@@ -23,11 +23,4 @@ pub struct Authority {
     /// A certificate for `key` that the former authority has signed, in DER. With it, clients that trust only
     /// the former authority trust this one too.
     pub signed_by_former: Option<Bytes>,
-}
-
-/// Keys stay out of logs.
-impl fmt::Debug for Authority {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Authority({})", self.hash)
-    }
 }

@@ -1,7 +1,8 @@
 //! Invitations, with which new machines join.
 
-use std::{fmt, str::FromStr, time::Duration};
+use std::{str::FromStr, time::Duration};
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -17,7 +18,11 @@ use crate::{
 const USED_UP_KEPT: Duration = Duration::from_secs(3_600);
 
 /// The public part of a join token.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display, derive_more::Debug,
+)]
+#[display("{:016x}", u64::from_be_bytes(self.0))]
+#[debug("InvitationId({})", self)]
 pub struct InvitationId(pub [u8; 8]);
 
 /// A join token as State keeps it: with the hash of its secret part.
@@ -58,24 +63,12 @@ impl Invitation {
     }
 }
 
-impl fmt::Display for InvitationId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:016x}", u64::from_be_bytes(self.0))
-    }
-}
-
 impl FromStr for InvitationId {
     type Err = InvalidId;
 
     fn from_str(text: &str) -> Result<Self, InvalidId> {
         let expected = "the id of an invitation: 16 hexadecimal digits";
         from_hex(text).map(Self).ok_or_else(|| invalid(text, expected))
-    }
-}
-
-impl fmt::Debug for InvitationId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "InvitationId({self})")
     }
 }
 

@@ -15,7 +15,9 @@ const WORKER: &str = "w";
 /// More addresses than any token has.
 const ADDRESSES_MAX: usize = 16;
 
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+// The secret stays out of logs.
+#[debug("JoinToken({id})")]
 pub struct JoinToken {
     pub id: InvitationId,
     pub secret: [u8; 16],
@@ -80,13 +82,6 @@ impl FromStr for JoinToken {
             addresses,
             is_worker,
         })
-    }
-}
-
-/// The secret stays out of logs.
-impl fmt::Debug for JoinToken {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "JoinToken({})", self.id)
     }
 }
 

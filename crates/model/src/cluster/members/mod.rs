@@ -26,27 +26,20 @@ pub(crate) use self::{
     handle::{begin, handle, invite, may_belong_to, replace_all},
 };
 
-use std::{fmt, str::FromStr};
+use std::str::FromStr;
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{InvalidId, from_hex, hex, invalid};
 
 /// Identifies a node's permanent key, or the certificate of an authority: a SHA-256.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display, derive_more::Debug,
+)]
+#[display("sha256:{}", hex(self.0))]
+#[debug("{}", self)]
 pub struct KeyHash(pub [u8; 32]);
-
-impl fmt::Display for KeyHash {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "sha256:{}", hex(self.0))
-    }
-}
-
-impl fmt::Debug for KeyHash {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
 
 impl FromStr for KeyHash {
     type Err = InvalidId;

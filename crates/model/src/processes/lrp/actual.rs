@@ -6,6 +6,7 @@ use capstan_types::{
     cluster::{CrashCause, PlacementError},
     legacy,
 };
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -19,7 +20,8 @@ use crate::{
     time::Timestamp,
 };
 
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display)]
+#[display("{guid}/{index}")]
 pub struct ActualKey {
     pub guid: ProcessGuid,
     /// Counts from 0.
@@ -372,12 +374,6 @@ impl Group {
 
     pub(super) fn is_empty(&self) -> bool {
         self.instance.is_none() && self.evacuating.is_none()
-    }
-}
-
-impl std::fmt::Display for ActualKey {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}/{}", self.guid, self.index)
     }
 }
 

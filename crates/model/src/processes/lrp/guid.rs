@@ -1,7 +1,8 @@
 //! Names of LRPs and tasks, chosen by their owners.
 
-use std::{borrow::Borrow, fmt, str::FromStr, sync::Arc};
+use std::{borrow::Borrow, str::FromStr, sync::Arc};
 
+use derive_more::{Display, Into};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -9,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub struct InvalidGuid;
 
 /// The id of an LRP or a task: 1 to 255 characters of `[A-Za-z0-9_-]`, unique among those of all domains.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Into, Display)]
 #[serde(try_from = "Arc<str>", into = "Arc<str>")]
 pub struct Guid(Arc<str>);
 
@@ -47,22 +48,10 @@ impl FromStr for Guid {
     }
 }
 
-impl From<Guid> for Arc<str> {
-    fn from(guid: Guid) -> Self {
-        guid.0
-    }
-}
-
 /// A guid orders and compares as its text does, so maps can be searched by text.
 impl Borrow<str> for Guid {
     fn borrow(&self) -> &str {
         &self.0
-    }
-}
-
-impl fmt::Display for Guid {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
     }
 }
 

@@ -7,8 +7,9 @@ mod handle;
 pub mod instance;
 pub mod transfer;
 
-use std::{borrow::Borrow, collections::BTreeSet, fmt, str::FromStr, sync::Arc};
+use std::{borrow::Borrow, collections::BTreeSet, str::FromStr, sync::Arc};
 
+use derive_more::{Display, Into};
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
@@ -30,7 +31,7 @@ pub const VOLUMES_MAX: usize = 10_000;
 pub const VOLUME_NAME_BYTES_MAX: usize = 128;
 
 /// The name of a volume, such as `shop-data`. It is safe as the name of a directory.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Into, Display)]
 #[serde(try_from = "Arc<str>", into = "Arc<str>")]
 pub struct VolumeName(Arc<str>);
 
@@ -270,20 +271,8 @@ impl FromStr for VolumeName {
     }
 }
 
-impl From<VolumeName> for Arc<str> {
-    fn from(name: VolumeName) -> Self {
-        name.0
-    }
-}
-
 impl Borrow<str> for VolumeName {
     fn borrow(&self) -> &str {
         &self.0
-    }
-}
-
-impl fmt::Display for VolumeName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
     }
 }

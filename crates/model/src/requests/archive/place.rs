@@ -1,6 +1,8 @@
 //! Places in the order of lists: newest first, and by id within the same moment.
 
-use std::{cmp::Reverse, fmt, str::FromStr};
+use std::{cmp::Reverse, str::FromStr};
+
+use derive_more::Display;
 
 use crate::{
     ids::RequestId,
@@ -13,7 +15,8 @@ use crate::{
 /// trimmed.
 ///
 /// Clients see it as a cursor, `NANOS-ID`: the time of creation in nanoseconds, and the id of the request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Display)]
+#[display("{}-{}", self.created_at.0.0, self.id)]
 pub struct ArchiveCursor {
     created_at: Reverse<Timestamp>,
     id: RequestId,
@@ -109,12 +112,6 @@ impl FromStr for ArchiveCursor {
         }
         let nanos = nanos.parse().map_err(|_| InvalidPlace)?;
         Ok(Self::of(Timestamp(nanos), id.parse().map_err(|_| InvalidPlace)?))
-    }
-}
-
-impl fmt::Display for ArchiveCursor {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.created_at.0.0, self.id)
     }
 }
 

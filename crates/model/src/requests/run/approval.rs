@@ -1,8 +1,9 @@
 //! The job type `approval`, which waits for a decision. Approvals run nowhere, take no slot, and survive
 //! every change of owner.
 
-use std::{fmt, ops::Bound, str::FromStr, sync::Arc};
+use std::{ops::Bound, str::FromStr, sync::Arc};
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -64,18 +65,13 @@ impl ApprovalRecord {
 /// job. It stays valid after the decision.
 ///
 /// Clients see it as a cursor, `NANOS-REQUEST-JOB`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Display)]
+#[display("{}-{}-{}", self.since.0, self.request, self.job)]
 pub struct ApprovalPlace {
     /// When the try began to wait, in log time.
     pub(crate) since: Timestamp,
     pub(crate) request: RequestId,
     pub(crate) job: JobId,
-}
-
-impl fmt::Display for ApprovalPlace {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}-{}", self.since.0, self.request, self.job)
-    }
 }
 
 impl FromStr for ApprovalPlace {

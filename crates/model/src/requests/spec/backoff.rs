@@ -2,6 +2,7 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
+use derive_more::Into;
 use serde::{Deserialize, Serialize};
 
 use super::Wait;
@@ -17,7 +18,7 @@ pub struct Backoff {
 }
 
 /// A factor from 1 to [`Factor::MAX`] with at most three decimals, kept in thousandths.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Into)]
 #[serde(try_from = "u32", into = "u32")]
 pub struct Factor(u32);
 
@@ -60,12 +61,6 @@ impl TryFrom<u32> for Factor {
         } else {
             Err(InvalidFactor(format!("{thousandths}/1000")))
         }
-    }
-}
-
-impl From<Factor> for u32 {
-    fn from(factor: Factor) -> Self {
-        factor.0
     }
 }
 

@@ -1,13 +1,15 @@
 //! Durations in specs, in Go's syntax.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 /// A wait in Go's duration syntax, kept as written: decimal numbers with a unit (`ns us µs ms s m h`),
 /// concatenated, with an optional sign; a bare `0` is valid. A negative one means no wait.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Display)]
 #[serde(try_from = "Arc<str>", into = "Arc<str>")]
+#[display("{text}")]
 pub struct Wait {
     text: Arc<str>,
     duration: Duration,
@@ -67,12 +69,6 @@ impl TryFrom<Arc<str>> for Wait {
 impl From<Wait> for Arc<str> {
     fn from(wait: Wait) -> Self {
         wait.text
-    }
-}
-
-impl fmt::Display for Wait {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
     }
 }
 

@@ -1,7 +1,8 @@
 //! A version of the specs, and the hashes that identify its content.
 
-use std::{fmt, str::FromStr, sync::Arc};
+use std::{str::FromStr, sync::Arc};
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -12,15 +13,23 @@ use crate::{
 
 /// Identifies the content of specs: the SHA-256 over the paths and texts of the files, sorted by path, each
 /// with its length before it.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display, derive_more::Debug,
+)]
+#[display("{}", hex(self.0))]
+#[debug("SpecsId({})", self)]
 pub struct SpecsId(pub [u8; 32]);
 
 /// The SHA-256 of a text.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display, derive_more::Debug,
+)]
+#[display("{}", hex(self.0))]
+#[debug("TextHash({})", self)]
 pub struct TextHash(pub [u8; 32]);
 
 /// The number of a version of the specs. It counts the pushes and reverts, from 1.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display)]
 pub struct VersionNumber(pub u64);
 
 /// A stored version of the specs. Two versions may have the same content.
@@ -91,36 +100,6 @@ impl SpecsId {
 impl TextHash {
     pub fn of(text: &str) -> Self {
         Self(sha256::of(text))
-    }
-}
-
-impl fmt::Display for SpecsId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&hex(self.0))
-    }
-}
-
-impl fmt::Debug for SpecsId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "SpecsId({self})")
-    }
-}
-
-impl fmt::Display for TextHash {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&hex(self.0))
-    }
-}
-
-impl fmt::Debug for TextHash {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "TextHash({self})")
-    }
-}
-
-impl fmt::Display for VersionNumber {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
     }
 }
 

@@ -1,8 +1,7 @@
 //! The patterns of `artifacts`, as in GitHub Actions: `*`, `?`, `[a-z]`, `**` and `!`. A pattern that matches a
 //! directory also matches all below it. The last matching pattern decides.
 
-use std::fmt;
-
+use derive_more::Display;
 use glob::Pattern;
 use serde::{Deserialize, Serialize};
 
@@ -10,8 +9,9 @@ use serde::{Deserialize, Serialize};
 pub const PATTERNS_MAX: usize = 100;
 pub const PATTERN_BYTES_MAX: usize = 1_024;
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Display)]
 #[serde(try_from = "(String, bool)", into = "(String, bool)")]
+#[display("{text}")]
 pub struct PathPattern {
     text: String,
     excludes: bool,
@@ -57,12 +57,6 @@ impl TryFrom<(String, bool)> for PathPattern {
 impl From<PathPattern> for (String, bool) {
     fn from(pattern: PathPattern) -> Self {
         (pattern.text, pattern.excludes)
-    }
-}
-
-impl fmt::Display for PathPattern {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
     }
 }
 

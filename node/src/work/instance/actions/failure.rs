@@ -1,9 +1,10 @@
 //! The failure of a step.
 
-use std::fmt;
+use derive_more::Display;
 
 /// The reason why a step failed, for its owner.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Display)]
+#[display("{text}")]
 pub struct ActionFailure {
     text: String,
     quotable: bool,
@@ -37,11 +38,5 @@ impl ActionFailure {
 
     pub fn text(&self) -> &str {
         &self.text
-    }
-}
-
-impl fmt::Display for ActionFailure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
     }
 }

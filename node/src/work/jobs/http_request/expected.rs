@@ -1,12 +1,14 @@
 //! The status codes with which an `http-request` succeeds.
 
-use std::{fmt, ops::RangeInclusive, str::FromStr};
+use std::{ops::RangeInclusive, str::FromStr};
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 /// Ranges of status codes, as in `2xx`, `200,404` or `200-299,304`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Display)]
 #[serde(try_from = "String", into = "String")]
+#[display("{text}")]
 pub(super) struct ExpectedStatus {
     text: String,
     ranges: Vec<RangeInclusive<u16>>,
@@ -70,12 +72,6 @@ impl TryFrom<String> for ExpectedStatus {
 impl From<ExpectedStatus> for String {
     fn from(expected: ExpectedStatus) -> Self {
         expected.text
-    }
-}
-
-impl fmt::Display for ExpectedStatus {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
     }
 }
 
