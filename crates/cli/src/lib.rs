@@ -79,7 +79,6 @@ pub use reference::{ReferenceCommand, commands_page, help_and_default, with_over
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
     /// Run a pipeline from a file, or one command, and show its output
-    #[command(after_help = EXIT_CODES)]
     Run(LeafCommand<run::Run>),
     /// Show what runs, what fails and what needs attention, on one screen
     #[command(after_help = status::EXIT_CODES)]
@@ -88,88 +87,62 @@ pub enum Command {
     #[command(after_help = format!("{}\n\n{EXIT_CODES}", login::HELP))]
     Login(LeafCommand<login::Login>),
     /// List the clusters that you have logged in to, and switch between them
-    #[command(after_help = EXIT_CODES)]
     Context(ClientCommand<context::ContextCommand>),
     /// Read and write variables, the cluster's named values
-    #[command(after_help = EXIT_CODES)]
     Variable(ClientCommand<variable::VariableCommand>),
     /// Show the state of the cluster, and manage its version and certificates
-    #[command(after_help = EXIT_CODES)]
     Cluster(ClientCommand<cluster::ClusterCommand>),
     /// Take, show and check backups of the cluster
-    #[command(after_help = EXIT_CODES)]
     Backup(ClientCommand<backup::BackupCommand>),
     /// List, add, drain and remove nodes
-    #[command(after_help = EXIT_CODES)]
     Node(ClientCommand<node::NodeCommand>),
     /// Start, follow and control requests, the runs of pipelines
-    #[command(after_help = EXIT_CODES)]
     Request(ClientCommand<request::RequestCommand>),
     /// Show, pause and run the schedules, webhooks and other triggers of requests
-    #[command(after_help = EXIT_CODES)]
     Trigger(ClientCommand<trigger::TriggerCommand>),
     /// Store passwords and keys for steps and services
-    #[command(after_help = EXIT_CODES)]
     Secret(ClientCommand<secret::SecretCommand>),
     /// List jobs that wait for approval
-    #[command(after_help = EXIT_CODES)]
     Approval(ClientCommand<approval::ApprovalCommand>),
     /// List past events of the cluster
-    #[command(after_help = EXIT_CODES)]
     Event(ClientCommand<event::EventCommand>),
     /// Create, update and show long-running processes (LRPs)
-    #[command(visible_alias = "process", after_help = EXIT_CODES)]
+    #[command(visible_alias = "process")]
     Lrp(ClientCommand<lrp::LrpCommand>),
     /// Deploy and manage stacks, the services of a compose file
-    #[command(after_help = EXIT_CODES)]
     Compose(LeafCommand<compose::Compose>),
     /// Upload, list and delete the images that the cluster stores
-    #[command(after_help = EXIT_CODES)]
     Image(ClientCommand<image::ImageCommand>),
     /// Run a command in an instance
     #[command(after_help = exec::EXIT_CODES)]
     Exec(LeafCommand<exec::Exec>),
     /// Show the healthy instances under a name, or keep a file for a proxy up to date
-    #[command(after_help = EXIT_CODES)]
     Endpoints(LeafCommand<endpoints::Endpoints>),
     /// Serve LRPs under their host names, with HTTPS
-    #[command(after_help = EXIT_CODES)]
     Ingress(ClientCommand<ingress::IngressCommand>),
     /// Create, show and cancel tasks, which run once
-    #[command(after_help = EXIT_CODES)]
     Task(ClientCommand<task::TaskCommand>),
     /// Create, list, move and delete volumes, which keep data on one node
-    #[command(after_help = EXIT_CODES)]
     Volume(ClientCommand<volume::VolumeCommand>),
     /// Show the capacity of nodes, and move their instances away
-    #[command(after_help = EXIT_CODES)]
     Cell(ClientCommand<cell::CellCommand>),
     /// List and mark domains for clients of Diego's API
-    #[command(after_help = EXIT_CODES)]
     Domain(ClientCommand<domain::DomainCommand>),
     /// Show and change the settings of the cluster
-    #[command(after_help = EXIT_CODES)]
     Settings(ClientCommand<settings::SettingsCommand>),
     /// Create and list projects, which limit a role to one application
-    #[command(after_help = EXIT_CODES)]
     Project(ClientCommand<project::ProjectCommand>),
     /// Create and revoke tokens, which identify callers
-    #[command(after_help = EXIT_CODES)]
     Token(ClientCommand<token::TokenCommand>),
     /// Show and change who may do what, and set up single sign-on
-    #[command(after_help = EXIT_CODES)]
     Auth(ClientCommand<auth::AuthCommand>),
     /// Show the audit log: who has changed what
-    #[command(after_help = EXIT_CODES)]
     Audit(LeafCommand<auth::audit::Audit>),
     /// Check the files of pipelines (specs), and push them to the cluster
-    #[command(after_help = EXIT_CODES)]
     Spec(ClientCommand<spec::SpecCommand>),
     /// Open the web UI in a browser, signed in
-    #[command(after_help = EXIT_CODES)]
     Ui(LeafCommand<ui::Ui>),
     /// Forward plain HTTP of this machine to the cluster, for programs that cannot use TLS
-    #[command(after_help = EXIT_CODES)]
     Proxy(LeafCommand<proxy::Proxy>),
 }
 
@@ -226,6 +199,7 @@ impl Command {
 
 /// A subcommand with the options of every client command.
 #[derive(Debug, clap::Args)]
+#[command(after_help = EXIT_CODES)]
 pub struct ClientCommand<C: clap::Subcommand> {
     #[command(flatten)]
     options: CallOptions,
@@ -235,6 +209,7 @@ pub struct ClientCommand<C: clap::Subcommand> {
 
 /// A command without subcommands, with the options of every client command.
 #[derive(Debug, clap::Args)]
+#[command(after_help = EXIT_CODES)]
 pub struct LeafCommand<C: clap::Args> {
     #[command(flatten)]
     options: CallOptions,
