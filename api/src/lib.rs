@@ -55,7 +55,9 @@ pub use self::{
     service::{ACCESS_LOG, Api},
 };
 
+/// The body of an HTTP response, as users of this crate read it.
 #[deprecated(note = "renamed to `ResponseBody`")]
 pub type AnswerBody = ResponseBody;
+/// The error with which the body of an HTTP response ends early.
 #[deprecated(note = "renamed to `ResponseBroken`")]
 pub type AnswerBroken = ResponseBroken;

@@ -24,7 +24,7 @@ const RETRY_WAIT: Duration = Duration::from_millis(500);
 /// groups.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// The table of this node. Its first reader starts the task that keeps it.
+/// This node's table of healthy service endpoints. Its first reader starts the task that keeps it.
 #[derive(Default)]
 pub(crate) struct EndpointCache(OnceLock<TableSubscription>);
 

@@ -3,6 +3,7 @@
 
 use metrics::{Counter, Gauge, Histogram, Label};
 
+/// The definition of a Prometheus metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Metric {
     /// Counters end in `_total`; a unit comes last.

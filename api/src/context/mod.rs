@@ -78,7 +78,7 @@ pub struct ApiParts {
     pub heartbeat_after: Duration,
 }
 
-/// The parts of a node, and what its handlers share.
+/// The state that all HTTP handlers of a node share.
 pub(crate) struct Context {
     pub(crate) parts: ApiParts,
     pub(crate) streams: StreamRegistry,

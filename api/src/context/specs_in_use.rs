@@ -22,6 +22,7 @@ use crate::{
 #[derive(Default)]
 pub struct SpecsInUse(Mutex<Option<(SpecsId, Arc<Specs>)>>);
 
+/// The workflow specs from which requests are built, with the id of their version.
 pub(crate) struct VersionedSpecs {
     pub(crate) specs: Arc<Specs>,
     /// `None` for the specs of the node.

@@ -17,7 +17,7 @@ pub(crate) struct LargeBodies {
     calls: Semaphore,
 }
 
-/// The memory of one body. Dropping it frees that.
+/// The memory reserved for one large HTTP request body. Dropping it frees that.
 pub(crate) struct BodyLease<'a> {
     of: &'a LargeBodies,
     buffered: Option<SemaphorePermit<'a>>,

@@ -12,6 +12,7 @@ use percent_encoding::percent_decode_str;
 
 use crate::http::{error::InputError, quote::excerpt};
 
+/// The part of an HTTP request that is known before its body is read.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RequestHead<'a> {
     pub(crate) method: &'a Method,
@@ -49,7 +50,7 @@ pub(crate) struct HttpRequest<'a> {
     pub(crate) body: Bytes,
 }
 
-/// The segments that the path has for the names in braces of its route, as sent. Unused ones are empty.
+/// The path parameters of an HTTP request, as sent. Unused ones are empty.
 pub(crate) type Params<'a> = [&'a str; 2];
 
 /// The three HTTP APIs and the web UI. Each has its own shapes, also for errors.

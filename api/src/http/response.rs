@@ -21,8 +21,10 @@ use crate::http::{
     headers,
 };
 
+/// The HTTP response that a handler returns.
 pub(crate) type Response = http::Response<Body>;
 
+/// The body of a handler's HTTP response: buffered or streamed.
 pub(crate) enum Body {
     Whole(Bytes),
     /// A stream, made while the client reads it.

@@ -16,6 +16,7 @@ use crate::http::response::{Body, Response};
 /// The pieces of a body. A body that is not streamed has at most one.
 pub struct ResponseBody(UnsyncBoxBody<Bytes, ResponseBroken>);
 
+/// The error of an HTTP response body that ended early.
 #[derive(Debug, thiserror::Error)]
 #[error("the response ended early")]
 pub struct ResponseBroken(#[source] warp::Error);

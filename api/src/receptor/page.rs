@@ -13,6 +13,7 @@ use crate::{
 
 const NEXT: HeaderName = HeaderName::from_static("x-capstan-next");
 
+/// The domain filter and the pagination parameters of a list under `/v1`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct PageQuery<'a> {
     domain: Option<Cow<'a, str>>,

@@ -18,8 +18,9 @@ pub(crate) struct RouteMatch {
     pub(crate) params: [String; 2],
 }
 
-/// The errors are [`InputError::UnknownRoute`] and [`InputError::MethodNotAllowed`]. They are not rejections,
-/// because they get the checks of any other request. Boxed, because every filter moves this value.
+/// The route that an HTTP request matches, or why none does. The errors are [`InputError::UnknownRoute`] and
+/// [`InputError::MethodNotAllowed`]. They are not rejections, because they get the checks of any other request. Boxed,
+/// because every filter moves this value.
 pub(crate) type RoutingResult = Result<RouteMatch, Box<InputError>>;
 
 type Matcher = BoxedFilter<(RoutingResult,)>;

@@ -71,13 +71,14 @@ pub(crate) struct Handlers {
     pub(crate) ui: Arc<Ui>,
 }
 
+/// The async function that serves the HTTP requests of a route.
 pub(crate) type Handler =
     for<'a> fn(&'a Handlers, HttpRequest<'a>) -> BoxFuture<'a, Result<Response, ApiError>>;
 
 /// Adds the schema of a wire type to a document and refers to it.
 pub(crate) type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
 
-/// A row of the table.
+/// One HTTP API operation in the route table.
 #[derive(Clone, Copy)]
 pub struct Route {
     /// `HEAD` is served where `GET` is, except under `/api`.

@@ -24,6 +24,7 @@ pub(crate) struct Parameter {
     pub(crate) is_required: bool,
 }
 
+/// The part of an HTTP request that carries a parameter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ParameterLocation {
     Query,

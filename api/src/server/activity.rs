@@ -36,6 +36,7 @@ const REST_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// connection.
 const REST_WITH_HEAD_MAX: u64 = 4 * 1024;
 
+/// The phase of an HTTP connection, which selects its timeout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum ConnectionPhase {

@@ -18,6 +18,7 @@ use super::{
 /// The first byte of TLS. No call in plain HTTP begins with it.
 const HANDSHAKE: u8 = 0x16;
 
+/// An accepted client connection, with or without TLS.
 pub(super) enum ClientStream {
     Plain(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),

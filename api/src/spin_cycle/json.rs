@@ -10,6 +10,7 @@ use crate::http::{
     response::{self, Response},
 };
 
+/// Whether the JSON of a response is compact or indented.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum JsonLayout {
     Compact,

@@ -24,7 +24,7 @@ use crate::{context::Context, http::times::utc, ops::nodes};
 /// The time between two polls of all nodes, while a browser has a page open.
 const FINDINGS_EVERY: Duration = Duration::from_secs(10);
 
-/// The facts that change while a page is open.
+/// The cluster health that every page of the web UI shows, and that changes while it is open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ClusterCondition {
     /// `None` while this node has a leader.
@@ -35,7 +35,7 @@ pub(super) struct ClusterCondition {
     findings: usize,
 }
 
-/// Remembers when this node lost its leader, and the findings of the doctor.
+/// The web UI's record of when this node lost its leader, and of the findings of the doctor (the health checks).
 pub(crate) struct Watch(Mutex<WatchState>);
 
 struct WatchState {

@@ -109,7 +109,7 @@ impl Ui {
     }
 }
 
-/// The input of a screen.
+/// The input from which a page of the web UI is built.
 pub(crate) struct PageInput {
     pub(crate) api: Arc<Context>,
     pub(crate) ui: Arc<Ui>,

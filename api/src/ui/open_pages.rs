@@ -81,7 +81,7 @@ struct NewestVersion {
     notices: Bytes,
 }
 
-/// One version of a page.
+/// One rendered version of an open page of the web UI.
 pub(super) struct Version {
     page: Page,
     sent: Arc<SentPage>,

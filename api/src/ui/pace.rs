@@ -15,7 +15,7 @@ const SHARE: u32 = 40;
 /// gives up a stream that is idle for much longer.
 const TURN_WITHIN: Duration = Duration::from_secs(10);
 
-/// The time from which the next version may be rendered.
+/// Limits the CPU time of the web UI: holds the time from which an open page may be rendered again.
 pub(super) struct RenderThrottle(Mutex<Instant>);
 
 impl RenderThrottle {

@@ -12,6 +12,7 @@ const WAIT: Duration = Duration::from_secs(60);
 /// Longer waits count as this one.
 const WAIT_MAX: Duration = Duration::from_secs(600);
 
+/// The query parameters of an API call that lists or long-polls service endpoints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct EndpointsQuery {
     /// The version that the caller has.

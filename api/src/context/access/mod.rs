@@ -11,7 +11,7 @@ use crate::http::{request::RequestHead, response::Response};
 pub use self::basic::Credentials;
 pub(crate) use self::basic::{cookie, cookie_of};
 
-/// The access rules of `/v1`.
+/// The basic authentication and CORS settings of `/v1`, the API that is compatible with Cloud Foundry's Diego.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Access {
     /// A name and password that work like a token with the roles `read` and `lrps:write`. With them, calls

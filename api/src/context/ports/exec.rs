@@ -10,7 +10,7 @@ use crate::http::error::ExecError;
 /// The result of a call to the cell of a session.
 pub type ExecResult<T> = BoxFuture<'static, Result<T, ExecError>>;
 
-/// Reaches the sessions on any cell. Each call returns within a few seconds.
+/// Reaches exec sessions (commands in running instances) on any node. Each call returns within a few seconds.
 pub trait ExecSessions: Send + Sync + 'static {
     /// Creates a session in the instance with this guid, and returns its number. Starts no process yet.
     fn create(&self, node: NodeId, owner: Author, instance: u128, start: ExecStart) -> ExecResult<u128>;
@@ -20,7 +20,7 @@ pub trait ExecSessions: Send + Sync + 'static {
     fn read(&self, node: NodeId, session: SessionKey, offset: u64) -> ExecResult<ExecOutput>;
 }
 
-/// Names a session on its cell. Other callers than its owner do not find it.
+/// Identifies an exec session on the node that runs it. Other callers than its owner do not find it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionKey {
     pub number: u128,

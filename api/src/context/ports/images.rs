@@ -4,6 +4,7 @@ use capstan_types::cluster::ImageDefaults;
 use futures::future::{BoxFuture, ready};
 use serde::{Deserialize, Serialize};
 
+/// Resolves the tags of container images to digests, and reads their configurations.
 pub trait ImageTags: Send + Sync + 'static {
     /// The present digest of a reference such as `postgres:16`, as `sha256:` and 64 hex digits.
     fn resolve(&self, image: String) -> BoxFuture<'static, Result<String, ResolveError>>;

@@ -31,13 +31,14 @@ pub struct ReadJobLog {
     pub after: JobOutputPlace,
 }
 
-/// A place in the output of a try: the number of bytes of each stream before it.
+/// A position in the output of a job's try: the number of bytes of each stream before it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobOutputPlace {
     pub stdout: u64,
     pub stderr: u64,
 }
 
+/// The result of reading the output of a job's try from the node that runs it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JobOutputRead {
     /// In the order in which the node read it. At most the last 64 KiB of each stream; nothing for a job

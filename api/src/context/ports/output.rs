@@ -100,7 +100,7 @@ pub enum OutputFrom {
     Place(OutputPlace),
 }
 
-/// A place between two lines, valid only on the cell that has them.
+/// A position between two lines of an instance's output, valid only on the node that stores them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OutputPlace {
     /// The number of the file.
@@ -109,6 +109,7 @@ pub struct OutputPlace {
     pub offset: u64,
 }
 
+/// One page of the output of an instance or a task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OutputPage {
     /// The oldest first.
@@ -121,6 +122,7 @@ pub struct OutputPage {
     pub is_known: bool,
 }
 
+/// One line of the output of an instance or a task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OutputLine {
     /// By the clock of the cell.
@@ -137,6 +139,7 @@ pub struct OutputLine {
     pub event: Option<wire::OutputEvent>,
 }
 
+/// The standard stream to which a process wrote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OutputStream {
     Stdout,

@@ -10,6 +10,7 @@ use futures::future::{BoxFuture, join_all};
 
 use crate::http::error::SecretError;
 
+/// Why an encryption key for secrets cannot be fetched or stored.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
     #[error("no member that responds has key {0}")]
@@ -28,6 +29,7 @@ impl From<KeyError> for SecretError {
     }
 }
 
+/// Fetches and generates the keys that encrypt secrets.
 pub trait SecretKeys: Send + Sync + 'static {
     /// A key of this node, or else of another member.
     fn get(&self, id: KeyId) -> BoxFuture<'static, Result<Key, KeyError>>;

@@ -11,7 +11,7 @@ const STOPPED_AFTER: Duration = Duration::from_secs(35);
 /// The wait after a refusal by a drained node, which only an operator can undrain.
 const REPOLL_AFTER: Duration = Duration::from_secs(60);
 
-/// This node takes no new requests, but other nodes do.
+/// Why this node accepts no new workflow requests, although other nodes may.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ClosedReason {
     #[error("this node is stopping and takes no new requests: send the request to another node")]

@@ -14,6 +14,7 @@ use http::HeaderValue;
 use super::{lrps, members, requests};
 use crate::http::{browsers, error::closed::ClosedReason, quote::quoted};
 
+/// A fault in an HTTP request, found before any command is proposed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InputError {
     #[error("this path does not exist")]

@@ -4,6 +4,7 @@ use capstan_model::processes::lrp::validate::Faults;
 
 use super::{ApiError, InputError};
 
+/// Why an API call about a long-running process (LRP) or a task is refused.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LrpRefusal {
     /// The message of the decoder, or `EOF`.

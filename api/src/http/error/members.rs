@@ -6,6 +6,7 @@ use capstan_model::cluster::members::InvitationId;
 
 use crate::http::error::{ApiError, InputError};
 
+/// Why an API call that changes the cluster's membership or version is refused.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MemberRefusal {
     #[error("there is no invitation {id}")]

@@ -33,6 +33,7 @@ use crate::http::{
     response::Response,
 };
 
+/// Any error that an HTTP handler can return.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ApiError {
     #[error(transparent)]
@@ -60,6 +61,7 @@ pub(crate) enum ApiError {
     Exec(#[from] ExecError),
 }
 
+/// Why the archive of finished requests cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
     #[error("the archive holds a row that cannot be read")]
@@ -69,7 +71,7 @@ pub enum ArchiveError {
     Task(#[from] std::io::Error),
 }
 
-/// A creation that got no reply. The caller can check at `location` whether the object exists.
+/// A proposal to create an object that got no reply. The caller can check at `location` whether the object exists.
 #[derive(Debug, thiserror::Error)]
 #[error("{source}")]
 pub(crate) struct CreateError {

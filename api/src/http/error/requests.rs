@@ -6,6 +6,7 @@ use capstan_model::{
     requests::{build::request_retry, request::RequestState},
 };
 
+/// Why an API call that changes a workflow request is refused.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RequestRefusal {
     #[error("request {request} has ended as {}: only a request that has not ended can be changed", state.name())]

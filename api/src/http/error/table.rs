@@ -27,6 +27,7 @@ use crate::http::{
     error::{OutputError, closed::ClosedReason},
 };
 
+/// The HTTP status and the machine-readable code of an API error.
 pub(super) struct ErrorStatus {
     pub(super) status: StatusCode,
     /// A stable word for programs.

@@ -28,7 +28,7 @@ const FEW_ROWS: usize = 2;
 /// A piece ends with the event that makes it this long, in bytes.
 const PIECE_BYTES: usize = 64 * 1024;
 
-/// A client's place in the events.
+/// The state of one client's stream of cluster events.
 pub(super) struct Cursor<S> {
     open: OpenStream,
     applied: watch::Receiver<u64>,

@@ -31,7 +31,7 @@ pub(crate) struct EventFilter {
     pub(crate) since: Option<Timestamp>,
 }
 
-/// The wanted kinds, by their place in [`ALL_EVENT_KINDS`]. The default is all.
+/// The event kinds that a filter accepts, by their index in [`ALL_EVENT_KINDS`]. The default is all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Kinds([bool; ALL_EVENT_KINDS.len()]);
 

@@ -7,6 +7,7 @@ use crate::{
     http::error::OutputError,
 };
 
+/// Where a response with the output of an instance ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OutputEnd {
     /// With `follow`: the response ends with the index.

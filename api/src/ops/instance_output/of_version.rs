@@ -27,7 +27,7 @@ const EVENTS_MAX: usize = 1_000;
 /// The clock of a cell may differ from log time by this much.
 const CLOCKS_DIFFER: Duration = Duration::from_secs(1);
 
-/// The last cell on which a version ran at an index, and the time. Several instances may have run there one
+/// The last node on which a version of an LRP ran at an index, and the period. Several instances may have run there one
 /// after the other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Run {

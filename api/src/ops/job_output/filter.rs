@@ -25,6 +25,7 @@ pub(super) const TOO_LONG: &str =
 /// Searches take turns page by page, so that they leave CPU time to the rest of the server.
 static SEARCHES: Semaphore = Semaphore::const_new(2);
 
+/// Selects lines of a job's output by stream and regular expression.
 #[derive(Debug)]
 pub(crate) struct LineFilter {
     stream: Option<OutputStream>,

@@ -13,7 +13,7 @@ use crate::{
 /// A longer line is cut into several.
 const LINE_BYTES_MAX: usize = 16 * 1024;
 
-/// Both streams of a try, as far as they were read.
+/// Splits the stdout and stderr of a job's try into lines, as they are read.
 #[derive(Debug)]
 pub(crate) struct Lines {
     stdout: StreamLines,

@@ -126,6 +126,7 @@ pub(crate) async fn propose(
     cluster.propose(command, options).await
 }
 
+/// Counts and bounds how often a new request is built again because the specs changed meanwhile.
 #[derive(Default)]
 pub(crate) struct Rebuilds(u32);
 

@@ -8,6 +8,7 @@ use serde_json::{Map, Value, error::Category, value::RawValue};
 
 use crate::http::{error::InputError, json_body, query, request::RequestHead};
 
+/// The parsed body of `POST /api/v1/requests`, which creates a workflow request.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct NewRequest {
     /// The type of the request; empty when missing.

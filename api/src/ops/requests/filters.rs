@@ -18,6 +18,7 @@ use crate::http::{
 /// The most args. Each costs a lookup in an index at every step.
 const ARGS_MAX: usize = 64;
 
+/// The filter and the page in the query of `GET /api/v1/requests`.
 #[derive(Debug)]
 pub(crate) struct RequestQuery {
     /// `None` when no request can ever match.

@@ -8,6 +8,7 @@ use crate::{
     http::error::InputError,
 };
 
+/// The query parameters of an API call that reads the output of an instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct LogQuery {
     pub(super) from: OutputFrom,

@@ -22,7 +22,7 @@ use serde_json::Value;
 
 use crate::ui::listed;
 
-/// The steps of requests. Each request is read once.
+/// A cache of the steps of requests, with which the web UI names the jobs in events. Each request is read once.
 pub(super) struct Steps<'a> {
     view: &'a View,
     /// `None` for a request that cannot be read.

@@ -14,7 +14,8 @@ use crate::{
     ops::job_output::reader::{PollOutcome, TryReader},
 };
 
-/// Reads a log as fast as the client takes it, and then polls a running try at fixed times.
+/// The state of a response that streams a job's output. Reads a log as fast as the client takes it, and then polls a
+/// running try at fixed times.
 pub(super) struct Follower {
     open: OpenStream,
     reader: TryReader,

@@ -15,6 +15,7 @@ use crate::{
     ops::job_output::{filter::LineFilter, reader::ReadRange},
 };
 
+/// The query parameters of an API call that reads a job's output.
 #[derive(Debug)]
 pub(super) struct JobOutputQuery {
     /// `None` is the newest try, and with `follow` also the next ones.

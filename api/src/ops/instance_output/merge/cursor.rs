@@ -7,7 +7,8 @@ use capstan_model::{ids::NodeId, time::Timestamp};
 use super::{SOURCES_MAX, SourceId};
 use crate::context::ports::{OutputFrom, OutputPlace};
 
-/// Written as `EVENT_SOURCE_SOURCE…`. A source is `INDEX.NODE.FILE.OFFSET`, or `INDEX.NODE.NANOSECONDS`.
+/// A pagination cursor in the merged output of several instances. Written as `EVENT_SOURCE_SOURCE…`. A source is
+/// `INDEX.NODE.FILE.OFFSET`, or `INDEX.NODE.NANOSECONDS`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct MergeCursor {
     pub(super) next_event: u64,

@@ -19,7 +19,7 @@ const SEARCHES_MAX: u32 = 5;
 /// The most events about the LRP that one search returns.
 const EVENTS_MAX: usize = 1_000;
 
-/// The time in which instances of an index may write on a cell.
+/// The period in which the instances of one LRP index may have written output on a node.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Placement {
     pub(super) from: Timestamp,
