@@ -24,6 +24,7 @@ pub(crate) const CONTENT_BYTES_MAX: usize = 1 << 20;
 /// The fastest of zstd's ordinary levels, because a backup shares its CPU with the cluster.
 const LEVEL: i32 = 1;
 
+/// Writes the compressed, checksummed frames of a backup file.
 pub(crate) struct FrameWriter<W> {
     pub(crate) output: W,
     /// The checksum of the lines and of all compressed content so far.
@@ -55,6 +56,7 @@ impl<W: Write> FrameWriter<W> {
     }
 }
 
+/// Reads, verifies and decompresses the frames of a backup file.
 pub(crate) struct FrameReader<R> {
     input: R,
     /// As in [`FrameWriter`].

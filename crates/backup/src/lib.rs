@@ -68,7 +68,7 @@ pub struct Header {
     pub checksum: String,
 }
 
-/// The content of the last frame.
+/// The trailer of a backup file: the counts and the hash of its rows.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Summary {
     /// The number of rows of each table, by the first byte of their keys.
