@@ -25,8 +25,8 @@ pub struct ClusterId(pub u128);
 #[display("{_0:032x}")]
 pub struct DiskId(pub u128);
 
-/// Identifies a guardian service for as long as it remembers the tries that it has started. It is the first
-/// incarnation that the guardian has served in that time.
+/// Identifies a guardian service, the node's process supervisor, for as long as it remembers the tries that it has
+/// started. It is the first incarnation that the guardian has served in that time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GuardianId(pub Incarnation);
 
@@ -71,7 +71,7 @@ pub struct JobId(pub [u8; 4]);
 )]
 pub struct TryNo(pub u32);
 
-/// Counts the owners of a request, from 1. A command under an older epoch changes nothing.
+/// A fencing token that counts the owners of a request, from 1. A command under an older epoch changes nothing.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display,
 )]

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
-/// Part of a cell's announcement. Operators can read it; auctions ignore it.
+/// The network isolation and resource limits that a cell (a node that runs instances) announces. Operators can read it;
+/// auctions ignore it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Isolation {
     /// Whether each instance and task has a network of its own. Otherwise all use the machine's.
