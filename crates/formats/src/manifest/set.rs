@@ -11,6 +11,7 @@ pub struct Assignment {
     pub value: Tree,
 }
 
+/// Why a `PATH=VALUE` override cannot be applied to a manifest.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SetError {
     #[error("expected PATH=VALUE, such as image=shop/web:1.8 or env.LOG_LEVEL=debug")]

@@ -5,14 +5,14 @@ use std::{collections::BTreeMap, sync::Arc};
 use super::{Level, Position, Rule, did_you_mean, grammar, nearest, options::Mentions, words::quote};
 use crate::yaml::{MarkedValue, Text, Tree, Value};
 
-/// A list. A null in it keeps its place, to be reported there.
+/// A YAML list in a spec file. A null in it keeps its place, to be reported there.
 pub(super) type List<T> = Vec<MarkedValue<Option<T>>>;
 
 /// A mapping with free keys, in the order of the file.
 #[derive(Debug)]
 pub(super) struct Entries<T>(pub(super) Vec<(Text, Option<T>)>);
 
-/// The nodes of a sequence. A problem inside a node names it.
+/// The named nodes (steps) of a sequence in a spec file. A problem inside a node names it.
 #[derive(Debug)]
 pub(super) struct Nodes<T>(pub(super) Vec<(Text, Option<T>)>);
 

@@ -2,6 +2,7 @@
 
 use crate::text_file::ParseError;
 
+/// The files of a directory of workflow specs, as they were read.
 #[derive(Debug, Default)]
 pub struct SpecFiles {
     /// The spec files, sorted by path.

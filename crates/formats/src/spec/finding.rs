@@ -28,7 +28,7 @@ impl Findings {
     }
 }
 
-/// Collects findings about one sequence, or one node of it.
+/// Collects the linter's findings about one sequence (a workflow in a spec), or one of its nodes.
 pub(super) struct SequenceFindings<'a> {
     findings: &'a mut Findings,
     parsed: &'a ParsedSequence,

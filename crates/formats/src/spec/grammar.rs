@@ -137,7 +137,7 @@ pub(super) fn owner(field: &str) -> Option<&'static str> {
     owners.into_iter().find(|(_, fields)| fields.contains(&field)).map(|(owner, _)| owner)
 }
 
-/// The kind of a node.
+/// The kind of a node, which is one step of a sequence in a spec.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Category {
     Job,

@@ -26,6 +26,7 @@ pub struct LintReport {
     pub(super) built: BTreeMap<Arc<str>, Sequence>,
 }
 
+/// The name and the file of a sequence (a workflow in a spec), in the linter's report.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LintedSequence {
     pub name: Arc<str>,

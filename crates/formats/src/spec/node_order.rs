@@ -10,6 +10,7 @@ use super::{
 };
 use crate::yaml::Text;
 
+/// A node (one step of a sequence in a spec) with its name.
 pub(super) type NamedNode<'a> = (&'a Text, &'a Node);
 
 /// Puts each node after those it depends on, otherwise in the order of the file. `None` if a dependency does

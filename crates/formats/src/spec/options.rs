@@ -173,7 +173,7 @@ impl SpecReader {
     }
 }
 
-/// The names in one file that only all files together can check.
+/// The references in one spec file that the linter can check only against all files.
 #[derive(Debug, Default)]
 pub(super) struct Mentions {
     pub(super) locks: Vec<MarkedValue<LockRule>>,
@@ -184,7 +184,7 @@ pub(super) struct Mentions {
     pub(super) awaited: Vec<Text>,
 }
 
-/// A step with `with`.
+/// A step's call of a request type or a job type, with the names of its args in `with`.
 #[derive(Debug)]
 pub(super) struct Call {
     pub(super) from: Arc<str>,

@@ -56,7 +56,7 @@ pub(super) struct ParsedSequence {
     pub(super) options: SequenceOptions,
 }
 
-/// The meaning of a name in a call.
+/// What the name of a called sequence in a spec resolves to.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Callee<'a> {
     Defined(&'a ParsedSequence),

@@ -19,6 +19,7 @@ use super::{
 };
 use crate::yaml::Tree;
 
+/// The options that Capstan adds to a sequence (a workflow) in Spin Cycle's spec format.
 #[derive(Debug, Default)]
 pub(super) struct SequenceOptions {
     pub(super) request: RequestOptions,

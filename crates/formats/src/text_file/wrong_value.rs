@@ -3,7 +3,7 @@
 /// The most characters of a value or name that an error repeats.
 const SHOWN_MAX: usize = 100;
 
-/// The formats have different names for some values.
+/// The file format whose terms a parse error uses for values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
     Json,

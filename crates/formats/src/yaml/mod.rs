@@ -29,6 +29,7 @@ pub struct MarkedValue<T> {
     pub at: Position,
 }
 
+/// A YAML string with its position in the file.
 pub type Text = MarkedValue<String>;
 
 /// One value of a file. All that an alias expands to has the position of the alias.
@@ -41,6 +42,7 @@ pub struct Tree {
     pub(crate) style: Style,
 }
 
+/// A YAML value: a scalar, a list or a mapping.
 #[derive(Debug, Clone)]
 pub enum Value {
     /// Nothing, or `~`.
@@ -56,6 +58,7 @@ pub enum Value {
     Mapping(Vec<(Text, Tree)>),
 }
 
+/// A parsed YAML document, with the irregularities found in it.
 #[derive(Debug)]
 pub struct Document {
     pub tree: Tree,

@@ -29,6 +29,7 @@ pub(super) struct EndedStep {
     pub(super) condition: Option<Expression>,
 }
 
+/// The names that an expression may reference at its position in a spec file.
 #[derive(Debug, Clone, Default)]
 pub(super) struct NamesInScope {
     pub(super) args: Arc<BTreeSet<Arc<str>>>,
