@@ -3,7 +3,7 @@
 
 use std::cell::RefCell;
 
-/// Receives the places that are reached on this thread.
+/// The simulator's hook for the coverage and fault injection points that this thread reaches.
 pub trait Probe {
     /// A rare event, which must happen now and then, has happened.
     fn reached(&mut self, name: &'static str);
@@ -15,7 +15,7 @@ pub trait Probe {
     fn passed(&mut self, name: &'static str) -> Option<FaultHook>;
 }
 
-/// A fault that hits a node while it passes a place. It may panic.
+/// A fault that the simulator injects into a node at a failpoint. It may panic.
 pub type FaultHook = Box<dyn FnOnce()>;
 
 thread_local! {

@@ -29,6 +29,7 @@ pub struct Variable {
     pub value: Bytes,
 }
 
+/// The cluster's key-value variables in the replicated state.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Variables {
     /// Each variable has its own `Arc`, since a write copies some nodes of the map with all their entries.

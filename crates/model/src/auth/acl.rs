@@ -26,6 +26,7 @@ pub struct AclEntry {
     pub stop: bool,
 }
 
+/// An operation on a request that the ACL of its spec can permit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AclOperation {
     Start,

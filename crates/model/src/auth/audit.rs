@@ -27,7 +27,7 @@ const ROWS_AT_ONCE: usize = 16;
 /// Longer descriptions are cut.
 const WHAT_BYTES_MAX: usize = 1_000;
 
-/// The range of records that are kept, by number: without gaps, from the cluster's first on.
+/// The range of audit log records that are kept, by number: without gaps, from the cluster's first on.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditRange {
     first: u64,
@@ -66,7 +66,7 @@ struct RecordRow {
     with_names: Option<Arc<str>>,
 }
 
-/// See [`super::AuthCommand::RecordDenial`].
+/// The command that records a denied API call in the audit log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordDenial {
     pub caller: Arc<str>,
@@ -93,7 +93,7 @@ pub struct AuditFilter {
     pub after: Option<u64>,
 }
 
-/// Some records, the newest first.
+/// One page of audit log records, the newest first.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page {
     pub records: Vec<AuditRow>,

@@ -85,7 +85,7 @@ impl AuthCommand {
     }
 }
 
-/// See [`AuthCommand::CreateToken`]. Only the node that generated the secret and the caller that requested it know
+/// The command that creates an API token. Only the node that generated the secret and the caller that requested it know
 /// the secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateToken {
@@ -102,7 +102,7 @@ pub struct CreateToken {
     pub lifetime_secs: Option<u64>,
 }
 
-/// See [`AuthCommand::RecordExec`].
+/// The command that records an exec session in the audit log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordExec {
     pub key: ActualKey,

@@ -26,6 +26,7 @@ pub const ISSUED_LIFETIME_MAX: Duration = Duration::from_secs(7 * 24 * 3_600);
 /// The values of each claim, as strings. A list has several.
 pub type Claims = BTreeMap<String, BTreeSet<String>>;
 
+/// An OpenID provider or CI service whose ID tokens the cluster accepts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Issuer {
     /// The names of its callers begin with it.
@@ -49,7 +50,7 @@ pub struct Issuer {
     pub name_claim: Option<String>,
 }
 
-/// An ID token with all these claims gets these roles.
+/// A role mapping of an OpenID issuer: an ID token with all these claims gets these roles.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
     pub claims: BTreeMap<String, String>,

@@ -15,6 +15,7 @@ pub const ROLES_MAX: usize = 32;
 /// The longest role and the longest name of a caller, as in Spin Cycle.
 pub const NAME_BYTES_MAX: usize = 100;
 
+/// The cluster's policy for authentication and authorisation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthPolicy {
     /// Whether every call must be authenticated. Otherwise every caller may do everything that no spec's ACL

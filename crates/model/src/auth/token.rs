@@ -45,6 +45,7 @@ pub struct TokenId(pub [u8; 8]);
 #[debug("SecretHash(..)")]
 pub struct SecretHash(pub [u8; 32]);
 
+/// An API token as the cluster stores it, with only the hash of its secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
     pub id: TokenId,

@@ -10,8 +10,8 @@ use crate::{
     machine::sha256,
 };
 
-/// Written as `REQUEST-HEX-BYTES`. As in Bazel's remote cache, the size is a part of the name. So an upload that claims a
-/// wrong size cannot take the place of the real content.
+/// The content address of a file in the blob store, written as `REQUEST-HEX-BYTES`. As in Bazel's remote cache, the
+/// size is a part of the name. So an upload that claims a wrong size cannot take the place of the real content.
 #[derive(
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display, derive_more::Debug,
 )]

@@ -21,6 +21,7 @@ pub struct ImageId {
     pub sha256: [u8; 32],
 }
 
+/// The record of a container image in the cluster's blob store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredImage {
     /// Such as `amd64`.

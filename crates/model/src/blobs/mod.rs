@@ -38,6 +38,7 @@ pub(crate) const MIB: u64 = 1024 * 1024;
 pub const BLOB_BYTES_MAX: u64 = 16 * 1024 * 1024 * 1024;
 pub const BLOBS_MAX: usize = 50_000;
 
+/// The record of a blob, a file too large for the Raft log: the servers that have it, and the requests that use it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Blob {
     pub is_committed: bool,
@@ -69,6 +70,7 @@ pub fn is_majority(holders: &BTreeSet<NodeId>, voters: &BTreeSet<NodeId>) -> boo
     2 * holders.intersection(voters).count() > voters.len()
 }
 
+/// The records of all blobs (large files) and stored images in the replicated state.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Blobs {
     by_id: OrdMap<BlobId, Arc<Blob>>,

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::time::Timestamp;
 
-/// The certificate that is stored for a host.
+/// A stored TLS certificate of a host, which the ingress proxies may get.
 #[derive(Debug)]
 pub struct Candidate {
     pub host: String,

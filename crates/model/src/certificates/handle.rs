@@ -71,6 +71,7 @@ pub struct SealedValue {
     sealed: Bytes,
 }
 
+/// A change of the ingress configuration, or of a host's TLS certificate.
 #[derive(Debug, Clone, PartialEq)]
 pub enum CertificateEvent {
     Setup(Arc<Setup>),

@@ -62,6 +62,7 @@ pub struct HostRecord {
     pub attempts: Option<Attempts>,
 }
 
+/// The origin, expiry and renewal time of a host's TLS certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IssuedCertificate {
     pub source: CertificateOrigin,
@@ -71,7 +72,7 @@ pub struct IssuedCertificate {
     pub renew_at: Option<Timestamp>,
 }
 
-/// The attempts at one source since the last success.
+/// The attempts to get a TLS certificate from one source since the last success.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attempts {
     pub source: CertificateOrigin,
@@ -82,6 +83,7 @@ pub struct Attempts {
     pub error: Option<String>,
 }
 
+/// The ingress configuration and the TLS certificates of its hosts, in the replicated state.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Certificates {
     setup: Option<Arc<Setup>>,

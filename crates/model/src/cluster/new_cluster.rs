@@ -32,14 +32,15 @@ use crate::{
 /// cannot have used as many since.
 pub const RAISED_BY: u64 = 1 << 40;
 
-/// The row of a held cluster.
+/// Marks a restored cluster as held: it runs nothing until an operator releases it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterHold {
     /// Log time of the restore.
     pub since: Timestamp,
 }
 
-/// One part of the change. Its events follow from the state after the parts before it.
+/// One stage of turning a restored or recovered state into that of a new cluster. Its events follow from the state
+/// after the parts before it.
 pub(crate) type ResetStage = fn(&State, Timestamp, &NewCluster) -> Vec<Event>;
 
 static PARTS: [ResetStage; 8] =

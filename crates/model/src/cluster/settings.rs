@@ -88,7 +88,7 @@ pub enum Bounds {
     Words(&'static [&'static str]),
 }
 
-/// Everything about a setting except its value.
+/// The name, default, bounds and description of a cluster setting.
 #[derive(Debug)]
 pub struct Definition {
     /// Used in the API and in the key of its row.

@@ -30,7 +30,7 @@ const ROWS_AT_ONCE: usize = 32;
 /// A search ends in a direction once the rows that it returns have this many bytes.
 const FOUND_BYTES: usize = 1024 * 1024;
 
-/// A place in the history, from which events are listed.
+/// The position in the event history from which a page of events is listed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EventPlace {
     /// The newest events.

@@ -23,6 +23,7 @@ use crate::{
     secrets::{SecretName, SecretsEvent},
 };
 
+/// An event of the cluster's history, as API clients can read it.
 #[derive(Debug, Clone, PartialEq)]
 pub enum PublicEvent {
     /// A desired LRP or a record of an index was created, changed or removed, or an update took a step.
@@ -66,6 +67,7 @@ pub struct TaskHead {
     pub domain: Arc<str>,
 }
 
+/// The state of a one-off task, as public events show it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TaskState {
     /// It waits to be placed.
@@ -141,6 +143,7 @@ pub enum JobNews {
     },
 }
 
+/// Identifies one try of a job in a public event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobTry {
     pub request: RequestId,

@@ -49,7 +49,7 @@ pub(super) enum StoredEvent {
     VolumeLeft(VolumeLeft),
 }
 
-/// The parts of a desired LRP that most changes leave as they are.
+/// The parts of a desired LRP that most changes leave as they are, stored once per event.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct LrpHead {
     guid: ProcessGuid,

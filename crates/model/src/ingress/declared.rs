@@ -28,6 +28,7 @@ pub struct Site {
     pub path: String,
 }
 
+/// An ingress route that an LRP declares: from a host name and path prefix to a port of its instances.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Route {
     pub site: Site,

@@ -4,6 +4,7 @@ use capstan_types::{Health, LrpManifest};
 
 use super::declared::{self, HOSTS, Route};
 
+/// The error when an LRP with ingress routes names no port, and its image does not expose exactly one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the hosts of {guid} need one port, but it exposes {exposed}: set ports, or x-capstan.port in compose"

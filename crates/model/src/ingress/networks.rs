@@ -7,6 +7,7 @@ use ipnet::IpNet;
 /// The longest list. The large CDNs publish a few hundred networks.
 pub const NETWORKS_MAX: usize = 1_000;
 
+/// Why a list of IP addresses and CIDR networks is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NetworkError {
     #[error("{0:.100} is no address or network, such as 203.0.113.7 or 10.0.0.0/8")]

@@ -200,7 +200,7 @@ pub struct Idempotency {
     pub body_hash: u128,
 }
 
-/// Two idempotent calls with the same scope are the same call.
+/// An `Idempotency-Key` with its caller, method and path: two API calls with the same scope are the same call.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct IdempotencyScope {
     /// The authenticated caller; empty without authentication.
@@ -270,8 +270,8 @@ pub struct EncodedCommand {
     pub bytes: Bytes,
 }
 
-/// The commands that a proposer has settled. It waits for no reply to a number lower than `below`, so State
-/// may forget these replies.
+/// A proposer's low-water mark of commands that need no reply any more. It waits for no reply to a number lower than
+/// `below`, so State may forget these replies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SettledMark {
     pub incarnation: Incarnation,
@@ -307,7 +307,7 @@ pub enum Act {
     NewCluster(Box<NewCluster>),
 }
 
-/// See [`Act::NewCluster`].
+/// The log entry that turns a restored or recovered state into a new cluster with one member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewCluster {
     /// The new id. Nodes of the old cluster have another one, so the new cluster refuses them.

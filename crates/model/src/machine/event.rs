@@ -29,6 +29,7 @@ use crate::{
     time::Timestamp,
 };
 
+/// One change of the replicated state, produced by applying a command.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Event {
     /// The cluster got its id.

@@ -58,6 +58,7 @@ impl IdempotentReply {
     }
 }
 
+/// The stored replies to API calls with an `Idempotency-Key`, indexed for lookup and expiry.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct IdempotencyKeys {
     by_scope: OrdMap<Arc<IdempotencyScope>, IdempotentReply>,

@@ -27,7 +27,7 @@ use crate::{
 /// is settled.
 pub const UNSETTLED_MAX: u64 = 4_096;
 
-/// The state of a command in its session.
+/// What the deduplication session of a proposer knows about one of its commands.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SessionReply {
     /// The session has ended or never existed, or the command is settled. Whether it was executed is unknown.
@@ -38,7 +38,7 @@ pub enum SessionReply {
     Open,
 }
 
-/// The window of one live incarnation.
+/// The deduplication window of one incarnation (one start of a node): the replies to its unsettled commands.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Session {
     incarnation: Incarnation,

@@ -92,7 +92,7 @@ pub struct State {
     pub archive: Archive,
 }
 
-/// The row of the values that change with every entry.
+/// The row of the state's values that change with every log entry, such as the applied index.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Tick {
     index: u64,

@@ -41,7 +41,7 @@ pub(crate) struct FinishedRow {
     pub(crate) title: Option<Arc<str>>,
 }
 
-/// The first fields of a [`super::command::CreateRequest`], for readers that need no chain.
+/// The first fields of a [`super::command::CreateRequest`], for readers that need no job graph.
 #[derive(Debug, Deserialize)]
 pub(crate) struct CreatedHead {
     #[serde(rename = "id")]
@@ -78,7 +78,7 @@ impl FinishedJob {
     }
 }
 
-/// A descendant of a root. Its key has the root and the id of its first job.
+/// The archive row that lists a child request under its root request. Its key has the root and the id of its first job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChildRow {
     pub id: RequestId,
@@ -87,6 +87,7 @@ pub struct ChildRow {
     pub try_no: TryNo,
 }
 
+/// The archive row with the result and the output of one try of a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct JobLogRow {
     pub(crate) name: Arc<str>,
@@ -139,7 +140,7 @@ pub(super) fn write_try(
 /// The most job data that is kept of a finished request, so that a retry with it fits into a command.
 const DATA_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// The parts of a finished request that Spin Cycle does not have; absent if there were none.
+/// The archive row with the policy and the pause state of a finished request; absent if there were none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FinishedTermsRow {
     pub(crate) terms: Arc<RequestPolicy>,

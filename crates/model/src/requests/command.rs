@@ -130,6 +130,7 @@ impl TryReport {
     }
 }
 
+/// How one try of a job ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TryEnd {
     Complete,
@@ -174,7 +175,7 @@ pub struct StopRequest {
     pub force: bool,
 }
 
-/// Stores a new request with parts that Spin Cycle does not have.
+/// The command that stores a new request with its policy (terms), such as timeouts and locks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateWithTerms {
     pub create: Arc<CreateRequest>,
@@ -190,7 +191,8 @@ pub struct StartChild {
     pub child: CreateWithTerms,
 }
 
-/// The host that the auction chose for a waiting job, and so for its part; or the machine that has it already.
+/// The host that the scheduler chose for a waiting job, and so for the jobs that share its host; or the machine that
+/// has them already.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartPlacement {
     pub request: RequestId,
@@ -227,6 +229,7 @@ pub struct Expire {
     pub try_of: Option<(JobId, TryNo)>,
 }
 
+/// The command that approves or rejects a job that waits for a manual approval.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DecideApproval {
     pub request: RequestId,

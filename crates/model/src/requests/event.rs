@@ -15,6 +15,7 @@ use crate::{
     time::Timestamp,
 };
 
+/// A change of a live request or of its jobs.
 #[derive(Debug, Clone, PartialEq)]
 pub enum WorkflowEvent {
     /// A request was stored; none of its jobs runs yet.

@@ -79,7 +79,7 @@ pub struct RequestPolicy {
     pub project: Option<Arc<str>>,
 }
 
-/// The settings of a job that Spin Cycle does not have.
+/// The policy of one job, such as its timeout, backoff and lock.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobTerms {
     /// The time limit of each try.
@@ -100,7 +100,7 @@ pub struct JobTerms {
     pub is_skipped: bool,
 }
 
-/// The parts that a request takes over from a finished one.
+/// What a retried request takes over from the finished one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetryOf {
     pub request: RequestId,
@@ -114,7 +114,8 @@ pub struct RetryOf {
 /// Of a kept step and the steps of its group, those that were skipped or did not complete, by name.
 pub type StepEnds = BTreeMap<Arc<str>, FinishedJob>;
 
-/// The reason why terms do not fit a chain. Replies store these strings, so released ones must never change.
+/// The reason why a request's policy (terms) does not fit its job graph (chain). Replies store these strings, so
+/// released ones must never change.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidTerms {
     /// The chain has no such job or sequence.

@@ -40,6 +40,7 @@ pub enum SecretsCommand {
     RetireKeys,
 }
 
+/// A change of a secret, or of the keys that encrypt secrets.
 #[derive(Debug, Clone, PartialEq)]
 pub enum SecretsEvent {
     Put { name: SecretName, secret: Arc<Secret> },

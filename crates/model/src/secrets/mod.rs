@@ -47,6 +47,7 @@ const MANAGED: &str = "ingress:";
 #[serde(try_from = "Arc<str>", into = "Arc<str>")]
 pub struct SecretName(Arc<str>);
 
+/// The encrypted value of a secret, as the cluster stores it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Secret {
     /// Counts the values of this name, from 1.
@@ -84,6 +85,7 @@ pub struct KeyIds {
     pub earlier: BTreeMap<KeyId, Option<Timestamp>>,
 }
 
+/// All encrypted secrets in the replicated state, and the ids of their keys.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Secrets {
     by_name: OrdMap<SecretName, Arc<Secret>>,

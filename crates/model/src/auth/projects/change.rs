@@ -15,6 +15,7 @@ const PROJECTS_MAX: usize = 256;
 const PROJECT_NAME_BYTES_MAX: usize = 63;
 const PROJECT_HOSTS_MAX: usize = 32;
 
+/// The command that creates, changes or removes a project, a name prefix to which roles can be scoped.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProjectChange {
     pub name: Arc<str>,

@@ -37,6 +37,7 @@ pub struct Projects {
     removed: BTreeSet<Arc<str>>,
 }
 
+/// The permissions of a project, a name prefix to which roles can be scoped.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Project {
     /// Whether its roles may use [`ObjectKind::HostAccess`].

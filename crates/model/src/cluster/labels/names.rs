@@ -15,7 +15,7 @@ use crate::{
     processes::lrp::cell::cell_id,
 };
 
-/// The names in one state; cheap to make. The default has none, so it shows ids.
+/// Looks up the names of machines for messages; cheap to make. The default has none, so it shows ids.
 #[derive(Debug, Clone, Default)]
 pub struct MachineNames(Option<OrdMap<NodeId, Arc<Labels>>>);
 

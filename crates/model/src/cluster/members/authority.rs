@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::KeyHash;
 use crate::time::Timestamp;
 
-/// Each node signs its own certificate for clients with the key of the authority.
+/// The cluster's certificate authority. Each node signs its own certificate for clients with the key of the authority.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
 // Keys stay out of logs.
 #[debug("Authority({hash})")]

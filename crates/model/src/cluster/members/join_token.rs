@@ -15,6 +15,7 @@ const WORKER: &str = "w";
 /// More addresses than any token has.
 const ADDRESSES_MAX: usize = 16;
 
+/// The secret string with which a new server or worker joins the cluster, parsed.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]
 // The secret stays out of logs.
 #[debug("JoinToken({id})")]

@@ -33,6 +33,7 @@ pub enum Member {
     Removed(RemovedMember),
 }
 
+/// The record of a server that is a member of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PresentMember {
     pub key: KeyHash,
@@ -46,6 +47,7 @@ pub struct PresentMember {
     pub changed: u64,
 }
 
+/// The tombstone of a server that was removed from the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemovedMember {
     pub key: KeyHash,
@@ -81,6 +83,7 @@ pub struct Members {
     pub(super) authority: Option<Arc<Authority>>,
 }
 
+/// A change of the cluster's members, invitations or certificate authority.
 #[derive(Debug, Clone, PartialEq)]
 pub enum MembersEvent {
     /// A member was added or changed.

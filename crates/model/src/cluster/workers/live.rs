@@ -31,6 +31,7 @@ pub struct Worker {
     pub record: Option<NodeRecord>,
 }
 
+/// All worker nodes in the replicated state, with their indexes.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Workers {
     by_id: OrdMap<NodeId, Arc<Worker>>,

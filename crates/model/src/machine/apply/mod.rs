@@ -35,6 +35,7 @@ use crate::{
     variables,
 };
 
+/// The result of applying one committed log entry to the state machine.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ApplyOutput {
     /// In the entry's order.

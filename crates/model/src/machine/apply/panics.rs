@@ -21,7 +21,7 @@ use crate::{
     time::Timestamp,
 };
 
-/// How much a panic undoes.
+/// How much is rolled back when a command panics in the state machine.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Containment {
     /// The whole entry: the caller starts it again.

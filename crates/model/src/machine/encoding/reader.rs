@@ -17,6 +17,7 @@ const DEPTH_MAX: usize = 512;
 
 type Result<T> = std::result::Result<T, DecodeError>;
 
+/// A serde deserializer for the MessagePack that `rmp_serde` writes for a stored value.
 pub(super) struct Reader<'de> {
     rest: &'de [u8],
     depth: usize,

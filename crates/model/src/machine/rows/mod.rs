@@ -22,7 +22,7 @@ use xxhash_rust::xxh3;
 
 use crate::{ids::hex, machine::encoding};
 
-/// The first byte of a key. A number never gets a second meaning.
+/// A table of the state's rows on disk, encoded as the first byte of a key. A number never gets a second meaning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Table {

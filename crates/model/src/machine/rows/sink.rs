@@ -36,7 +36,7 @@ struct Change {
     value: Option<Range<usize>>,
 }
 
-/// A point to which [`RowSink::rewind`] returns.
+/// A savepoint in the row changes of a log entry, to which [`RowSink::rewind`] returns.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Mark {
     bytes: usize,

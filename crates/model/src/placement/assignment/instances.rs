@@ -15,7 +15,7 @@ use crate::{
     },
 };
 
-/// The demand of the cluster on an instance or a task.
+/// Whether the cluster wants a node to start, keep or stop an instance or a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DesiredState {
     /// It has to run. The cell starts it if needed.

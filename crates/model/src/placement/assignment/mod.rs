@@ -46,7 +46,7 @@ use crate::{
     secrets::SecretName,
 };
 
-/// The members of networks, by the names of the networks.
+/// The members of container networks, by the names of the networks.
 pub type Networks = OrdMap<Arc<str>, Arc<Members>>;
 
 /// Everything that one incarnation has to run. Cheap to clone.

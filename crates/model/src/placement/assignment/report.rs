@@ -138,7 +138,7 @@ pub enum HostReport {
     },
 }
 
-/// A report that must not enter the log. An honest machine may send one too: the repeat of a
+/// Why a machine's report about its work must not enter the log. An honest machine may send one too: the repeat of a
 /// [`HostReport::VolumeRemoved`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ForeignReport {

@@ -53,6 +53,7 @@ pub struct AssignedJob {
     pub base_images: Option<BTreeSet<String>>,
 }
 
+/// The input that a machine needs to run one try of a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JobInput {
     /// A job in Spin Cycle's format.

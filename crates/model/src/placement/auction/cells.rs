@@ -23,7 +23,7 @@ use crate::{
     },
 };
 
-/// All cells, and where the instances of the auction's LRPs are.
+/// The scheduler's working state: all cells (nodes that run instances), and where the instances of its LRPs are.
 #[derive(Debug, Clone, Default)]
 pub struct Auction {
     /// The state that the cells show.

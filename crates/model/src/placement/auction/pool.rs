@@ -18,7 +18,7 @@ const POOLS_KEPT: usize = 32;
 /// Nodes with their loads, the lowest first.
 pub(super) type ByLoad = BTreeSet<(u64, NodeId)>;
 
-/// The pools of recent work, the most recently used one last.
+/// The scheduler's cache of candidate nodes for each recent rootfs and selector, the most recently used last.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Pools(Vec<Pool>);
 

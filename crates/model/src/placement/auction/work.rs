@@ -28,7 +28,7 @@ pub struct AuctionWork {
     pub constraints: Constraints,
 }
 
-/// The work, and the version that was seen: apply ignores work that has changed since.
+/// An instance or a task to schedule, and the version that was seen: apply ignores work that has changed since.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Item {
     Instance {

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use super::convert::{Convert, both_ways};
 use crate::machine::encoding::added;
 
-/// Exactly one kind of action, as a rule. A caller may send several: the first counts, and the others are
-/// only stored and shown.
+/// What an instance or a task does, such as running a program or downloading an archive. Exactly one kind of action, as
+/// a rule. A caller may send several: the first counts, and the others are only stored and shown.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Action {
     /// In the order of [`ActionKind`]'s variants, at most one of each.
@@ -42,6 +42,7 @@ pub enum ActionKind {
     Codependent(List),
 }
 
+/// An action that downloads an archive and unpacks it in an instance.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Download {
     /// The name of the archive in the output; if it is empty, the download is not mentioned there.
@@ -64,6 +65,7 @@ pub struct Download {
     pub headers: BTreeMap<String, String>,
 }
 
+/// An action that uploads a file of an instance to a URL.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Upload {
     /// The name of the file in the output; if it is empty, the upload is not mentioned there.
@@ -77,6 +79,7 @@ pub struct Upload {
     pub log_source: Arc<str>,
 }
 
+/// An action that runs a program in an instance or a task.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Run {
     /// The program; empty for the command of an image.
@@ -91,12 +94,14 @@ pub struct Run {
     pub log_source: Arc<str>,
 }
 
+/// The rlimits of the process that a run action starts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResourceLimits {
     /// The most open files; `None` is the cell's own limit.
     pub nofile: Option<u64>,
 }
 
+/// An action that runs another with a time limit.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timeout {
     pub action: Option<Box<Action>>,
@@ -104,6 +109,7 @@ pub struct Timeout {
     pub log_source: Arc<str>,
 }
 
+/// An action that runs another, and logs messages about its start and its result.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EmitProgress {
     pub action: Option<Box<Action>>,

@@ -20,6 +20,7 @@ use crate::{
     time::Timestamp,
 };
 
+/// Identifies one index (replica slot) of a long-running process (LRP).
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display)]
 #[display("{guid}/{index}")]
 pub struct ActualKey {
@@ -28,7 +29,8 @@ pub struct ActualKey {
     pub index: u32,
 }
 
-/// An index has at most one record of each kind.
+/// Whether an instance record is the current one of its LRP index, or that of a copy being replaced. An index has at
+/// most one record of each kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Presence {
     /// The record that is placed, started and restarted.
@@ -88,6 +90,7 @@ pub(super) enum ActualRow<A> {
     },
 }
 
+/// The lifecycle phase of an LRP instance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum InstancePhase {
     /// The index waits for a cell.
@@ -140,6 +143,7 @@ pub struct ResourceNeeds {
     pub disk_mb: u32,
 }
 
+/// The address and the ports at which an instance is reachable.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetInfo {
     /// The address at which other machines reach the cell.
@@ -171,6 +175,7 @@ impl std::fmt::Debug for TunnelPort {
     }
 }
 
+/// Maps a port of an instance to a port of its node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortMapping {
     /// The port that the instance listens on.

@@ -20,7 +20,7 @@ use crate::{
     machine::{rejection::Rejection, state::State, versions},
 };
 
-/// What a cell offers for an instance that it is about to start.
+/// A node's request for a container network address, for an instance that it is about to start.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attach {
     /// The address of the cell.
@@ -31,7 +31,7 @@ pub struct Attach {
     pub pool: Range<u32>,
 }
 
-/// The place of an instance in all its networks.
+/// The address of an instance in all its container networks, and the tunnel that leads there.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attachment {
     /// The address of its cell.

@@ -12,8 +12,8 @@ use super::{
 };
 use crate::{ids::NodeId, machine::encoding::added, processes::volumes::VolumeName};
 
-/// A record has its own copy, because an instance holds its volumes and ports until it has stopped. Its
-/// definition may be gone by then.
+/// What ties an instance or a task to a node: a pin, volumes and fixed ports. A record has its own copy, because an
+/// instance holds its volumes and ports until it has stopped. Its definition may be gone by then.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bindings {
     /// The field `cell` of the manifest.

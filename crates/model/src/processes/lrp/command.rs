@@ -115,7 +115,7 @@ pub enum LrpCommand {
     Prepared { key: ActualKey, instance: InstanceKey, version: u32, error: Option<Arc<str>> },
 }
 
-/// The manifest of an LRP with versions.
+/// The command that applies the manifest of a versioned LRP, to create or update it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Apply {
     pub guid: ProcessGuid,
@@ -158,6 +158,7 @@ pub struct Desire {
     pub draw: u128,
 }
 
+/// The command that changes the instance count, routes or annotation of a desired LRP.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpdateDesired {
     pub guid: ProcessGuid,
@@ -167,6 +168,7 @@ pub struct UpdateDesired {
     pub if_tag: Option<ModificationTag>,
 }
 
+/// The command that records the scheduler's (the auction's) placements of LRP instances.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuctionResults {
     /// Together with the failures at most [`PLACED_MAX`].
@@ -174,6 +176,7 @@ pub struct AuctionResults {
     pub failures: Vec<PlacementFailure>,
 }
 
+/// The scheduler's choice of a node for one index of an LRP.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
     pub key: ActualKey,
@@ -183,6 +186,7 @@ pub struct Placement {
     pub instance: InstanceKey,
 }
 
+/// An index of an LRP for which the scheduler found no node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlacementFailure {
     pub key: ActualKey,

@@ -33,6 +33,7 @@ use crate::{
 /// The most steps of one command.
 pub const STEPS_MAX: usize = 256;
 
+/// One reconciliation step that moves the instances of LRPs towards their desired state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConvergenceStep {
     /// The cell of a record is gone, or silent and not its pin. The record is removed, and a desired index

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use crate::secrets::SecretName;
 
-/// The same value in the other form.
+/// Converts between the JSON type and the stored type of an LRP, a task or an action.
 pub(crate) trait Convert<To> {
     fn convert(&self) -> To;
 }

@@ -19,7 +19,7 @@ pub const FORGOTTEN_AFTER: Duration = Duration::from_secs(5 * 60);
 /// With quick restarts, this crash in a row fails an update. The waits before it take 23 s.
 const QUICK_FAILS_FROM: u32 = 8;
 
-/// How the restarts of an index differ from Diego's.
+/// How the crash restarts of an LRP index differ from the default, which is that of Cloud Foundry's Diego.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restarts {
     /// The field `max_restarts`.

@@ -21,7 +21,7 @@ use crate::{
     secrets::{SecretName, SecretRefs},
 };
 
-/// The part that only a new [`super::version`] changes, as a whole.
+/// The part of a desired LRP that only a new [`super::version`] changes, as a whole.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Definition {
     /// Groups LRPs, see [`super::domain`].
@@ -84,7 +84,7 @@ pub enum RestartPolicy {
     OnFailure,
 }
 
-/// The part that the owner may change.
+/// The part of a desired LRP that its owner may change without a new version.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MutableFields {
     /// Indices below this number have to run. In a system LRP, it counts the desired indices.
@@ -101,7 +101,8 @@ pub struct MutableFields {
     pub has_route_options: bool,
 }
 
-/// A change by the owner. A field that is `None` stays as it is, and any other is replaced as a whole.
+/// A partial update of the mutable fields of a desired LRP. A field that is `None` stays as it is, and any other is
+/// replaced as a whole.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Update {
     pub instances: Option<u32>,

@@ -21,6 +21,7 @@ pub const INSTANCES_MAX: u32 = 5_000;
 /// The most records of all LRPs together: ten times the 250,000 of Diego's own measurements.
 pub const RECORDS_MAX: usize = 2_500_000;
 
+/// The desired state of a long-running process (LRP).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DesiredRecord {
     pub guid: ProcessGuid,

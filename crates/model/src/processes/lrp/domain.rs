@@ -20,6 +20,7 @@ pub const DOMAIN_BYTES_MAX: usize = 1_024;
 /// the table.
 const EXPIRED_PER_ENTRY_MAX: usize = 2_048;
 
+/// The domains (named groups of LRPs) that clients have marked as fresh, each with its expiry.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Domains {
     /// The time at which each domain expires; `None` is never.

@@ -17,9 +17,9 @@ use crate::{
     time::Timestamp,
 };
 
-/// Events about desired LRPs and records are public, except [`LrpEvent::StopAsked`],
-/// [`LrpEvent::Attached`], [`LrpEvent::CrashedAgain`], [`LrpEvent::Stranded`], [`LrpEvent::Prepared`] and
-/// [`LrpEvent::Adopted`].
+/// A change of long-running processes (LRPs), their instances, cells or domains. Events about desired LRPs and records
+/// are public, except [`LrpEvent::StopAsked`], [`LrpEvent::Attached`], [`LrpEvent::CrashedAgain`],
+/// [`LrpEvent::Stranded`], [`LrpEvent::Prepared`] and [`LrpEvent::Adopted`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum LrpEvent {
     DesiredCreated(Arc<DesiredRecord>),

@@ -5,6 +5,7 @@ use std::{borrow::Borrow, str::FromStr, sync::Arc};
 use derive_more::{Display, Into};
 use serde::{Deserialize, Serialize};
 
+/// A string that is not a valid id of an LRP or a task.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("a guid has 1 to {} characters of A-Z a-z 0-9 _ -", Guid::LEN_MAX)]
 pub struct InvalidGuid;
@@ -14,6 +15,7 @@ pub struct InvalidGuid;
 #[serde(try_from = "Arc<str>", into = "Arc<str>")]
 pub struct Guid(Arc<str>);
 
+/// The id of a long-running process (LRP).
 pub type ProcessGuid = Guid;
 
 impl Guid {

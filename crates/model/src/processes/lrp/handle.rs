@@ -24,6 +24,7 @@ use crate::{
     time::Timestamp,
 };
 
+/// The outcome of a command about LRPs: its events, or a rejection.
 pub(super) type LrpDecision = Result<Vec<LrpEvent>, Rejection>;
 
 pub(crate) fn handle(state: &State, at: Timestamp, command: &LrpCommand) -> LrpDecision {

@@ -21,6 +21,7 @@ pub struct Publish {
     pub is_udp: bool,
 }
 
+/// A string that is not a valid published port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a fixed port has the form [ADDRESS:]HOST_PORT:PORT[/udp], with ports from 1 to 65535")]
 pub struct InvalidPublish;

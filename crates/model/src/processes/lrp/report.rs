@@ -25,6 +25,7 @@ use crate::{
 /// In bytes. The reporting cell cuts longer ones.
 pub const REASON_BYTES_MAX: usize = 10_240;
 
+/// The LRP instance whose end a node reports.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct EndedInstance<'a> {
     pub(super) key: &'a ActualKey,

@@ -50,6 +50,7 @@ pub struct Network {
     pub names: Vec<Arc<str>>,
 }
 
+/// A volume or a host path that is mounted into an instance or a task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mount {
     pub source: MountOrigin,
@@ -58,6 +59,7 @@ pub struct Mount {
     pub read_only: bool,
 }
 
+/// The source of a mount.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MountOrigin {
     Volume(VolumeName),

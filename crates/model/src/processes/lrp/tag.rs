@@ -14,7 +14,7 @@ pub struct ModificationTag {
     pub index: u64,
 }
 
-/// Gives the records of one command different epochs.
+/// The LRP record for which a modification tag is made, so that the records of one command get different epochs.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Purpose {
     Desired,

@@ -48,6 +48,7 @@ pub enum TaskCommand {
     Converge,
 }
 
+/// The command that creates a one-off task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DesireTask {
     /// Refused if another task has it.
@@ -55,6 +56,7 @@ pub struct DesireTask {
     pub definition: Arc<TaskDefinition>,
 }
 
+/// The command that records the scheduler's placements of tasks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlaceTasks {
     /// Together with the failures at most [`crate::processes::lrp::command::PLACED_MAX`].
@@ -63,6 +65,7 @@ pub struct PlaceTasks {
     pub failures: Vec<TaskPlacementFailure>,
 }
 
+/// The scheduler's choice of a node for a task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskPlacement {
     pub guid: Guid,
@@ -71,6 +74,7 @@ pub struct TaskPlacement {
     pub cell: Incarnation,
 }
 
+/// A task for which the scheduler found no node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskPlacementFailure {
     pub guid: Guid,

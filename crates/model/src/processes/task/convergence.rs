@@ -26,6 +26,7 @@ pub const CALLED_WITHIN: Duration = Duration::from_secs(30);
 const NOT_STARTED: &str = "not started within time limit";
 const CELL_LOST: &str = "cell disappeared before completion";
 
+/// One reconciliation step for a task, due to a timeout or a lost node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TaskConvergenceStep {
     /// The cell is gone, so the task has failed. A cell that is only silent may still finish it, and so may

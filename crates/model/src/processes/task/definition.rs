@@ -21,6 +21,7 @@ use crate::{
     secrets::{SecretName, SecretRefs},
 };
 
+/// The immutable part of a one-off task: what it runs, and with which resources.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskDefinition {
     /// Groups tasks; it has no other effect.

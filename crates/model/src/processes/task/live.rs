@@ -15,6 +15,7 @@ use crate::{
     time::Timestamp,
 };
 
+/// A one-off task in the replicated state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Task {
     pub guid: Guid,
@@ -24,6 +25,7 @@ pub struct Task {
     pub phase: TaskPhase,
 }
 
+/// The lifecycle phase of a one-off task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TaskPhase {
     /// The task waits for a cell.
@@ -38,6 +40,7 @@ pub enum TaskPhase {
     Resolving(TaskCompletion),
 }
 
+/// Where, when and how a task ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskCompletion {
     /// `None` if the task never ran.
@@ -47,6 +50,7 @@ pub struct TaskCompletion {
     pub outcome: TaskResult,
 }
 
+/// The outcome of a task: its result, or the reason for its failure.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskResult {
     pub failed: bool,
@@ -80,6 +84,7 @@ pub enum TaskEvent {
     },
 }
 
+/// All one-off tasks in the replicated state, with their indexes.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Tasks {
     pub(super) by_guid: OrdMap<Guid, Arc<Task>>,
@@ -144,6 +149,7 @@ impl TaskPhase {
     }
 }
 
+/// The numbers of tasks, by phase.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct TaskCounts {
     pub pending: usize,

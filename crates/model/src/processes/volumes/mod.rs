@@ -35,12 +35,14 @@ pub const VOLUME_NAME_BYTES_MAX: usize = 128;
 #[serde(try_from = "Arc<str>", into = "Arc<str>")]
 pub struct VolumeName(Arc<str>);
 
+/// A string that is not a valid name of a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "a volume's name has 1 to {VOLUME_NAME_BYTES_MAX} characters of A-Z a-z 0-9 _ . - and begins with a letter or digit"
 )]
 pub struct InvalidVolumeName;
 
+/// The record of a persistent volume, a directory on one node that outlives instances and tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Volume {
     /// The node whose cell has the directory.
@@ -65,6 +67,7 @@ pub struct Volume {
     pub was_left: bool,
 }
 
+/// The records of all persistent volumes in the replicated state.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Volumes {
     by_name: OrdMap<VolumeName, Volume>,

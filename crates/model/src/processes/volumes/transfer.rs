@@ -16,6 +16,7 @@ use crate::{
     machine::{event::Event, rejection::Rejection, state::State, versions},
 };
 
+/// The kind of a transfer of a volume's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TransferKind {
     Export,
@@ -36,6 +37,7 @@ pub enum TransferKind {
     },
 }
 
+/// The phase of a transfer of a volume's data, which is a two-phase commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TransferPhase {
     Copying,
@@ -60,7 +62,7 @@ pub struct Transfer {
     pub is_for_host: bool,
 }
 
-/// The report of a cell.
+/// A node's progress report on a transfer of a volume's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TransferProgress {
     /// Its session has ended without new data.
@@ -71,6 +73,7 @@ pub enum TransferProgress {
     Discarded,
 }
 
+/// Why a command about the transfer of a volume's data is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum TransferRefusal {
     #[error("is being copied: wait until that has ended, which capstan volume ls shows")]

@@ -21,7 +21,7 @@ use crate::{
     },
 };
 
-/// The parts of a request, live or finished, that Spin Cycle does not have.
+/// The policy, pause state and approvals of a live or finished request, which the Spin Cycle API does not have.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Extras {
     /// Its timeouts, its growing waits, and the request that it retries.

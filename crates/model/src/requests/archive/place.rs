@@ -11,8 +11,8 @@ use crate::{
     time::Timestamp,
 };
 
-/// A place in the order of lists, whether or not a request is there. It stays valid when requests end or are
-/// trimmed.
+/// A position in the newest-first list of requests, whether or not a request is there. It stays valid when requests end
+/// or are trimmed.
 ///
 /// Clients see it as a cursor, `NANOS-ID`: the time of creation in nanoseconds, and the id of the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Display)]
@@ -97,7 +97,7 @@ impl ArchiveCursor {
     }
 }
 
-/// A string that is not a place.
+/// A string that is not a pagination cursor for lists of requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a place in a list is a whole number, a hyphen and a request id")]
 pub struct InvalidPlace;

@@ -9,7 +9,8 @@ use crate::{
     time::Timestamp,
 };
 
-/// Finished requests are numbered in the order in which they ended, without gaps, and removed in that order.
+/// The range of finished requests that the archive keeps. Finished requests are numbered in the order in which they
+/// ended, without gaps, and removed in that order.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Archive {
     first: u64,

@@ -60,6 +60,7 @@ pub struct TrimmedRequest {
     pub retry_of: Option<RequestId>,
 }
 
+/// The log of one try that is to be removed from the archive of finished requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrimmedLog {
     pub job: JobId,
@@ -67,7 +68,7 @@ pub struct TrimmedLog {
     pub beside: CompanionRows,
 }
 
-/// The other rows of a try that has a log.
+/// The other archive rows of a job's try, which are removed with its log.
 ///
 /// The first release stored a flag here: whether there is a decision. The first two variants have the bytes
 /// of that flag. Only clusters from [`crate::machine::versions::MEMBERS`] on have rows for the others.

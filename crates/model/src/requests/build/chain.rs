@@ -22,9 +22,9 @@ use crate::{
 /// The most jobs of one request.
 pub const JOBS_MAX: usize = 10_000;
 
-/// A job chain with the properties that all other code relies on: unique ids in order, one source, one sink,
-/// no cycle, nested sequences with one first and one last job each, and expansions that run side by side.
-/// Decoding checks it again.
+/// The job graph (chain) of a request, with the properties that all other code relies on: unique ids in order, one
+/// source, one sink, no cycle, nested sequences with one first and one last job each, and loop iterations (expansions)
+/// that run side by side. Decoding checks it again.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "ChainParts")]
 pub struct ValidChain {
@@ -42,7 +42,7 @@ pub struct ValidChain {
 /// The job types of a chain, sorted. Shared, since waiting requests are also found by them.
 pub(crate) type JobTypes = Arc<[Arc<str>]>;
 
-/// The parts of a chain, checked or not.
+/// The parts of a request's job graph (chain), checked or not.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChainParts {
     /// In the order of their ids.
@@ -53,11 +53,11 @@ pub struct ChainParts {
     pub parallels: Vec<ParallelSpec>,
 }
 
-/// A job's position in its chain.
+/// The index of a job in the job graph (chain) of its request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct JobPlace(pub u32);
 
-/// A sequence's position in its chain.
+/// The index of a sequence (jobs that are retried together) in the job graph of its request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SequencePlace(pub u32);
 
@@ -86,7 +86,7 @@ pub struct JobSpec {
     pub successors: Vec<JobPlace>,
 }
 
-/// Jobs that are retried together.
+/// A sequence in the job graph of a request: a group of jobs that are retried together.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SequenceSpec {
     /// Its first job, whose id is the sequence's id.
@@ -99,6 +99,7 @@ pub struct SequenceSpec {
     pub retry_wait: Option<Wait>,
 }
 
+/// Why the job graph (chain) of a request is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidChain {
     /// More than [`JOBS_MAX`], or none.

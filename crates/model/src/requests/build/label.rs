@@ -18,7 +18,7 @@ const NAME_BYTES_MAX: usize = 256;
 /// The most lists and objects in such a value. Programs bound the depth of the JSON that they read.
 const NAME_PARTS_MAX: usize = 8;
 
-/// A fact about a job that an outline needs, and that the graph of the chain does not show.
+/// A fact about a job that the outline (the step view of a request) needs, and that the job graph does not show.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Label {
     /// On the first job of a request: its jobs are in the order of the specs, and its tries have rows without

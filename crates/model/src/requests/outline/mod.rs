@@ -49,6 +49,7 @@ pub struct Step {
     pub last: JobPlace,
 }
 
+/// Whether a step in the outline of a request is a job or a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StepKind {
     Job,

@@ -32,7 +32,7 @@ pub const GRACE_DEFAULT: Duration = Duration::from_secs(60);
 /// The longest `grace`. No command shortens the wait for a dead machine.
 pub const GRACE_MAX: Duration = Duration::from_secs(24 * 3_600);
 
-/// The guardian service of a node.
+/// The record of a node's guardian service, the process supervisor that outlives restarts of the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeGuardian {
     pub id: GuardianId,

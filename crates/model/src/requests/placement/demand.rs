@@ -15,8 +15,8 @@ use crate::{
     requests::{LiveRequests, indexes::FIRST_REQUEST},
 };
 
-/// What steps need of their host beside a slot. Even an empty one needs a host of version 5. In a workspace, all
-/// fields but `memory_mb` cover all its steps.
+/// What steps need of their host beside a job slot, such as memory and volumes. Even an empty one needs a host of
+/// version 5. In a workspace, all fields but `memory_mb` cover all its steps.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Demand {
     /// The memory that each try takes.

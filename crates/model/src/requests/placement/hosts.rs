@@ -24,7 +24,7 @@ use crate::{
     },
 };
 
-/// The row of the host of a part.
+/// The record of the machine that runs a part: a job, or a group of jobs that are placed together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Host {
     pub incarnation: Incarnation,
@@ -49,7 +49,7 @@ pub enum HostOf {
     Job(JobPlace),
 }
 
-/// The host that earlier jobs of its part leave for a job.
+/// Whether earlier jobs that share its host tie a job to a machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Binding {
     /// Any machine that fits.

@@ -53,7 +53,7 @@ pub struct Lock {
 /// Sorts work by priority, the highest first.
 pub(crate) type Rank = Reverse<u8>;
 
-/// A holder, or the place of one that waits: by priority, then by age.
+/// A holder of a lock or a concurrency limit, or a waiter for one; ordered by priority, then by age.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Claim {
     pub(crate) rank: Rank,
@@ -82,6 +82,7 @@ struct Queue {
     superseding: usize,
 }
 
+/// The error when the arg values that make up the name of a lock or a limit are too long.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the values of {} in 'by' have more than {BY_BYTES_MAX} bytes", .by.join(", "))]
 pub struct LockNameTooLong {

@@ -28,7 +28,8 @@ use crate::{
     time::Timestamp,
 };
 
-/// The state of an offer. That of a shared part is open until its host accepts one of its tries.
+/// Whether a host has accepted the try that was placed on it. That of a shared part is open until its host accepts one
+/// of its tries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Offer {
     Open,

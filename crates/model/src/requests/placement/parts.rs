@@ -35,7 +35,7 @@ pub struct Part {
     pub sharing: HostSharing,
 }
 
-/// The position of a [`Part`] in its terms.
+/// The index of a [`Part`] (jobs that are placed together) in the policy of its request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PartPlace(pub u32);
 
@@ -63,7 +63,8 @@ pub struct HostNeeds {
     pub demand: Option<Arc<Demand>>,
 }
 
-/// The parts of a request that is being built. Equal ones are stored once, unless their jobs share a host.
+/// The placement requirements (parts) of a request that is being built. Equal ones are stored once, unless their jobs
+/// share a host.
 #[derive(Default)]
 pub(crate) struct PartList {
     pub(crate) parts: Vec<Part>,
@@ -89,7 +90,7 @@ pub(crate) struct TargetNode {
     pub(crate) is_down: bool,
 }
 
-/// The reason why a machine gets no new part.
+/// The reason why a machine cannot host new jobs.
 pub(super) enum Obstacle<'a> {
     Unreachable,
     Drained,

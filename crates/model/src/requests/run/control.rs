@@ -43,6 +43,7 @@ pub struct Control {
     pub superseded_by: Option<RequestId>,
 }
 
+/// Who paused a request, and when.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pause {
     /// The caller; empty without authentication.

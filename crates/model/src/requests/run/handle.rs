@@ -29,6 +29,7 @@ use crate::{
     time::Timestamp,
 };
 
+/// The outcome of a command about a request: its output and events, or a rejection.
 pub(crate) type RequestDecision = Result<(CommandOutput, Vec<WorkflowEvent>), Rejection>;
 
 /// Stores a request. It starts at once if a node can own it.

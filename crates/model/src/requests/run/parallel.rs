@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::requests::build::chain::{InvalidChain, JobPlace, JobSpec, SequenceSpec};
 
-/// The expansions of one list, between one job before and one job behind them.
+/// A loop with a concurrency limit in a job graph: its iterations (expansions), between one job before and one job
+/// behind them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ParallelSpec {
     /// The job before them all.
@@ -20,7 +21,7 @@ pub struct ParallelSpec {
     pub expansions: Vec<Expansion>,
 }
 
-/// The first and the last job of one expansion.
+/// One iteration of a loop in a job graph, as its first and its last job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Expansion {
     /// It comes directly after the job before them all.
@@ -44,7 +45,7 @@ pub struct ParallelProgress {
     pub closed: bool,
 }
 
-/// All limited expansions of a chain, by the jobs around them.
+/// All loops with a concurrency limit in a request's job graph, by the jobs around them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Parallels {
     specs: Vec<ParallelSpec>,

@@ -21,7 +21,7 @@ use crate::{
     time::Timestamp,
 };
 
-/// The mutable part of a sequence: one row, absent before its first failure.
+/// The retry state of a sequence (jobs that are retried together): one row, absent before its first failure.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SequenceProgress {
     /// Counts its resets, to compare with its retries.

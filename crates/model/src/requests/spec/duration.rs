@@ -5,8 +5,8 @@ use std::{sync::Arc, time::Duration};
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
-/// A wait in Go's duration syntax, kept as written: decimal numbers with a unit (`ns us µs ms s m h`),
-/// concatenated, with an optional sign; a bare `0` is valid. A negative one means no wait.
+/// A duration in a spec, such as a timeout or a retry delay, in Go's syntax and kept as written: decimal numbers with a
+/// unit (`ns us µs ms s m h`), concatenated, with an optional sign; a bare `0` is valid. A negative one means no wait.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Display)]
 #[serde(try_from = "Arc<str>", into = "Arc<str>")]
 #[display("{text}")]

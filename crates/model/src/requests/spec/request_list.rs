@@ -12,6 +12,7 @@ pub struct ListedRequest {
     pub args: Vec<ListedArg>,
 }
 
+/// An arg of a request type, as the list of request types shows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedArg {
     pub name: Arc<str>,

@@ -19,7 +19,7 @@ use crate::{
     secrets::{JobSecrets, SecretName, SecretRefs},
 };
 
-/// A sequence that passed every check.
+/// A named workflow (sequence) of a spec that passed every check.
 #[derive(Debug, Clone)]
 pub struct Sequence {
     /// Unique among all files.
@@ -125,6 +125,7 @@ impl RequestOptions {
     }
 }
 
+/// The declaration of an arg of a sequence, a workflow in a spec.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Arg {
     /// Unique in the sequence.
@@ -141,6 +142,7 @@ pub struct Arg {
     pub rules: Option<ArgRules>,
 }
 
+/// Whether a caller must, may or must not give an arg of a spec.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ArgKind {
     Required,
@@ -165,7 +167,7 @@ impl AclRule {
     pub const OPERATIONS: [&'static str; 2] = [Self::START, Self::STOP];
 }
 
-/// A step of a sequence.
+/// One step of a sequence (a workflow in a spec): a job, or a call of another sequence.
 #[derive(Debug, Clone)]
 pub struct Node {
     /// Unique in the sequence.
@@ -199,7 +201,7 @@ pub struct Node {
     pub placement: Option<Placement>,
 }
 
-/// The machines of a node. The expressions of a selector read the node's args.
+/// The machines on which a node of a spec runs. The expressions of a selector read the node's args.
 #[derive(Debug, Clone)]
 pub enum Placement {
     /// Each expansion runs on one matching machine.
@@ -208,7 +210,7 @@ pub enum Placement {
     Everywhere { selector: Data, skip_down: bool },
 }
 
-/// The work of a node.
+/// What a node (one step in a spec) runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NodeWork {
     /// A job of this type.

@@ -23,6 +23,7 @@ pub struct PushSpecs {
     pub checked: Option<VersionNumber>,
 }
 
+/// One file in a push of workflow specs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpecFile {
     /// Its path within the directory, with `/` between the parts.

@@ -47,6 +47,7 @@ pub struct VersionRecord {
     pub files: Vec<FileRecord>,
 }
 
+/// One file in a stored version of the workflow specs, with the hash of its text.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileRecord {
     /// Its path within the directory, with `/` between the parts.

@@ -25,6 +25,7 @@ pub struct ArgRules {
     pub pattern: Option<Arc<str>>,
 }
 
+/// The declared type of an arg of a request in the steps format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum ArgType {
     #[default]

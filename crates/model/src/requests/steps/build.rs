@@ -22,6 +22,7 @@ use crate::{
     },
 };
 
+/// Builds the job graph of a request in the steps format.
 pub(crate) struct StepsBuilder {
     request_type: Arc<str>,
     pub(crate) args: Vec<RequestArg>,

@@ -11,6 +11,7 @@ use crate::requests::json::{JsonMap, JsonText};
 /// Only nodes that run images and have buildah offer this job type.
 pub const BUILD: &str = "step/build";
 
+/// The args of a `build` step, which builds a container image.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImageBuild {
     pub name: String,

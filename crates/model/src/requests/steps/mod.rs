@@ -113,6 +113,7 @@ pub struct Frame {
     pub private: BTreeSet<Arc<str>>,
 }
 
+/// How the steps of a request map to its jobs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FrameShape {
     /// A job for each step.
@@ -148,6 +149,7 @@ pub enum Workspace {
     IfAlive(RequestId),
 }
 
+/// One step of a pipeline in the steps format, as it is stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
     /// Unique in the file.

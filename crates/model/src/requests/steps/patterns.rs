@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 pub const PATTERNS_MAX: usize = 100;
 pub const PATTERN_BYTES_MAX: usize = 1_024;
 
+/// A glob pattern that includes or excludes files of a step's artifacts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Display)]
 #[serde(try_from = "(String, bool)", into = "(String, bool)")]
 #[display("{text}")]
@@ -19,6 +20,7 @@ pub struct PathPattern {
     parts: Vec<Pattern>,
 }
 
+/// Why a glob pattern for artifacts is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PatternError {
     #[error("is empty; write . for all files")]

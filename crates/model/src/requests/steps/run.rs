@@ -42,7 +42,7 @@ pub struct StepRun {
     pub cache_user: Option<CacheUser>,
 }
 
-/// The surroundings of a step's process, without secrets.
+/// The environment, directory and services of a step's process, without secrets.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Process {
     pub env: BTreeMap<String, String>,

@@ -26,6 +26,7 @@ pub struct Service {
     pub localhost_ports: BTreeMap<u16, u16>,
 }
 
+/// The health check of a service container that runs beside a step.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServiceCheck {
     Tcp(u16),

@@ -31,7 +31,7 @@ use crate::{
 /// The most outputs that one step reads. They travel to its machine.
 const READ_BYTES_MAX: usize = 1024 * 1024;
 
-/// A step whose turn has come.
+/// One try of a pipeline step that is due to run, with the state that its evaluation reads.
 pub struct StepTry<'a> {
     pub(super) state: &'a State,
     pub(super) live: &'a LiveRequest,
@@ -45,6 +45,7 @@ pub struct StepTry<'a> {
     scope: Scope,
 }
 
+/// What a node has to do for one try of a pipeline step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StepWork {
     /// Start this child request.

@@ -46,6 +46,7 @@ pub enum TriggerCommand {
     },
 }
 
+/// A trigger from the specs, as the leader's scheduler proposes it for the replicated state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeclaredTrigger {
     pub name: Arc<str>,
@@ -86,6 +87,7 @@ pub enum Cause {
     Caller,
 }
 
+/// A change of the triggers that start requests, or of their pending starts and incidents.
 #[derive(Debug, Clone, PartialEq)]
 pub enum TriggerEvent {
     /// The triggers are those of these specs now.

@@ -31,7 +31,7 @@ pub const CLUSTER_PROBLEMS: [(&str, &[Problem]); 6] = [
 /// The problems of a cluster, by name: `lrp/GUID`, `node/NAME` or `cluster/CODE`.
 pub type Problems = BTreeMap<Arc<str>, IncidentReason>;
 
-/// What people hear of a problem.
+/// The text that notifications show for an incident, a problem that has lasted for a while.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IncidentReason {
     /// The problem alone, for the message about its end.
@@ -48,7 +48,7 @@ impl IncidentReason {
     }
 }
 
-/// The memory of one leader. Its times are on a monotonic clock.
+/// The leader's debouncer, which turns lasting problems into incidents. Its times are on a monotonic clock.
 #[derive(Debug, Default)]
 pub struct IncidentWatch {
     sightings: BTreeMap<Arc<str>, ProblemSighting>,

@@ -128,6 +128,7 @@ pub struct LastRun {
     pub ended: Option<(RequestState, Timestamp)>,
 }
 
+/// The record of runs that a trigger did not start, and the reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MissedRuns {
     /// When it was recorded, in log time.
@@ -136,7 +137,7 @@ pub struct MissedRuns {
     pub reason: Arc<str>,
 }
 
-/// An end that has yet to start the request of a trigger.
+/// A queued event, such as the end of a request, that has yet to start the request of a trigger.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PendingStart {
     pub trigger: Arc<str>,
@@ -163,6 +164,7 @@ pub struct TriggerOrigin {
     pub cascade: Option<u64>,
 }
 
+/// All triggers (schedules, webhooks and the like) in the replicated state, with pending starts and open incidents.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Triggers {
     head: Head,

@@ -46,6 +46,7 @@ pub enum ScheduleError {
     NeverDue,
 }
 
+/// A cron expression with its time zone.
 #[derive(Debug, Clone)]
 pub struct Schedule {
     cron: Cron,

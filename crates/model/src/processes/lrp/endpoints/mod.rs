@@ -28,14 +28,14 @@ pub(crate) const NAMES: &str = "names";
 /// The longest label in DNS.
 const LABEL_BYTES_MAX: usize = 63;
 
-/// A table, and the LRPs that it shows.
+/// Keeps a node's table of healthy service endpoints in step with the LRPs.
 #[derive(Debug, Clone, Default)]
 pub struct Endpoints {
     seen: Lrps,
     table: EndpointTable,
 }
 
-/// All lists at one moment. A clone shares everything with its original.
+/// The healthy endpoints of all LRPs at one moment, by name. A clone shares everything with its original.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct EndpointTable {
     index: u64,

@@ -22,7 +22,7 @@ use crate::{
     },
 };
 
-/// An update that a command changes.
+/// The working state of a command that changes the rolling update of an LRP.
 pub(super) struct Change<'a> {
     pub(super) draft: &'a mut LrpDraft,
     pub(super) guid: &'a ProcessGuid,

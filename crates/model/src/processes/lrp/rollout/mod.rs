@@ -105,6 +105,7 @@ pub enum RolloutStage {
     Halted,
 }
 
+/// Why and when the rolling update to a version failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RolloutFailure {
     pub version: u32,
@@ -146,6 +147,7 @@ impl Rules {
     }
 }
 
+/// Whether a rolling update starts the new instance before or after it stops the old one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplacementOrder {
     /// A new instance starts beside the old one.
@@ -155,6 +157,7 @@ pub enum ReplacementOrder {
     StopFirst,
 }
 
+/// What a rolling update does when the new version fails.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OnFailure {
     /// Returns to the good version.

@@ -15,6 +15,7 @@ use crate::{
     time::Timestamp,
 };
 
+/// The indexes of an LRP in a rolling update, grouped by what they need next.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(in crate::processes::lrp) struct RolloutCounts {
     /// The version that the update leads to.
@@ -30,7 +31,7 @@ pub(in crate::processes::lrp) struct RolloutCounts {
     by_version: OrdSet<(u32, u32)>,
 }
 
-/// The service that callers get from an index of another version. The worst comes first.
+/// The availability of an LRP index that a rolling update has yet to replace. The worst comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Service {
     /// Nothing: it has crashed three times in a row, or found no cell.
@@ -41,7 +42,7 @@ pub(super) enum Service {
     Up,
 }
 
-/// The state of an index that is neither outdated nor done.
+/// The state of an LRP index in a rolling update that is neither outdated nor done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Motion {
     /// The wanted version has crashed so often that its restart waits.

@@ -15,6 +15,7 @@ use crate::{
     time::Timestamp,
 };
 
+/// A step of a rolling update that is due without a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RolloutStep {
     /// An index gets another version.
@@ -28,6 +29,7 @@ pub enum RolloutStep {
     Turn { guid: ProcessGuid, turn: RolloutTransition },
 }
 
+/// A change of a rolling update as a whole, such as the wait for the promotion of its canaries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RolloutTransition {
     /// A new leader grants the whole limit without progress again.

@@ -17,6 +17,7 @@ pub(super) struct Fault {
     pub(super) what: ActionProblem,
 }
 
+/// Why an action of an LRP or a task is invalid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum ActionProblem {
     /// Actions are nested more than [`DEPTH_MAX`] deep.

@@ -11,6 +11,7 @@ const RANGE: EgressFault = EgressFault::Field("port_range", "within 1 to 65535 a
 const ICMP: EgressFault = EgressFault::Field("icmp_info", "set with icmp and only then");
 const LOG: EgressFault = EgressFault::Field("log", "false except with tcp");
 
+/// Why a rule for outbound traffic is invalid.
 pub(super) enum EgressFault {
     Protocol(String),
     /// A field, and its right form.

@@ -2,6 +2,7 @@
 
 use crate::processes::lrp::action::EnvVar;
 
+/// Why the name or the value of an environment variable is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum VariableFault {
     #[error("name cannot be blank")]

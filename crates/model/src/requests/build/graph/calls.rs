@@ -10,13 +10,14 @@ use crate::requests::{
     spec::{BranchCondition, Node, NodeWork, Rename, Specs},
 };
 
-/// All sequences so far, in the order in which they began; the first is the request's own.
+/// All sequences (called workflows) of a request that is being built, in the order in which they began; the first is
+/// the request's own.
 pub(super) struct Calls {
     pub(super) specs: Arc<Specs>,
     pub(super) list: Vec<SequenceCall>,
 }
 
-/// A sequence that is being built.
+/// One call of a sequence (a workflow in a spec), while the job graph of a request is being built.
 pub(super) struct SequenceCall {
     pub(super) name: Arc<str>,
     /// The expansion that calls it; `None` for the request's own.
@@ -51,7 +52,7 @@ pub(super) struct NodeProgress {
     pub(super) exports: JsonMap,
 }
 
-/// The two pairs of jobs around expansions.
+/// The two pairs of jobs around the loop iterations (expansions) of a spec node.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct BoundaryJobs {
     pub(super) outer: Span,
@@ -65,7 +66,7 @@ pub(super) struct NodeAt {
     pub(super) node: usize,
 }
 
-/// One of the expansions of a node; without `each` the only one.
+/// One loop iteration (expansion) of a spec node; without `each` the only one.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ExpansionAt {
     pub(super) node: NodeAt,

@@ -8,7 +8,7 @@ use crate::requests::{
     spec::Rename,
 };
 
-/// The elements of a node's expansions: lists of one length, read in step.
+/// The values over which a spec node loops with `each`: lists of one length, read in step.
 pub(super) struct Elements {
     /// By the name under which an expansion gets its element.
     lists: Vec<(Arc<str>, Vec<JsonText>)>,

@@ -49,7 +49,7 @@ pub use self::{
     error::{BuildError, EachError, NodePath},
 };
 
-/// The result of a step.
+/// The result of one step of building a request's job graph.
 #[derive(Debug)]
 pub enum BuildProgress {
     /// These jobs have to be created first. Empty while others are still missing.
@@ -90,6 +90,7 @@ pub struct CreateOutput {
     pub idempotent: bool,
 }
 
+/// Why a job type did not create a job for a request that is being built.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CreateError {
     /// No node offers the type.

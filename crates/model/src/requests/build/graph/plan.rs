@@ -32,7 +32,8 @@ const WAIT_BYTES: usize = 8;
 /// The largest content with which a request gets labels. Beyond it, they could make the command too large.
 const LABELLED_BYTES_MAX: usize = COMMAND_BYTES_MAX / 2;
 
-/// Jobs, their order, and their sequences. Until the chain is ordered, a job's place is its position here.
+/// The job graph (chain) of a request while it is being built: jobs, their order, and their sequences. Until the chain
+/// is ordered, a job's place is its position here.
 pub(super) struct ChainPlan<D> {
     draw_id: D,
     jobs: Vec<NewJob>,
@@ -53,7 +54,7 @@ struct NewJob {
     successors: BTreeSet<usize>,
 }
 
-/// The first and the last job of a node, a sequence or an expansion.
+/// The first and the last job of a subgraph: a spec node, a sequence or a loop iteration.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Span {
     pub(super) first: usize,

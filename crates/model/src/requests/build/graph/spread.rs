@@ -14,7 +14,7 @@ use crate::{
     },
 };
 
-/// The machine of one expansion of a node with `where` or `everywhere`.
+/// The target machine of one iteration of a spec node with `where` or `everywhere`.
 pub(super) enum Machine {
     Any(Selector),
     /// One of `everywhere`.

@@ -27,7 +27,7 @@ pub(super) struct Evaluation<'a> {
     pub(super) depth: usize,
 }
 
-/// What a value is for.
+/// How an expression uses a value that is being evaluated.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
     Result,

@@ -49,7 +49,7 @@ enum Fault {
     Invalid(String),
 }
 
-/// Why an expression has no value. Both name it and the cause.
+/// Why a `${{ … }}` expression has no value. Both name it and the cause.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ExpressionError {
     /// It needs a value that is missing or null.

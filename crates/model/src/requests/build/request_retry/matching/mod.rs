@@ -48,7 +48,7 @@ impl fmt::Display for Mismatch {
     }
 }
 
-/// Two chains, and the numbers that match their sequences.
+/// Matches the job graph (chain) of a finished request with that of its retry.
 pub(super) struct ChainMatch<'a> {
     old: &'a ValidChain,
     new: &'a ValidChain,
