@@ -63,6 +63,7 @@ pub struct NodeEnvironment {
     pub fatal: Arc<dyn FatalSink>,
 }
 
+/// The configuration with which a node starts its Raft store.
 #[derive(Debug, Clone)]
 pub struct Options {
     pub node: NodeId,
@@ -82,6 +83,7 @@ pub struct Options {
     pub seeds: Vec<String>,
 }
 
+/// The interfaces of a node's running Raft store.
 pub struct StartedCluster {
     /// For all layers above.
     pub handle: ClusterHandle,
@@ -89,6 +91,7 @@ pub struct StartedCluster {
     pub peers: Arc<dyn PeerService>,
 }
 
+/// Why a node's Raft store did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error(transparent)]

@@ -48,7 +48,7 @@ pub struct CommittedReply {
     pub index: u64,
 }
 
-/// The queue of a command.
+/// The priority class in which a proposed command is queued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lane {
     /// Commands of clients. The leader refuses them if its queue is full or its disk is nearly full.
@@ -57,6 +57,7 @@ pub enum Lane {
     Progress,
 }
 
+/// The options for proposing a command to the Raft log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProposeOptions {
     pub lane: Lane,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use capstan_model::time::Timestamp;
 
-/// Two clocks of one machine.
+/// The wall clock and the monotonic clock of a machine.
 pub trait Clock: Send + Sync + 'static {
     /// The wall clock, which may jump.
     fn wall(&self) -> Timestamp;

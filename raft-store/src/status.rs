@@ -8,6 +8,7 @@ use crate::cluster::NodeCore;
 /// A node that is at most this many entries behind counts as caught up.
 pub(crate) const CAUGHT_UP_WITHIN: u64 = 1_000;
 
+/// The Raft role of this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
     /// Replicates, does not vote.

@@ -61,6 +61,7 @@ impl Default for Timing {
     }
 }
 
+/// Why the configured periods and timeouts of a node are invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TimingError {
     #[error(

@@ -27,9 +27,15 @@ pub(crate) struct EntryData(pub(crate) Bytes);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Display)]
 pub(crate) struct AppliedIndex(pub(crate) u64);
 
+/// The openraft handle of this node.
 pub(crate) type Raft = openraft::Raft<TypeConfig, crate::write::machine::StateMachine>;
+/// The id of a Raft log entry, as openraft represents it.
 pub(crate) type LogId = openraft::type_config::alias::LogIdOf<TypeConfig>;
+/// A Raft log entry, as openraft represents it.
 pub(crate) type RaftEntry = openraft::type_config::alias::EntryOf<TypeConfig>;
+/// A Raft vote, as openraft represents it.
 pub(crate) type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
+/// A Raft membership with the id of its log entry, as openraft represents it.
 pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
+/// The metadata of a Raft snapshot, as openraft represents it.
 pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;

@@ -130,7 +130,7 @@ pub enum StorageChange<'a> {
     },
 }
 
-/// Receives every step, with the id of its node.
+/// The simulator's callback for every change of a node's Raft storage, with the id of that node.
 pub type Witness = Box<dyn Fn(u64, &StorageChange<'_>)>;
 
 thread_local! {

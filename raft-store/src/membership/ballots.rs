@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use crate::{runtime::NodeRuntime, timing::Timing};
 
-/// Tracks the votes in progress, to delay elections while a disk is still writing one.
+/// Tracks the Raft votes in progress, to delay elections while a disk is still writing one.
 pub(crate) struct Ballots {
     election_min: Duration,
     election_max: Duration,
@@ -32,6 +32,7 @@ struct Inner {
     rests_until: Option<Instant>,
 }
 
+/// The node that casts a Raft vote in progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Voter {
     /// This node votes for another candidate.
@@ -40,7 +41,7 @@ pub(crate) enum Voter {
     Other(NodeId),
 }
 
-/// A vote under way, until it is dropped.
+/// A guard that marks a Raft vote as in progress until it is dropped.
 pub(crate) struct Ballot {
     ballots: Arc<Ballots>,
     voter: Voter,

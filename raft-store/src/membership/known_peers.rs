@@ -38,6 +38,7 @@ enum StoredPeers {
     V1 { cluster: Option<ClusterId>, peers: Vec<KnownPeer> },
 }
 
+/// This node's address book of the other nodes: their addresses, keys and supported cluster versions.
 pub(crate) struct KnownPeers {
     disk: Arc<dyn Disk>,
     node: NodeId,

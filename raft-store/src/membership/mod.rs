@@ -59,7 +59,7 @@ pub enum ChangeError {
     Unknown { reason: String },
 }
 
-/// The ends of the leader's log at recent moments.
+/// The last index of the leader's Raft log at recent moments.
 #[derive(Default)]
 pub(crate) struct LogEnds(Mutex<VecDeque<(Duration, u64)>>);
 

@@ -369,7 +369,7 @@ impl PeerError {
     }
 }
 
-/// Carries calls to other nodes.
+/// The RPC transport that carries calls to the other servers of the cluster.
 pub trait Transport: Send + Sync + 'static {
     /// Sends a call and waits for its response, at most until `deadline` has passed. The future does nothing
     /// before it is polled, and calls on [`Channel::Raft`] to one node arrive in the order in which their

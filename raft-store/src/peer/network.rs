@@ -38,6 +38,7 @@ const CHUNK_BYTES: usize = 1024 * 1024;
 /// The size of a small chunk, in simulations.
 const SMALL_CHUNK_BYTES: usize = 1024;
 
+/// Creates openraft's network clients for other nodes, on top of the RPC transport.
 pub(crate) struct Network {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) timing: Timing,

@@ -38,6 +38,7 @@ pub(crate) fn decode<M: Message>(bytes: &[u8]) -> io::Result<M> {
     Ok(wire.into())
 }
 
+/// The wire form of a Raft vote.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Vote {
     term: u64,
@@ -69,6 +70,7 @@ enum Payload {
     Membership(Members),
 }
 
+/// The wire form of the response to Raft's `AppendEntries`.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum AppendReply {
     Success,
@@ -85,6 +87,7 @@ pub(crate) struct Candidacy {
     is_transfer: bool,
 }
 
+/// The wire form of the response to Raft's `RequestVote`.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct VoteReply {
     vote: Vote,
@@ -100,6 +103,7 @@ pub(crate) struct Transfer {
     last: Option<StoredLogId>,
 }
 
+/// The wire form of the response to a request to transfer leadership.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct TransferReply(Result<(), TransferRefusal>);
 
@@ -119,6 +123,7 @@ pub(crate) struct SnapshotSent {
     id: String,
 }
 
+/// The wire form of a follower's response after it has installed a snapshot.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct SnapshotInstalled {
     vote: Vote,

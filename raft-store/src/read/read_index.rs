@@ -23,6 +23,7 @@ pub(crate) struct ReadIndexer {
     ready: Notify,
 }
 
+/// Why a quorum did not confirm the read index for linearizable reads.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RoundError {
     #[error("no leader is known")]
@@ -39,7 +40,7 @@ pub(crate) enum RoundError {
     Leader(#[from] ForwardError),
 }
 
-/// Confirms an index in one round.
+/// Confirms a read index for linearizable reads, in one quorum round.
 pub(crate) trait Confirm: Send + Sync {
     /// Returns an index that a quorum confirms after this call, or the reason for the failure.
     fn confirm(&self) -> impl Future<Output = Result<u64, RoundError>> + Send;

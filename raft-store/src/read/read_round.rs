@@ -31,7 +31,8 @@ const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time after which a leader asks all voters, and not only as many as it needs.
 const ASKS_ALL_AFTER: Duration = Duration::from_millis(20);
 
-/// The rounds of a real node. They run on the leader, which may be this node or another one.
+/// The quorum rounds with which a real node confirms read indexes. They run on the leader, which may be this node or
+/// another one.
 pub(crate) struct Rounds {
     pub(crate) raft: Raft,
     pub(crate) log: LogStore,

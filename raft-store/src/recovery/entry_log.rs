@@ -24,7 +24,7 @@ const LENGTH_BYTES: usize = 4;
 /// More than the largest entry, which fits into a message between nodes.
 const ENTRY_BYTES_MAX: usize = 64 << 20;
 
-/// The beginning of a file.
+/// The header of a file of applied log entries, for point-in-time restores.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FileHeader {
     pub cluster: ClusterId,

@@ -79,6 +79,7 @@ pub struct RecoveryPlan {
     pub tasks: usize,
 }
 
+/// The last log entry that a recovery from a lost majority keeps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LastEntry {
     pub index: u64,
@@ -96,6 +97,7 @@ pub struct RecoveredCluster {
     pub kept: String,
 }
 
+/// Why a cluster that has lost its majority was not recovered from this node.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
     #[error(transparent)]

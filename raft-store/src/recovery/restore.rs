@@ -48,7 +48,7 @@ use crate::{
 /// The bytes of rows in one write.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// The first node of the new cluster.
+/// The options for restoring a backup as the first node of a new cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Restore {
     /// The key of this machine.
@@ -81,6 +81,7 @@ pub struct RestoredCluster {
     pub secrets: Secrets,
 }
 
+/// Why a backup was not restored.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// Nothing was written.

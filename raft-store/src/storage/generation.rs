@@ -39,7 +39,7 @@ enum Pointer {
     V1 { generation: u64 },
 }
 
-/// One database of the state machine.
+/// One numbered database of the state machine; installing a snapshot replaces it with another.
 pub(crate) struct Generation {
     number: u64,
     /// `None` only while it is being dropped.

@@ -42,6 +42,7 @@ enum StoredIdentity {
     V1 { cluster: Option<ClusterId>, node: NodeId, disk: DiskId, boot: u64 },
 }
 
+/// Why the cluster id cannot be recorded in the identity file of a data directory.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     /// The directory belongs to another cluster. Its data must not be mixed with this one's.

@@ -20,7 +20,7 @@ use crate::{
 pub(crate) const FILE: &str = "last_leader";
 const EVERY: Duration = Duration::from_secs(10);
 
-/// An acknowledgement of a heartbeat.
+/// The last heartbeat acknowledgement that this node got from a leader, kept on disk for recovery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LastLeader {
     pub node: NodeId,

@@ -45,6 +45,7 @@ pub(crate) fn entries_end() -> Bytes {
     Bytes::from_static(b"f")
 }
 
+/// The id of a Raft log entry, as it is stored and sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StoredLogId {
     term: u64,

@@ -11,6 +11,7 @@ use tokio::sync::broadcast::{self, error::RecvError};
 /// A listener that is more batches of entries behind gets [`ChangedRequests::All`].
 const BACKLOG_MAX: usize = 64;
 
+/// The workflow requests that newly applied log entries have changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ChangedRequests {
     Some(BTreeSet<RequestId>),
@@ -21,6 +22,7 @@ pub enum ChangedRequests {
 /// Broadcasts which requests have changed.
 pub(crate) struct Announcer(broadcast::Sender<Arc<ChangedRequests>>);
 
+/// A subscription to the announcements of changed workflow requests.
 #[derive(Debug)]
 pub struct RequestChanges(broadcast::Receiver<Arc<ChangedRequests>>);
 

@@ -17,7 +17,8 @@ const QUIET_POLLS: u32 = 2;
 /// The most polls, in case new work never ends.
 const POLLS_MAX: u32 = 64;
 
-/// Waits for work that is likely to come. Clients that got their responses together often call again together.
+/// An adaptive batching delay, which waits for commands or reads that are likely to come. Clients that got their
+/// responses together often call again together.
 ///
 /// If the expected work does not come, the next gatherings do not wait for any: first two of them, and up to
 /// 64 if this happens again and again.

@@ -60,6 +60,7 @@ const LONG_REQUESTS_BYTES: u64 = 4 << 20;
 /// The delay of a slow apply, in simulations.
 const APPLY_SLOW: Duration = Duration::from_millis(8);
 
+/// The Raft state machine, which applies committed entries and writes the rows that they change.
 pub(crate) struct StateMachine {
     state: State,
     applied: Option<LogId>,
@@ -86,7 +87,7 @@ pub(crate) struct MachineParts {
     pub(crate) publisher: Option<Arc<Publisher>>,
 }
 
-/// The live generation, for readers outside the state machine.
+/// The current database (generation) of the state machine, for readers outside it.
 pub(crate) struct LiveGeneration(std::sync::Mutex<Arc<Generation>>);
 
 impl LiveGeneration {

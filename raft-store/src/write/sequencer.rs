@@ -45,7 +45,7 @@ const CLIENT_QUEUE_MAX: usize = 16 * 1024;
 type ReplySender = oneshot::Sender<Result<u64, ForwardError>>;
 type Outcome = Result<ClientWriteResult<TypeConfig>, String>;
 
-/// Batches waiting at the leader.
+/// The leader's queue of command batches that wait to become Raft log entries.
 pub(crate) struct Sequencer {
     queue: Mutex<Queue>,
     ready: Notify,
@@ -81,7 +81,7 @@ impl Content {
     }
 }
 
-/// The parts that turn batches into entries.
+/// Turns the leader's queued command batches into Raft log entries.
 pub(crate) struct Writer {
     pub(crate) raft: Raft,
     pub(crate) leadership: watch::Receiver<Option<u64>>,

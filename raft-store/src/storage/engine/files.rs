@@ -13,6 +13,7 @@ use nix::{
     libc,
 };
 
+/// The file operations of a data directory on the host's file system.
 #[derive(Debug)]
 pub(super) struct HostFiles {
     root: PathBuf,

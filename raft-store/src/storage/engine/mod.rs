@@ -61,6 +61,7 @@ impl EngineKind {
     }
 }
 
+/// The order of a scan over the keys of a storage engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Direction {
     /// From the smallest key.
@@ -75,6 +76,7 @@ pub type Row = (Bytes, Bytes);
 /// Called once with the result of a sync.
 pub type SyncDone = Box<dyn FnOnce(io::Result<()>) + Send>;
 
+/// One operation in a write batch of a storage engine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
     Put(Bytes, Bytes),

@@ -60,6 +60,7 @@ const TABLE_FORMAT: i32 = 7;
 /// The least time between two warnings about a slow disk.
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
+/// The production data directory: RocksDB on the host's file system.
 pub struct RocksDisk {
     files: HostFiles,
     env: Env,

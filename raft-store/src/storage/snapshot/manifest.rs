@@ -17,6 +17,7 @@ use crate::{
 /// The size of one read of a file.
 const READ_BYTES: usize = 1 << 20;
 
+/// The metadata of a Raft snapshot, with the list of its files.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Manifest {
     /// The last entry in it.
@@ -29,6 +30,7 @@ pub(crate) struct Manifest {
     pub(crate) files: Vec<SnapshotFile>,
 }
 
+/// One file in the manifest of a Raft snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SnapshotFile {
     /// Without a directory.

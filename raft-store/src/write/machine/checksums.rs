@@ -9,7 +9,7 @@ const EVERY: u64 = 1_024;
 /// Checksums kept. A node that lags by more than 16 × 1,024 entries finds no common index.
 const KEPT_MAX: usize = 16;
 
-/// Checksums at the newest indexes divisible by 1,024.
+/// Checksums of the state at the newest log indexes divisible by 1,024, which nodes compare to detect divergence.
 #[derive(Debug, Default)]
 pub(crate) struct Checksums(Mutex<VecDeque<(u64, u128)>>);
 
