@@ -5,8 +5,8 @@ use std::{sync::Arc, thread};
 
 use tokio::sync::Notify;
 
-/// Rings when a panic drops it. Every task of the actors holds one. A future must capture it by name, because
-/// it captures only those fields of [`super::Tools`] that it uses.
+/// A drop guard that notifies the node when an actor panics. Every task of the actors holds one. A future must capture
+/// it by name, because it captures only those fields of [`super::Tools`] that it uses.
 #[derive(Debug, Clone, Default)]
 pub struct Alarm(Arc<Notify>);
 

@@ -21,6 +21,7 @@ pub trait Callbacks: Send + Sync {
     fn post(&self, url: &str, body: String) -> BoxFuture<'static, io::Result<u16>>;
 }
 
+/// Delivers the completion callbacks of tasks as HTTP POST requests.
 #[derive(Debug, Clone)]
 pub struct HttpCallbacks(Agent);
 

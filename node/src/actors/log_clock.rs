@@ -6,7 +6,8 @@ use std::time::Duration;
 use capstan_model::time::Timestamp;
 use capstan_raft_store::handle::View;
 
-/// Estimates the present log time. It counts from the newest stamp, and is never ahead of the next one.
+/// Estimates the present log time, the cluster clock with which the leader stamps Raft entries. It counts from the
+/// newest stamp, and is never ahead of the next one.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LogClock {
     /// The newest stamp, and its arrival on the monotonic clock.

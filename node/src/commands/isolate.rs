@@ -31,6 +31,7 @@ pub struct IsolateArgs {
     pub user: Option<String>,
 }
 
+/// The error of `capstan isolate`, which moves a node's work to a separate Unix user.
 #[derive(Debug, thiserror::Error)]
 pub enum IsolateError {
     #[error(transparent)]

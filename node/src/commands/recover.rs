@@ -41,6 +41,7 @@ pub struct RecoverArgs {
     pub config: Option<PathBuf>,
 }
 
+/// The error of `capstan recover`, which makes a new cluster from one node after a loss of quorum.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverCommandError {
     #[error(transparent)]

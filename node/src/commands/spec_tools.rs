@@ -30,6 +30,7 @@ use crate::{
 /// The incarnation for the plugins that a command runs. No node has it.
 const NO_NODE: Incarnation = Incarnation { node: NodeId(0), boot: 0, nonce: 0 };
 
+/// The node's spec reader and job factory, provided to the `capstan spec` commands.
 #[derive(Debug, Clone, Copy)]
 pub struct NodeTools;
 

@@ -19,6 +19,7 @@ struct LocalAddress {
     is_running: bool,
 }
 
+/// Why a node cannot determine the address to advertise to other machines.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum HostError {
     #[error("cannot list the addresses of this machine: {0}: add --address")]

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::{file::FileError, home, settings::Settings};
 
+/// Why a command cannot determine the node's data directory.
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirectoryError {
     #[error("no data directory: name it with --data, or the configuration file of the node with --config")]

@@ -37,7 +37,7 @@ const WORK_USER: &str = "work-user";
 /// The announced IP address, if the machine itself has had it. So it is not that of a NAT.
 const OWN_ADDRESS: &str = "own-address";
 
-/// The findings in a data directory.
+/// What a node finds in its data directory at startup, which decides how it starts.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Directory {
     /// The server that it belongs to.
@@ -58,6 +58,7 @@ pub(super) struct Directory {
     pub(super) host: Option<String>,
 }
 
+/// Why the files in the data directory that decide how a node starts cannot be used.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum DirectoryError {
     #[error("{0}")]

@@ -9,6 +9,7 @@ use capstan_formats::text_file::{self, ParseError};
 
 use super::{parse_message, place::SourceLocation, settings::Settings};
 
+/// Why the node's TOML configuration file cannot be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
     #[error("cannot read {}: {source}", path.display())]

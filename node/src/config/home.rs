@@ -9,6 +9,7 @@ use std::{
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use nix::unistd::{User, getuid};
 
+/// Why the `~` in a configured path cannot be expanded.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HomeError {
     #[error("{0}: this user has no home directory; write the whole path")]

@@ -40,6 +40,7 @@ const MOVED: [(&str, &str, &str); 14] = [
     ("server::", "server::startup::", "preparing restoring serving space storage work"),
 ];
 
+/// Why a configured log level is invalid.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum LevelError {
     #[error("it has no level; use one of {}", names())]

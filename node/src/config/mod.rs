@@ -99,6 +99,7 @@ pub struct Config {
     pub doubts: Vec<String>,
 }
 
+/// A voting Raft member from the configuration, with its addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Voter {
     pub id: NodeId,
@@ -108,6 +109,7 @@ pub struct Voter {
     pub http: String,
 }
 
+/// Why a node's configuration is invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     #[error(transparent)]

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// A place, with the text of its line.
+/// A position in a configuration file, with the text of its line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SourceLocation {
     /// Counted from 1.

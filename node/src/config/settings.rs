@@ -369,6 +369,7 @@ pub struct VoterSettings {
     pub http: String,
 }
 
+/// The format of a node's own log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {

@@ -83,6 +83,7 @@ pub const INSPECT_IMAGE: PeerCall<String, Result<String, ResolveError>> = PeerCa
 /// line, as JSON. Nodes know this call from [`capstan_model::machine::versions::V5`] on.
 pub const READ_TAGGED_OUTPUT: PeerCall<TaggedQuery, Result<(OutputPage, Vec<u8>), String>> =
     PeerCall::new(30, 28);
+/// An RPC query for an instance's output, with its `grep` and `version` filters.
 pub type TaggedQuery = (ReadOutput, Option<String>, Option<u32>);
 
 /// Reads a chunk of a blob at an offset, from the copy of a server. Servers know this call and the next two from

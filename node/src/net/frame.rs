@@ -17,13 +17,14 @@ const HEADER_BYTES: usize = 8;
 /// The size of one read between servers.
 const READ_BYTES: usize = 64 * 1024;
 
+/// The error for a message to another node that exceeds the size limit of a frame.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("a message has {bytes} bytes; the most is {PAYLOAD_BYTES_MAX}")]
 pub struct MessageTooLarge {
     pub bytes: usize,
 }
 
-/// After any of these errors a connection is of no use.
+/// Why a frame from another node cannot be read. After any of these errors a connection is of no use.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// Between two frames.

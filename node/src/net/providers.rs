@@ -22,6 +22,7 @@ const RESPONSE_BYTES_MAX: u64 = 256 * 1024;
 /// Anybody can make a server redeem a code, and each call takes a thread.
 const POSTS_MAX: usize = 8;
 
+/// The HTTP client for calls to OpenID Connect providers, with a limit on concurrent POST requests.
 pub(crate) struct HttpProviders(Arc<Semaphore>);
 
 impl Default for HttpProviders {

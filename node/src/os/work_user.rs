@@ -27,6 +27,7 @@ pub(crate) fn default_user() -> String {
     if User::from_name(USER).is_ok_and(|user| user.is_some()) { USER } else { "nobody" }.to_owned()
 }
 
+/// Runs short programs for the node as the Unix user that owns its workloads, volumes and images.
 #[derive(Debug, Clone)]
 pub struct WorkUser {
     pub guardian: InstanceClient,

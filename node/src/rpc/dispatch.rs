@@ -73,7 +73,7 @@ pub struct ServerHandlers {
     pub api: Arc<OnceLock<Api>>,
 }
 
-/// The service of the store, with the calls that the store only passes on.
+/// A server's handler of peer RPCs: those of the Raft store, and those that the store only passes on.
 pub struct ServerService {
     pub store: Arc<dyn PeerService>,
     pub dispatcher: Dispatcher,

@@ -17,7 +17,7 @@ use crate::{
 /// The time limit of a call to another node.
 const CALL_MAX: Duration = EXEC_WAIT_MAX.saturating_add(Duration::from_secs(2));
 
-/// Reaches the sessions of all nodes.
+/// Reaches the `capstan exec` sessions of all nodes, locally or by RPC.
 pub struct AllSessions {
     pub own: Sessions,
     pub me: NodeId,

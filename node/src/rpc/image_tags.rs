@@ -36,6 +36,7 @@ impl ImageQuery {
     }
 }
 
+/// Resolves image tags to digests, on this node or by an RPC to one that runs images.
 #[derive(Clone)]
 pub struct TagResolver {
     pub cluster: ClusterHandle,

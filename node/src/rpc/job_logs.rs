@@ -27,6 +27,7 @@ pub trait JobLogs: Send + Sync {
     fn prune(&self, deleted: BTreeSet<RequestId>) -> BoxFuture<'static, io::Result<BTreeSet<RequestId>>>;
 }
 
+/// Access to the output logs of jobs in the files of this machine.
 #[derive(Clone)]
 pub struct LogFiles {
     pub directory: LogDirectory,

@@ -25,6 +25,7 @@ const USAGE_CALL_MAX: Duration = Duration::from_secs(8);
 /// A worker may send anything.
 const REPLY_BYTES_MAX: usize = 16 * 1024;
 
+/// Reports the facts that only this machine can see: its disks, and whether it still has its IP address.
 #[derive(Debug, Clone)]
 pub struct OwnMachine {
     pub(crate) keeper: Arc<DiskKeeper>,

@@ -11,7 +11,7 @@ use crate::{
     work::{executor::Executor, jobs::JobTypes},
 };
 
-/// The tries of this node.
+/// Reads the live status and the output of the jobs that run on this node.
 #[derive(Clone)]
 pub struct Tries {
     pub list: TryList,
@@ -27,7 +27,7 @@ pub enum TryList {
     Assignment(WorkerLink),
 }
 
-/// Reaches the tries of all nodes.
+/// Reads the live status and the output of jobs on any node, locally or by RPC.
 pub struct AllTries {
     pub own: Tries,
     pub me: NodeId,

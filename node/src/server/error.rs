@@ -28,6 +28,7 @@ pub const EXIT_GUARDIAN: u8 = 70;
 /// The exit code of a node whose storage failed or cannot be trusted (EX_IOERR of sysexits.h).
 pub const EXIT_STORAGE: u8 = 74;
 
+/// An error that stops a node, or keeps it from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum ServerError {
     #[error("cannot listen on {address} ({setting}): {source}")]

@@ -25,7 +25,7 @@ pub(super) struct ApiListeners {
     pub(super) dns: Option<DnsServer>,
 }
 
-/// The condition for serving callers.
+/// What a node waits for before it serves its HTTP API.
 pub(super) enum ServeCondition {
     /// No condition.
     AtOnce,

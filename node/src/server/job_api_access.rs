@@ -42,6 +42,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after the cluster has refused a token.
 const TRY_AGAIN: Duration = Duration::from_secs(5);
 
+/// Keeps current the addresses and the token with which jobs call the cluster's API.
 pub(super) struct JobApiAccess {
     data: PathBuf,
     cluster: ClusterHandle,

@@ -66,7 +66,7 @@ pub enum Supervision {
     Stdin,
 }
 
-/// An end without an error.
+/// Why a node has stopped, if not by an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExitReason {
     /// By a signal or its supervisor, perhaps for a restart.

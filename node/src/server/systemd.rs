@@ -32,6 +32,7 @@ pub(super) const PULSE: &str = "pulse";
 /// Rounds within the time that systemd waits for a report.
 const ROUNDS: u32 = 3;
 
+/// Sends the node's readiness and watchdog notifications to systemd.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Systemd {
     supervisor: Supervisor,

@@ -24,6 +24,7 @@ use serde::{Deserialize, Serialize};
 /// The most copies of all caches of a machine.
 const COPIES_MAX: usize = 1_000;
 
+/// The directory in which a machine keeps the caches of pipeline steps between runs.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct CacheStore {
     /// On the file system of the scratch directories.

@@ -19,6 +19,7 @@ use capstan_guardian::keeper::exec::StartReport;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::json;
 
+/// A hidden subcommand with which a node starts its own binary as a helper process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Subcommand {
     Guardian,

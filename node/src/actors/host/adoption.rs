@@ -21,7 +21,7 @@ use crate::{
 /// The wait before another attempt, after a report found no leader.
 const TRY_AGAIN: Duration = Duration::from_millis(200);
 
-/// Adopts the tries that the guardian kept from an earlier incarnation of this node.
+/// Takes over the tries of jobs that the guardian (the process supervisor) kept running while this node restarted.
 pub(super) struct Adopter {
     guardian: Option<GuardianId>,
     /// The inherited tries that this incarnation has not adopted.

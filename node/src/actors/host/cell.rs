@@ -59,6 +59,7 @@ use crate::{
 /// The wait before another poll while the cell is not announced, or has kept units. Otherwise it needs no timer.
 const REPOLL_AFTER: Duration = Duration::from_secs(1);
 
+/// A message to the cell actor, which runs this node's instances and tasks.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) enum CellMessage {
@@ -73,8 +74,8 @@ pub(crate) enum CellMessage {
     PreparationOver(Preparation),
 }
 
-/// Has the instances and tasks of one incarnation of the node. They end with it, unless the guardian keeps
-/// them for the next one.
+/// The actor that runs the instances and tasks of one incarnation (one start) of the node. They end with it, unless the
+/// guardian keeps them for the next one.
 pub(crate) struct Cell {
     link: Arc<dyn Link>,
     alarm: Alarm,

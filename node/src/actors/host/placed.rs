@@ -19,6 +19,7 @@ use crate::{
     work::executor::{Outcome, TryKey},
 };
 
+/// Runs the jobs that the leader has placed on this machine, with one actor for each request.
 pub(super) struct PlacedJobs {
     tools: Rc<TryTools>,
     /// The sequences read this one, not that of the link. So none starts a try whose end this could not route.

@@ -45,6 +45,7 @@ const EARLY_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay of a late convergence in simulations. A silent cell may report again in that time.
 const PUT_OFF: Duration = Duration::from_secs(1);
 
+/// A message to the converger, the leader's reconciliation loop.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub enum ConvergerMessage {
@@ -68,7 +69,8 @@ const STEPS: Metric = Metric::counter(
 );
 pub(crate) const METRICS: &[Metric] = &[PASSES, STEPS];
 
-/// The convergence actor. All its knowledge comes from State, except for the times of its next steps.
+/// The leader's reconciliation loop, which proposes the changes that time and lost or drained machines require. All its
+/// knowledge comes from State, except for the times of its next steps.
 pub struct Converger {
     tools: Tools,
     changes: StateChanges,

@@ -25,6 +25,7 @@ const ATTEMPTS_MAX: usize = 3;
 /// The wait after a command that was not committed.
 const TRY_AGAIN: Duration = Duration::from_millis(200);
 
+/// A message to the resolver, the leader's actor that delivers task callbacks.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub enum ResolverMessage {

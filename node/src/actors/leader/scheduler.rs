@@ -46,10 +46,12 @@ const PROPOSE_AGAIN: Duration = Duration::from_millis(200);
 /// this old is followed by an empty one. So a start is at most 0.4 s late.
 const STAMP_AGE_MAX: Duration = Duration::from_secs(20);
 
+/// Tells the trigger scheduler that this node is no longer the Raft leader.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct TermEnded;
 
+/// The leader's actor that starts requests when their triggers are due.
 pub struct Scheduler(Tools);
 
 impl Scheduler {

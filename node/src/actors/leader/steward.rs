@@ -31,6 +31,7 @@ const EARLY_POLLS: [Duration; 3] =
 /// A younger cluster raises its version without a backup, because it has hardly any data yet.
 const NEW_FOR: Duration = Duration::from_secs(600);
 
+/// A message to the steward, the leader's Raft membership controller.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub enum StewardMessage {

@@ -29,6 +29,7 @@ use crate::{
 /// follows.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
+/// A message to the actor that manages the requests assigned to this node.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub enum OwnerMessage {
@@ -38,7 +39,8 @@ pub enum OwnerMessage {
     Ended(TryKey, Arc<Outcome>),
 }
 
-/// Starts the request actors of a node. State has everything that it needs to know.
+/// The actor that starts one actor for each request that this node owns (coordinates). State has everything that it
+/// needs to know.
 pub struct Owner {
     cluster: ClusterHandle,
     link: Arc<ServerLink>,

@@ -23,6 +23,7 @@ use crate::{
     work::executor::{Outcome, TryKey},
 };
 
+/// A message to the actor that runs one request.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub enum RequestMessage {
@@ -35,7 +36,7 @@ pub enum RequestMessage {
     NothingLeft,
 }
 
-/// The actor that runs one request on its owner.
+/// The actor that runs one request on its owner, the server that coordinates it.
 pub struct Request {
     id: RequestId,
     span: Span,

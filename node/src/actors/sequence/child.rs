@@ -27,7 +27,7 @@ const LARGE_CHILD_BYTES: u64 = 128 * 1024;
 /// The time between two polls of a full state.
 const ROOM_POLL: Duration = Duration::from_secs(1);
 
-/// Bounds the memory for the children that a node is starting.
+/// Semaphores that bound the memory for the child requests that a node is starting.
 pub(in crate::actors) struct ChildStarts {
     all: Arc<Semaphore>,
     large: Arc<Semaphore>,

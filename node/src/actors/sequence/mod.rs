@@ -63,6 +63,7 @@ const TRY_AGAIN: Duration = Duration::from_millis(200);
 /// The delay of late steps in simulations.
 const PUT_OFF: Duration = Duration::from_millis(60);
 
+/// A message to the actor that runs a sequence, a group of jobs that are retried together.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub enum SequenceMessage {
@@ -84,7 +85,8 @@ pub enum SequenceMessage {
     NothingLeft,
 }
 
-/// All its knowledge about tries comes from its source and the register, except for the timers of `sleep`.
+/// The actor that runs the tries of a sequence (a group of jobs retried together), or a request's tries on a host. All
+/// its knowledge about tries comes from its source and the register, except for the timers of `sleep`.
 ///
 /// A sequence may have ten thousand jobs that run side by side. So the end of one must not cost a scan of the
 /// others.

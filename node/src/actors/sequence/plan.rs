@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::work::executor::TryKey;
 
-/// A step of the plan, safe to repeat.
+/// An idempotent action that brings the running tries and retry timers of some jobs in line with the desired ones.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum SequenceAction {
     Start(TryKey),
@@ -15,7 +15,7 @@ pub(super) enum SequenceAction {
     Forget(TryKey),
 }
 
-/// The part of a held try that a plan needs.
+/// The status of a started try of a job, as far as reconciliation needs it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct HeldView {
     pub(super) reporting: bool,

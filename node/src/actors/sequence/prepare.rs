@@ -44,6 +44,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// and others read files and load code by names in the environment.
 const PROXY_VARIABLES: [&str; 4] = ["HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "NO_PROXY"];
 
+/// A try of a job that is ready to start: something to run, or a child request.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "most tries have the large variant")]
 pub enum PreparedTry {

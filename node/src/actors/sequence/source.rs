@@ -22,7 +22,8 @@ use crate::{
     work::{executor::TryKey, jobs::JobType},
 };
 
-/// The dependencies of sequences. All sequences with the same source share them.
+/// The dependencies of the actors that run the tries of jobs (sequences). All sequences with the same source share
+/// them.
 pub(in crate::actors) struct TryTools {
     pub(in crate::actors) host: HostTools,
     pub(in crate::actors) source: WorkSource,
@@ -34,7 +35,7 @@ pub(in crate::actors) struct TryTools {
     pub(in crate::actors) staged: RefCell<BTreeSet<TryKey>>,
 }
 
-/// Where a sequence reads its tries: State on the owner of a request, the assignment on a host.
+/// Where an actor reads which tries to run: the replicated state on a request's owner, the assignment on a host.
 pub(in crate::actors) enum WorkSource {
     /// The tries that are not placed, and the waits before all retries.
     Owner(Box<Tools>, ChildStarts),
@@ -42,7 +43,7 @@ pub(in crate::actors) enum WorkSource {
     Host(Rc<RefCell<Arc<Assignment>>>),
 }
 
-/// A source at one moment.
+/// A point-in-time view of the replicated state or the host's assignment, from which an actor reads its tries.
 pub(super) enum Snapshot {
     Owner(View),
     Host(Arc<Assignment>),

@@ -15,6 +15,7 @@ use crate::work::executor::{Outcome, TryKey};
 /// The most waits that end in one turn of the actor. Their reports leave before the next turn.
 const ENDS_MAX: usize = 256;
 
+/// What a timer of a job is for: a try that only sleeps, or the delay before a retry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Wait {
     /// The run of this try.
@@ -23,7 +24,7 @@ pub(super) enum Wait {
     Retry(TryKey),
 }
 
-/// The pending timers of a sequence.
+/// The pending sleep and retry timers of the actor that runs a group of jobs (a sequence).
 #[derive(Debug, Default)]
 pub(super) struct Waits {
     /// Ordered by their ends.

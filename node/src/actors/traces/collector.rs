@@ -29,6 +29,7 @@ pub(super) struct Collector {
     agent: Agent,
 }
 
+/// The result of sending trace spans to an OpenTelemetry collector.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum ExportOutcome {
     /// The collector has all spans but the `refused` ones, which must not be sent again.

@@ -30,6 +30,7 @@ pub(super) const CONFIG: &str = "capstan.toml";
 /// Also marks the directory of a cluster.
 const LOCK: &str = "dev.lock";
 
+/// The directories and addresses of all machines in a `capstan dev` cluster.
 #[derive(Debug)]
 pub(super) struct ClusterLayout {
     /// Has a directory for each node; absolute.

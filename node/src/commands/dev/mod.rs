@@ -86,6 +86,7 @@ pub struct DevArgs {
     pub log_level: Option<String>,
 }
 
+/// The error of `capstan dev`, which runs a development cluster on one machine.
 #[derive(Debug, thiserror::Error)]
 pub enum DevError {
     #[error("--nodes {nodes}: a cluster has 1 to 7 voters")]

@@ -62,6 +62,7 @@ pub(super) enum MachineLayout {
     Worker(WorkerLayout, Box<Client>),
 }
 
+/// A life cycle event of a node process that `capstan dev` supervises.
 #[derive(Debug)]
 pub(super) enum NodeEvent {
     Started {

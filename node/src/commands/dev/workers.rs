@@ -22,6 +22,7 @@ pub(super) const WORKERS_MAX: usize = 32;
 /// A worker that has stopped looks like a drained one until its next process has connected, which takes less.
 const DRAINED_AFTER: Duration = Duration::from_secs(10);
 
+/// The number and directory of one worker in a `capstan dev` cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct WorkerLayout {
     /// From 1. The cluster chooses its id.

@@ -28,6 +28,7 @@ const SYNC_EVERY_BYTES: u64 = 4 * 1024 * 1024;
 /// Blobs leave so many times the reserve free, below which the cluster refuses writes.
 const RESERVES_FREE: u64 = 2;
 
+/// Why an operation on a server's blob files has failed.
 #[derive(Debug)]
 pub(super) enum FileError {
     /// There is no copy, or it was damaged and is deleted.
@@ -45,12 +46,14 @@ impl From<io::Error> for FileError {
     }
 }
 
+/// The ids of the complete and the partial blobs on a server's disk.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct BlobListing {
     pub(super) complete: BTreeSet<BlobId>,
     pub(super) partial: BTreeSet<BlobId>,
 }
 
+/// The on-disk storage of one server's blobs.
 pub(super) struct BlobFiles {
     disk: Arc<dyn Disk>,
     chunk_bytes: u64,

@@ -48,7 +48,7 @@ pub const CHUNK_BYTES: u64 = 512 * 1024;
 /// The time limit for reading a chunk from another server.
 const READ_MAX: Duration = Duration::from_secs(5);
 
-/// A request of a machine to the store. Workers send these, so new variants go at the end.
+/// An RPC from a machine to the cluster's blob store. Workers send these, so new variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BlobCall {
     /// Continues an upload. The server ignores any chunk but the one that it wants next.

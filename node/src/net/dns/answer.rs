@@ -20,6 +20,7 @@ const EDNS_BYTES: u16 = 11;
 /// A reference to the name of the question. It comes right after the 12 bytes of the header.
 const QUESTION: u16 = 0xc000 | 12;
 
+/// The protocol over which a DNS query arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Transport {
     Udp,

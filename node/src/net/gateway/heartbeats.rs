@@ -36,7 +36,7 @@ const SHED_MAX: usize = 3;
 /// A gateway keeps this many workers beyond 1.2 times its share, so that small clusters shed none.
 const SHED_ABOVE: usize = 10;
 
-/// What a gateway has heard since its last successful batch.
+/// The worker heartbeats and disconnects that a server's gateway relays to the leader in one RPC.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Batch {
     /// Workers that have closed their connections or stopped sending, through no fault of the gateway.
@@ -55,7 +55,7 @@ pub(crate) struct RelayedHeartbeat {
     pub(crate) joining: Option<Box<(NodeFacts, u32)>>,
 }
 
-/// The leader's reply to a batch.
+/// The leader's reply to a batch of worker heartbeats.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Verdicts {
     /// One for each heartbeat.
@@ -65,7 +65,7 @@ pub struct Verdicts {
     servers: usize,
 }
 
-/// The content of the next batch.
+/// The worker heartbeats that wait to be relayed to the leader in the next batch.
 #[derive(Default)]
 pub(super) struct Queue {
     queued: Mutex<HeartbeatBatch>,

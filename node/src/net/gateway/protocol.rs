@@ -41,6 +41,7 @@ pub const TO_WORKER_BYTES_MAX: usize = 1024 * 1024 * 1024;
 /// The release of this binary.
 pub const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
+/// A message from a worker to the gateway of the server that it is connected to.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum FromWorker {
     Hello(Box<Hello>, Heartbeat),
@@ -51,6 +52,7 @@ pub enum FromWorker {
     Reply(u64, Result<NumberedPayload, String>),
 }
 
+/// A message from a server's gateway to a connected worker.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum ToWorker {
     /// The leader has recorded a heartbeat.
@@ -70,6 +72,7 @@ pub enum ToWorker {
 /// The fields of a [`capstan_raft_store::peer::Opaque`].
 pub type NumberedPayload = (u32, Bytes);
 
+/// The handshake in which a worker introduces itself to a server.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Hello {
     pub incarnation: Incarnation,
@@ -85,6 +88,7 @@ pub struct Hello {
     pub hash: u128,
 }
 
+/// A worker's periodic liveness message, which renews its lease once it is acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct Heartbeat {
     /// On the worker's monotonic clock.
@@ -93,6 +97,7 @@ pub struct Heartbeat {
     pub has_alarm: bool,
 }
 
+/// The confirmation to a worker that the leader has recorded its heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct Acknowledgement {
     /// That of the heartbeat. The lease counts from this moment.
@@ -105,6 +110,7 @@ pub struct Acknowledgement {
     pub workers: u32,
 }
 
+/// An RPC from a worker to its server.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Request {
     Report(HostReport),
@@ -115,6 +121,7 @@ pub enum Request {
     Blob(BlobCall),
 }
 
+/// A server's reply to an RPC from a worker.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Response {
     /// With the log index of the decision. An assignment with that index comes before it.
@@ -127,7 +134,7 @@ pub enum Response {
     Blob(Result<BlobReply, BlobError>),
 }
 
-/// Why a gateway ends a connection.
+/// Why a server's gateway closes the connection of a worker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Closure {
     /// The worker should try another server.

@@ -27,7 +27,8 @@ use super::{
     sessions::lock,
 };
 
-/// Connects the gateway of the leader with its actors. Cheap to clone.
+/// The shared handle of the leader's table of worker heartbeats, which connects its gateway with its actors. Cheap to
+/// clone.
 #[derive(Clone)]
 pub struct Roster {
     timing: WorkerTiming,

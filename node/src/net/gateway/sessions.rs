@@ -41,7 +41,8 @@ pub(super) struct Mailbox {
     networks: Mutex<Vec<Arc<str>>>,
 }
 
-/// Later mail replaces earlier mail of its kind, except for calls.
+/// The pending notifications for the session of one worker on a server. Later mail replaces earlier mail of its kind,
+/// except for calls.
 #[derive(Default)]
 pub(super) struct Mail {
     pub(super) acknowledged: Option<Acknowledgement>,

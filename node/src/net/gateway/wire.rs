@@ -49,7 +49,7 @@ pub enum Piece {
     Last,
 }
 
-/// After either error a connection is of no use.
+/// The failure of a connection between a worker and a server. After either error a connection is of no use.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
     #[error("{0}")]

@@ -13,6 +13,7 @@ use crate::config::directory;
 
 const NAME: &str = "secrets.keys";
 
+/// The file `secrets.keys`, which stores the encryption keys of secrets on a node.
 #[derive(Debug, Clone)]
 pub struct KeyFile {
     data: PathBuf,

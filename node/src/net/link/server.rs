@@ -25,8 +25,9 @@ use tokio::sync::watch;
 use super::{Link, LinkError, ReportOutcome};
 use crate::net::blobs::{BlobCall, BlobReply, BlobStore};
 
-/// Computes the assignment when an actor asks for it. So it is always as new as the state, and log entries about
-/// variables or other requests cost nothing.
+/// Gives the actors that run work on a server their assignment, directly from its replicated state. Computes the
+/// assignment when an actor asks for it. So it is always as new as the state, and log entries about variables or other
+/// requests cost nothing.
 pub struct ServerLink {
     cluster: ClusterHandle,
     secret_keys: Arc<dyn SecretKeys>,

@@ -13,6 +13,7 @@ use super::{
 /// The time limit for connecting, name resolution included.
 const PATIENCE: Duration = Duration::from_secs(2);
 
+/// Why a connection to another node cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ConnectError {
     #[error("cannot connect to {address}: {source}")]

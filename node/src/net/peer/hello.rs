@@ -24,6 +24,7 @@ use crate::net::frame::{self, Frames, ReadError};
 /// The time limit for each message of a handshake.
 pub(super) const PATIENCE: Duration = Duration::from_secs(2);
 
+/// Why the handshake between two nodes has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum HelloError {
     #[error("the peer refused this node: {reason}")]

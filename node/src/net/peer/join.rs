@@ -44,6 +44,7 @@ use crate::net::{frame::Frames, tls::NodeKey};
 /// The time for which a machine waits for its admission, which needs a leader and a quorum.
 const ADMISSION_PATIENCE: Duration = Duration::from_secs(30);
 
+/// Why a machine cannot join a cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
     /// Another attempt gets the same response, unless the cause is gone.
@@ -178,7 +179,7 @@ pub(super) async fn ask_for_proof<S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
-/// How the cluster that issued a token regards a node that is a member of some cluster already.
+/// Whether a join token comes from the cluster that this node already belongs to, or from another one.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Issuer {
     /// It is the cluster of the node.

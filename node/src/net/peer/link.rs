@@ -35,7 +35,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(20);
 /// The longest time until this node calls a peer that has returned.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// The calls to one node over one channel.
+/// The queued and in-flight RPCs to one other node over one connection.
 #[derive(Debug)]
 pub(super) struct Link {
     pub(super) peer: NodeId,

@@ -15,13 +15,13 @@ use crate::net::frame::{Frames, ReadError};
 /// The version of this protocol. Both ends must have the same one.
 pub const PROTOCOL: u32 = 1;
 
-/// The content of a frame. A released version never changes.
+/// The versioned envelope of a message between two nodes. A released version never changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PeerMessage {
     V1(Message),
 }
 
-/// A message of the first version. New variants go at the end.
+/// A message in version 1 of the protocol between nodes. New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
     /// The first frame each way on a plain connection.
@@ -65,6 +65,7 @@ pub enum Message {
     WorkerRequest(WorkerApplicant),
 }
 
+/// The handshake message that each node sends first on an unencrypted peer connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
     /// [`PROTOCOL`] of the sender.

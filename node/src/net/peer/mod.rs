@@ -64,6 +64,7 @@ use crate::net::tls::NodeKey;
 #[derive(Clone)]
 pub struct PeerNet(Arc<PeerNetState>);
 
+/// The settings of the TCP transport between nodes.
 pub struct PeerNetOptions {
     /// The key that this node shows.
     pub key: Arc<NodeKey>,

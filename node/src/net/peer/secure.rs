@@ -55,9 +55,9 @@ const READ_BYTES: usize = 32 * 1024;
 /// Nodes use the exported bits for nothing but their proofs.
 const EXPORTED_FOR: &[u8] = b"EXPORTER-capstan-proof";
 
-/// The end that has dialled.
+/// The client end of a TLS connection between nodes.
 pub(super) type ClientTlsStream = client::TlsStream<BufReader<TcpStream>>;
-/// The end that was dialled. [`FIRST_BYTES`] are read from memory again.
+/// The server end of a TLS connection between nodes. [`FIRST_BYTES`] are read from memory again.
 pub(super) type ServerTlsStream =
     server::TlsStream<Join<BufReader<Chain<Cursor<[u8; 3]>, OwnedReadHalf>>, OwnedWriteHalf>>;
 

@@ -22,7 +22,7 @@ const VALID_BEFORE: Duration = DAY;
 /// The time for which `ca.pem` still has a replaced authority.
 const FORMER_LISTED: Duration = DAY.saturating_mul(30);
 
-/// Makes authorities with the random numbers of this machine.
+/// Creates the cluster's certificate authority with the random numbers of this machine.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RealAuthorities;
 

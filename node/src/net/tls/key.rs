@@ -24,7 +24,7 @@ pub(crate) const FILE: &str = "node.key";
 /// Its name until it is complete.
 const PART: &str = "node.key.part";
 
-/// A P-256 key.
+/// The permanent P-256 key by which other nodes identify this node.
 #[derive(derive_more::Debug)]
 // The private half stays out of logs.
 #[debug("NodeKey({hash})")]

@@ -19,6 +19,7 @@ use super::{BACKUP, LOG};
 /// The ending of a backup that is being written.
 const PART: &str = "part";
 
+/// This node's files in the backup directory, which other nodes and clusters may share.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct BackupDirectory {
     path: PathBuf,

@@ -18,6 +18,7 @@ use tokio::{sync::mpsc::Receiver, task::spawn_blocking};
 
 use super::directory::BackupDirectory;
 
+/// Why a backup could not be made.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SaveError {
     #[error(transparent)]

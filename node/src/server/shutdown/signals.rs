@@ -23,6 +23,7 @@ pub(crate) struct Stop {
     last: Option<StopRequest>,
 }
 
+/// The signal or event that asks a node to shut down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StopRequest {
     Interrupt,

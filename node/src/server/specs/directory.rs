@@ -18,6 +18,7 @@ use capstan_model::requests::{
     spec_store::{FILES_MAX, VERSION_BYTES_MAX},
 };
 
+/// Why a directory of request specs cannot be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum SpecsDirError {
     #[error(transparent)]
@@ -27,6 +28,7 @@ pub enum SpecsDirError {
     Wrong(Vec<Finding>),
 }
 
+/// The I/O error for a directory of request specs that cannot be read.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot read {}: {source}", path.display())]
 pub struct UnreadableDirectory {
@@ -38,6 +40,7 @@ fn listed(findings: &[Finding]) -> String {
     findings.iter().map(|finding| format!("\n  {finding}")).collect()
 }
 
+/// The request specs loaded from a directory, with their source files.
 #[derive(Debug)]
 pub struct SpecsDir {
     pub specs: Specs,

@@ -32,6 +32,7 @@ use crate::{
 const INVITED: u32 = 6;
 const INVITED_SECS: u64 = 24 * 3_600;
 
+/// Completes the bootstrap of a new cluster on its first node: members, an admin token, and authentication.
 pub(crate) struct Bootstrap {
     pub(crate) data: PathBuf,
     /// `host:port` of this node for its peers.

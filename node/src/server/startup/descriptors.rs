@@ -20,7 +20,7 @@ const DATABASES: u64 = 3;
 /// With this number of table files a database has half a terabyte, and RocksDB needs no limit.
 const TABLES_ENOUGH: u64 = 8_000;
 
-/// The raised limit of this process. Dropping this restores the old one, so that a restarted node inherits
+/// The raised open-file limit of this process. Dropping this restores the old one, so that a restarted node inherits
 /// it.
 #[derive(Debug)]
 pub(crate) struct Descriptors {

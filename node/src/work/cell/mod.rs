@@ -64,7 +64,8 @@ pub struct CellTools {
     pub shutdown: Shutdown,
 }
 
-/// Why an index needs an image that does not run. A disk that is nearly full may have no room to pull it again.
+/// Why an instance needs a container image that it is not running now. A disk that is nearly full may have no room to
+/// pull it again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ImageUse {
     /// After a crash, or in an update.
@@ -72,8 +73,8 @@ pub enum ImageUse {
     Rollback,
 }
 
-/// Makes the drivers of instances and tasks. The guardian knows each instance and task by a guid, and may
-/// have kept it since an earlier incarnation of the node.
+/// Creates drivers, the objects that run the processes of one instance or task on this machine. The guardian knows each
+/// instance and task by a guid, and may have kept it since an earlier incarnation of the node.
 pub trait Drivers: Send + Sync {
     /// The guids of the instances and tasks that the guardian has kept, and that no driver continues yet.
     fn kept(&self) -> Vec<u128>;

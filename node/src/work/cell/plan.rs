@@ -41,7 +41,7 @@ impl Unit {
     }
 }
 
-/// Each step is safe to repeat.
+/// An action that brings the instances and tasks on this machine in line with its assignment. It is safe to repeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum CellAction {
     Announce,

@@ -3,7 +3,7 @@
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// Connects the server with the runs of its cell. Cheap to clone.
+/// Tells the instances and tasks of a node that it shuts down, and waits for them to stop. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct Shutdown {
     begun: CancellationToken,

@@ -14,7 +14,8 @@ use tokio::time::sleep;
 use super::{Drivers, report::Reporter, volumes::TRY_AGAIN};
 use crate::{net::link::Link, work::instance::driver::DriverError};
 
-/// The sessions and directories of transfers. New data is *staged* beside the volumes, under the transfer's number.
+/// This machine's side of the export and import of volumes. New data is *staged* beside the volumes, under the
+/// transfer's number.
 pub trait Transfers: Send + Sync {
     /// Offers a volume to the client. Ready when that has closed the session, or is gone.
     fn send<'a>(&'a self, name: &'a str, transfer: Transfer) -> BoxFuture<'a, ()>;

@@ -24,6 +24,7 @@ use crate::work::{
 /// The most directories whose sizes fit into the output that the guardian holds.
 const MEASURED_MAX: usize = 100;
 
+/// The request to `capstan __disk`, the helper process that measures and deletes the files of workloads.
 #[derive(Serialize, Deserialize)]
 pub(super) enum DiskTask {
     /// Prints the [`TreeSize`] of each directory.

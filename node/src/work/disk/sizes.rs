@@ -16,6 +16,7 @@ use super::{device, entries};
 /// How many volumes are listed by name on the disk of the volumes, and how many on other disks.
 const VOLUMES_NAMED: usize = 10;
 
+/// The disk usage of a directory tree.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct TreeSize {
     pub(super) bytes: u64,
@@ -31,6 +32,7 @@ impl TreeSize {
     }
 }
 
+/// The disk usage of one volume, or the sum for the smaller ones.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct VolumeSize {
     /// `None` for the sum of the smaller volumes.

@@ -37,7 +37,7 @@ const TOKEN_WAIT_MAX: Duration = Duration::from_secs(5);
 
 type Token = u128;
 
-/// What a helper needs to reach its node.
+/// What the helper process of a `capstan exec` session needs to connect to its node.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Invitation {
     directory: PathBuf,

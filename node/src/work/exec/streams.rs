@@ -25,8 +25,8 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-/// Each stream is a pipe or the terminal, and `None` after its end. Tokio only waits for them: its reads would
-/// miss bytes that it has not noticed yet.
+/// The node's ends of the standard streams of a `capstan exec` command. Each stream is a pipe or the terminal, and
+/// `None` after its end. Tokio only waits for them: its reads would miss bytes that it has not noticed yet.
 pub(super) struct ExecStreams {
     terminal: Option<OwnedFd>,
     input: sync::Mutex<Input>,

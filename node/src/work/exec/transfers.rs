@@ -23,6 +23,7 @@ use crate::work::{
     },
 };
 
+/// Exports and imports the volumes of this machine, each in a session that runs `capstan __volume`.
 pub(crate) struct HostTransfers {
     pub(crate) sessions: SessionTable,
     /// For the sockets of helpers.

@@ -22,8 +22,10 @@ use super::{ProcessKey, TryKey, local::space_at, result_file};
 /// The archive with the artifacts of a try, in its scratch directory.
 pub(crate) const PACKED: &str = "artifacts.tgz";
 
+/// The bytes of an artifact's archive, streamed from the blob store.
 pub type Chunks = BoxStream<'static, Result<Bytes, BlobError>>;
 
+/// Why a node cannot download or upload the artifacts of a step.
 #[derive(Debug, thiserror::Error)]
 pub enum ArtifactError {
     #[error(transparent)]

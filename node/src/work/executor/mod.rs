@@ -124,6 +124,7 @@ pub trait Executor: Send + Sync {
     fn events(&self) -> broadcast::Receiver<ExecEvent>;
 }
 
+/// An event from the executor, which runs the processes of jobs.
 #[derive(Debug, Clone)]
 pub enum ExecEvent {
     /// A try has ended and nothing of it is left.
@@ -140,7 +141,7 @@ pub enum StartOutcome {
     Before(ProcessStatus),
 }
 
-/// An entry of the register.
+/// A job's process that the executor knows, with its status.
 #[derive(Debug, Clone)]
 pub struct RegisterEntry {
     pub key: ProcessKey,

@@ -48,7 +48,7 @@ pub struct Outcome {
     pub artifact: Option<Box<BlobId>>,
 }
 
-/// The words for the error of an outcome.
+/// The node, program and directory to name in the error message of a job's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Context<'a> {
     pub node: NodeId,

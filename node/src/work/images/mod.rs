@@ -54,6 +54,7 @@ pub enum ImageQuery {
     Defaults,
 }
 
+/// The container images of a node, with the settings and files that all its containers share.
 #[derive(Debug)]
 pub struct Images {
     pub(crate) store: Store,

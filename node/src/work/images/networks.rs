@@ -29,6 +29,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// The time until a failed write is repeated.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
+/// Writes one file for each container network, from which the launchers of containers learn its members.
 pub(crate) struct NetworkFiles {
     directory: PathBuf,
     link: OnceLock<Arc<dyn Link>>,

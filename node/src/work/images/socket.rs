@@ -33,6 +33,7 @@ const NAME: &str = "socket";
 const CONNECTIONS: usize = 8;
 const REQUEST_BYTES: u64 = 4096;
 
+/// The Unix socket through which image pulls read from the cluster's own image store.
 #[derive(Debug)]
 pub(crate) struct ImageSocket {
     pub(super) path: PathBuf,

@@ -192,6 +192,7 @@ pub enum ProcessEnd {
     Failed(String),
 }
 
+/// A signal that stops a process of an instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Signal {
     /// SIGTERM.

@@ -23,6 +23,7 @@ pub struct Environment {
     pub inside: Option<Ipv4Addr>,
 }
 
+/// The guid and index of an instance, for its environment variables.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     pub guid: String,

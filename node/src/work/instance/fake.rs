@@ -42,7 +42,7 @@ pub(crate) struct Program {
     pub(crate) after_kill: Option<Duration>,
 }
 
-/// The script, and a record of all calls.
+/// A scripted test double of an instance's machine, which records all calls.
 #[derive(Debug, Default)]
 pub(crate) struct Fake {
     /// By path. The first run uses the first program, and so on. The last one repeats.

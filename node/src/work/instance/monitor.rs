@@ -44,7 +44,7 @@ pub struct Monitor<'a> {
     pub checks: &'a Semaphore,
 }
 
-/// The instance is healthy when this succeeds.
+/// The health check of an instance.
 #[derive(Debug, Clone, Copy)]
 pub enum Check<'a> {
     /// An action in the instance, as in Diego.

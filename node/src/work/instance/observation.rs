@@ -1,7 +1,7 @@
 //! The events of an instance, for the node.
 
-/// [`Observation::Running`] comes at most once, and not for an instance that was healthy when its node
-/// restarted. One of the others comes last.
+/// A life cycle event of an instance, reported to its node. [`Observation::Running`] comes at most once, and not for an
+/// instance that was healthy when its node restarted. One of the others comes last.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Observation {
     /// A program of its action was executed and, if it has a monitor, a check has succeeded.

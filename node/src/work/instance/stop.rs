@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::actions::{Scope, run::GRACE};
 
-/// The times of a stop.
+/// The drain delay and the grace period with which an instance or a task is stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StopRules {
     /// From the request to stop to SIGTERM, for a running instance with ports. Meanwhile its callers see that

@@ -15,6 +15,7 @@ use super::{
 /// The reason if the result cannot be read or is too large.
 const NO_RESULT: &str = "failed to fetch result";
 
+/// The inputs for running one task, from its first process to its result.
 pub struct TaskRun {
     pub definition: Arc<TaskDefinition>,
     pub driver: Arc<dyn Driver>,

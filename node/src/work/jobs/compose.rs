@@ -27,6 +27,7 @@ use crate::work::{
     launch::{OUTPUT, SecretValues},
 };
 
+/// The two job types of a pipeline's `compose` step: one packs the stack's files, and one deploys them.
 pub(super) enum ComposeJob {
     Files,
     Up(watch::Receiver<ApiClientConfig>),

@@ -40,6 +40,7 @@ use crate::work::{
     executor::{Outcome, StartSpec, TryKey},
 };
 
+/// A kind of job, such as `shell-command` or a plugin: checks a job's args, and says how to run it.
 pub trait JobType: Send + Sync {
     fn describe(&self) -> Description;
 
@@ -77,6 +78,7 @@ pub struct Description {
     pub idempotent: bool,
 }
 
+/// The inputs from which a job type decides how to run one try of a job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunInput {
     pub key: TryKey,
@@ -88,7 +90,7 @@ pub struct RunInput {
     pub project: Option<Arc<str>>,
 }
 
-/// The run of a try.
+/// How to execute one try of a job, for example as a process or as a timer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(clippy::large_enum_variant, reason = "most tries have the large variant")]
 pub enum Run {

@@ -16,6 +16,7 @@ use futures::future::{BoxFuture, FutureExt, ready};
 use super::{Description, JobType, Run, RunInput};
 use crate::work::executor::Outcome;
 
+/// The `noop` job type, which does nothing.
 #[derive(Debug, Clone, Copy)]
 pub struct Noop;
 

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::{ArgError, Description, JobType, Run, RunInput, optional_text_arg, text_arg};
 use crate::work::executor::{Outcome, StartSpec};
 
+/// The `shell-command` job type, which runs a program with arguments, without a shell.
 #[derive(Debug, Clone, Copy)]
 pub struct ShellCommand;
 

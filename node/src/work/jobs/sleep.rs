@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::{ArgError, Description, JobType, Run, RunInput, quoted, text_arg};
 use crate::work::executor::Outcome;
 
+/// The `sleep` job type, which waits for a given time.
 #[derive(Debug, Clone, Copy)]
 pub struct Sleep;
 

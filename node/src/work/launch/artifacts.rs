@@ -26,6 +26,7 @@ pub struct StagedInput {
     pub archives: Vec<PathBuf>,
 }
 
+/// Why the inputs of a step cannot be unpacked, or its artifacts cannot be packed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum TransferError {
     #[error("inputs: cannot unpack the artifacts of step {0}: {1}")]

@@ -27,6 +27,7 @@ const FILES: &str = "files";
 /// The exit code of git after an error.
 const GIT_FATAL: i32 = 128;
 
+/// The caches that a pipeline step uses, with their paths and the store that keeps them between runs.
 #[derive(Serialize, Deserialize)]
 pub struct Caches {
     pub store: CacheStore,
@@ -36,7 +37,7 @@ pub struct Caches {
     pub paths: BTreeMap<Arc<str>, Arc<str>>,
 }
 
-/// A cache that a try has.
+/// A cache that one try of a step has checked out of the machine's cache store.
 pub(super) struct TakenCache<'a> {
     caches: &'a Caches,
     name: &'a str,
@@ -83,6 +84,7 @@ impl CacheUse {
     }
 }
 
+/// The I/O error for a cache of a step that cannot be used, with the cache's path.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot provide the cache at {0}: {1}")]
 pub(super) struct NoCache(Arc<str>, io::Error);

@@ -11,7 +11,7 @@ use rustix::{fs::Mode, process::umask};
 
 use super::{JobLaunch, WORK_DIRECTORY};
 
-/// The umask of this process, while it exists.
+/// A guard that sets the umask of this process until it is dropped.
 pub(super) struct Umask(Mode);
 
 impl Umask {

@@ -23,6 +23,7 @@ const HANGS_AFTER: Duration = Duration::from_secs(2);
 const PACKING: &str =
     "capstan: packing the artifacts of the stopped step; they are lost if SIGKILL comes first";
 
+/// How the process of a job ended, with the output and cache status that its launcher needs.
 pub(super) struct ExecutionResult {
     pub(super) end: End,
     /// If another step reads it, its beginning: a little more than an output may have.

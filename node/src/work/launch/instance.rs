@@ -37,6 +37,7 @@ use crate::work::helper;
 /// With the id of a process, the name of the directory with its secret files.
 const LINKS: &str = ".secrets-";
 
+/// The request to the launcher (`capstan __launch`) to start a process of an instance or a task.
 #[derive(Serialize, Deserialize)]
 pub struct InstanceLaunch {
     pub program: String,

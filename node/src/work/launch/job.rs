@@ -49,7 +49,7 @@ pub(crate) const WORK_DIRECTORY: &str = "work";
 const RESULT: &str = "CAPSTAN_RESULT";
 const NO_GRACE: &str = "warning: 'grace' needs a guardian service; without one, this step ends if its node restarts or loses the cluster";
 
-/// The surroundings of the process of a try.
+/// The request to the launcher (`capstan __launch`) to start the process of one try of a job.
 #[derive(Default, Serialize, Deserialize)]
 pub struct JobLaunch {
     /// The program and its arguments.

@@ -41,6 +41,7 @@ pub(crate) use self::{
 };
 use crate::work::helper;
 
+/// The request to `capstan __launch`, the helper that gives a program its secrets and files, and masks its output.
 #[derive(Serialize, Deserialize)]
 pub enum LaunchRequest {
     Job(Box<JobLaunch>),

@@ -14,7 +14,7 @@ use super::Masks;
 /// Outputs that Capstan sets.
 const RESERVED: [&str; 3] = ["stdout", "lines", "state"];
 
-/// The outputs that other steps read of one.
+/// The outputs of a pipeline step that later steps read.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct StepOutputs {
     pub step: Arc<str>,
@@ -23,6 +23,7 @@ pub struct StepOutputs {
     pub is_http: bool,
 }
 
+/// Why the outputs that a pipeline step has written are invalid.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OutputsError {
     #[error("line {0} of $CAPSTAN_OUTPUT {1}")]

@@ -22,6 +22,7 @@ use super::Masks;
 /// The variable that names the directory with the secret files.
 pub(crate) const SECRETS_DIRECTORY: &str = "CAPSTAN_SECRETS";
 
+/// The decrypted secrets that a launcher gives to a program, and masks in its output.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct SecretValues {
     pub variables: BTreeMap<Arc<str>, String>,

@@ -7,6 +7,7 @@ use super::ring::Counters;
 /// `USER_HZ` is 100 on all architectures that Capstan supports.
 const TICK_MS: u64 = 10;
 
+/// A sample of the CPU and memory usage of the whole machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct MachineCounters {
     pub(super) used: Counters,

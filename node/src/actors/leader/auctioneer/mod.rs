@@ -36,6 +36,7 @@ const RETURN_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The time between searches for work that fits into freed room or a new cell, and between polls of the brake.
 const SEEK_EVERY: Duration = Duration::from_secs(1);
 
+/// A message to the auctioneer, the leader's actor that places instances and tasks on machines.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub enum AuctioneerMessage {

@@ -34,8 +34,8 @@ const MISSED_MAX: u32 = 6;
 /// The shortest outage that counts, even if reports are frequent.
 const SILENT_AFTER_MIN: Duration = Duration::from_secs(3);
 
-/// Its mailbox holds actix's default of 16 messages. The actor sends itself at most one for each running
-/// proposal, and gets one other.
+/// A message to the liveness actor, the leader's failure detector. Its mailbox holds actix's default of 16 messages.
+/// The actor sends itself at most one for each running proposal, and gets one other.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub enum LivenessMessage {
@@ -51,7 +51,8 @@ pub fn cell_silent_after(timing: &Timing) -> Duration {
     (timing.node_heartbeat * MISSED_MAX).max(SILENT_AFTER_MIN)
 }
 
-/// The liveness actor. All its knowledge comes from State and the heartbeats, except for its running proposals.
+/// The leader's failure detector: the actor that admits nodes, declares them lost, and reassigns their requests. All
+/// its knowledge comes from State and the heartbeats, except for its running proposals.
 pub struct Liveness {
     term: u64,
     tools: Tools,

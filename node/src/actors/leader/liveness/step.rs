@@ -33,7 +33,7 @@ pub(super) enum LivenessChange {
     SetImpaired(Incarnation, bool),
 }
 
-/// Identifies a step, so that the actor does not propose it twice at the same time.
+/// Identifies a proposal of the leader's failure detector, so that it is not in flight twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StepKey {
     Admit(Incarnation),

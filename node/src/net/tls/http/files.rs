@@ -44,6 +44,7 @@ struct Pair {
     key: Vec<u8>,
 }
 
+/// Why an operator's TLS certificate cannot be used.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateError {
     #[error("{0}")]
@@ -147,7 +148,7 @@ impl OwnCertificate {
     }
 }
 
-/// A chain that is not empty, and a key.
+/// A non-empty TLS certificate chain and its private key, parsed from PEM.
 pub(crate) struct PemPair<'a> {
     pub(crate) chain: Vec<CertificateDer<'static>>,
     pub(crate) key: PrivateKeyDer<'static>,

@@ -29,6 +29,7 @@ const ORDER_LIFETIME: Duration = Duration::from_secs(7 * 24 * 3_600);
 /// After so many further attempts, the order itself may be what fails.
 const CONTINUATIONS: u32 = 3;
 
+/// An ACME (RFC 8555) client, which orders the TLS certificates of the ingress.
 #[derive(Default)]
 pub(super) struct AcmeClient {
     /// Two registrations of one key at once could make two accounts.

@@ -30,6 +30,7 @@ use super::{
     http::{expiry, files::PemPair},
 };
 
+/// A request for the TLS certificate of one ingress host.
 pub struct CertificateOrder {
     pub host: String,
     pub source: CertificateOrigin,
@@ -42,6 +43,7 @@ pub struct CertificateOrder {
     pub now: Timestamp,
 }
 
+/// Why the TLS certificate of an ingress host was not issued, and when to retry.
 #[derive(Debug)]
 pub struct OrderError {
     /// For users.
@@ -65,6 +67,7 @@ pub struct RenewalWindow {
     pub retry_after: Option<Duration>,
 }
 
+/// An issued TLS certificate chain with its private key in PEM, and its expiry.
 pub struct CertifiedPem {
     /// The chain, and then the key.
     pub pem: String,
@@ -82,6 +85,7 @@ pub trait Issuer: Send + Sync {
     fn renewal_window(&self, config: Config, chain: Vec<u8>) -> LocalBoxFuture<'_, Option<RenewalWindow>>;
 }
 
+/// The production issuer of ingress certificates: from ACME, the internal CA, or an operator's secret.
 #[derive(Default)]
 pub struct RealIssuer(acme::AcmeClient);
 

@@ -37,6 +37,7 @@ pub(super) struct TryLater {
     pub(super) retry_after: Option<Duration>,
 }
 
+/// The HTTPS client through which the ACME client reaches a certificate authority.
 #[derive(Clone)]
 pub(super) struct Transport {
     agent: Agent,

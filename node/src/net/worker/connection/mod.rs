@@ -114,7 +114,7 @@ struct ConnectionState {
 
 type Responder = oneshot::Sender<Box<Response>>;
 
-/// The part of a link that moves bytes; see [`Connection::run`].
+/// The background task that keeps a worker connected to a server; see [`Connection::run`].
 pub struct Connection {
     shared: Arc<ConnectionState>,
     parts: WorkerParts,

@@ -25,6 +25,7 @@ use crate::net::gateway::{
 /// The largest reply to a call. The rest of its message is small.
 const REPLY_BYTES_MAX: usize = FROM_WORKER_BYTES_MAX - 1024;
 
+/// The state of one open connection from a worker to a server's gateway.
 pub(super) struct Session<'a> {
     connection: &'a mut Connection,
     wire: Wire,

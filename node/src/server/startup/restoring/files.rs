@@ -24,6 +24,7 @@ pub(super) struct Files {
     pub(super) logs: Vec<PathBuf>,
 }
 
+/// Why the backup and log files for a restore cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum FilesError {
     #[error("cannot read the backups in {}: {source}", directory.display())]

@@ -23,7 +23,7 @@ use crate::work::executor::{
     StartRefused, StartSpec,
 };
 
-/// The processes of this incarnation.
+/// The processes of jobs that this node tracks since its last start.
 #[derive(Debug, Default)]
 pub(super) struct KnownProcesses {
     pub(super) node: NodeId,

@@ -29,7 +29,7 @@ use tokio::{net, sync::Semaphore};
 use super::{ADDRESS, GATEWAY};
 use crate::work::{helper, instance::ports::PortMapping};
 
-/// The task of a relay.
+/// The request to `capstan __relay`, the helper process that forwards host ports into an instance's network.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct RelayOrder {
     /// The path of the instance's network.

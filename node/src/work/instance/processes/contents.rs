@@ -40,7 +40,7 @@ const HOLD_LOCKS: &str = r#"for file; do
     sleep 2147483647 >/dev/null 2>&1 &
 done"#;
 
-/// The parts of a definition that describe the surroundings of its processes.
+/// The image, mounts and files that the processes of an instance or a task need.
 #[derive(Debug, Default)]
 pub struct Contents {
     /// The guid of the LRP or the task.
@@ -59,6 +59,7 @@ pub struct Contents {
     pub health_host: Option<String>,
 }
 
+/// The image, options and networks of the container of an instance or a task.
 #[derive(Debug)]
 pub struct ContainerContents {
     pub image: Image,

@@ -37,6 +37,7 @@ use crate::{
 /// The time limit of finding or creating a directory.
 const COMMAND_MAX: Duration = Duration::from_secs(60);
 
+/// The directories of this machine's volumes, and the host paths that manifests may mount.
 #[derive(Debug, Clone)]
 pub struct Volumes {
     /// `cell.volumes`, absolute.

@@ -27,6 +27,7 @@ const LOG_SOURCE: &str = "LOG";
 /// Ready when the cluster allows an instance or a task to start, with its secrets.
 pub type StartPermission = BoxFuture<'static, Result<Secrets, OpenError>>;
 
+/// The inputs for running one instance, from its first process to its last.
 #[derive(Clone)]
 pub struct InstanceRun {
     pub definition: Arc<Definition>,

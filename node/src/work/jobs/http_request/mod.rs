@@ -40,8 +40,9 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(60 * 60);
 /// The time after this limit until the guardian kills the process.
 const PROCESS_SLACK: Duration = Duration::from_secs(5);
 
-/// Args: `url`; and optionally `method` (`GET`), `headers` (an object, or `Name: value` lines), `body`,
-/// `expectedStatus` (`2xx`; codes, ranges and classes, separated by commas) and `timeout` (`30s`).
+/// The `http-request` job type, which sends one HTTP request and checks the status of the response. Args: `url`; and
+/// optionally `method` (`GET`), `headers` (an object, or `Name: value` lines), `body`, `expectedStatus` (`2xx`; codes,
+/// ranges and classes, separated by commas) and `timeout` (`30s`).
 #[derive(Debug, Clone, Copy)]
 pub struct HttpRequest;
 

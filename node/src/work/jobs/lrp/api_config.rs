@@ -56,6 +56,7 @@ pub(super) struct Input {
     pub(super) job: Option<String>,
 }
 
+/// Why the API addresses or the token for `lrp/…` jobs are invalid.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ApiClientConfigError {
     #[error(transparent)]

@@ -36,6 +36,7 @@ use crate::work::{
 /// failed instance, and its start.
 const PROCESS_SLACK: Duration = Duration::from_secs(30);
 
+/// The operation that an `lrp/…` job performs on a long-running process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LrpJobKind {
     /// Creates an LRP: `lrp`, the manifest; and optionally `processGuid`, which replaces the one in it.
@@ -55,6 +56,7 @@ pub enum LrpJobKind {
     Apply,
 }
 
+/// An `lrp/…` job type, which manages a long-running process through the cluster's API.
 #[derive(Debug, Clone)]
 pub struct LrpJob {
     kind: LrpJobKind,

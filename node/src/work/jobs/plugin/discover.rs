@@ -22,6 +22,7 @@ const RESERVED: &str = "lrp/";
 /// The most directories between the jobs directory and a plugin.
 const DEPTH_MAX: usize = 4;
 
+/// Why the job plugins in the jobs directory cannot be discovered.
 #[derive(Debug, thiserror::Error)]
 pub enum DiscoverError {
     #[error("cannot read {}: {source}", path.display())]

@@ -25,7 +25,7 @@ pub struct Manifest {
     pub sets: Vec<String>,
 }
 
-/// The source of the bytes for the tries of a job.
+/// How a plugin's job gets the payload that its tries receive.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Create {

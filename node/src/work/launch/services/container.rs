@@ -23,6 +23,7 @@ use super::{Masks, STOP_GRACE, ServiceError, exit_code, killed_by, send};
 /// The output of a service that a failed step shows.
 const TAIL_BYTES_MAX: usize = 4 * 1024;
 
+/// The running sidecar container (service) of a pipeline step, with its last output.
 pub(super) struct ServiceContainer {
     pub(super) name: String,
     launcher: Child,

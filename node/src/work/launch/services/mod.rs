@@ -46,6 +46,7 @@ const STOP_GRACE: Duration = Duration::from_secs(10);
 /// The idle container whose network a host step joins. No service can have this name.
 const NETWORK_HOLDER: &str = "_network";
 
+/// How to start a sidecar container (service) of a pipeline step, and check that it is ready.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct ServiceLaunch {
     container: Launch,

@@ -46,7 +46,8 @@ struct Validators {
 /// The exit status and the text of a failed transfer.
 type TransferFailure = (i32, String);
 
-/// The request of the helper. Without a `container`, the files are those of a host process.
+/// The request to `capstan __transfer`, the helper process that moves files into and out of an instance. Without a
+/// `container`, the files are those of a host process.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Transfer {
     /// Fetches an archive to the cell, and prints its length.
@@ -72,6 +73,7 @@ pub(super) enum Transfer {
     Provide(PathBuf),
 }
 
+/// The download of an archive from a URL to a file on this machine.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Fetch {
     pub(super) url: String,
