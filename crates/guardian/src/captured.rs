@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::drain::Sink;
 
+/// The last bytes of a process's output stream, and the number of bytes dropped before them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CapturedOutput {
     /// At most [`STREAM_BYTES_MAX`].

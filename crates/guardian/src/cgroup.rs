@@ -33,7 +33,8 @@ pub(crate) struct Cgroups {
     place: OnceCell<CgroupParents>,
 }
 
-/// The parents of the groups. Also stored for another version of this binary (`service/state.rs`).
+/// The parent cgroups below which instances and jobs get their own, for cgroup v1 or v2. Also stored for another
+/// version of this binary (`service/state.rs`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum CgroupParents {
     V2(PathBuf),

@@ -75,6 +75,7 @@ enum KeeperEnd {
     Killed,
 }
 
+/// One of the pipes to a job's process: a standard stream, or the status reports about it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Pipe {
     Stdin,

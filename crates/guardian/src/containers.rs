@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::capabilities;
 
-/// The rights that a program loses.
+/// The privileges that are withheld from a host process because only containers need them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DroppedRights {
     setuid: bool,

@@ -32,6 +32,7 @@ use crate::{
     usage::ProcessTable,
 };
 
+/// All instances that the guardian (the process supervisor) runs for its node.
 #[derive(Debug)]
 pub(crate) struct Instances {
     all: BTreeMap<InstanceId, Instance>,

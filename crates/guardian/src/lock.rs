@@ -11,7 +11,8 @@ use std::{
 /// The name of the lock in the data directory.
 pub const LOCK_FILE: &str = "guardian.lock";
 
-/// The open file. The kernel releases the lock when the guardian ends, also after a crash.
+/// The lock file that the guardian (the process supervisor) holds in its data directory. The kernel releases the lock
+/// when the guardian ends, also after a crash.
 #[derive(Debug)]
 pub(crate) struct Lock {
     file: File,

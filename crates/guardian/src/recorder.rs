@@ -31,7 +31,8 @@ const LAST_WAIT: Duration = Duration::from_secs(1);
 /// meanwhile, so instances that write much have to wait.
 const FLUSH_WAIT: Duration = Duration::from_secs(5);
 
-/// The guardian's end of the queue. The thread ends when this is dropped.
+/// The handle of the background thread that writes the output of instances to files. The thread ends when this is
+/// dropped.
 #[derive(Debug)]
 pub(crate) struct Recorder {
     queue: Arc<Queue>,
@@ -39,7 +40,7 @@ pub(crate) struct Recorder {
     thread: Option<JoinHandle<()>>,
 }
 
-/// Sends the bytes of one stream of a process to the thread.
+/// Sends the bytes of one output stream of a process to the thread that writes them to files.
 #[derive(Debug)]
 pub(crate) struct Feed {
     stream: u64,

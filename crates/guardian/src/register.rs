@@ -13,7 +13,8 @@ use crate::protocol::{ProcessStage, StartResponse, key::ProcessKey};
 /// a tombstone only guards against start messages that were under way, and this many cover minutes of them.
 const TOMBSTONES_MAX: usize = 65_536;
 
-/// The keys that were started in this incarnation. `P` represents a running process.
+/// The table of processes started since the node's last start, which ensures that none starts twice. `P` represents a
+/// running process.
 #[derive(Debug)]
 pub struct Register<P> {
     entries: BTreeMap<ProcessKey, Entry<P>>,

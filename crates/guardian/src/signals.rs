@@ -29,7 +29,7 @@ pub(crate) fn of_keeper() -> SigSet {
     KeeperOrder::ALL.map(KeeperOrder::signal).into_iter().collect::<SigSet>() | child_ended()
 }
 
-/// An order of the guardian to a keeper, which may run an earlier binary.
+/// A signal from the guardian (the process supervisor) to a keeper (a shim), which may run an earlier binary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum KeeperOrder {
     /// Send SIGTERM to the program's process group.

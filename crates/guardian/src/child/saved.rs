@@ -18,6 +18,7 @@ use crate::{
     timed::TimedTail,
 };
 
+/// A job's running process, serialized for a live upgrade of the guardian (the process supervisor).
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SavedChild {
     /// Its process id and its socket.

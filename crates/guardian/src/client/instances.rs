@@ -28,13 +28,14 @@ pub struct InstanceStarted {
     pub end: oneshot::Receiver<InstanceEnd>,
 }
 
-/// The senders for [`InstanceStarted`].
+/// The channels that notify a caller when an instance's process has been executed, and when it has ended.
 #[derive(Debug)]
 pub(super) struct Watcher {
     executed: Option<oneshot::Sender<()>>,
     end: oneshot::Sender<InstanceEnd>,
 }
 
+/// Why the guardian (the process supervisor) refuses to start a process of an instance.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InstanceRefused {
     #[error("process {} of instance {} was started before, or its instance is being ended", process.number, process.instance)]

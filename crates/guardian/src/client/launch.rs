@@ -14,8 +14,8 @@ use nix::sys::signal::SigmaskHow;
 
 use crate::{environment, signals};
 
-/// A running guardian, from its node's side. When the socket is dropped, the guardian kills every process and
-/// exits. If it is a service, it kills only the jobs, and waits for the next node.
+/// A node's handle of its running guardian, the supervisor that starts all its processes. When the socket is dropped,
+/// the guardian kills every process and exits. If it is a service, it kills only the jobs, and waits for the next node.
 #[derive(Debug)]
 pub struct Guardian {
     pub socket: UnixStream,

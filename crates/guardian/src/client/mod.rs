@@ -50,7 +50,7 @@ use crate::{
     scratch,
 };
 
-/// Gives orders to a guardian. Clones share the connection.
+/// The node's client for sending commands to its guardian, the process supervisor. Clones share the connection.
 #[derive(Debug, Clone)]
 pub struct Client(Arc<ClientState>);
 

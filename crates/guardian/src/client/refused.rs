@@ -7,6 +7,7 @@ use crate::protocol::key::ProcessKey;
 #[error("the guardian is gone")]
 pub struct GuardianGone;
 
+/// Why the guardian (the process supervisor) refuses to start a process.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StartRefused {
     /// In this incarnation.

@@ -26,7 +26,7 @@ pub struct Reports {
     begun: Option<QuestionId>,
 }
 
-/// Something that happened to jobs.
+/// An event about the processes of jobs, which the guardian (the process supervisor) sends to its node.
 #[derive(Debug)]
 pub enum JobReport {
     /// An incarnation has begun. All other jobs of earlier ones are dead, and their keys are forgotten.

@@ -14,6 +14,7 @@ use crate::{
     service::handover::{Handle, InheritedFiles, OutgoingFiles},
 };
 
+/// A running instance, serialized for a live upgrade of the guardian (the process supervisor).
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SavedInstance {
     note: Vec<u8>,

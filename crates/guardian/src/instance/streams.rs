@@ -19,6 +19,7 @@ use crate::{
 /// The number of a pipe in its instance.
 pub(crate) type Slot = u64;
 
+/// The open pipes of an instance's processes: their output, and the reports of their shims (keepers).
 #[derive(Debug, Default)]
 pub(super) struct InstanceStreams {
     /// The open pipes, and the tails that [`Self::take_tail`] has not removed. Processes that have ended have

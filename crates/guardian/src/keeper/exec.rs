@@ -62,7 +62,8 @@ struct PreparedProgram<'a> {
     command_line: CommandLine,
 }
 
-/// The pipe for failures, in a launcher. Dropping it reports that the launcher's program runs.
+/// The pipe on which a launcher process reports that it could not start its program. Dropping it reports that the
+/// launcher's program runs.
 #[derive(Debug)]
 pub struct StartReport(PipeWriter);
 

@@ -45,14 +45,14 @@ use crate::{
 /// The arguments of this binary with which a node allows a forked launcher.
 pub const FORKABLE: [&str; 2] = ["__launch", "--forkable"];
 
-/// Variables. Of two with the same name, the later one counts.
+/// The environment variables of a process. Of two with the same name, the later one counts.
 pub type Environment = Vec<(OsString, OsString)>;
 
-/// Launches one try. The working directory and the standard streams are those of the try, but the environment of the
-/// process is not.
+/// The function that a forked launcher process calls to run one try of a job. The working directory and the standard
+/// streams are those of the try, but the environment of the process is not.
 pub type Launch = fn(Environment) -> ExitCode;
 
-/// The keeper's handle of its forked launcher.
+/// The handle that a keeper (a program's shim process) has of its forked launcher.
 pub(super) struct Launcher {
     pub(super) pid: Pid,
     socket: UnixStream,

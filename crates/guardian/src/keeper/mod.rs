@@ -48,7 +48,8 @@ use crate::protocol::End;
 /// The end of a program if its keeper ended without a report: the kernel then kills the program.
 pub(crate) const ENDED_WITH_KEEPER: End = End::Signalled(Signal::SIGKILL as i32);
 
-/// The guardian's handle of a keeper. Without it, the keeper gets no further task and exits after its last one.
+/// The guardian's handle of a keeper, the shim process between it and one program. Without it, the keeper gets no
+/// further task and exits after its last one.
 #[derive(Debug)]
 pub(crate) struct Keeper {
     pub(crate) pid: Pid,
@@ -64,7 +65,7 @@ pub(crate) struct ProgramEnd {
     pub(crate) got_sigterm: bool,
 }
 
-/// The messages of a keeper so far.
+/// What a keeper (a program's shim process) has reported so far.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct KeeperReport {
     /// Whether the program was executed.

@@ -22,8 +22,8 @@ use crate::{
 /// The time for which a keeper waits for the next job.
 const IDLE_FOR: Duration = Duration::from_secs(10);
 
-/// The children of the guardian that run no program. The guardian reaps as an orphan each one that leaves the
-/// pool without a task.
+/// The idle shim processes (keepers) of the guardian, and the fork server that creates more. The guardian reaps as an
+/// orphan each one that leaves the pool without a task.
 #[derive(Debug, Default)]
 pub(crate) struct KeeperPool {
     /// Started for the first program.

@@ -33,6 +33,7 @@ const LOOKUP_VALID: Duration = Duration::from_secs(1);
 
 static LAST_LOOKUP: Mutex<Option<(OsString, Instant, Credentials)>> = Mutex::new(None);
 
+/// The Unix user and groups that a program runs as.
 #[derive(Clone)]
 pub(super) struct Credentials {
     pub(super) uid: Uid,

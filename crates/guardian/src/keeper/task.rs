@@ -24,7 +24,7 @@ pub(crate) enum Survivors {
     Keep,
 }
 
-/// A program, with its open files.
+/// The message that gives a keeper (a shim process) its next program, with the open files for it.
 #[derive(Debug)]
 pub(crate) struct Task {
     pub(crate) survivors: Survivors,

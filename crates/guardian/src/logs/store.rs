@@ -21,6 +21,7 @@ const LOG_BYTES_MAX: u64 = 100 * 1024 * 1024;
 /// The number of segments of such a stream.
 const SEGMENTS: u64 = 100;
 
+/// Writes the output logs of jobs to disk, and keeps them within their size limits.
 #[derive(Debug)]
 pub(super) struct LogStore {
     directory: LogDirectory,

@@ -3,7 +3,8 @@
 /// A longer line is cut into several.
 pub const LINE_BYTES_MAX: usize = 4096;
 
-/// Cuts one stream. Lines end with `\n` or `\r`. Empty lines are dropped, as Diego does.
+/// Splits one output stream of a process into lines. Lines end with `\n` or `\r`. Empty lines are dropped, as Diego
+/// does.
 #[derive(Debug, Default)]
 pub struct Lines {
     /// The last line, without its end. At most [`LINE_BYTES_MAX`].

@@ -13,7 +13,7 @@ use super::{
     segments,
 };
 
-/// Selects lines.
+/// A filter for reading the stored output lines of an instance.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Query {
     /// Only lines from this time on.
@@ -23,7 +23,7 @@ pub struct Query {
     pub tail: Option<u64>,
 }
 
-/// A place between two lines.
+/// A read position between two lines of an instance's stored output.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Cursor {
     /// The number of the file.

@@ -9,12 +9,14 @@ use std::fmt::Write;
 use capstan_base::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
+/// The standard stream from which a line of output came.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Stream {
     Stdout,
     Stderr,
 }
 
+/// One stored line of an instance's output, with its time and origin.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutputRecord {
     pub at: Timestamp,

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-/// The bounds of one output.
+/// The rotation and retention limits of an instance's output files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bounds {
     /// A file is full when it has this many bytes.

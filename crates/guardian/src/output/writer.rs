@@ -12,8 +12,8 @@ use super::{
     segments::{self, Bounds},
 };
 
-/// The only writer of an output. It passes lines to the operating system at once and never syncs: the last
-/// lines before a power cut are not worth that time.
+/// The only writer of an instance's output files. It passes lines to the operating system at once and never syncs: the
+/// last lines before a power cut are not worth that time.
 #[derive(Debug)]
 pub struct Writer {
     directory: PathBuf,

@@ -12,6 +12,7 @@ use crate::{captured::CapturedOutput, output::Stream};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct InstanceId(pub u128);
 
+/// Identifies one process of an instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct InstanceProcess {
     pub instance: InstanceId,
@@ -20,7 +21,7 @@ pub struct InstanceProcess {
     pub number: u32,
 }
 
-/// A place in the tree of actions of an instance. A restarted node walks the same tree, and continues each
+/// Identifies a step in the tree of actions of an instance. A restarted node walks the same tree, and continues each
 /// step under the same id.
 ///
 /// The id is a hash of the path from the root. It must never change, because a node and its successor may be

@@ -61,7 +61,7 @@ impl StartSpec {
     }
 }
 
-/// The words for the error of a process that cannot start. It belongs to the saved state.
+/// The program and directory to name in the error if a process cannot start. It belongs to the saved state.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StartContext {
     pub program: String,
@@ -131,7 +131,7 @@ pub struct EndReport {
     pub is_scratch_removed: bool,
 }
 
-/// The end of a process.
+/// How a process ended: by an exit code, by a signal, or without having started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum End {
     /// The exit code.

@@ -15,7 +15,7 @@ use std::{
 use capstan_os::socket_files::{self, FILES_MAX};
 use serde::{Deserialize, Serialize};
 
-/// The place of a file in the order in which the new binary gets them.
+/// The index of a file descriptor among those passed to the new binary in a live upgrade.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Handle(u32);
 

@@ -49,7 +49,7 @@ use crate::{
 /// The time for the next node to begin, before the instances end. The cluster replaces them a little later.
 pub const NODE_WAIT: Duration = Duration::from_secs(60);
 
-/// A guardian that runs as a service, and so outlives its node.
+/// The state of a guardian (the process supervisor) that runs as a system service, and so outlives its node.
 #[derive(Debug)]
 pub(crate) struct Service {
     node_listener: NodeListener,
@@ -62,7 +62,7 @@ pub(crate) struct Service {
     rest: Option<Duration>,
 }
 
-/// The service for another version of this binary (`state.rs`).
+/// The listener and settings of a guardian service, serialized for a live upgrade (`state.rs`).
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SavedService {
     listener: Handle,
@@ -71,7 +71,7 @@ pub(crate) struct SavedService {
     wait_until: Option<BootTime>,
 }
 
-/// A node that this guardian has to serve.
+/// A connection from a node that the guardian (its process supervisor) has to serve.
 #[derive(Debug)]
 pub(crate) enum NodeConnection {
     Node(UnixStream),

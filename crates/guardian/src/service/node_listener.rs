@@ -17,6 +17,7 @@ const GREETING_MAX: Duration = Duration::from_secs(5);
 /// The wait after an error, such as too many open files.
 const PAUSE: Duration = Duration::from_secs(1);
 
+/// The non-blocking Unix socket listener at which a guardian service accepts its node.
 #[derive(Debug)]
 pub(super) struct NodeListener {
     listener: UnixListener,

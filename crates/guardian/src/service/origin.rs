@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::protocol::hello::ProgramId;
 
-/// The command line that started a service. Also stored for another version of this binary (`state.rs`).
+/// The command line that started the guardian (the process supervisor) as a service. Also stored for another version of
+/// this binary (`state.rs`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct GuardianCommand {
     pub(super) program: OsString,

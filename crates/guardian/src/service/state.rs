@@ -44,6 +44,7 @@ pub(crate) struct State {
     pub(crate) tries: Option<SavedTries>,
 }
 
+/// The tries of jobs that survive a live upgrade of the guardian (the process supervisor), in serialized form.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SavedTries {
     pub(crate) kept: KeptTries<EndReport>,

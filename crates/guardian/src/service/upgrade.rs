@@ -114,7 +114,7 @@ fn answer_of(status: ExitStatus) -> io::Result<bool> {
     status.code().map(|code| code == 0).ok_or_else(no_response)
 }
 
-/// A service that starts from its beginning, with another binary.
+/// A pending re-exec of the guardian service with another binary, which starts without the present state.
 #[derive(Debug)]
 pub(crate) struct Restart {
     pub(super) program: File,
