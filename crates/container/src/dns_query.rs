@@ -23,7 +23,7 @@ pub struct ValidQuery {
     pub edns: Option<Edns>,
 }
 
-/// The abilities of a caller, from EDNS, the extension of DNS.
+/// The EDNS options (RFC 6891) of a DNS query.
 #[derive(Clone, Copy)]
 pub struct Edns {
     pub version: u8,
@@ -33,6 +33,7 @@ pub struct Edns {
     pub dnssec_ok: bool,
 }
 
+/// What a DNS server does with a message that is not a valid query.
 pub enum InvalidQuery {
     /// The message is not a query. An answer to it could begin an endless exchange with another server.
     Ignored,

@@ -13,7 +13,7 @@ pub const EXIT_NOT_EXECUTABLE: u8 = 126;
 /// The exit code if the container does not have the program.
 pub const EXIT_NOT_FOUND: u8 = 127;
 
-/// Adds the attempt to an error.
+/// Adds the failed operation to the message of an error.
 pub(crate) trait Context<T> {
     /// The message becomes `cannot ATTEMPT: ERROR`.
     fn cannot(self, attempt: impl Display) -> io::Result<T>;

@@ -20,7 +20,7 @@ pub const INHERITED: &str = "CAPSTAN_CONTAINER_ENV_";
 /// The directory with the files of a step, in its container.
 pub const WORK: &str = "/capstan/work";
 
-/// The arguments and variables with which the `capstan` binary executes a request.
+/// The arguments and environment variables that start the `capstan` binary as a container helper process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Invocation {
     pub args: Vec<String>,
@@ -66,6 +66,7 @@ impl ChunkRequest {
     pub const TIMEOUT: Duration = Duration::from_secs(30);
 }
 
+/// The response header to a read of an image blob from the cluster's own store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChunkResponse {
     /// So many bytes follow; none at the end of the blob.
@@ -195,6 +196,7 @@ pub struct Bind {
     pub read_only: bool,
 }
 
+/// The host side of a bind mount.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BindSource {
     /// An existing directory. If it is empty, it first gets the image's files and owner at that path.
@@ -214,6 +216,7 @@ pub enum BindSource {
     Workspace(PathBuf),
 }
 
+/// A file to write into a container: its path, content and mode.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileContent {
     pub path: String,
@@ -268,7 +271,8 @@ pub struct TunnelPort {
     pub token: [u8; 16],
 }
 
-/// The members of a network. Launchers outlive upgrades, so it may only gain optional fields.
+/// The file that lists the members of a container network. Launchers outlive upgrades, so it may only gain optional
+/// fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NetworkFile {
     V1 {
@@ -279,7 +283,7 @@ pub enum NetworkFile {
     },
 }
 
-/// A member with an address, healthy or not. All names are in lower case.
+/// A container in a network's member list, with its address, healthy or not. All names are in lower case.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Instance {
     pub address: Ipv4Addr,

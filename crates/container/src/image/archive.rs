@@ -27,6 +27,7 @@ pub(crate) struct Entry {
     extents: Vec<u64>,
 }
 
+/// A streaming reader of the tar archive of an image layer.
 pub(crate) struct Archive<R> {
     /// Ends with the content of the current entry.
     input: io::Take<R>,

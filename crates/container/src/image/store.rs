@@ -48,7 +48,7 @@ pub(super) struct ImageRecord {
     pub(super) config: serde_json::Value,
 }
 
-/// A layer in use.
+/// A shared file lock that marks an image layer as in use.
 #[derive(Debug)]
 pub(super) struct Layer(File);
 

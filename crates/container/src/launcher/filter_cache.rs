@@ -15,7 +15,7 @@ use crate::image::sha256;
 /// Each set of capabilities has its own filter. With more, the cache starts anew.
 const FILTERS_MAX: usize = 32;
 
-/// The place of a filter that is not compiled yet.
+/// The cache location for a seccomp filter that is not compiled yet.
 pub(super) struct MissingFilter {
     directory: PathBuf,
     name: String,

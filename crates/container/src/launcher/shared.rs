@@ -103,7 +103,7 @@ fn share(dir: &File) -> io::Result<()> {
     walk_unlinked(dir, |file, metadata| drop(grant(file, metadata)))
 }
 
-/// A lent directory.
+/// A host directory that is shared with a container while it runs.
 pub(super) struct LentDirectory {
     dir: File,
     /// Each loan has a shared lock on it. A step may want to lock the directory itself.

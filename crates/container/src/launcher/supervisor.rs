@@ -43,6 +43,7 @@ const CALL_WAIT: Duration = Duration::from_secs(10);
 /// The network waits for its own programs.
 const OF_THIS_THREAD: WaitOptions = WaitOptions::from_bits_retain(nix::libc::__WNOTHREAD.cast_unsigned());
 
+/// Starts a created container, runs further programs in it on request, and waits for it to exit.
 pub(super) struct Supervisor {
     pub(super) container: Pid,
     /// `None` if the container shares that of the machine.

@@ -37,7 +37,7 @@ struct Entry {
     bridges: BTreeMap<PathBuf, RawFd>,
 }
 
-/// The bridges of a launcher's first stage, in the order of its networks.
+/// The Linux bridges that a container's launcher holds in its first stage, in the order of its networks.
 #[derive(Default)]
 pub(crate) struct Bridges {
     pub(crate) namespaces: Vec<File>,
@@ -111,7 +111,7 @@ fn in_thread<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result
     })
 }
 
-/// Tells the second stage which containers are on its bridges.
+/// Tells the second stage of a launcher which containers share a Linux bridge with its own.
 pub(super) struct Neighbours {
     dir: PathBuf,
     /// The files of the networks whose bridges the container joins.

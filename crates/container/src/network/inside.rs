@@ -38,6 +38,7 @@ pub(super) struct Sockets {
     pub(super) calls: TcpListener,
 }
 
+/// A handle of the thread that runs programs and creates sockets in a container's network namespace.
 #[derive(Clone)]
 pub(super) struct NetworkNamespace {
     orders: mpsc::Sender<Box<dyn FnOnce() + Send>>,

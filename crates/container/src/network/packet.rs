@@ -13,6 +13,7 @@ pub(super) struct Flow {
     pub(super) is_tcp: bool,
 }
 
+/// The role of an IPv4 packet in a TCP connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PacketKind {
     /// Opens a connection.

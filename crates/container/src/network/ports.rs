@@ -21,6 +21,7 @@ use crate::{
     request::Launch,
 };
 
+/// Where a host port forwards to: a TCP or UDP port of the container, or its tunnel endpoint.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum PortTarget {
     Tcp(u16),
@@ -43,6 +44,7 @@ pub(super) fn all(launch: &Launch) -> impl Iterator<Item = (SocketAddr, PortTarg
     launch.ports.iter().map(move |port| (port.listen, target(port.udp)(port.inside))).chain(tunnel_port)
 }
 
+/// The kind of socket with which a container's host port is bound.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Transport {
     Tcp,

@@ -30,7 +30,8 @@ use crate::{
     request::{Forward, Instance, Launch, Membership, NetworkFile, TunnelPort},
 };
 
-/// Holds the ports of its tunnel ports, so that no other process takes one before its container listens.
+/// A container network that one process creates for the containers below it. Holds the ports of its tunnel ports, so
+/// that no other process takes one before its container listens.
 pub struct PrivateNetwork {
     _ports: Vec<TcpSocket>,
 }

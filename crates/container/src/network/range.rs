@@ -13,6 +13,7 @@ use ipnet::Ipv4Net;
 use nix::ifaddrs::getifaddrs;
 use serde::{Deserialize, Serialize};
 
+/// The IPv4 subnet from which the containers of a machine get their addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct AddressRange(pub(super) Ipv4Net);

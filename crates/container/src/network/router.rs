@@ -43,6 +43,7 @@ const WAITING_BYTES: usize = 1 << 20;
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 const REDIAL_PAUSE: Duration = Duration::from_millis(250);
 
+/// Forwards packets between a container and its tunnels to the other containers of its networks.
 pub(super) struct Router {
     id: PeerId,
     inside: NetworkNamespace,

@@ -39,6 +39,7 @@ impl PeerId {
     }
 }
 
+/// The routing and connection-tracking table that chooses which container gets a packet.
 pub(super) struct Routes {
     pub(super) names: Names,
     /// The containers to which a tunnel is open, with their own addresses.

@@ -25,7 +25,7 @@ use crate::{
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A slirp4netns that is starting.
+/// A slirp4netns process (a container's user-mode TCP/IP stack) that is starting.
 pub(super) struct Slirp {
     child: Child,
     ready: PipeReader,

@@ -28,6 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const CLOSED_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 
+/// A listening TCP port that is proxied to a server, and closes while that server does not listen.
 pub struct RelayedPort {
     listener: net::TcpListener,
     /// The addresses at which the server may listen, the likeliest first.

@@ -34,6 +34,7 @@ use crate::{
 /// Begins the comment.
 const MARK: &[u8] = b"capstan volume ";
 
+/// The request to `capstan __volume`, the helper that exports or imports a volume as a tar archive.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct TransferRequest {
     pub volume: PathBuf,

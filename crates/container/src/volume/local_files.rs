@@ -29,7 +29,8 @@ const REMOVALS_KEPT: u64 = 10;
 /// A record remembers so many offers, and so many consents.
 const OFFERS_KEPT: usize = 1_024;
 
-/// The local files for one mount. All paths but `path` are relative to the volume.
+/// The local files of a compose project that one mount may copy into its volume. All paths but `path` are relative to
+/// the volume.
 #[derive(Debug, Default)]
 pub struct Offer {
     pub volume: PathBuf,
@@ -54,7 +55,7 @@ enum Content {
     Other,
 }
 
-/// An offer beside the locked record of its volume.
+/// A three-way merge of local files into a volume, which holds the lock on that volume's record.
 pub struct Merge<'a> {
     offer: &'a Offer,
     lock: File,
