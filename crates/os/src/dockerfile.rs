@@ -11,6 +11,7 @@ type Variables = BTreeMap<String, String>;
 /// No reference is longer. Variables that contain each other could fill the memory.
 const EXPANDED_BYTES: usize = 1024;
 
+/// A Dockerfile, split into its instructions.
 pub struct Dockerfile(Vec<Instruction>);
 
 struct Instruction {

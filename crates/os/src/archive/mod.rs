@@ -30,6 +30,7 @@ pub const PATH_DEPTH_MAX: usize = 128;
 /// Only the owner may write, and no program is set-id.
 const MODE_MASK: u32 = 0o755;
 
+/// Why the archive of an artifact cannot be packed or unpacked.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
     #[error("{}: {}", .0.display(), .1)]
@@ -42,6 +43,7 @@ pub enum ArchiveError {
     NoRoom,
 }
 
+/// Why one entry of an artifact's archive cannot be packed or unpacked.
 #[derive(Debug, thiserror::Error)]
 pub enum EntryError {
     #[error(transparent)]

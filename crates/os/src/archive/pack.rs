@@ -18,6 +18,7 @@ use tar::{Builder, EntryType};
 use super::{ArchiveError, EntryError, MODE_MASK, PATH_DEPTH_MAX, Totals, check_link, open};
 use crate::acl::plain_mode;
 
+/// Writes selected files of a directory as a gzipped tar archive.
 pub struct Packer<'a> {
     tar: Builder<GzEncoder<&'a mut dyn Write>>,
     select: &'a mut dyn FnMut(&Path) -> Option<bool>,
