@@ -13,7 +13,8 @@ use crate::{
 /// How long a failed request or a reverted update needs attention.
 pub const FAILED_WITHIN: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// What needs a person. Each problem appears once, where it has the most detail.
+/// The problems in a cluster that need an operator's attention. Each problem appears once, where it has the most
+/// detail.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Attention {

@@ -19,7 +19,8 @@ use crate::{Container, Mount, Network, is_default};
 /// The host paths with the time zone. Cells allow them by default, and no container can write to them.
 pub const TIME_ZONE_PATHS: [&str; 3] = ["/etc/localtime", "/etc/timezone", "/usr/share/zoneinfo"];
 
-/// Further fields of an LRP or a task with an image. They need cluster version 5.
+/// The container fields that the manifest of an LRP or a task with an image has gained since 0.3.0. They need cluster
+/// version 5.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -165,7 +166,7 @@ pub struct PathOptions {
     pub image: String,
 }
 
-/// A manifest with its further fields. In JSON, all are in one object.
+/// A manifest of an LRP or a task, with the fields that were added after 0.3.0. In JSON, all are in one object.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema), schemars(rename = "{T}WithExtras"))]
 #[non_exhaustive]

@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 
 use crate::{DesiredLrpCreate, extras::fields};
 
-/// The manifest of an LRP with versions: the fields of Diego's API, and Capstan's beside them.
+/// The manifest of a versioned long-running process (LRP): the fields of Cloud Foundry Diego's API, and Capstan's.
 #[derive(Debug, Clone, Default)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct LrpManifest {
@@ -19,7 +19,7 @@ pub struct LrpManifest {
     pub own: OwnMembers,
 }
 
-/// The fields of a manifest that Diego does not have, or that may be left out here.
+/// The manifest fields that Capstan adds to the API of Cloud Foundry's Diego scheduler, or makes optional.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(default)]

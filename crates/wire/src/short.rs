@@ -22,7 +22,7 @@ pub const DEFAULT_DOMAIN: &str = "default";
 /// Every machine has this user, and every cell allows it. A cell that is not root ignores the name.
 const DEFAULT_USER: &str = "nobody";
 
-/// The fields of a manifest that are short for others.
+/// The shorthand fields of a manifest, which expand into its long form.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(default)]

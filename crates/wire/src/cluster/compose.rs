@@ -40,7 +40,8 @@ pub struct ComposeProject {
     pub rollbacks: Vec<RollbackPlan>,
 }
 
-/// What the commands of a project have to remember. It is the body of `PUT /cluster/v1/compose/{project}`.
+/// The stored state of a compose project, which its commands need between runs. It is the body of
+/// `PUT /cluster/v1/compose/{project}`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -150,7 +151,7 @@ pub struct ComposeBuild {
     pub sources: String,
 }
 
-/// One change of a project.
+/// One entry in the deployment history of a compose project.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(default)]

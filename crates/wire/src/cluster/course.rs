@@ -5,7 +5,7 @@ use std::fmt;
 use super::{FailedVersion, LrpUpdate, UpdateFailure, UpdateStage};
 use crate::legacy;
 
-/// The course of an update to one version.
+/// The progress of a rolling update to one version, for callers that wait for its end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Course<'a> {
     /// The cluster replaces instances.

@@ -130,7 +130,7 @@ fn first_version() -> u32 {
     1
 }
 
-/// The placement of one more instance by an auction.
+/// Where the scheduler (the auction) would place one more instance of a long-running process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct OneMore {

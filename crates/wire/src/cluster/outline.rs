@@ -7,8 +7,8 @@ use serde_json::{Map, Value};
 
 use crate::spin_cycle::UtcTime;
 
-/// The body of `GET /cluster/v1/requests/{id}/outline`. It leaves out the jobs that Capstan adds around
-/// sequences and lists.
+/// The tree of a request's steps. The body of `GET /cluster/v1/requests/{id}/outline`. It leaves out the jobs that
+/// Capstan adds around sequences and lists.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct RequestOutline {

@@ -13,7 +13,7 @@ pub struct ProjectList {
     pub projects: Vec<ProjectEntry>,
 }
 
-/// A project.
+/// A project: a name prefix to which roles can be scoped.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[non_exhaustive]

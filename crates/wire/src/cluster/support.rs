@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::{ClusterStatus, SettingEntry};
 use crate::spin_cycle::UtcTime;
 
-/// The response to `POST /cluster/v1/release`.
+/// The response to `POST /cluster/v1/release`, which lets a cluster that was restored from a backup run work again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct ClusterRelease {

@@ -13,7 +13,7 @@ pub struct TriggerList {
     pub triggers: Vec<TriggerEntry>,
 }
 
-/// A trigger.
+/// A trigger: a rule that starts a request on a schedule, on a webhook, or after another event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct TriggerEntry {

@@ -10,7 +10,7 @@ pub const FORMS: &str = "2026-11-20, '2026-11-20 14:00' (UTC unless an offset fo
 
 const DAY_NANOS: u64 = 24 * 60 * 60 * 1_000_000_000;
 
-/// A moment that may depend on the present.
+/// A point in time as a user enters it: absolute, or relative to now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum When {
     /// A moment that stays the same.

@@ -8,7 +8,7 @@ pub const INDENT: &str = "  ";
 const BEFORE: &str = "the end of `capstan lrp logs ";
 const AFTER: &str = "`:";
 
-/// The instance whose lines were copied. It displays as the line above them.
+/// The instance whose output a failed deployment job has copied into its own. It displays as the line above them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CopiedFrom {
     /// The guid of the LRP.

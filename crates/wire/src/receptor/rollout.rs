@@ -5,7 +5,7 @@ use std::fmt;
 use super::{ActualLrp, ActualLrpState};
 use crate::DesiredLrpCreate;
 
-/// The numbers of instances of one LRP.
+/// The instances of one long-running process (LRP), counted by state beside the desired number.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Rollout {
     /// The desired number.

@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 use super::State;
 
-/// An acyclic graph of jobs with one first and one last job.
+/// The job graph (chain) of a request: acyclic, with one first and one last job.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
@@ -25,7 +25,7 @@ pub struct JobChain {
     pub finished_jobs: u64,
 }
 
-/// One job of a chain.
+/// One job in the job graph (chain) of a request.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]

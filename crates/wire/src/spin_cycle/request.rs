@@ -19,7 +19,8 @@ pub struct CreateRequest {
     pub args: Option<Map<String, Value>>,
 }
 
-/// A request. Which of its optional fields are present depends on the call.
+/// A request: one run of a workflow that the specs define. Which of its optional fields are present depends on the
+/// call.
 ///
 /// A GET of one request has all fields, the response to a POST has no job chain, and a list has neither args
 /// nor job chain.
