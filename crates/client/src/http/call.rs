@@ -18,7 +18,7 @@ use super::{
     tls,
 };
 
-/// A call that any node can receive.
+/// An HTTP request that the client can send to any node.
 #[derive(Debug, Clone)]
 pub(super) struct HttpRequest {
     pub(super) method: Method,
@@ -44,7 +44,7 @@ pub(super) enum Repeat {
     Harmful,
 }
 
-/// The subject of a call, which decides whether any response counts.
+/// Whether an API call addresses the cluster or one node, which decides whether the client fails over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Target {
     /// The cluster: the client skips a node that cannot serve the call now.
@@ -53,6 +53,7 @@ pub(super) enum Target {
     Node,
 }
 
+/// A node's complete HTTP response, with the address of that node.
 #[derive(Debug, Clone)]
 pub(super) struct HttpResponse {
     pub(super) status: StatusCode,

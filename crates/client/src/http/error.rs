@@ -75,7 +75,7 @@ pub enum CallError {
     },
 }
 
-/// A failed attempt.
+/// A failed attempt of an API call at one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tried {
     /// The node's address.

@@ -8,7 +8,7 @@ use crate::spin_cycle::RequestFilter;
 /// The longest line in bytes. It fits a request with the most jobs and all their stored output, escaped.
 const LINE_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// The lines of an export. Each is a JSON object: [`crate::cluster::ExportedRequest`].
+/// The streamed lines of an export of requests. Each is a JSON object: [`crate::cluster::ExportedRequest`].
 #[derive(Debug)]
 pub struct ExportStream(Lines);
 

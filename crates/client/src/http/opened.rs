@@ -19,7 +19,7 @@ use super::{
 /// pieces or heartbeats every few seconds.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// An open stream.
+/// A streaming HTTP response whose body is still to be read.
 #[derive(Debug)]
 pub(super) struct OpenResponse {
     pub(super) response: reqwest::Response,

@@ -21,7 +21,7 @@ pub struct Variable {
     pub index: Option<u64>,
 }
 
-/// The result of a write.
+/// The result of setting a variable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Written {
     /// The variable's new revision.

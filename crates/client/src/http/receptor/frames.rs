@@ -9,7 +9,7 @@ pub(super) const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
 #[error("an event has more than {FRAME_BYTES_MAX} bytes")]
 pub(super) struct FrameTooLong;
 
-/// One event of a stream.
+/// One server-sent event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Notice {
     /// Resumes the stream after this event; empty if the server sent none.
@@ -20,8 +20,8 @@ pub struct Notice {
     pub data: String,
 }
 
-/// Takes bytes in pieces of any size, returns events, and remembers the last id. Frames without data are not
-/// events, but their ids count.
+/// An incremental parser of server-sent events. Takes bytes in pieces of any size, returns events, and remembers the
+/// last id. Frames without data are not events, but their ids count.
 #[derive(Debug, Default)]
 pub(super) struct Frames {
     /// The start of a line whose end is still to come.

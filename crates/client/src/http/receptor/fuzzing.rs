@@ -2,7 +2,7 @@
 
 use super::{Notice, frames::Frames};
 
-/// The result of reading a stream.
+/// The result of parsing a stream of server-sent events, for the fuzzer.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Read {
     /// The events of the stream.
