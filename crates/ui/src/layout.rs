@@ -17,6 +17,7 @@ const MOVES: usize = 4;
 /// A lane is a box without a size.
 const LANE: BoxShape = BoxShape { width: 0, height: 0, enter: 0, leave: 0 };
 
+/// The size of a box in a graph drawing, and where its edges attach, in pixels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct BoxShape {
     pub(crate) width: i64,
@@ -27,7 +28,7 @@ pub(crate) struct BoxShape {
     pub(crate) leave: i64,
 }
 
-/// A line from the left to the right. It is level up to `bend`.
+/// An edge in a graph drawing, from left to right. It is level up to `bend`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Line {
     pub(crate) from: (i64, i64),
@@ -35,6 +36,7 @@ pub(crate) struct Line {
     pub(crate) to: (i64, i64),
 }
 
+/// The computed positions of the boxes and edges of a graph drawing, in pixels.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct GraphLayout {
     pub(crate) width: i64,

@@ -13,6 +13,7 @@ pub enum Section {
     More,
 }
 
+/// A rendered page of the web UI: a title, and blocks of HTML that can be updated separately.
 #[derive(Debug, Clone)]
 pub struct Page {
     /// The title of the window, without the name of the product.
@@ -31,7 +32,7 @@ pub struct Block {
     pub(crate) list: Option<List>,
 }
 
-/// The rows of a block.
+/// The rows of a page block, which can be updated separately.
 #[derive(Debug, Clone)]
 pub(crate) struct List {
     /// The block without any row.
@@ -39,7 +40,7 @@ pub(crate) struct List {
     pub(crate) rows: Vec<Row>,
 }
 
-/// A row: one element, which has this id.
+/// A row of a page block: one HTML element, which has this id.
 #[derive(Debug, Clone)]
 pub struct Row {
     pub(crate) id: String,

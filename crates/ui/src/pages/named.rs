@@ -21,7 +21,7 @@ pub struct NameMatches<T> {
     pub more: usize,
 }
 
-/// The fixed parts of such a page.
+/// The fixed parts of a list page that can be filtered by name.
 pub(super) struct ListLayout {
     pub(super) title: &'static str,
     /// The last segment of its path.

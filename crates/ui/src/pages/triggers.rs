@@ -17,6 +17,7 @@ use crate::{
 /// The longest reason of a missed start, in characters.
 const REASON_CHARS_MAX: usize = 300;
 
+/// A row in the list of triggers.
 #[derive(Debug, Clone)]
 pub struct ListedTrigger {
     pub entry: TriggerEntry,

@@ -23,7 +23,7 @@ use crate::{
 /// The most variables on a page.
 pub const ROWS_MAX: usize = 50;
 
-/// A part of the list, by name.
+/// One page of the list of variables, ordered by name.
 #[derive(Debug, Clone, Default)]
 pub struct Variables {
     /// All names in the list begin with this text.

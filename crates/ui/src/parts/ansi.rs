@@ -19,6 +19,7 @@ const COLOURS: [Option<&str>; 8] = [
     None,
 ];
 
+/// The colour and emphasis that ANSI escape sequences have set for output text.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct TextStyle {
     colour: Option<&'static str>,

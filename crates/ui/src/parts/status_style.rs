@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-/// The kinds of states. Each has its colour and its shape.
+/// The visual category of a status in the web UI. Each has its colour and its shape.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StatusStyle {
     /// It failed, or does not work.

@@ -26,7 +26,7 @@ const CHANGES: [(&str, &str); 8] = [
     ("auth:admin", "Tokens, rules and members of the cluster"),
 ];
 
-/// The filters, and the records that they select.
+/// The data of the audit log view: the filters, and the records that they select.
 #[derive(Debug, Clone)]
 pub struct Audit {
     /// A user's name; empty for all.

@@ -35,7 +35,7 @@ pub struct Access {
     pub now: UtcTime,
 }
 
-/// A view of the page. The error says which role the reader lacks for it.
+/// The selected tab of the access page, with its data. The error says which role the reader lacks for it.
 #[derive(Debug, Clone)]
 pub enum View {
     You,

@@ -30,7 +30,7 @@ const DAY_SECS: u64 = 24 * 60 * 60;
 /// The longest lifetime that the form accepts, in days.
 const DAYS_MAX: u64 = 36_500;
 
-/// A part of the tokens, by id.
+/// One page of the list of API tokens, ordered by id, and the form for a new one.
 #[derive(Debug, Clone, Default)]
 pub struct Tokens {
     pub list: TokenList,

@@ -16,7 +16,7 @@ use crate::{
 /// The most machines on a page.
 pub const ROWS_MAX: usize = 50;
 
-/// Where a machine is. An unknown part is empty.
+/// The host name and network address of a machine. An unknown part is empty.
 #[derive(Debug, Clone, Default)]
 pub struct Host {
     /// The host name of its operating system.

@@ -59,6 +59,7 @@ pub struct Events {
     pub found: Result<EventResults, String>,
 }
 
+/// The events that the filters of the events page select, with the details needed to show them.
 #[derive(Debug, Clone)]
 pub struct EventResults {
     pub place: PagePosition,

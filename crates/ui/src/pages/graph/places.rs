@@ -29,7 +29,7 @@ const STEM_LEFT: i64 = 16;
 /// The most steps of a column.
 const COLUMN_MAX: usize = 10;
 
-/// A place in the area around it, or in the whole picture.
+/// A rectangle in a graph drawing, relative to the area around it or to the whole picture.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Rectangle {
     pub(super) x: i64,
@@ -38,7 +38,7 @@ pub(super) struct Rectangle {
     pub(super) height: i64,
 }
 
-/// The places of the nodes of a graph.
+/// The layout of the nodes and edges of a request's graph, or of one group in it.
 #[derive(Debug, Default)]
 pub(super) struct Area {
     pub(super) width: i64,
@@ -49,6 +49,7 @@ pub(super) struct Area {
     is_column: bool,
 }
 
+/// The position and inner layout of one node in the drawing of a request's graph.
 #[derive(Debug, Default)]
 pub(super) struct NodeLayout {
     pub(super) frame: Rectangle,

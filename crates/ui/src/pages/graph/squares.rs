@@ -21,7 +21,7 @@ const GAP: usize = 2;
 /// The most squares that are large.
 const LARGE_MAX: usize = 240;
 
-/// The size of a field of squares.
+/// The dimensions of the grid of squares that shows the elements of a list in a request's graph.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Field {
     /// The number of elements for which a square stands.
@@ -31,7 +31,7 @@ pub(super) struct Field {
     pitch: usize,
 }
 
-/// The elements that a field shows.
+/// The steps that a request's graph shows as a grid of coloured squares.
 pub(super) struct Elements<'a> {
     pub(super) steps: &'a [&'a OutlineItem],
     /// Whether they run the same step. Some may have no name of their own then.

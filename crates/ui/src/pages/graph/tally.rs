@@ -18,6 +18,7 @@ pub(super) const WORDS: [(StatusStyle, &str); 7] = [
     (StatusStyle::Idle, "not started"),
 ];
 
+/// The number of jobs in some steps, by status.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct StateCounts {
     /// In the order of [`WORDS`].

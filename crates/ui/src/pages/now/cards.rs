@@ -12,12 +12,14 @@ pub(super) struct Cards<'a> {
     pub(super) failed: Vec<&'a ListedRequest>,
 }
 
+/// A card on the overview page for an update that has failed or waits for a person.
 pub(super) struct UpdateCard<'a> {
     pub(super) listed: &'a ListedUpdate,
     /// The requests that failed to deploy the version, the newest first.
     pub(super) requests: Vec<&'a ListedRequest>,
 }
 
+/// A card on the overview page for a long-running process with a problem.
 pub(super) struct LrpCard<'a> {
     pub(super) listed: &'a ListedLrp,
     /// The requests that failed to deploy its target version, the newest first.

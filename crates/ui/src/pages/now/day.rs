@@ -15,7 +15,7 @@ const HEIGHT: u64 = 40;
 /// The height of the smallest part that is not empty.
 const PART_HEIGHT_MIN: u64 = 2;
 
-/// The requests that ended since a moment.
+/// The hourly counts of the requests that ended in the last day, for the overview page.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Day {
     /// The start of the first hour.

@@ -25,7 +25,7 @@ pub enum View {
     Retry,
 }
 
-/// The part of the address after the path.
+/// The state of a request's page, as its URL encodes it after the path.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Address {
     pub view: View,

@@ -21,7 +21,7 @@ const ROWS_MAX: usize = 36;
 /// The most rows of such a page on which the reader has opened nothing, and the most steps of a sequence.
 const USUAL_ROWS_MAX: usize = 30;
 
-/// The rows of a page.
+/// The rows chosen for the table of steps on a request's page.
 #[derive(Debug)]
 pub(super) struct Choice<'a> {
     pub(super) lines: Vec<Line<'a>>,
@@ -33,6 +33,7 @@ pub(super) struct Choice<'a> {
     pub(super) part: Option<StepRange<'a>>,
 }
 
+/// A row in a request's table of steps: a step, or a placeholder for hidden ones.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Line<'a> {
     Step {

@@ -62,7 +62,7 @@ const OUTPUT_BYTES_MIN: usize = 6_000;
 /// The usual size of a row of the timeline, in bytes of markup.
 const ROW_BYTES: usize = 760;
 
-/// The data of the page. [`jobs_with_ends`] and [`tries_with_output`] say which outputs it shows.
+/// The data of the page of one request. [`jobs_with_ends`] and [`tries_with_output`] say which outputs it shows.
 #[derive(Debug, Clone)]
 pub struct RequestView {
     pub request: RequestDetail,

@@ -31,7 +31,7 @@ const ARGS_CHARS_MAX: usize = 120;
 /// The longest value in the question before the start, in characters.
 const ASKED_CHARS_MAX: usize = 60;
 
-/// The data of the page.
+/// The data of the form that starts a new request.
 #[derive(Debug, Clone)]
 pub struct Form {
     pub request_type: String,
@@ -47,6 +47,7 @@ pub struct Form {
     pub may_start: Option<String>,
 }
 
+/// The input for one arg in the form that starts a new request.
 #[derive(Debug, Clone)]
 pub struct FormArg {
     pub declared: RequestArg,
@@ -67,13 +68,14 @@ pub struct ArgConstraints {
     pub pattern: Option<String>,
 }
 
-/// A string that is not a value.
+/// Text typed into a form that is not a valid value of its arg, and the reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InvalidInput {
     pub text: String,
     pub reason: String,
 }
 
+/// The steps that a new request would run, shown with its form.
 #[derive(Debug, Clone)]
 pub struct PlanPreview {
     pub outline: RequestOutline,

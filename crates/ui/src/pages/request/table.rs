@@ -19,7 +19,7 @@ use crate::{
 /// The deepest level with an indent of its own.
 const LEVEL_MAX: usize = 9;
 
-/// The columns beside the steps.
+/// Renders the columns beside the names in a request's table of steps.
 pub(super) trait Columns {
     /// The cells of the head.
     fn head(&self) -> Markup;

@@ -61,7 +61,7 @@ pub struct Requests {
     pub now: UtcTime,
 }
 
-/// A part of the list, newest first. Its cursors are those of the API.
+/// One page of the list of requests, newest first. Its cursors are those of the API.
 #[derive(Debug, Clone, Default)]
 pub struct List {
     /// At most [`ROWS_MAX`].

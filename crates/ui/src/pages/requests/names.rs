@@ -11,7 +11,7 @@ use crate::{
 /// The most names on the page.
 pub const NAMES_MAX: usize = 20;
 
-/// The objects that a word finds.
+/// The processes, tasks and machines whose names match a search.
 #[derive(Debug, Clone, Default)]
 pub struct FoundNames {
     /// At most [`NAMES_MAX`], the best match first.

@@ -28,7 +28,7 @@ const LINE_CHARS_MAX: usize = 1_000;
 /// The lines before the one that a link leads to.
 const LINES_BEFORE: u64 = 20;
 
-/// One version, without the texts of its files.
+/// The data of the page of one version of the specs, without the contents of its files.
 #[derive(Debug, Clone)]
 pub struct Version {
     pub version: SpecsVersion,
@@ -41,6 +41,7 @@ pub struct Version {
     pub may_revert: bool,
 }
 
+/// The path and size of one file in a version of the specs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VersionFile {
     pub path: String,

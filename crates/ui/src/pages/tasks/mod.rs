@@ -34,6 +34,7 @@ pub struct Tasks {
     pub now: UtcTime,
 }
 
+/// A row in the list of tasks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedTask {
     pub guid: String,
