@@ -26,7 +26,7 @@ pub(crate) struct Console {
     pub(crate) take_keys: fn() -> io::Result<Option<Keys>>,
 }
 
-/// The streams that are terminals, and those that take colours.
+/// Which standard streams of a command are terminals, and which support colours.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Terminal {
     pub(crate) input: bool,

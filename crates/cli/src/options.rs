@@ -124,6 +124,7 @@ impl FromStr for Password {
     }
 }
 
+/// The output format of a client command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Output {
     /// Aligned text for people

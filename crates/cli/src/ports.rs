@@ -66,7 +66,7 @@ pub trait SpecTools: Send + Sync {
     }
 }
 
-/// A node that ends when it is dropped.
+/// A temporary node on this machine, which stops when it is dropped.
 pub trait LocalNode {
     /// `host:port` of its HTTP API.
     fn address(&self) -> &str;

@@ -31,6 +31,7 @@ pub(super) struct Stop {
     timeout: Option<u64>,
 }
 
+/// A compose command that controls deployed services.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verb {
     Start,

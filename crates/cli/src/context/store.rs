@@ -22,7 +22,7 @@ const CONTEXTS_BYTES_MAX: u64 = 1024 * 1024;
 
 const FILE: &str = "contexts.json";
 
-/// The content of the file.
+/// The content of the CLI's contexts file: the saved clusters with their credentials, and the current one.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Contexts {
     /// `None` stands for [`LOCAL`].
@@ -42,7 +42,8 @@ impl Contexts {
     }
 }
 
-/// The place of the contexts. The default has none, and cannot store any.
+/// The directory that stores the CLI's contexts (saved clusters with their credentials). The default has no directory,
+/// and cannot store any.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Store {
     pub(crate) directory: Option<PathBuf>,

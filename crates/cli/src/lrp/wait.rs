@@ -27,6 +27,7 @@ pub(crate) struct Wait {
     pub(crate) wait_max: Duration,
 }
 
+/// The state of a long-running process (LRP) that a command waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WaitGoal {
     /// All desired instances run, and no others.

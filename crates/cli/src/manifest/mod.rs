@@ -33,7 +33,7 @@ pub(crate) fn read_file<T: DeserializeOwned>(file: &Path, console: &mut Console)
     read.map_err(|error| wrong(&name, &error).suggesting("correct the file"))
 }
 
-/// A manifest with the place of each value.
+/// A parsed manifest file, with the source location of each value.
 #[derive(Debug)]
 pub(crate) struct Manifest {
     name: String,

@@ -9,7 +9,7 @@ use crate::{
     text::quoted,
 };
 
-/// The context of a command.
+/// The context (a saved cluster with its credentials) that a command has selected.
 #[derive(Debug, Clone, Default)]
 pub(super) enum Target {
     #[default]

@@ -31,7 +31,7 @@ const READS_AT_ONCE: usize = 8;
 /// The number of jobs by state.
 type Counts = BTreeMap<String, u32>;
 
-/// An outline with the newest tries of its failed jobs.
+/// The step tree of a request, with the newest tries of its failed jobs.
 pub(super) struct Outline {
     steps: RequestOutline,
     failed: BTreeMap<String, JobTry>,

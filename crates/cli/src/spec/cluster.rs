@@ -21,7 +21,7 @@ pub(super) const CURRENT: &str = "current";
 /// Unchanged lines shown around a change.
 const CONTEXT_LINES: usize = 3;
 
-/// Files by path.
+/// The contents of spec files, by path.
 pub(super) type Files = BTreeMap<String, String>;
 
 /// The current version; `None` before the first push.

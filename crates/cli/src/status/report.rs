@@ -14,7 +14,7 @@ use super::{
 };
 use crate::cluster::doctor::DoctorReport;
 
-/// A count is `None` if its part is in `unchecked`.
+/// The report of `capstan status`. A count is `None` if its part is in `unchecked`.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Report {
     pub(super) cluster: Option<Machines>,
@@ -27,7 +27,7 @@ pub(super) struct Report {
     pub(super) unchecked: Vec<UncheckedPart>,
 }
 
-/// A part of the report, with its own API call. The most urgent comes first.
+/// A section of the status report, with its own API call. The most urgent comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Part {
@@ -40,6 +40,7 @@ pub(super) enum Part {
     Requests,
 }
 
+/// The counts of servers and workers in the status report.
 #[derive(Debug, Serialize)]
 pub(super) struct Machines {
     pub(super) servers: usize,
@@ -47,6 +48,7 @@ pub(super) struct Machines {
     pub(super) workers: u64,
 }
 
+/// The counts of long-running processes and their instances in the status report.
 #[derive(Debug, Serialize)]
 pub(super) struct Processes {
     pub(super) count: usize,
@@ -54,6 +56,7 @@ pub(super) struct Processes {
     pub(super) instances_running: u64,
 }
 
+/// The counts of unfinished requests in the status report.
 #[derive(Debug, Serialize)]
 pub(super) struct Requests {
     pub(super) running: usize,
@@ -63,7 +66,7 @@ pub(super) struct Requests {
     pub(super) types: Vec<String>,
 }
 
-/// Something that needs a person.
+/// A problem in the status report that needs a person, with the next step.
 #[derive(Debug, Serialize)]
 pub(super) struct Item {
     pub(super) part: Part,

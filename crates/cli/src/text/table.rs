@@ -7,7 +7,8 @@ use comfy_table::{Attribute, CellAlignment, Color, ContentArrangement, presets};
 use super::escape;
 use crate::console::{Console, Shade};
 
-/// A table. It escapes its cells, so that names from callers and jobs cannot control the terminal.
+/// A text table with aligned columns, for the terminal. It escapes its cells, so that names from callers and jobs
+/// cannot control the terminal.
 pub(crate) struct Table(comfy_table::Table);
 
 /// One cell of a text table.
