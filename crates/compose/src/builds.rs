@@ -41,7 +41,7 @@ pub struct BuildImages {
     pub builder: Option<Builder>,
 }
 
-/// Images by their references in the store.
+/// Locally built images to upload, by their references in the cluster's image store.
 #[derive(Default)]
 pub(crate) struct Uploads(BTreeMap<Image, Rc<PackedImage>>);
 

@@ -31,14 +31,14 @@ const PARALLEL: usize = 4;
 /// The output of a task may arrive after its end.
 const OUTPUT_DELAY: Duration = Duration::from_secs(10);
 
-/// A part of a volume, and the service that it concerns.
+/// A part of a volume whose data a deployment might hide or replace, and the service that it concerns.
 #[derive(Clone)]
 pub(crate) struct Risk {
     pub(crate) lrp: DesiredLrpCreate,
     pub(crate) part: VolumePart,
 }
 
-/// Asks cells about volumes.
+/// Asks the machines (cells) that hold volumes about their content, before a deployment changes it.
 pub(crate) struct Inspector<'a> {
     pub(crate) client: &'a Client,
     pub(crate) survey: &'a Survey,

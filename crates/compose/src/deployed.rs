@@ -13,7 +13,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Error, data, due::Activity};
 
-/// The annotation of a service. It is stored, so its fields never change their meaning.
+/// The annotation that marks a deployed process as a service of a compose stack. It is stored, so its fields never
+/// change their meaning.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Marker {
     #[serde(rename = "compose_service")]

@@ -21,6 +21,7 @@ use crate::{
     removal::{self, Inventory},
 };
 
+/// The options of `compose down`.
 #[derive(Debug, Default)]
 pub struct DownOptions {
     /// Empty for all.
@@ -33,6 +34,7 @@ pub struct DownOptions {
     pub wait_max: Duration,
 }
 
+/// What `compose down` has removed, and the volumes that it has kept.
 #[derive(Debug, Serialize)]
 pub struct DownReport {
     pub project: String,

@@ -6,6 +6,7 @@ use capstan_client::{CallError, words};
 
 use crate::Finding;
 
+/// The error of a compose command.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]

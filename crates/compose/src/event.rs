@@ -4,7 +4,7 @@ use capstan_client::words::escape;
 
 use crate::{Error, Finding};
 
-/// Its strings may have parts that others chose.
+/// A progress message or diagnostic that a compose command sends to its caller. Its strings may contain untrusted text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     /// A note or an error about a key in a file.
@@ -38,6 +38,7 @@ pub enum Event {
     Excerpt(String),
 }
 
+/// The user's reply when a compose command asks before it hides or deletes data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConsentReply {
     Yes,
@@ -46,7 +47,7 @@ pub enum ConsentReply {
     Absent,
 }
 
-/// The caller of a command: a terminal, or the log of a step.
+/// Receives the progress and the questions of a compose command: a terminal, or the log of a pipeline step.
 pub trait Observer {
     fn event(&mut self, event: Event);
     /// Asks before data is hidden or deleted.

@@ -33,8 +33,8 @@ pub struct Finding {
 /// A value, or the reason why a key gives none. That reason may be a note.
 pub(crate) type KeyResult<T = ()> = Result<T, Finding>;
 
-/// Notes come first, and both kinds are in the order of their lines. A key has at most one error, because
-/// further ones would only follow from the first.
+/// The collected notes and errors about the files of a compose stack. Notes come first, and both kinds are in the order
+/// of their lines. A key has at most one error, because further ones would only follow from the first.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
     all: RefCell<BTreeMap<(bool, KeyLocation, String), Finding>>,

@@ -34,6 +34,7 @@ const OWN_SECRETS: &str = "run/";
 /// Such a secret belongs to a killed or detached command if nothing uses it after this time.
 const ABANDONED_AFTER: Duration = Duration::from_secs(60 * 60);
 
+/// The options of `compose run`.
 #[derive(Debug, Default)]
 pub struct RunOptions {
     pub service: String,
@@ -51,7 +52,7 @@ pub struct RunOptions {
     pub wait_max: Duration,
 }
 
-/// A service under a new name, which no caller of the service reaches.
+/// The container of `compose run`: a copy of a service under a new name, which no caller of the service reaches.
 pub struct OneOffContainer<'a> {
     client: &'a Client,
     wait_max: Duration,

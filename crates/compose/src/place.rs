@@ -26,7 +26,7 @@ use crate::{
 
 const ENABLE_IMAGES: &str = "capstan cell ls; docs/guides/containers.md shows how to enable images on a cell";
 
-/// What the cluster has.
+/// A snapshot of the cluster's machines, volumes and other state, from which a stack's deployment is planned.
 #[derive(Default)]
 pub(crate) struct Survey {
     pub(crate) version: u32,

@@ -67,6 +67,7 @@ pub struct Preview {
     pub orphans: Vec<String>,
 }
 
+/// One service in the preview of `compose up`, with the planned action.
 pub struct PlannedService {
     pub name: String,
     pub guid: String,

@@ -19,7 +19,8 @@ use crate::{
     deployed::DeployedLrp,
 };
 
-/// The data of all stacks. A file must find its own, and must not take that of another stack.
+/// The volumes that all compose stacks already have in the cluster. A file must find its own, and must not take that of
+/// another stack.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ExistingData {
     pub(crate) volumes: BTreeSet<String>,

@@ -35,6 +35,7 @@ pub(crate) struct Release<'a> {
     before: BTreeMap<String, ReleasedService>,
 }
 
+/// The options of `compose rollback`.
 #[derive(Debug, Clone, Default)]
 pub struct RollbackOptions {
     /// The default is the last good release before the present one.

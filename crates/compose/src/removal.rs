@@ -14,7 +14,7 @@ use crate::{
     record::{self, ExistingData},
 };
 
-/// What `down` knows.
+/// The inputs from which `compose down` decides what to remove.
 pub(crate) struct Inventory<'a> {
     pub(crate) options: &'a DownOptions,
     pub(crate) name: &'a str,

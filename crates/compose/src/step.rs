@@ -32,7 +32,7 @@ use crate::{
 /// As in `up`, unless the step has a `timeout`.
 const WAIT_SECS: u64 = 600;
 
-/// The args of both jobs of the step.
+/// The args of a pipeline's `compose` step, which both of its jobs get.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are the keys of the step")]

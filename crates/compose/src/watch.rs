@@ -30,7 +30,7 @@ const WARM_UP_MAX: Duration = Duration::from_secs(20);
 const DOWN_ADVICE: &str =
     "; the service is down meanwhile, and x-capstan.healthy_within sets when the old version returns";
 
-/// The progress of one service.
+/// Tracks the startup progress of one compose service.
 #[derive(Debug, Default)]
 pub(crate) struct Watch {
     pub(crate) version: u32,

@@ -79,7 +79,7 @@ pub(crate) struct Service {
     pub(crate) packed: BTreeMap<String, Vec<LocalEntry>>,
 }
 
-/// `x-capstan.cell` of a service.
+/// The constraint that pins a service to one machine (cell): its `x-capstan.cell`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Pin {
     Unset,
@@ -87,6 +87,7 @@ pub(crate) enum Pin {
     Cell(String),
 }
 
+/// A volume that a compose stack needs.
 #[derive(Debug, Clone)]
 pub(crate) struct Volume {
     /// The declaration or the directory that it stands for.
@@ -95,6 +96,7 @@ pub(crate) struct Volume {
     pub(crate) at: KeyLocation,
 }
 
+/// A secret that a compose stack uses.
 #[derive(Debug)]
 pub(crate) struct Secret {
     /// `None` for an external secret.

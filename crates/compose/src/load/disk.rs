@@ -21,7 +21,7 @@ pub(crate) enum Entry {
     Special,
 }
 
-/// All methods follow symlinks.
+/// Read access to the file system from which a compose stack is loaded. All methods follow symlinks.
 pub(crate) trait Disk {
     fn entry(&self, path: &Path) -> io::Result<Entry>;
 
@@ -35,6 +35,7 @@ pub(crate) trait Disk {
     }
 }
 
+/// The real file system of this machine.
 pub(crate) struct LocalDisk;
 
 impl Disk for LocalDisk {

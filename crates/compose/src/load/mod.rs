@@ -47,7 +47,7 @@ pub struct Selection {
     pub(crate) step: Option<Arc<StepFiles>>,
 }
 
-/// The surroundings of a stack, and the findings about it.
+/// Loads the files of a compose stack, and collects notes and errors about them.
 pub(crate) struct Loader<'a> {
     pub(crate) disk: &'a dyn Disk,
     pub(crate) findings: &'a Findings,
@@ -65,7 +65,7 @@ pub(crate) struct Loader<'a> {
     included: BTreeMap<String, Variables>,
 }
 
-/// All files of a stack as one.
+/// The compose files of a stack, interpolated and merged into one YAML tree.
 pub(crate) struct Document {
     pub(crate) name: String,
     pub(crate) profiles: Vec<String>,

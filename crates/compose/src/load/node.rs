@@ -33,6 +33,7 @@ pub(crate) struct Node {
     replaces: bool,
 }
 
+/// The content of a YAML node in a compose file.
 #[derive(Debug, Clone, Default)]
 pub(crate) enum Value {
     #[default]

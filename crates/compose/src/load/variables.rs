@@ -11,6 +11,7 @@ pub(super) const EXPANDED_BYTES_MAX: usize = 8 * 1024 * 1024;
 const DEPTH_MAX: usize = 32;
 const LITERAL_DOLLAR: &str = "write ${NAME}, ${NAME:-DEFAULT} or ${NAME:?MESSAGE}, or $$ for a dollar sign";
 
+/// Environment variables by name, as used to interpolate compose files.
 pub(crate) type Variables = BTreeMap<String, String>;
 
 /// The interpolation of one value.

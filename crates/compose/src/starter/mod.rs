@@ -19,7 +19,7 @@ use crate::{
     watch::Watch,
 };
 
-/// One service to start.
+/// A compose service to start, with the dependencies that it waits for.
 pub(crate) struct Start<'a> {
     pub(crate) name: &'a str,
     pub(crate) guid: &'a str,
@@ -51,7 +51,7 @@ pub(crate) struct Precondition<'a> {
     pub(crate) options: &'a UpOptions,
 }
 
-/// The runs of tasks, by service.
+/// The finished runs of a stack's run-to-completion services (tasks), by service.
 pub(crate) type FinishedTasks = BTreeMap<String, ComposeTask>;
 
 struct Starter<'a> {

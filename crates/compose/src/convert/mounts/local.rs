@@ -132,7 +132,7 @@ pub(crate) struct LocalEntry {
     pub(crate) options: PathOptions,
 }
 
-/// Adds one item to a service.
+/// Converts one mount of a local path, and adds it to a service.
 pub(super) struct LocalMount<'a> {
     pub(super) converter: &'a Converter<'a>,
     pub(super) item: &'a MountItem<'a>,
