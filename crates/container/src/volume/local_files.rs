@@ -29,7 +29,7 @@ const REMOVALS_KEPT: u64 = 10;
 /// A record remembers so many offers, and so many consents.
 const OFFERS_KEPT: usize = 1_024;
 
-/// The local files of a compose project that one mount may copy into its volume. All paths but `path` are relative to
+/// The local files of a compose stack that one mount may copy into its volume. All paths but `path` are relative to
 /// the volume.
 #[derive(Debug, Default)]
 pub struct Offer {

@@ -40,7 +40,7 @@ pub struct ComposeProject {
     pub rollbacks: Vec<RollbackPlan>,
 }
 
-/// The stored state of a compose project, which its commands need between runs. It is the body of
+/// The stored state of a compose stack, which its commands need between runs. It is the body of
 /// `PUT /cluster/v1/compose/{project}`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
@@ -151,7 +151,7 @@ pub struct ComposeBuild {
     pub sources: String,
 }
 
-/// One entry in the deployment history of a compose project.
+/// One entry in the deployment history of a compose stack.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(default)]

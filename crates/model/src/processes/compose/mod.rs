@@ -31,7 +31,7 @@ pub const COMPOSE_PROJECTS_MAX: usize = 4_096;
 /// The largest record with its name, in encoded bytes.
 pub const COMPOSE_RECORD_BYTES_MAX: usize = 1024 * 1024;
 
-/// The records of all compose projects in the replicated state, by name.
+/// The records of all compose stacks in the replicated state, by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ComposeRecords(OrdMap<Arc<str>, RecordRow>);
 
