@@ -30,7 +30,7 @@ const DEATH_WAIT: Duration = Duration::from_secs(5);
 const KEEPERS_WAIT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// The result of [`clean_up`].
+/// What a starting supervisor (guardian) has done about the processes that its predecessor left.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Cleanup {
     /// The number of killed processes, an earlier guardian included.

@@ -14,8 +14,8 @@ use crate::{
     protocol::{InheritedJobs, StartContext, StartSpec, key::ProcessKey},
 };
 
-/// The tries of jobs that the guardian (the process supervisor) keeps running while their node restarts. `R` is the
-/// report of an end. It belongs to the saved state.
+/// The tries of jobs that the guardian (the process supervisor) keeps running while their node restarts. The
+/// table is serialised for a live upgrade. `R` reports the end of a try.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeptTries<R> {
     /// `None` before the first incarnation, and in a guardian that is not a service.

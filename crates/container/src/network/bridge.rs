@@ -37,7 +37,7 @@ struct Entry {
     bridges: BTreeMap<PathBuf, RawFd>,
 }
 
-/// The Linux bridges that a container's launcher holds in its first stage, in the order of its networks.
+/// For each network of a container, an open handle of the network namespace that has its Linux bridge.
 #[derive(Default)]
 pub(crate) struct Bridges {
     pub(crate) namespaces: Vec<File>,

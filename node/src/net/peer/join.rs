@@ -61,7 +61,7 @@ pub enum JoinError {
     },
 }
 
-/// The failure of one attempt.
+/// Why one attempt to join a cluster through one of its servers has failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum AttemptError {
     #[error(transparent)]

@@ -91,7 +91,7 @@ pub struct ListedUpdate {
     pub refused: Option<String>,
 }
 
-/// A process with a problem.
+/// A row in the overview page's list of long-running processes (LRPs) that have a problem.
 #[derive(Debug, Clone)]
 pub struct ListedLrp {
     pub summary: LrpSummary,

@@ -61,7 +61,7 @@ pub trait Dialer: Send + Sync + 'static {
     fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<ProvenStream>>;
 }
 
-/// Serves the calls of [`crate::net::calls`].
+/// Serves the RPCs that servers send to a worker, which [`crate::net::calls`] lists.
 pub type CallHandler = Arc<dyn Fn(Opaque) -> BoxFuture<'static, PeerReply> + Send + Sync>;
 
 /// The dependencies of a worker's connection.

@@ -35,7 +35,7 @@ use crate::work::images::Images;
 /// A receiver that is further behind gets an error, and reads the register instead.
 const EVENTS_MAX: usize = 1_024;
 
-/// Runs processes through the guardian.
+/// Runs the processes of jobs through the guardian, a supervisor that is either this node's child or a system service.
 #[derive(Debug)]
 pub struct HostExecutor {
     shared: Arc<ExecutorState>,

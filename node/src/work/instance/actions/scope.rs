@@ -40,7 +40,7 @@ pub struct Scope {
 /// Set when the steps that a restarted node begins again have got all earlier results.
 type Replay = Arc<SetOnce<()>>;
 
-/// Output that is held back. It may never be shown.
+/// The buffered output of an action of an instance. Its caller decides later whether to log it.
 #[derive(Debug, Clone, Default)]
 pub struct HeldOutput(Arc<Mutex<Vec<u8>>>);
 
