@@ -91,8 +91,7 @@ fn follow(path: &str, terminal: &mut Terminal) {
 fn follow_sections(path: &str, terminal: &mut Terminal, is_wanted: fn(&str) -> bool) {
     let text = fs::read_to_string(checkout().join(path)).unwrap();
     let mut blocks = page::blocks(&text).unwrap_or_else(|problem| panic!("{path}:{problem}"));
-    let heading = |line| text.lines().take(line).filter(|text| text.starts_with("## ")).last();
-    blocks.retain(|block| is_wanted(heading(block.line).unwrap_or_default()));
+    blocks.retain(|block| is_wanted(page::section(&text, block)));
     assert!(!blocks.is_empty(), "{path} has no such section");
     let has_cluster = terminal.run("test -d \"$INSTALLED_CLUSTER\"").0 == 0;
     assert!(has_cluster || blocks.iter().any(Block::starts_cluster), "{path} starts no cluster");

@@ -31,6 +31,11 @@ fn starts_cluster(command: &str) -> bool {
     command.starts_with("capstan dev") || command.starts_with("script/dev")
 }
 
+/// The heading of the section of a page that has this block.
+pub(crate) fn section<'a>(page: &'a str, block: &Block) -> &'a str {
+    page.lines().take(block.line).filter(|text| text.starts_with("## ")).last().unwrap_or_default()
+}
+
 pub(crate) fn exit_code(command: &str) -> i32 {
     command.split_once(" exits with ").map_or(0, |(_, code)| code.parse().unwrap())
 }

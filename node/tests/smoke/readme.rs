@@ -16,8 +16,9 @@ async fn the_pipeline_of_the_readme_prints_what_it_shows() {
     let ready = cluster.ready(|_| true).await;
     let path = format!("{}:{}", program().parent().unwrap().display(), env::var("PATH").unwrap());
 
-    let mut blocks = page::blocks(include_str!("../../../README.md")).unwrap();
-    blocks.retain(|block| !block.starts_cluster());
+    let readme = include_str!("../../../README.md");
+    let mut blocks = page::blocks(readme).unwrap();
+    blocks.retain(|block| page::section(readme, block) == "## Run a pipeline");
     assert!(blocks.iter().flat_map(|block| &block.commands).any(|line| line.starts_with("capstan run ")));
     for block in blocks {
         let output = without_settings(Path::new("bash"))
