@@ -31,8 +31,8 @@ fn places() -> BTreeMap<String, Vec<PathBuf>> {
     let mut places = BTreeMap::<_, Vec<_>>::new();
     for file in files {
         let text = fs::read_to_string(&file).expect("sources are text");
-        let code: Vec<&str> = text.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
-        for rest in code.join("\n").split("mutant!(\"").skip(1) {
+        let code: String = text.lines().map(str::trim_start).filter(|line| !line.starts_with("//")).collect();
+        for rest in code.split("mutant!(\"").skip(1) {
             let name = rest.split('"').next().expect("a string has an end");
             places.entry(name.to_owned()).or_default().push(file.clone());
         }
