@@ -53,7 +53,8 @@ some-app  tests   2 of 2   -        64 MiB  preloaded:host
     let cells: Vec<_> = (0..2).map(|index| shown["actual"][index]["cell_id"].as_str().unwrap()).collect();
     assert_ne!(cells[0], cells[1]);
     let table = user.done(&["lrp", "show", GUID]).await;
-    assert!(table.contains(&format!("    1  RUNNING  {}  127.0.0.1  8080→", cells[1])), "{table}");
+    let name = cells[1].replace("cell-", "n");
+    assert!(table.contains(&format!("    1  RUNNING  {name}    127.0.0.1  8080→")), "{table}");
 
     assert_eq!(user.done(&["lrp", "scale", GUID, "3"]).await, format!("{GUID}: 3 of 3 running\n"));
     let route = r#"r={"a":[1, 2]}"#;
