@@ -16,6 +16,7 @@
 //! [`EXIT_NOT_FOUND`], as Docker does.
 
 pub mod dns_query;
+pub mod http_client;
 pub mod image;
 pub mod relay;
 pub mod request;

@@ -1,11 +1,10 @@
-//! Operations on files and connections that the node, its store, the guardian, containers and the CLI share.
+//! File operations that the node, its store, the guardian, containers and the CLI share.
 
 pub mod acl;
 pub mod archive;
 mod disk_space;
 pub mod dockerfile;
 mod draft;
-pub mod http_client;
 mod proc;
 pub mod socket_files;
 pub mod volume_archive;

@@ -2,8 +2,8 @@
 
 use std::{io, sync::Arc, time::Duration};
 
+use capstan_container::http_client;
 use capstan_model::processes::task::Task;
-use capstan_os::http_client;
 use futures::future::{BoxFuture, FutureExt};
 use serde_json::json;
 use tokio::task::spawn_blocking;

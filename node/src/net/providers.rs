@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use capstan_api::ports::{ProviderCalls, ProviderResponse};
-use capstan_os::http_client;
+use capstan_container::http_client;
 use futures::future::BoxFuture;
 use tokio::{sync::Semaphore, task::spawn_blocking};
 use ureq::{

@@ -11,13 +11,12 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use capstan_os::http_client;
 use capstan_types::Image;
 use serde_json::Value;
 use ureq::{Agent, Body, RequestBuilder, http::Response, tls::TlsConfig, typestate::WithoutBody};
 
 use super::{ImageError, skopeo};
-use crate::request::Store;
+use crate::{http_client, request::Store};
 
 /// How long a registry may take. An HTTP request of a user may be waiting for it.
 const TIME_MAX: Duration = Duration::from_secs(15);

@@ -9,8 +9,8 @@ use std::{
 
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use bytes::Bytes;
+use capstan_container::http_client;
 use capstan_model::certificates::Config;
-use capstan_os::http_client;
 use futures::future::BoxFuture;
 use instant_acme::{BodyWrapper, BytesResponse, Error as AcmeError, HttpClient};
 use ring::{

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use capstan_os::http_client;
+use capstan_container::http_client;
 use ureq::{
     Agent, AsSendBody,
     http::{Request, Response, header},

@@ -12,8 +12,8 @@ use std::{
     time::Duration,
 };
 
-use capstan_container::request::Enter;
-use capstan_os::{DraftFile, http_client};
+use capstan_container::{http_client, request::Enter};
+use capstan_os::DraftFile;
 use ring::digest;
 use serde::{Deserialize, Serialize};
 use ureq::{
