@@ -395,7 +395,7 @@ mod tests {
         advance(STALL_MAX).await;
         assert!(activity.is_overdue());
         stream.flush().await.unwrap();
-        assert_eq!(activity.phase(), ConnectionPhase::Idle, "the answer is out");
+        assert_eq!(activity.phase(), ConnectionPhase::Idle, "the response is out");
         assert!(!activity.is_overdue());
     }
 

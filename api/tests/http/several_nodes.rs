@@ -41,7 +41,7 @@ async fn a_reader_resumes_at_another_node_once_that_has_caught_up() {
     let response = open(&there, VARIABLES, Some(&second.id)).await;
     assert_eq!(response.status(), StatusCode::OK);
     let (reached, _) = second.id.split_once('-').unwrap();
-    assert!(index(response.headers()) >= reached.parse().unwrap(), "the answer waited for the event");
+    assert!(index(response.headers()) >= reached.parse().unwrap(), "the response waited for the event");
     let mut reader = Blocks::new(response.into_body());
     assert_eq!(reader.event().await, third);
     assert_eq!(behind.event().await, second, "no event is lost");

@@ -37,7 +37,7 @@ async fn a_stop_is_answered_as_soon_as_the_request_has_ended() {
     }
     assert!(!calling.is_finished(), "its job still runs");
     end_as_stopped(&node).await;
-    let response = timeout(SOON, calling).await.expect("the answer comes before its time limit").unwrap();
+    let response = timeout(SOON, calling).await.expect("the response comes before its time limit").unwrap();
     assert_eq!(response.status(), StatusCode::OK);
     assert!(response.body().is_empty());
 }

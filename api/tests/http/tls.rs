@@ -85,7 +85,7 @@ fn certificate() -> (Arc<ServerConfig>, RootCertStore) {
 async fn health(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> String {
     stream.write_all(HEALTH).await.unwrap();
     let mut response = String::new();
-    timeout(PATIENCE, stream.read_to_string(&mut response)).await.expect("the answer ends").unwrap();
+    timeout(PATIENCE, stream.read_to_string(&mut response)).await.expect("the response ends").unwrap();
     response
 }
 

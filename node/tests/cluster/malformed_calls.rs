@@ -313,7 +313,7 @@ async fn answer_to(cluster: &mut Cluster, node: u64, bytes: &[u8]) -> (u16, Stri
     let mut wire = Wire::to(cluster.node(node).http);
     // The server may respond and close before it has read everything.
     let _ = wire.send(bytes).await;
-    match timeout(RESPONSE_MAX, wire.answer(false)).await.expect("an answer, or the end of the connection") {
+    match timeout(RESPONSE_MAX, wire.answer(false)).await.expect("a response, or the end of the connection") {
         Ok(response) => (response.status, response.text()),
         Err(_) => (CLOSED, String::new()),
     }

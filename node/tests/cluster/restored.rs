@@ -266,7 +266,7 @@ async fn answers_as_before(node: SocketAddr, old: &Old, responses: &[(String, Va
     let in_time = timeout(SETTLED_WITHIN, same).await.is_ok();
     let shown = |Difference { at, was, now }: &Difference| format!("{at} was {was}, and is {now}");
     assert!(in_time, "{}", others.iter().map(shown).collect::<Vec<_>>().join("\n"));
-    println!("{} answers are the same after the restore, except for {expected:?}", responses.len());
+    println!("{} responses are the same after the restore, except for {expected:?}", responses.len());
 }
 
 #[derive(Debug)]

@@ -122,7 +122,7 @@ impl Head {
         let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
         let mut response = httparse::Response::new(&mut headers);
         let httparse::Status::Complete(bytes) = response.parse(received)? else { return Ok(None) };
-        let status = StatusCode::from_u16(response.code.context("an answer has a status")?)?;
+        let status = StatusCode::from_u16(response.code.context("a response has a status")?)?;
         let length =
             response.headers.iter().find(|header| header.name.eq_ignore_ascii_case("content-length"));
         let body_bytes = match length {

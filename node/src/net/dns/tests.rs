@@ -278,7 +278,7 @@ fn an_answer_over_tcp_is_never_cut() {
         let mut query = query(&format!("_8080._tcp.{guid}.capstan."), RecordType::SRV);
         query.set_edns(Edns::new());
         let response = ask_over(Transport::Tcp, Some(&table), &query);
-        assert!(!response.metadata.truncation && response.edns.is_some(), "resolvers refuse such an answer");
+        assert!(!response.metadata.truncation && response.edns.is_some(), "resolvers refuse such a response");
         assert!(response.answers.len() >= least, "{}", response.answers.len());
     }
 }

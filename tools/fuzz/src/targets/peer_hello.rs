@@ -116,7 +116,7 @@ async fn shake_hands(dialled: bool, secured: Option<&TlsFacts>, stream: &[u8]) -
     let mut sent = join(&sent[..], empty());
     match &admitted {
         Ok(()) => {
-            let first = responses.receive(&mut sent).await.expect("an admitted node has received an answer");
+            let first = responses.receive(&mut sent).await.expect("an admitted node has received a response");
             let PeerMessage::V1(first) = first;
             match secured {
                 None => assert!(matches!(first, Message::Hello(_))),
