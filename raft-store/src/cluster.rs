@@ -192,7 +192,9 @@ async fn open_and_start(options: Options, parts: NodeEnvironment) -> Result<Star
     machine.publish_to(Arc::clone(&publisher));
     let ballots = Arc::new(Ballots::new(&options.timing));
     let send_errors = Arc::new(SendErrors::default());
+    let sequencer = Arc::new(Sequencer::new());
     let network = Network {
+        sequencer: Arc::clone(&sequencer),
         send_errors: Arc::clone(&send_errors),
         transport: Arc::clone(&parts.transport),
         timing: options.timing.clone(),
@@ -228,7 +230,7 @@ async fn open_and_start(options: Options, parts: NodeEnvironment) -> Result<Star
         log,
         ballots,
         outbox,
-        sequencer: Arc::new(Sequencer::new()),
+        sequencer,
         publisher,
         reads: Arc::new(ReadIndexer::new()),
         heartbeats: Arc::new(Heartbeats::new(Arc::clone(&parts.clock), options.timing.clone())),

@@ -441,6 +441,7 @@ const EXPECTED: &[&str] = &[
     "buggify: a convergence is put off",
     "buggify: work leaves before it gathers",
     "expected work does not come",
+    "a commit travels with the next entry",
     "a read round asks all voters",
     "a vote for another leader confirms no read",
     "a voter's question for an index confirms it",

@@ -15,6 +15,7 @@ use crate::{
     storage::snapshot::SnapshotHandle,
     timing::{SYNC_MAX, Timing},
     type_config::{TypeConfig, Vote},
+    write::{commit_delay, sequencer::Sequencer},
 };
 use bytes::Bytes;
 use capstan_model::{buggify, failpoint, ids::NodeId};
@@ -39,7 +40,9 @@ const CHUNK_BYTES: usize = 1024 * 1024;
 const SMALL_CHUNK_BYTES: usize = 1024;
 
 /// Creates openraft's network clients for other nodes, on top of the RPC transport.
+#[derive(Clone)]
 pub(crate) struct Network {
+    pub(crate) sequencer: Arc<Sequencer>,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) timing: Timing,
     pub(crate) ballots: Arc<Ballots>,
@@ -50,22 +53,12 @@ pub(crate) struct Network {
 pub(crate) struct PeerNetwork {
     to: NodeId,
     channel: Channel,
-    transport: Arc<dyn Transport>,
-    timing: Timing,
-    ballots: Arc<Ballots>,
-    send_errors: Arc<SendErrors>,
+    shared: Network,
 }
 
 impl Network {
     fn client(&self, target: u64, channel: Channel) -> PeerNetwork {
-        PeerNetwork {
-            to: NodeId(target),
-            channel,
-            transport: Arc::clone(&self.transport),
-            timing: self.timing.clone(),
-            ballots: Arc::clone(&self.ballots),
-            send_errors: Arc::clone(&self.send_errors),
-        }
+        PeerNetwork { to: NodeId(target), channel, shared: self.clone() }
     }
 }
 
@@ -90,7 +83,7 @@ impl PeerNetwork {
     /// node: the response waits for at most the sync under way, the next one, and as much again for a vote that
     /// the node saves at that moment.
     fn sync_timeout(&self) -> Duration {
-        (self.timing.election_max * 5).max(SYNC_MAX * 4)
+        (self.shared.timing.election_max * 5).max(SYNC_MAX * 4)
     }
 
     /// Makes a call, and keeps its error for the status. Heartbeats say nothing about the way of entries.
@@ -99,8 +92,8 @@ impl PeerNetwork {
         request: PeerRequest,
         timeout: Duration,
     ) -> impl Future<Output = Result<PeerReply, PeerError>> + Send + use<> {
-        let call = self.transport.call(self.to, self.channel, request, timeout);
-        let (to, channel, errors) = (self.to, self.channel, Arc::clone(&self.send_errors));
+        let call = self.shared.transport.call(self.to, self.channel, request, timeout);
+        let (to, channel, errors) = (self.to, self.channel, Arc::clone(&self.shared.send_errors));
         async move {
             call.await.inspect_err(|error| {
                 if channel != Channel::Heartbeat {
@@ -139,9 +132,9 @@ impl PeerNetwork {
             self.call::<AppendReply>(PeerRequest::Append(raft_wire::encode(request)), self.sync_timeout());
         // openraft sends no heartbeat while it waits for one, so a single lost one would cause an election.
         let appended =
-            if is_heartbeat { within(self.timing.raft_heartbeat, call).await? } else { call.await? };
+            if is_heartbeat { within(self.shared.timing.raft_heartbeat, call).await? } else { call.await? };
         match appended {
-            AppendReply::Success if last != previous => self.send_errors.clear(self.to),
+            AppendReply::Success if last != previous => self.shared.send_errors.clear(self.to),
             // A heartbeat names the last entry that the follower has acknowledged.
             AppendReply::Conflict if is_heartbeat => tracing::warn!(
                 peer = self.to.0,
@@ -155,7 +148,7 @@ impl PeerNetwork {
     }
 
     async fn snapshot_step(&self, step: SnapshotStep) -> Result<Option<Bytes>, StreamingError<TypeConfig>> {
-        match self.send(PeerRequest::Snapshot(step), self.timing.snapshot_step).await {
+        match self.send(PeerRequest::Snapshot(step), self.shared.timing.snapshot_step).await {
             Ok(PeerReply::Snapshot(response)) => Ok(response),
             Ok(other) => Err(StreamingError::Network(NetworkError::from_string(unexpected(&other)))),
             Err(error) => Err(rpc_error(error).into()),
@@ -180,7 +173,7 @@ impl PeerNetwork {
                 let read = bytes.len() as u64;
                 failpoint!("snapshot: being sent");
                 self.snapshot_step(SnapshotStep::Chunk { transfer, file, offset, bytes }).await?;
-                self.send_errors.clear(self.to);
+                self.shared.send_errors.clear(self.to);
                 offset += read;
             }
         }
@@ -224,7 +217,9 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
     {
         let network = &*self;
         let in_flight = if buggify!("buggify: one append is under way") { 1 } else { APPENDS_IN_FLIGHT };
-        let responses = input.map(move |request| {
+        let appends =
+            commit_delay::coalesce(input, move || network.shared.sequencer.has_proposed(network.to));
+        let responses = appends.map(move |request| {
             let last = request.last_log_id();
             network.append(request).map(move |response| (last, response))
         });
@@ -242,7 +237,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         rpc: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let _asked = self.ballots.begin(Voter::Other(self.to));
+        let _asked = self.shared.ballots.begin(Voter::Other(self.to));
         self.call(PeerRequest::Vote(raft_wire::encode(rpc)), self.sync_timeout()).await
     }
 
@@ -251,13 +246,13 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         rpc: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        if self.ballots.may_ask(self.to) {
+        if self.shared.ballots.may_ask(self.to) {
             let call = self.call(PeerRequest::PreVote(raft_wire::encode(rpc)), self.sync_timeout());
             // openraft would count a late grant for the next round.
-            let response = within(self.timing.election_min, call).await;
+            let response = within(self.shared.timing.election_min, call).await;
             // On a slow disk openraft starts a vote and the next pre-vote together, as two tasks. So the vote
             // may have started only after the first check.
-            if self.ballots.may_ask(self.to) {
+            if self.shared.ballots.may_ask(self.to) {
                 return response;
             }
         }

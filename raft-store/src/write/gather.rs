@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 const CROWD: usize = 32;
 /// The longest time between two pieces of work that belong together. Timers of tokio are not finer.
 const PATIENCE: Duration = Duration::from_millis(1);
-/// After this many vain waits in a row, the number of gatherings without a wait grows no more.
+/// After this many vain waits in a row, the number of skipped waits grows no more.
 const VAIN_MAX: u32 = 6;
 /// Polls in a row that find nothing new. After one, work often came late: 64 clients wrote 7 % less.
 const QUIET_POLLS: u32 = 2;
@@ -19,16 +19,32 @@ const POLLS_MAX: u32 = 64;
 
 /// An adaptive batching delay, which waits for commands or reads that are likely to come. Clients that got their
 /// responses together often call again together.
-///
-/// If the expected work does not come, the next gatherings do not wait for any: first two of them, and up to
-/// 64 if this happens again and again.
 #[derive(Default)]
 pub(crate) struct BatchDelay {
     expected: usize,
+    backoff: WaitBackoff,
+}
+
+/// Skips waits that are unlikely to pay off: two after a wait in vain, and up to 64 if that happens again and again.
+#[derive(Default)]
+pub(crate) struct WaitBackoff {
     /// Waits in a row that were in vain.
     vain: u32,
-    /// The number of next gatherings that do not wait for expected work.
-    hurried: u32,
+    skips_left: u32,
+}
+
+impl WaitBackoff {
+    /// Whether to skip this wait, which then counts as skipped.
+    pub(crate) fn skips_wait(&mut self) -> bool {
+        let skips = self.skips_left > 0;
+        self.skips_left -= u32::from(skips);
+        skips
+    }
+
+    pub(crate) fn record(&mut self, was_useful: bool) {
+        self.vain = if was_useful { 0 } else { (self.vain + 1).min(VAIN_MAX) };
+        self.skips_left = if was_useful { 0 } else { 1 << self.vain };
+    }
 }
 
 impl BatchDelay {
@@ -47,19 +63,16 @@ impl BatchDelay {
         if buggify!("buggify: work leaves before it gathers") || queued() >= self.expected {
             return;
         }
-        if self.is_crowd() || self.hurried > 0 {
-            self.hurried = self.hurried.saturating_sub(1);
+        if self.backoff.skips_wait() || self.is_crowd() {
             return let_tasks_add(queued).await;
         }
         while queued() < self.expected {
             if tokio::time::timeout(PATIENCE, ready.notified()).await.is_err() {
                 sometimes!("expected work does not come");
-                self.vain = (self.vain + 1).min(VAIN_MAX);
-                self.hurried = 1 << self.vain;
-                return;
+                return self.backoff.record(false);
             }
         }
-        self.vain = 0;
+        self.backoff.record(true);
     }
 }
 

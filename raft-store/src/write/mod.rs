@@ -2,6 +2,7 @@
 //! [`machine`] → [`publish`], which replies from the local apply.
 
 pub mod changed_requests;
+pub(crate) mod commit_delay;
 pub(crate) mod dispatcher;
 pub(crate) mod gather;
 pub(crate) mod machine;

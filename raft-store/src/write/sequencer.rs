@@ -5,7 +5,7 @@
 //! follow, unless none came the last time.
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeSet, VecDeque},
     sync::{
         Arc, Mutex,
         atomic::{AtomicBool, Ordering},
@@ -57,6 +57,8 @@ struct Queue {
     batches: VecDeque<(Batch, ReplySender)>,
     client_commands: usize,
     raises: VecDeque<(PendingRaise, ReplySender)>,
+    /// The nodes with commands in the newest entry, or in an entry that was in flight together with it.
+    proposers: BTreeSet<NodeId>,
 }
 
 /// A new cluster version, which travels in an entry of its own.
@@ -101,6 +103,11 @@ impl Sequencer {
 
     pub(crate) fn disk_nearly_full(&self) -> bool {
         self.disk_nearly_full.load(Ordering::Relaxed)
+    }
+
+    /// Whether a node may be waiting to hear that its commands are committed.
+    pub(crate) fn has_proposed(&self, node: NodeId) -> bool {
+        self.queue.lock().expect("no holder of this lock panics").proposers.contains(&node)
     }
 
     /// Appends a batch to the log, and waits until this node has applied it.
@@ -162,6 +169,7 @@ impl Sequencer {
             while in_flight.len() < in_flight_max {
                 let Some((content, responses)) = self.next_content() else { break };
                 let commands = content.commands();
+                self.note_proposers(&content, in_flight.is_empty());
                 match writer.write(content).await {
                     Ok(outcome) => {
                         on_their_way += commands;
@@ -175,6 +183,16 @@ impl Sequencer {
                 }
             }
         }
+    }
+
+    /// An entry carries the commit index, so the proposers of entries that are committed by now wait no longer.
+    fn note_proposers(&self, content: &Content, are_all_committed: bool) {
+        let Content::Commands(commands) = content else { return };
+        let proposers = &mut self.queue.lock().expect("no holder of this lock panics").proposers;
+        if are_all_committed {
+            proposers.clear();
+        }
+        proposers.extend(commands.settled.iter().map(|settled| settled.incarnation.node));
     }
 
     /// The number of commands that wait.

@@ -19,6 +19,7 @@ use crate::{
     raft_config,
     storage::tests::harness::Directory,
     type_config::{EntryData, TypeConfig},
+    write::sequencer::Sequencer,
 };
 
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -73,8 +74,13 @@ impl Leader {
         let opened = directory.open().await;
         let config = raft_config::make(&timing).unwrap();
         let ballots = Arc::new(Ballots::new(&timing));
-        let network =
-            Network { transport: Arc::<Peers>::clone(&peers), timing, ballots, send_errors: Arc::default() };
+        let network = Network {
+            sequencer: Arc::new(Sequencer::new()),
+            transport: Arc::<Peers>::clone(&peers),
+            timing,
+            ballots,
+            send_errors: Arc::default(),
+        };
         let raft = Raft::new(node, config, network, opened.log, opened.machine).await.unwrap();
         raft.initialize(BTreeMap::from([1_u64, 2, 3].map(|id| (id, EmptyNode::default())))).await.unwrap();
         let wait = raft.wait(Some(PATIENCE));
