@@ -90,6 +90,18 @@ impl Failure {
         }
         self
     }
+
+    pub(crate) fn suggesting_if(self, condition: bool, next: impl Into<String>) -> Self {
+        if condition { self.suggesting(next) } else { self }
+    }
+}
+
+/// Converts the error of an API call, with `next` as the next step if the response has this status.
+pub(crate) fn suggest_on(status: u16, next: impl Into<String>) -> impl FnOnce(CallError) -> Failure {
+    move |error| {
+        let has_status = error.status() == Some(status);
+        Failure::from(error).suggesting_if(has_status, next)
+    }
 }
 
 impl From<CallError> for Failure {

@@ -47,25 +47,16 @@ async fn change(change: AuthChange, options: &CallOptions, console: &mut Console
             ));
         }
     }
-    let changed = client.change_auth(&change).await.map_err(|error| {
-        let next = match &error {
-            CallError::Refused { code: Some(code), .. } => next_after(code),
-            _ => None,
-        };
-        let failure = Failure::from(error);
-        match next {
-            Some(next) => failure.suggesting(next),
-            None => failure,
-        }
-    })?;
+    let changed = client.change_auth(&change).await.map_err(about_change)?;
     show::print(&changed, options, console)
 }
 
-/// The next step after a refusal.
-fn next_after(code: &str) -> Option<&'static str> {
-    match code {
-        "no_admin_left" => Some("capstan token create --name NAME --role admin, without --expires"),
-        "locks_out" => Some("repeat this with a token that has one of the new admin roles"),
-        _ => None,
-    }
+/// Suggests the next step after a refusal.
+fn about_change(error: CallError) -> Failure {
+    let next = match error.code() {
+        Some("no_admin_left") => "capstan token create --name NAME --role admin, without --expires",
+        Some("locks_out") => "repeat this with a token that has one of the new admin roles",
+        _ => return error.into(),
+    };
+    Failure::from(error).suggesting(next)
 }

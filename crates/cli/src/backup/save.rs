@@ -111,12 +111,8 @@ async fn begin(save: &Save, options: &CallOptions) -> Result<BackupStream, Failu
     }
     given.backup(stale, without_keys).await.map_err(|error| {
         let is_without_majority = error.code() == Some("no_leader");
-        let failure = Failure::from(error);
-        if is_without_majority {
-            failure.suggesting("add --stale to save the state of the called node, which may lack writes")
-        } else {
-            failure
-        }
+        let next = "add --stale to save the state of the called node, which may lack writes";
+        Failure::from(error).suggesting_if(is_without_majority, next)
     })
 }
 

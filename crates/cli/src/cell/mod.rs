@@ -45,8 +45,7 @@ pub(crate) async fn run(
 
 fn about_cell(error: CallError) -> Failure {
     let missing = error.is_not_found();
-    let failure = Failure::from(error);
-    if missing { failure.suggesting("capstan cell ls lists the cells") } else { failure }
+    Failure::from(error).suggesting_if(missing, "capstan cell ls lists the cells")
 }
 
 fn shade_of(state: CellState) -> Shade {

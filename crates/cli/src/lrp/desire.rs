@@ -8,7 +8,7 @@ use capstan_model::requests::spec::nearest;
 use super::wait::{self, Wait, WaitGoal};
 use crate::{
     console::Console,
-    failure::Failure,
+    failure::{Failure, suggest_on},
     ingress,
     manifest::Manifest,
     options::{CallOptions, Output},
@@ -31,16 +31,12 @@ pub(super) async fn run(
     let create = Manifest::open(&args.file, console)?.read_lrp()?;
     note_misspelt_routes(&create.process_guid, &create.routes, console)?;
     let (client, guid) = (options.client()?, &create.process_guid);
-    let not_enforced = client.desire_lrp(&create).await.map_err(|error| {
-        let exists = error.status() == Some(409);
-        let failure = Failure::from(error);
-        let next = format!(
-            "capstan lrp update {guid} {file} to change instances, routes or annotation; capstan lrp apply \
-             {file} for any other change",
-            file = quoted(&args.file.to_string_lossy())
-        );
-        if exists { failure.suggesting(next) } else { failure }
-    })?;
+    let next = format!(
+        "capstan lrp update {guid} {file} to change instances, routes or annotation; capstan lrp apply \
+         {file} for any other change",
+        file = quoted(&args.file.to_string_lossy())
+    );
+    let not_enforced = client.desire_lrp(&create).await.map_err(suggest_on(409, next))?;
     note_not_enforced(&not_enforced, console)?;
     ingress::note_routes(&client, guid, &create.routes, console).await?;
 

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::{
     console::Console,
-    failure::Failure,
+    failure::{Failure, suggest_on},
     machines::CellNames,
     options::{CallOptions, Output},
     text::escape,
@@ -33,12 +33,8 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let (client, mut names) = (options.client()?, BTreeMap::<String, String>::new());
     let opened = client.lrp_events(events.after.as_deref()).await;
-    let mut stream = opened.map_err(|error| {
-        let trimmed = error.status() == Some(410);
-        let failure = Failure::from(error);
-        let next = "capstan lrp ls to see the current LRPs, then follow without --after";
-        if trimmed { failure.suggesting(next) } else { failure }
-    })?;
+    let hint = "capstan lrp ls to see the current LRPs, then follow without --after";
+    let mut stream = opened.map_err(suggest_on(410, hint))?;
     let mut last = events.after.clone();
     loop {
         let notice = next(&mut stream, last.as_deref()).await?;

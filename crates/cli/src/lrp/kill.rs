@@ -24,12 +24,8 @@ pub(super) async fn run(kill: &Kill, options: &CallOptions, console: &mut Consol
     options.client()?.kill_instance(guid, index).await.map_err(|error| {
         let missing = error.is_not_found();
         let text = format!("LRP {guid} does not exist or has no instance at index {index}");
-        let failure = about_lrp(reworded(error, text));
-        if missing {
-            failure.suggesting(format!("capstan lrp show {} lists its instances", quoted(guid)))
-        } else {
-            failure
-        }
+        let next = format!("capstan lrp show {} lists its instances", quoted(guid));
+        about_lrp(reworded(error, text)).suggesting_if(missing, next)
     })?;
     match options.output {
         Output::Json => console.json(&json!({ "process_guid": guid, "index": index }))?,

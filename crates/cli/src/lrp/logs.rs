@@ -164,12 +164,11 @@ fn about_instance(error: CallError, logs: &Logs, instances: usize) -> Failure {
         return Failure::from(error).suggesting("leave out --grep, and pipe the lines through grep");
     }
     let missing = error.is_not_found();
-    let failure = about_lrp(error);
     let guid = quoted(&logs.guid);
     let next = if logs.version.is_some() && instances > 1 {
         format!("try another --index; capstan lrp logs {guid} --all shows all instances and versions")
     } else {
         format!("capstan lrp show {guid} lists its instances")
     };
-    if missing { failure.suggesting(next) } else { failure }
+    about_lrp(error).suggesting_if(missing, next)
 }

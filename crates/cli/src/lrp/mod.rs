@@ -107,6 +107,5 @@ fn about_desired(guid: &str) -> impl FnOnce(CallError) -> Failure {
 
 fn about_lrp(error: CallError) -> Failure {
     let missing = error.is_not_found();
-    let failure = Failure::from(error);
-    if missing { failure.suggesting("capstan lrp ls lists the LRPs") } else { failure }
+    Failure::from(error).suggesting_if(missing, "capstan lrp ls lists the LRPs")
 }

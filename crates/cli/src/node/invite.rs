@@ -102,8 +102,7 @@ pub(super) async fn withdraw(
     let id = given.parse::<JoinToken>().map_or_else(|_| given.to_owned(), |token| token.id.to_string());
     options.client()?.withdraw_invitation(&id).await.map_err(|error| {
         let is_missing = error.is_not_found() && error.code() != Some("no_such_route");
-        let failure = Failure::from(error);
-        if is_missing { failure.suggesting("nothing: nobody can join with this invitation") } else { failure }
+        Failure::from(error).suggesting_if(is_missing, "nothing: nobody can join with this invitation")
     })?;
     match options.output {
         Output::Json => console.json(&json!({ "id": id, "withdrawn": true }))?,

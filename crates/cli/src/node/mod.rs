@@ -67,16 +67,15 @@ pub(crate) async fn machine(client: &Client, node: u64) -> Result<Option<Machine
 fn about_node(error: CallError) -> Failure {
     let next = match (error.code(), error.status()) {
         // The called node runs an older program.
-        (Some("no_such_route"), _) => None,
-        (Some("too_few_voters"), _) => Some("add a machine first: capstan node invite"),
-        (Some("too_many_servers"), _) => Some("capstan node invite --worker"),
-        (Some("not_a_worker"), _) => Some("leave out --now, or stop the node and use --lost"),
-        (Some("name_taken"), _) => Some("capstan node ls lists the names"),
-        (Some("node_active"), _) => Some("stop the node, or leave out --lost so that it hands over its work"),
-        (Some("members_changed" | "not_fit"), _) => Some("capstan node ls lists the nodes as they are now"),
-        (_, Some(404)) => Some("capstan cluster status lists the nodes"),
-        _ => None,
+        (Some("no_such_route"), _) => return error.into(),
+        (Some("too_few_voters"), _) => "add a machine first: capstan node invite",
+        (Some("too_many_servers"), _) => "capstan node invite --worker",
+        (Some("not_a_worker"), _) => "leave out --now, or stop the node and use --lost",
+        (Some("name_taken"), _) => "capstan node ls lists the names",
+        (Some("node_active"), _) => "stop the node, or leave out --lost so that it hands over its work",
+        (Some("members_changed" | "not_fit"), _) => "capstan node ls lists the nodes as they are now",
+        (_, Some(404)) => "capstan cluster status lists the nodes",
+        _ => return error.into(),
     };
-    let failure = Failure::from(error);
-    if let Some(next) = next { failure.suggesting(next) } else { failure }
+    Failure::from(error).suggesting(next)
 }

@@ -2,7 +2,7 @@
 
 use crate::{
     console::Console,
-    failure::Failure,
+    failure::{Failure, suggest_on},
     options::{CallOptions, Output},
 };
 
@@ -15,15 +15,9 @@ pub struct Set {
 }
 
 pub(super) async fn run(set: &Set, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
-    let changed = options.client()?.put_setting(&set.name, &set.value).await.map_err(|error| {
-        let was_refused = error.status() == Some(400);
-        let failure = Failure::from(error);
-        if was_refused {
-            failure.suggesting("capstan settings ls lists the settings and their values")
-        } else {
-            failure
-        }
-    })?;
+    let next = "capstan settings ls lists the settings and their values";
+    let changed =
+        options.client()?.put_setting(&set.name, &set.value).await.map_err(suggest_on(400, next))?;
     match options.output {
         Output::Json => console.json(&changed)?,
         Output::Table => console.line(format!("{} is now {}", changed.name, changed.value))?,

@@ -41,27 +41,21 @@ pub(super) async fn version(client: &Client, named: &str) -> Result<SpecsContent
 /// Suggests the list of versions after an unknown one.
 pub(super) fn about_version(error: CallError) -> Failure {
     let unknown = error.is_not_found();
-    let failure = about_read(error);
-    if unknown { failure.suggesting("capstan spec ls") } else { failure }
+    about_read(error).suggesting_if(unknown, "capstan spec ls")
 }
 
 /// Suggests the flag after a denial. With it, an earlier check has found that the caller may read.
 pub(super) fn about_read(error: CallError) -> Failure {
     let is_denied = error.status() == Some(403);
-    let failure = Failure::from(error);
     let next = "add --project NAME for the specs of a project, or use a token with a role that allows this";
-    if is_denied { failure.suggesting(next) } else { failure }
+    Failure::from(error).suggesting_if(is_denied, next)
 }
 
 /// Suggests the list of versions if the specs have changed in the meantime.
 pub(super) fn about_change(error: CallError) -> Failure {
     let moved = error.status() == Some(412);
-    let failure = Failure::from(error);
-    if moved {
-        failure.suggesting("capstan spec ls shows the newer version; look at it, then try again")
-    } else {
-        failure
-    }
+    let next = "capstan spec ls shows the newer version; look at it, then try again";
+    Failure::from(error).suggesting_if(moved, next)
 }
 
 pub(super) fn files(texts: Vec<SpecText>) -> Files {

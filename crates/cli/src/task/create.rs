@@ -12,7 +12,7 @@ use serde_json::json;
 use super::{about_task, state_of, suggest_logs};
 use crate::{
     console::Console,
-    failure::{Exit, Failure},
+    failure::{Exit, Failure, suggest_on},
     manifest::{Assignment, Manifest},
     options::{CallOptions, Output},
     text::escape,
@@ -64,11 +64,10 @@ pub(super) async fn run(
         ));
     }
     let (client, guid) = (options.client()?, &draft.task_guid);
-    client.create_extended_task(&draft).await.map_err(|error| {
-        let exists = error.status() == Some(409);
-        let failure = Failure::from(error);
-        if exists { failure.suggesting(format!("capstan task show {guid}")) } else { failure }
-    })?;
+    client
+        .create_extended_task(&draft)
+        .await
+        .map_err(suggest_on(409, format!("capstan task show {guid}")))?;
     if create.wait {
         let ended = tokio::time::timeout(create.wait_max, until_ended(&client, guid)).await;
         let task = ended.map_err(|_| {

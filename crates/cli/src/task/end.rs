@@ -31,12 +31,8 @@ pub(super) async fn cancel(
     let guid = &cancel.guid;
     options.client()?.cancel_task(guid).await.map_err(|error| {
         let has_ended = error.status() == Some(409);
-        let failure = about_task(error, guid);
-        if has_ended {
-            failure.suggesting(format!("capstan task show {guid} shows how it ended"))
-        } else {
-            failure
-        }
+        let next = format!("capstan task show {guid} shows how it ended");
+        about_task(error, guid).suggesting_if(has_ended, next)
     })?;
     match options.output {
         Output::Json => console.json(&json!({ "task_guid": guid }))?,
@@ -49,12 +45,8 @@ pub(super) async fn rm(rm: &Rm, options: &CallOptions, console: &mut Console) ->
     let guid = &rm.guid;
     options.client()?.delete_task(guid).await.map_err(|error| {
         let is_running = error.status() == Some(409);
-        let failure = about_task(error, guid);
-        if is_running {
-            failure.suggesting(format!("capstan task cancel {guid}, or wait until it ends"))
-        } else {
-            failure
-        }
+        let next = format!("capstan task cancel {guid}, or wait until it ends");
+        about_task(error, guid).suggesting_if(is_running, next)
     })?;
     match options.output {
         Output::Json => console.json(&json!({ "task_guid": guid }))?,

@@ -54,8 +54,8 @@ pub(crate) async fn run(
 
 fn about_task(error: CallError, guid: &str) -> Failure {
     let missing = error.is_not_found();
-    let failure = Failure::from(reworded(error, format!("there is no task {guid}")));
-    if missing { failure.suggesting("capstan task ls lists the tasks") } else { failure }
+    let error = reworded(error, format!("there is no task {guid}"));
+    Failure::from(error).suggesting_if(missing, "capstan task ls lists the tasks")
 }
 
 /// Names the command that shows why a task has failed on its cell.

@@ -29,14 +29,13 @@ pub(super) async fn run(
     let pending = pending_of_owner(&client, &revoke.id).await;
     client.revoke_token(&revoke.id).await.map_err(|error| {
         let next = match error.status() {
-            Some(400 | 404) => Some("capstan token ls lists the tokens"),
+            Some(400 | 404) => "capstan token ls lists the tokens",
             Some(409) => {
-                Some("capstan token create --name NAME --role admin for another one, or capstan auth set --required false")
+                "capstan token create --name NAME --role admin for another one, or capstan auth set --required false"
             }
-            _ => None,
+            _ => return Failure::from(error),
         };
-        let failure = Failure::from(error);
-        if let Some(next) = next { failure.suggesting(next) } else { failure }
+        Failure::from(error).suggesting(next)
     })?;
     let ids = pending.as_ref().ok().map(|all| all.iter().map(|request| &request.id).collect::<Vec<_>>());
     match options.output {

@@ -5,7 +5,7 @@ use serde_json::json;
 use super::Freshness;
 use crate::{
     console::Console,
-    failure::Failure,
+    failure::{Failure, suggest_on},
     options::{CallOptions, Output},
     text::escape,
 };
@@ -20,11 +20,7 @@ pub struct Get {
 
 pub(super) async fn run(get: Get, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let read = options.client()?.get_variable(&get.name, get.freshness.into()).await;
-    let variable = read.map_err(|error| {
-        let missing = error.is_not_found();
-        let failure = Failure::from(error);
-        if missing { failure.suggesting("capstan variable ls lists the variables") } else { failure }
-    })?;
+    let variable = read.map_err(suggest_on(404, "capstan variable ls lists the variables"))?;
     let text = std::str::from_utf8(&variable.value);
     match (options.output, text) {
         (Output::Json, Ok(text)) => {

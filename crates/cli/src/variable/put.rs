@@ -8,7 +8,7 @@ use serde_json::json;
 use super::Condition;
 use crate::{
     console::Console,
-    failure::{Exit, Failure},
+    failure::{Exit, Failure, suggest_on},
     options::{CallOptions, Output},
     text::quoted,
 };
@@ -33,15 +33,9 @@ pub struct Put {
 pub(super) async fn run(put: Put, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let value = value_of(&put, console)?;
     let precondition = if put.if_absent { Precondition::Absent } else { put.condition.into() };
-    let written = options.client()?.put_variable(&put.name, value, precondition).await.map_err(|error| {
-        let refused = error.status() == Some(412);
-        let failure = Failure::from(error);
-        if refused {
-            failure.suggesting(format!("capstan variable get {} -o json", quoted(&put.name)))
-        } else {
-            failure
-        }
-    })?;
+    let written = options.client()?.put_variable(&put.name, value, precondition).await;
+    let written =
+        written.map_err(suggest_on(412, format!("capstan variable get {} -o json", quoted(&put.name))))?;
     match options.output {
         Output::Json => console.json(&json!({
             "name": put.name, "revision": written.revision, "created": written.created, "index": written.index,
