@@ -86,6 +86,11 @@ impl Console {
         write_line(&mut self.err, self.terminal.err, line)
     }
 
+    /// As [`Console::note`], in a dim colour.
+    pub(crate) fn note_dim(&mut self, line: &str) -> io::Result<()> {
+        self.note(&self.painted_for_error(Shade::Dim, line))
+    }
+
     pub(crate) fn flush(&mut self) -> io::Result<()> {
         ignore_closed_pipe(self.out.flush())
     }

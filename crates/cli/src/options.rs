@@ -1,5 +1,6 @@
 //! The options of every client command: nodes, credentials, time limit and output format.
 
+mod output;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -22,6 +23,7 @@ use clap::{
 };
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::output::Output;
 use self::target::{Sources, Target};
 use crate::failure::{Exit, Failure};
 
@@ -122,15 +124,6 @@ impl FromStr for Password {
     fn from_str(text: &str) -> Result<Self, Infallible> {
         Ok(Self(text.to_owned()))
     }
-}
-
-/// The output format of a client command.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum Output {
-    /// Aligned text for people
-    Table,
-    /// JSON for programs
-    Json,
 }
 
 impl CallOptions {

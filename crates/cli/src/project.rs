@@ -104,11 +104,7 @@ pub(crate) async fn run(
             ("removed", name, effect)
         }
     };
-    match options.output {
-        Output::Json => console.json(&effect)?,
-        Output::Table => console.line(format!("{verb} project {name}"))?,
-    }
-    Ok(())
+    options.output.print(&effect, format!("{verb} project {name}"), console)
 }
 
 /// Returns whether the change affects objects or tokens.
@@ -167,13 +163,7 @@ fn show(
         let text = format!("there is no project {name}, or you have no role that reads it");
         Failure::new(Exit::NotFound, text, "capstan project ls")
     })?;
-    match options.output {
-        Output::Json => console.json(project)?,
-        Output::Table => {
-            let sources =
-                (!project.sources.is_empty()).then(|| ("SOURCES", escape::line(&project.sources.join(","))));
-            console.line(facts(COLUMNS.into_iter().zip(values(project)).chain(sources)))?;
-        }
-    }
-    Ok(())
+    let sources =
+        (!project.sources.is_empty()).then(|| ("SOURCES", escape::line(&project.sources.join(","))));
+    options.output.print(project, facts(COLUMNS.into_iter().zip(values(project)).chain(sources)), console)
 }

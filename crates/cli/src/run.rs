@@ -31,7 +31,6 @@ use crate::{
     CallOptions,
     console::Console,
     failure::{Exit, Failure},
-    options::Output,
     ports::{LocalNode, SpecTools, ToolError},
     request,
     spec::{lint, project::InProject},
@@ -124,10 +123,7 @@ pub(crate) async fn run(
     let mut hangups = signal(hangup)?;
     let request = client.run_file(&file).await?;
     if run.detach {
-        match options.output {
-            Output::Json => console.json(&request)?,
-            Output::Table => console.line(&request.id)?,
-        }
+        options.output.print(&request, &request.id, console)?;
         return Ok(console.note(&format!("next: capstan request log {} --follow", request.id))?);
     }
     console.note(&format!("started {} request {}", request.kind, request.id))?;

@@ -42,19 +42,15 @@ pub(crate) async fn run(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let (client, is_json) = (options.client()?, options.output == Output::Json);
+    let (client, output) = (options.client()?, options.output);
     match command {
         SecretCommand::Put { name, file } => {
             let put = client.put_secret(&name, value(&name, file, console)?).await?;
-            if is_json {
-                console.json(&put)?;
-            } else {
-                console.line(format!("set {}, revision {}", put.name, put.revision))?;
-            }
+            output.print(&put, format!("set {}, revision {}", put.name, put.revision), console)
         }
         SecretCommand::Ls => {
             let secrets = client.secrets(ReadOptions::default()).await?.secrets;
-            if is_json { console.json(&secrets)? } else { list(&secrets, console)? }
+            if output == Output::Json { Ok(console.json(&secrets)?) } else { list(&secrets, console) }
         }
         SecretCommand::Rm { name } => {
             client.delete_secret(&name).await.map_err(|error| match error.code() {
@@ -63,11 +59,7 @@ pub(crate) async fn run(
                 }
                 _ => error.into(),
             })?;
-            if is_json {
-                console.json(&serde_json::json!({ "name": name }))?;
-            } else {
-                console.line(format!("deleted {name}"))?;
-            }
+            output.print(&serde_json::json!({ "name": name }), format!("deleted {name}"), console)
         }
         SecretCommand::Rotate => {
             let mut rotated = client.rotate_secrets().await?;
@@ -77,17 +69,11 @@ pub(crate) async fn run(
                 rotated = client.rotate_secrets().await?;
                 rotated.resealed += before;
             }
-            if is_json {
-                console.json(&rotated)?;
-            } else {
-                console.line(format!(
-                    "key {} is current; secrets encrypted again: {}",
-                    rotated.key, rotated.resealed
-                ))?;
-            }
+            let line =
+                format!("key {} is current; secrets encrypted again: {}", rotated.key, rotated.resealed);
+            output.print(&rotated, line, console)
         }
     }
-    Ok(())
 }
 
 fn value(name: &str, file: Option<PathBuf>, console: &mut Console) -> Result<Vec<u8>, Failure> {

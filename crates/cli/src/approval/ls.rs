@@ -3,7 +3,7 @@
 use capstan_client::{Client, ReadOptions, cluster::PendingApproval};
 
 use crate::{
-    console::{Console, Shade},
+    console::Console,
     failure::Failure,
     options::{CallOptions, Output},
     text::{
@@ -19,7 +19,7 @@ pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<
         return Ok(console.json(&approvals)?);
     }
     let Some(oldest) = approvals.first() else {
-        console.note(&console.painted_for_error(Shade::Dim, "no job waits for approval"))?;
+        console.note_dim("no job waits for approval")?;
         return Ok(());
     };
     console.line(table(&approvals, console).render(console))?;

@@ -6,7 +6,7 @@ use capstan_client::{
 };
 
 use crate::{
-    console::{Console, Shade},
+    console::Console,
     failure::Failure,
     options::{CallOptions, Output},
     text::{
@@ -51,9 +51,7 @@ pub(crate) async fn run(audit: Audit, options: &CallOptions, console: &mut Conso
     }
     match options.output {
         Output::Json => console.json(&found)?,
-        Output::Table if found.records.is_empty() => {
-            console.note(&console.painted_for_error(Shade::Dim, "no records"))?;
-        }
+        Output::Table if found.records.is_empty() => console.note_dim("no records")?,
         Output::Table => {
             console.line(table(&found.records, console).render(console))?;
             if let Some(next) = found.next {

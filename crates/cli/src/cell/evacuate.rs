@@ -55,13 +55,10 @@ pub(super) async fn run(
         Output::Table if evacuate.wait => console.line(format!("{name} has only pinned instances left"))?,
         Output::Table => console.line(format!("evacuating {name}"))?,
     }
-    if options.output == Output::Table {
-        let undrain = format!("capstan node undrain {node} to let it take work again");
-        let wait = format!("capstan cell evacuate {name} --wait to see instances that no other cell takes");
-        let next = if evacuate.wait { undrain } else { format!("{wait}, or {undrain}") };
-        console.note(&format!("next: {next}"))?;
-    }
-    Ok(())
+    let undrain = format!("capstan node undrain {node} to let it take work again");
+    let wait = format!("capstan cell evacuate {name} --wait to see instances that no other cell takes");
+    let next = if evacuate.wait { undrain } else { format!("{wait}, or {undrain}") };
+    options.output.suggest(&next, console)
 }
 
 async fn wait_until_empty(

@@ -4,10 +4,10 @@ use capstan_client::{ReadOptions, cluster::CellStatus, spin_cycle::UtcTime};
 
 use super::{restart, shade_of, used};
 use crate::{
-    console::{Console, Shade},
+    console::Console,
     failure::Failure,
     machines::{self, MachineFilter},
-    options::{CallOptions, Output},
+    options::CallOptions,
     text::table::{Cell, Table},
 };
 
@@ -23,14 +23,8 @@ pub(super) async fn run(
         machines::check_matched(first.unmatched.as_deref())?;
     }
     let cells = client.cells_of(&query).await?;
-    match options.output {
-        Output::Json => console.json(&cells)?,
-        Output::Table if cells.is_empty() => {
-            console.note(&console.painted_for_error(Shade::Dim, "no cells"))?;
-        }
-        Output::Table => console.line(table(&cells, (console.now)()).render(console))?,
-    }
-    Ok(())
+    let now = (console.now)();
+    options.output.print_list(&cells, |cells| table(cells, now), "no cells", console)
 }
 
 fn table(cells: &[CellStatus], now: UtcTime) -> Table {

@@ -20,11 +20,7 @@ use capstan_compose::{Selection, files};
 use clap::ValueHint;
 
 pub(crate) use self::reporter::Reporter;
-use crate::{
-    console::Console,
-    failure::Failure,
-    options::{CallOptions, Output},
-};
+use crate::{console::Console, failure::Failure, options::CallOptions};
 
 /// The flags that select a stack.
 #[derive(Debug, clap::Args)]
@@ -160,11 +156,7 @@ pub(crate) async fn run(
         ComposeCommand::Config(args) => config::run(&args, selection, options.output, console),
         ComposeCommand::Convert => {
             let (json, yaml) = files::manifests(selection, &mut Reporter::new(console))?;
-            Ok(if options.output == Output::Json {
-                console.json(&json)
-            } else {
-                console.line(yaml.trim_end())
-            }?)
+            options.output.print(&json, yaml.trim_end(), console)
         }
     }
 }

@@ -128,7 +128,7 @@ pub(super) async fn port(
         let text = format!("no such healthy instance of {service} publishes the port {port}/{protocol}");
         Failure::new(Exit::Refused, text, format!("capstan compose -p {project} ps"))
     })?;
-    Ok(if options.output == Output::Json { console.json(&address) } else { console.line(address) }?)
+    options.output.print(&address, &address, console)
 }
 
 /// The address of each port of a healthy instance, its number in the container, and whether it is for UDP.

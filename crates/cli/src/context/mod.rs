@@ -72,9 +72,9 @@ pub(crate) fn run(
     store: &Store,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let is_json = options.output == Output::Json;
+    let output = options.output;
     match command {
-        ContextCommand::Ls => list(store, is_json, console)?,
+        ContextCommand::Ls => list(store, output, console)?,
         ContextCommand::Use { name } => {
             store.update(|stored| {
                 if name != LOCAL {
@@ -83,22 +83,19 @@ pub(crate) fn run(
                 stored.current = (name != LOCAL).then(|| name.clone());
                 Ok(())
             })?;
-            if is_json {
-                console.json(&json!({ "current": name }))?;
-            } else {
-                console.line(format!("the current context is {}", escape::line(&name)))?;
-            }
+            let line = format!("the current context is {}", escape::line(&name));
+            output.print(&json!({ "current": name }), line, console)?;
         }
-        ContextCommand::Rm { name } => return remove(&name, store, is_json, console),
+        ContextCommand::Rm { name } => return remove(&name, store, output, console),
     }
     note_overrides(options, console)
 }
 
-fn list(store: &Store, is_json: bool, console: &mut Console) -> Result<(), Failure> {
+fn list(store: &Store, output: Output, console: &mut Console) -> Result<(), Failure> {
     let stored = store.read()?;
     let current = stored.current.as_deref().unwrap_or(LOCAL);
     let all = [(LOCAL.to_owned(), Context::local())].into_iter().chain(stored.contexts);
-    if is_json {
+    if output == Output::Json {
         let entries = all.map(|(name, Context { addresses, ca, user, .. })| {
             json!({ "name": name, "current": name == current, "addresses": addresses, "ca": ca, "user": user })
         });
@@ -120,7 +117,7 @@ fn list(store: &Store, is_json: bool, console: &mut Console) -> Result<(), Failu
     Ok(console.line(table.render(console))?)
 }
 
-fn remove(name: &str, store: &Store, is_json: bool, console: &mut Console) -> Result<(), Failure> {
+fn remove(name: &str, store: &Store, output: Output, console: &mut Console) -> Result<(), Failure> {
     if name == LOCAL {
         let message = format!("the context {LOCAL} is built in, and cannot be deleted");
         return Err(Failure::new(Exit::Usage, message, "capstan context ls"));
@@ -130,11 +127,7 @@ fn remove(name: &str, store: &Store, is_json: bool, console: &mut Console) -> Re
         stored.contexts.remove(name);
         Ok((token, stored.current.take_if(|current| current == name).is_some()))
     })?;
-    if is_json {
-        console.json(&json!({ "name": name }))?;
-    } else {
-        console.line(format!("deleted {}", escape::line(name)))?;
-    }
+    output.print(&json!({ "name": name }), format!("deleted {}", escape::line(name)), console)?;
     if was_current {
         console.note(&format!("the current context is {LOCAL}"))?;
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::json;
 
 use crate::{
-    console::{Console, Shade},
+    console::Console,
     failure::{Exit, Failure},
     options::{CallOptions, Output},
     text::escape,
@@ -46,9 +46,7 @@ async fn ls(options: &CallOptions, console: &mut Console) -> Result<(), Failure>
     let domains = options.client()?.domains().await?;
     match options.output {
         Output::Json => console.json(&domains)?,
-        Output::Table if domains.is_empty() => {
-            console.note(&console.painted_for_error(Shade::Dim, "no domain is fresh"))?;
-        }
+        Output::Table if domains.is_empty() => console.note_dim("no domain is fresh")?,
         Output::Table => domains.iter().try_for_each(|domain| console.line(escape::line(domain)))?,
     }
     Ok(())
@@ -62,12 +60,7 @@ async fn set(set: &Set, options: &CallOptions, console: &mut Console) -> Result<
     }
     let secs = set.ttl.map(|ttl| ttl.as_secs());
     options.client()?.upsert_domain(&set.name, secs).await?;
-    match options.output {
-        Output::Json => console.json(&json!({ "domain": set.name, "ttl_secs": secs }))?,
-        Output::Table => {
-            let long = secs.map_or_else(|| "for ever".to_owned(), |secs| format!("for {secs} s"));
-            console.line(format!("{} is fresh {long}", set.name))?;
-        }
-    }
-    Ok(())
+    let long = secs.map_or_else(|| "for ever".to_owned(), |secs| format!("for {secs} s"));
+    let line = format!("{} is fresh {long}", set.name);
+    options.output.print(&json!({ "domain": set.name, "ttl_secs": secs }), line, console)
 }

@@ -18,7 +18,7 @@ use clap::ValueHint;
 
 use self::{follow::follow, template::Template};
 use crate::{
-    console::{Console, Shade},
+    console::Console,
     failure::{Exit, Failure},
     options::{CallOptions, Output},
     text::table::{Cell, Table},
@@ -70,10 +70,7 @@ pub(crate) async fn run(
             let next = "capstan lrp ls shows the state of all LRPs";
             Failure::new(Exit::NotFound, format!("{} has no healthy instance with a port", wanted.name), next)
         })?;
-        match options.output {
-            Output::Json => console.json(&endpoint)?,
-            Output::Table => console.line(endpoint.authority())?,
-        }
+        options.output.print(&endpoint, endpoint.authority(), console)?;
     } else {
         show(list, wanted.port, options.output, console)?;
     }
@@ -99,9 +96,7 @@ fn show(
     list.endpoints.retain(|endpoint| port.is_none_or(|port| endpoint.container_port == port));
     match output {
         Output::Json => console.json(&list)?,
-        Output::Table if list.endpoints.is_empty() => {
-            console.note(&console.painted_for_error(Shade::Dim, "no healthy instances with a port"))?;
-        }
+        Output::Table if list.endpoints.is_empty() => console.note_dim("no healthy instances with a port")?,
         Output::Table => {
             let mut table = Table::new(&["ENDPOINT", "PORT", "LRP", "INSTANCE", "ZONE"]);
             for endpoint in &list.endpoints {

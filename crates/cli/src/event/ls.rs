@@ -9,7 +9,7 @@ use capstan_client::{
 use clap::builder::PossibleValuesParser;
 
 use crate::{
-    console::{Console, Shade},
+    console::Console,
     failure::Failure,
     machines::NamedNode,
     options::{CallOptions, Output},
@@ -80,9 +80,7 @@ pub(super) async fn run(ls: Ls, options: &CallOptions, console: &mut Console) ->
     }
     match options.output {
         Output::Json => console.json(&found)?,
-        Output::Table if found.events.is_empty() => {
-            console.note(&console.painted_for_error(Shade::Dim, "no events"))?;
-        }
+        Output::Table if found.events.is_empty() => console.note_dim("no events")?,
         Output::Table => {
             console.line(table(&found.events, now).render(console))?;
             if let Some(next) = found.next {

@@ -9,12 +9,7 @@ use capstan_client::{Client, cluster::IngressRoute, receptor::Routes};
 use capstan_model::ingress::declared::HOSTS;
 use serde_json::json;
 
-use crate::{
-    console::Console,
-    failure::Failure,
-    options::{CallOptions, Output},
-    text::escape,
-};
+use crate::{console::Console, failure::Failure, options::CallOptions, text::escape};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum IngressCommand {
@@ -61,11 +56,7 @@ pub(crate) async fn run(
             (json!({ "enabled": false }), "the ingress is disabled".to_owned())
         }
     };
-    match options.output {
-        Output::Json => console.json(&json)?,
-        Output::Table => console.line(escape::lines(text.trim_end()))?,
-    }
-    Ok(())
+    options.output.print(&json, escape::lines(text.trim_end()), console)
 }
 
 /// Shows what has become of the hosts in `routes`, which were just stored.

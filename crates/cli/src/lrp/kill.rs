@@ -7,7 +7,7 @@ use super::about_lrp;
 use crate::{
     console::Console,
     failure::{Failure, reworded},
-    options::{CallOptions, Output},
+    options::CallOptions,
 };
 
 #[derive(Debug, clap::Args)]
@@ -27,11 +27,6 @@ pub(super) async fn run(kill: &Kill, options: &CallOptions, console: &mut Consol
         let next = format!("capstan lrp show {} lists its instances", quoted(guid));
         about_lrp(reworded(error, text)).suggesting_if(missing, next)
     })?;
-    match options.output {
-        Output::Json => console.json(&json!({ "process_guid": guid, "index": index }))?,
-        Output::Table => {
-            console.line(format!("stopping {guid}/{index}; another instance takes its place"))?;
-        }
-    }
-    Ok(())
+    let line = format!("stopping {guid}/{index}; another instance takes its place");
+    options.output.print(&json!({ "process_guid": guid, "index": index }), line, console)
 }

@@ -40,9 +40,7 @@ pub(super) async fn run(ls: &Ls, options: &CallOptions, console: &mut Console) -
     let (desired, actual) = (client.desired_lrps(domain).await?, client.actual_lrps(domain).await?);
     match options.output {
         Output::Json => console.json(&json!({ "desired": desired, "actual": actual }))?,
-        Output::Table if desired.is_empty() => {
-            console.note(&console.painted_for_error(Shade::Dim, "no LRPs"))?;
-        }
+        Output::Table if desired.is_empty() => console.note_dim("no LRPs")?,
         Output::Table => console.line(table(&desired, actual).render(console))?,
     }
     Ok(())

@@ -6,11 +6,7 @@ use super::{
     about_desired,
     wait::{self, Wait, WaitGoal},
 };
-use crate::{
-    console::Console,
-    failure::Failure,
-    options::{CallOptions, Output},
-};
+use crate::{console::Console, failure::Failure, options::CallOptions};
 
 #[derive(Debug, clap::Args)]
 pub struct Rm {
@@ -27,12 +23,7 @@ pub(super) async fn run(rm: &Rm, options: &CallOptions, console: &mut Console) -
     if !rm.wait.no_wait {
         wait::until(WaitGoal::Gone, &client, guid, rm.wait, console).await?;
     }
-    match options.output {
-        Output::Json => console.json(&json!({ "process_guid": guid, "stopped": !rm.wait.no_wait }))?,
-        Output::Table if rm.wait.no_wait => {
-            console.line(format!("removed {guid}; its instances are stopping"))?;
-        }
-        Output::Table => console.line(format!("removed {guid}; its instances have stopped"))?,
-    }
-    Ok(())
+    let state = if rm.wait.no_wait { "are stopping" } else { "have stopped" };
+    let line = format!("removed {guid}; its instances {state}");
+    options.output.print(&json!({ "process_guid": guid, "stopped": !rm.wait.no_wait }), line, console)
 }

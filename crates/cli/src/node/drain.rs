@@ -2,11 +2,7 @@
 
 use std::time::Duration;
 
-use capstan_client::{
-    Client,
-    cluster::{MachineState, NodeDrain},
-    words::count,
-};
+use capstan_client::{Client, cluster::MachineState, words::count};
 use tokio::time::{Instant, timeout};
 
 use super::{about_node, machine};
@@ -15,7 +11,7 @@ use crate::{
     console::Console,
     failure::{Exit, Failure, Message},
     machines::NamedNode,
-    options::{CallOptions, Output},
+    options::CallOptions,
 };
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -51,12 +47,10 @@ pub(super) async fn drain(
     note_pinned(&response, console)?;
     if drain.wait {
         wait_until_empty(&client, &node, drain.wait_max, console).await?;
+        return options.output.print(&response, format!("node {node} is drained"), console);
     }
-    print(&node, &response, options, console, if drain.wait { "is drained" } else { "is being drained" })?;
-    if !drain.wait && options.output == Output::Table {
-        console.note(&format!("next: capstan node drain {node} --wait to follow it"))?;
-    }
-    Ok(())
+    options.output.print(&response, format!("node {node} is being drained"), console)?;
+    options.output.suggest(&format!("capstan node drain {node} --wait to follow it"), console)
 }
 
 pub(super) async fn undrain(
@@ -72,21 +66,7 @@ pub(super) async fn undrain(
         Ok(_) => "is undrained, but not up; it takes work once it is back",
         Err(_) => "is undrained",
     };
-    print(&node, &response, options, console, result)
-}
-
-fn print(
-    node: &NamedNode,
-    response: &NodeDrain,
-    options: &CallOptions,
-    console: &mut Console,
-    what: &str,
-) -> Result<(), Failure> {
-    match options.output {
-        Output::Json => console.json(response)?,
-        Output::Table => console.line(format!("node {node} {what}"))?,
-    }
-    Ok(())
+    options.output.print(&response, format!("node {node} {result}"), console)
 }
 
 /// Waits until the node has handed over its requests and jobs, and its cell, if it has one, is empty.

@@ -104,11 +104,7 @@ pub(super) async fn withdraw(
         let is_missing = error.is_not_found() && error.code() != Some("no_such_route");
         Failure::from(error).suggesting_if(is_missing, "nothing: nobody can join with this invitation")
     })?;
-    match options.output {
-        Output::Json => console.json(&json!({ "id": id, "withdrawn": true }))?,
-        Output::Table => console.line(format!("withdrew {id}"))?,
-    }
-    Ok(())
+    options.output.print(&json!({ "id": id, "withdrawn": true }), format!("withdrew {id}"), console)
 }
 
 fn whole_seconds(text: &str) -> Result<u64, String> {

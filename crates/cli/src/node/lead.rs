@@ -6,7 +6,7 @@ use crate::{
     console::Console,
     failure::{Exit, Failure},
     machines::NamedNode,
-    options::{CallOptions, Output},
+    options::CallOptions,
 };
 
 #[derive(Debug, clap::Args)]
@@ -29,9 +29,5 @@ pub(super) async fn run(
         let message = format!("node {node} does not lead after {waited}");
         return Err(Failure::new(Exit::Unknown, message, "capstan cluster status shows the leader"));
     }
-    match options.output {
-        Output::Json => console.json(&response)?,
-        Output::Table => console.line(format!("node {node} leads"))?,
-    }
-    Ok(())
+    options.output.print(&response, format!("node {node} leads"), console)
 }

@@ -15,7 +15,7 @@ use crate::{
     console::{Console, Shade},
     failure::Failure,
     machines::{self, MachineFilter},
-    options::{CallOptions, Output},
+    options::CallOptions,
     text::table::{Cell, Table},
 };
 
@@ -53,14 +53,7 @@ pub(super) async fn run(
     };
     machines::check_matched(list.unmatched.as_deref())?;
     let nodes = merged(servers, list.machines, filter.selects_all());
-    match options.output {
-        Output::Json => console.json(&nodes)?,
-        Output::Table if nodes.is_empty() => {
-            console.note(&console.painted_for_error(Shade::Dim, "no nodes"))?;
-        }
-        Output::Table => console.line(table(&nodes).render(console))?,
-    }
-    Ok(())
+    options.output.print_list(&nodes, table, "no nodes", console)
 }
 
 /// The leader decides which servers exist, because the node that listed the machines may lag.

@@ -10,7 +10,7 @@ use crate::{
     confirm::{self, Consent},
     console::Console,
     failure::{Exit, Failure},
-    options::{CallOptions, Output},
+    options::CallOptions,
     text::{escape, quoted},
 };
 
@@ -48,12 +48,8 @@ pub(super) async fn run(
     let decide = Decide { comment, try_no: Some(awaited.try_no) };
     let decided = client.decide_approval(&id, &awaited.job_id, approved, &decide).await;
     let request = decided.map_err(about_request(&id))?;
-    if options.output == Output::Json {
-        return Ok(console.json(&request)?);
-    }
     let verb = if approved { "approved" } else { "rejected" };
-    console.line(format!("{verb} {} of {id}", escape::line(&awaited.name)))?;
-    Ok(())
+    options.output.print(&request, format!("{verb} {} of {id}", escape::line(&awaited.name)), console)
 }
 
 /// The waiting job with this name or id, or the only one that waits.

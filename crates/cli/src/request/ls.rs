@@ -7,7 +7,7 @@ use capstan_client::{
 
 use super::{filters::Filters, outline};
 use crate::{
-    console::{Console, Shade, shade_of},
+    console::{Console, shade_of},
     failure::Failure,
     options::{CallOptions, Output},
     text::{
@@ -49,9 +49,7 @@ pub(super) async fn run(ls: Ls, options: &CallOptions, console: &mut Console) ->
     };
     match options.output {
         Output::Json => console.json(&requests)?,
-        Output::Table if requests.is_empty() => {
-            console.note(&console.painted_for_error(Shade::Dim, "no requests"))?;
-        }
+        Output::Table if requests.is_empty() => console.note_dim("no requests")?,
         Output::Table => {
             outline::recount_all(&client, requests.iter_mut().collect()).await?;
             console.line(table(&requests, now).render(console))?;
@@ -59,7 +57,7 @@ pub(super) async fn run(ls: Ls, options: &CallOptions, console: &mut Console) ->
     }
     if let Some(next) = next {
         let note = format!("for older requests add --after {next}");
-        console.note(&console.painted_for_error(Shade::Dim, &note))?;
+        console.note_dim(&note)?;
     }
     Ok(())
 }

@@ -144,11 +144,8 @@ pub(crate) async fn started(
         console.note(&line)?;
         return wait::until_ended(client, &request.id, options, console).await;
     }
-    if options.output == Output::Json {
-        return Ok(console.json(request)?);
-    }
-    console.line(line)?;
-    Ok(console.note(&format!("next: capstan request wait {}", request.id))?)
+    options.output.print(request, line, console)?;
+    options.output.suggest(&format!("capstan request wait {}", request.id), console)
 }
 
 /// Adds a next step if the request does not exist. A name that is not an id may be a request type.

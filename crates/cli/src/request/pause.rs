@@ -1,11 +1,7 @@
 //! `capstan request pause ID` and `resume ID`.
 
 use super::about_request;
-use crate::{
-    console::Console,
-    failure::Failure,
-    options::{CallOptions, Output},
-};
+use crate::{console::Console, failure::Failure, options::CallOptions};
 
 #[derive(Debug, clap::Args)]
 pub struct Pause {
@@ -22,14 +18,9 @@ pub(super) async fn run(
     let client = options.client()?;
     let changed = if paused { client.pause_request(&id).await } else { client.resume_request(&id).await };
     let request = changed.map_err(about_request(&id))?;
-    if options.output == Output::Json {
-        return Ok(console.json(&request)?);
+    if !paused {
+        return options.output.print(&request, format!("resumed {id}"), console);
     }
-    if paused {
-        console.line(format!("paused {id}"))?;
-        console.note(&format!("next: capstan request resume {id}"))?;
-    } else {
-        console.line(format!("resumed {id}"))?;
-    }
-    Ok(())
+    options.output.print(&request, format!("paused {id}"), console)?;
+    options.output.suggest(&format!("capstan request resume {id}"), console)
 }

@@ -8,7 +8,7 @@ use super::{about_request, outline, plan, wait};
 use crate::{
     console::Console,
     failure::Failure,
-    options::{CallOptions, Output},
+    options::CallOptions,
     text::{arg, escape},
 };
 
@@ -51,14 +51,8 @@ pub(super) async fn run(retry: Retry, options: &CallOptions, console: &mut Conso
         console.note(&summary)?;
         return wait::until_ended(&client, &request.id, options, console).await;
     }
-    match options.output {
-        Output::Json => console.json(&request)?,
-        Output::Table => {
-            console.line(summary)?;
-            console.note(&format!("next: capstan request wait {}", request.id))?;
-        }
-    }
-    Ok(())
+    options.output.print(&request, summary, console)?;
+    options.output.suggest(&format!("capstan request wait {}", request.id), console)
 }
 
 fn warnings(finished: &RequestDetail) -> impl Iterator<Item = String> {

@@ -9,7 +9,7 @@ use capstan_client::{
 
 use super::outline;
 use crate::{
-    console::{Console, Shade},
+    console::Console,
     failure::Failure,
     options::{CallOptions, Output},
     text::{
@@ -33,9 +33,7 @@ pub(super) async fn run(
     let mut status = client.running(running.id.as_deref(), ReadOptions::default()).await?;
     match options.output {
         Output::Json => console.json(&status)?,
-        Output::Table if status.jobs.is_empty() => {
-            console.note(&console.painted_for_error(Shade::Dim, "no running jobs"))?;
-        }
+        Output::Table if status.jobs.is_empty() => console.note_dim("no running jobs")?,
         Output::Table => {
             outline::recount_all(&client, status.requests.values_mut().collect()).await?;
             let now = (console.now)();

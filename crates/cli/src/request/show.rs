@@ -11,7 +11,7 @@ use capstan_client::{
 
 use super::{about_request, detail, download, outline};
 use crate::{
-    console::{Console, Shade, shade_of},
+    console::{Console, shade_of},
     failure::Failure,
     options::{CallOptions, Output},
     text::{
@@ -77,7 +77,7 @@ pub(super) async fn run(show: Show, options: &CallOptions, console: &mut Console
     console.line(format!("\n{}", table.render(console)))?;
     if hidden > 0 {
         let note = format!("{hidden} jobs not shown; use --all to show all");
-        console.note(&console.painted_for_error(Shade::Dim, &note))?;
+        console.note_dim(&note)?;
     }
     download::show(&artifacts, &request.id, show.all, console)?;
     if request.state == State::Fail {

@@ -7,12 +7,7 @@ use capstan_client::{
 use serde_json::Value;
 
 use super::{plan, prompt, suggest, wait};
-use crate::{
-    console::Console,
-    failure::Failure,
-    options::{CallOptions, Output},
-    text::arg,
-};
+use crate::{console::Console, failure::Failure, options::CallOptions, text::arg};
 
 #[derive(Debug, clap::Args)]
 pub struct Start {
@@ -63,14 +58,8 @@ pub(super) async fn run(start: Start, options: &CallOptions, console: &mut Conso
         console.note(&format!("started {} request {}", request.kind, request.id))?;
         return wait::until_ended(&client, &request.id, options, console).await;
     }
-    match options.output {
-        Output::Json => console.json(&request)?,
-        Output::Table => {
-            console.line(format!("started {} request {}", request.kind, request.id))?;
-            console.note(&format!("next: capstan request wait {}", request.id))?;
-        }
-    }
-    Ok(())
+    options.output.print(&request, format!("started {} request {}", request.kind, request.id), console)?;
+    options.output.suggest(&format!("capstan request wait {}", request.id), console)
 }
 
 fn parse_time(text: &str) -> Result<jiff::ZonedDateTime, String> {

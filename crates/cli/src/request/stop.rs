@@ -3,11 +3,7 @@
 use capstan_client::{ReadOptions, spin_cycle::State};
 
 use super::about_request;
-use crate::{
-    console::Console,
-    failure::Failure,
-    options::{CallOptions, Output},
-};
+use crate::{console::Console, failure::Failure, options::CallOptions};
 
 #[derive(Debug, clap::Args)]
 pub struct Stop {
@@ -30,14 +26,11 @@ pub(super) async fn run(stop: Stop, options: &CallOptions, console: &mut Console
     let mut request =
         client.request(&stop.id, ReadOptions::default()).await.map_err(about_request(&stop.id))?;
     request.job_chain = None;
-    if options.output == Output::Json {
-        return Ok(console.json(&request)?);
-    }
-    console.line(match request.state {
+    let line = match request.state {
         State::Stopped => format!("stopped {}", stop.id),
         state if state.is_final() => format!("{} had already ended: {state}", stop.id),
         // A job may take up to 10 s to be killed, and the server responds after 3.
         _ => format!("stopping {}; capstan request wait {} waits for its end", stop.id, stop.id),
-    })?;
-    Ok(())
+    };
+    options.output.print(&request, line, console)
 }

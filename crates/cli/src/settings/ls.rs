@@ -5,7 +5,7 @@ use capstan_client::cluster::SettingEntry;
 use crate::{
     console::Console,
     failure::Failure,
-    options::{CallOptions, Output},
+    options::CallOptions,
     text::table::{Cell, Table},
     variable::Freshness,
 };
@@ -18,11 +18,7 @@ pub struct Ls {
 
 pub(super) async fn run(ls: &Ls, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let list = options.client()?.settings(ls.freshness.into()).await?;
-    match options.output {
-        Output::Json => console.json(&list.settings)?,
-        Output::Table => console.line(table(&list.settings).render(console))?,
-    }
-    Ok(())
+    options.output.print(&list.settings, table(&list.settings).render(console), console)
 }
 
 fn table(settings: &[SettingEntry]) -> Table {

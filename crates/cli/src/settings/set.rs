@@ -3,7 +3,7 @@
 use crate::{
     console::Console,
     failure::{Failure, suggest_on},
-    options::{CallOptions, Output},
+    options::CallOptions,
 };
 
 #[derive(Debug, clap::Args)]
@@ -18,9 +18,5 @@ pub(super) async fn run(set: &Set, options: &CallOptions, console: &mut Console)
     let next = "capstan settings ls lists the settings and their values";
     let changed =
         options.client()?.put_setting(&set.name, &set.value).await.map_err(suggest_on(400, next))?;
-    match options.output {
-        Output::Json => console.json(&changed)?,
-        Output::Table => console.line(format!("{} is now {}", changed.name, changed.value))?,
-    }
-    Ok(())
+    options.output.print(&changed, format!("{} is now {}", changed.name, changed.value), console)
 }

@@ -6,7 +6,7 @@ use capstan_model::requests::{spec::did_you_mean, steps::cache_variable};
 use crate::{
     console::Console,
     failure::{Exit, Failure},
-    options::{CallOptions, Output},
+    options::CallOptions,
     text::escape,
 };
 
@@ -30,9 +30,6 @@ pub(super) async fn run(
         )
     })?;
     client.put_variable(&variable.to_string(), (console.now)().to_string(), Precondition::default()).await?;
-    match options.output {
-        Output::Json => console.json(&serde_json::json!({ "cleared": request_type }))?,
-        Output::Table => console.line(format!("cleared the caches of {}", escape::line(&request_type)))?,
-    }
-    Ok(())
+    let line = format!("cleared the caches of {}", escape::line(&request_type));
+    options.output.print(&serde_json::json!({ "cleared": request_type }), line, console)
 }

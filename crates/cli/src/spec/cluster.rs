@@ -114,15 +114,6 @@ pub(super) fn show_pushed(
     output: Output,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    match output {
-        Output::Json => console.json(pushed)?,
-        Output::Table if pushed.changed => {
-            console.line(format!("the specs are at version {}", short(&pushed.version)))?;
-        }
-        Output::Table => {
-            console
-                .line(format!("no change: the specs are already at version {}", short(&pushed.version)))?;
-        }
-    }
-    Ok(())
+    let state = if pushed.changed { "the specs are" } else { "no change: the specs are already" };
+    output.print(pushed, format!("{state} at version {}", short(&pushed.version)), console)
 }

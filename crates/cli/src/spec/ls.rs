@@ -24,9 +24,7 @@ pub(super) async fn run(ls: &Ls, options: &CallOptions, console: &mut Console) -
     let list = ls.scope.client(options).await?.specs(ReadOptions::default()).await.map_err(about_read)?;
     match options.output {
         Output::Json => console.json(&list)?,
-        Output::Table if list.versions.is_empty() => {
-            console.note(&console.painted_for_error(Shade::Dim, "no specs yet"))?;
-        }
+        Output::Table if list.versions.is_empty() => console.note_dim("no specs yet")?,
         Output::Table => console.line(table(&list, console).render(console))?,
     }
     Ok(())

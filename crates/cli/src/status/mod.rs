@@ -13,7 +13,7 @@ use self::report::Report;
 use crate::{
     console::Console,
     failure::{Exit, Failure},
-    options::{CallOptions, Output},
+    options::CallOptions,
 };
 
 /// The exit codes, as `--help` shows them.
@@ -30,9 +30,6 @@ pub struct Status {}
 pub(crate) async fn run(options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let now = (console.now)();
     let report = Report::of(read::all(options, now).await?, now)?;
-    match options.output {
-        Output::Json => console.json(&report)?,
-        Output::Table => console.line(screen::render(&report, console))?,
-    }
+    options.output.print(&report, screen::render(&report, console), console)?;
     if report.is_healthy() { Ok(()) } else { Err(Failure::Shown(Exit::Refused)) }
 }

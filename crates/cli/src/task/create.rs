@@ -76,14 +76,8 @@ pub(super) async fn run(
         })??;
         return conclude(&task, options, console);
     }
-    match options.output {
-        Output::Json => console.json(&json!({ "task_guid": guid }))?,
-        Output::Table => {
-            console.line(format!("created task {guid}"))?;
-            console.note(&format!("next: capstan task show {guid}"))?;
-        }
-    }
-    Ok(())
+    options.output.print(&json!({ "task_guid": guid }), format!("created task {guid}"), console)?;
+    options.output.suggest(&format!("capstan task show {guid}"), console)
 }
 
 /// Looks at the task until it ends. Errors of an unavailable cluster do not end the wait.

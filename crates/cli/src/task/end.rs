@@ -3,11 +3,7 @@
 use serde_json::json;
 
 use super::about_task;
-use crate::{
-    console::Console,
-    failure::Failure,
-    options::{CallOptions, Output},
-};
+use crate::{console::Console, failure::Failure, options::CallOptions};
 
 #[derive(Debug, clap::Args)]
 pub struct Cancel {
@@ -34,11 +30,7 @@ pub(super) async fn cancel(
         let next = format!("capstan task show {guid} shows how it ended");
         about_task(error, guid).suggesting_if(has_ended, next)
     })?;
-    match options.output {
-        Output::Json => console.json(&json!({ "task_guid": guid }))?,
-        Output::Table => console.line(format!("cancelled {guid}"))?,
-    }
-    Ok(())
+    options.output.print(&json!({ "task_guid": guid }), format!("cancelled {guid}"), console)
 }
 
 pub(super) async fn rm(rm: &Rm, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
@@ -48,9 +40,5 @@ pub(super) async fn rm(rm: &Rm, options: &CallOptions, console: &mut Console) ->
         let next = format!("capstan task cancel {guid}, or wait until it ends");
         about_task(error, guid).suggesting_if(is_running, next)
     })?;
-    match options.output {
-        Output::Json => console.json(&json!({ "task_guid": guid }))?,
-        Output::Table => console.line(format!("removed {guid}"))?,
-    }
-    Ok(())
+    options.output.print(&json!({ "task_guid": guid }), format!("removed {guid}"), console)
 }

@@ -4,7 +4,7 @@ use capstan_client::{receptor::Task, spin_cycle::UtcTime};
 
 use super::state_of;
 use crate::{
-    console::{Console, Shade},
+    console::Console,
     failure::Failure,
     machines::CellNames,
     options::{CallOptions, Output},
@@ -26,9 +26,7 @@ pub(super) async fn run(ls: &Ls, options: &CallOptions, console: &mut Console) -
     let tasks = client.tasks(ls.domain.as_deref()).await?;
     match options.output {
         Output::Json => console.json(&tasks)?,
-        Output::Table if tasks.is_empty() => {
-            console.note(&console.painted_for_error(Shade::Dim, "no tasks"))?;
-        }
+        Output::Table if tasks.is_empty() => console.note_dim("no tasks")?,
         Output::Table => {
             let names = CellNames::read(&client, tasks.iter().map(|task| task.cell_id.as_str())).await;
             console.line(table(&tasks, &names, (console.now)()).render(console))?;

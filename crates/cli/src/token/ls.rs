@@ -1,11 +1,11 @@
 //! `capstan token ls`.
 
-use capstan_client::cluster::TokenEntry;
+use capstan_client::{cluster::TokenEntry, spin_cycle::UtcTime};
 
 use crate::{
-    console::{Console, Shade},
+    console::Console,
     failure::Failure,
-    options::{CallOptions, Output},
+    options::CallOptions,
     text::{
         table::{Cell, Table},
         time,
@@ -14,18 +14,11 @@ use crate::{
 
 pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let tokens = options.client()?.tokens().await?;
-    match options.output {
-        Output::Json => console.json(&tokens)?,
-        Output::Table if tokens.is_empty() => {
-            console.note(&console.painted_for_error(Shade::Dim, "no tokens"))?;
-        }
-        Output::Table => console.line(table(&tokens, console).render(console))?,
-    }
-    Ok(())
+    let now = (console.now)();
+    options.output.print_list(&tokens, |tokens| table(tokens, now), "no tokens", console)
 }
 
-fn table(tokens: &[TokenEntry], console: &Console) -> Table {
-    let now = (console.now)();
+fn table(tokens: &[TokenEntry], now: UtcTime) -> Table {
     let mut table = Table::new(&["ID", "NAME", "ROLES", "EXPIRES", "CREATED", "BY"]);
     for token in tokens {
         let name = match &token.session_of {

@@ -6,12 +6,7 @@ use capstan_client::{
 };
 use serde_json::json;
 
-use crate::{
-    console::Console,
-    failure::Failure,
-    options::{CallOptions, Output},
-    text::escape,
-};
+use crate::{console::Console, failure::Failure, options::CallOptions, text::escape};
 
 #[derive(Debug, clap::Args)]
 pub struct Revoke {
@@ -38,12 +33,8 @@ pub(super) async fn run(
         Failure::from(error).suggesting(next)
     })?;
     let ids = pending.as_ref().ok().map(|all| all.iter().map(|request| &request.id).collect::<Vec<_>>());
-    match options.output {
-        Output::Json => {
-            console.json(&json!({ "id": revoke.id, "revoked": true, "pending_requests": ids }))?;
-        }
-        Output::Table => console.line(format!("revoked {}", revoke.id))?,
-    }
+    let json = json!({ "id": revoke.id, "revoked": true, "pending_requests": ids });
+    options.output.print(&json, format!("revoked {}", revoke.id), console)?;
     match pending {
         Ok(pending) if pending.is_empty() => {}
         Ok(pending) => {

@@ -4,9 +4,9 @@ use capstan_client::{VariableQuery, cluster::VariableEntry};
 
 use super::Freshness;
 use crate::{
-    console::{Console, Shade},
+    console::Console,
     failure::Failure,
-    options::{CallOptions, Output},
+    options::CallOptions,
     text::table::{Cell, Table},
 };
 
@@ -34,14 +34,7 @@ pub(super) async fn run(ls: Ls, options: &CallOptions, console: &mut Console) ->
             break;
         }
     }
-    match options.output {
-        Output::Json => console.json(&variables)?,
-        Output::Table if variables.is_empty() => {
-            console.note(&console.painted_for_error(Shade::Dim, "no variables"))?;
-        }
-        Output::Table => console.line(table(&variables).render(console))?,
-    }
-    Ok(())
+    options.output.print_list(&variables, table, "no variables", console)
 }
 
 fn table(variables: &[VariableEntry]) -> Table {

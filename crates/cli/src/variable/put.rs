@@ -9,7 +9,7 @@ use super::Condition;
 use crate::{
     console::Console,
     failure::{Exit, Failure, suggest_on},
-    options::{CallOptions, Output},
+    options::CallOptions,
     text::quoted,
 };
 
@@ -36,16 +36,11 @@ pub(super) async fn run(put: Put, options: &CallOptions, console: &mut Console) 
     let written = options.client()?.put_variable(&put.name, value, precondition).await;
     let written =
         written.map_err(suggest_on(412, format!("capstan variable get {} -o json", quoted(&put.name))))?;
-    match options.output {
-        Output::Json => console.json(&json!({
-            "name": put.name, "revision": written.revision, "created": written.created, "index": written.index,
-        }))?,
-        Output::Table => {
-            let what = if written.created { "created" } else { "replaced" };
-            console.line(format!("{what} {}, revision {}", put.name, written.revision))?;
-        }
-    }
-    Ok(())
+    let json = json!({
+        "name": put.name, "revision": written.revision, "created": written.created, "index": written.index,
+    });
+    let what = if written.created { "created" } else { "replaced" };
+    options.output.print(&json, format!("{what} {}, revision {}", put.name, written.revision), console)
 }
 
 fn value_of(put: &Put, console: &mut Console) -> Result<Vec<u8>, Failure> {

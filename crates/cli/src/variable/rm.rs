@@ -1,11 +1,7 @@
 //! `capstan variable rm NAME`.
 
 use super::Condition;
-use crate::{
-    console::Console,
-    failure::Failure,
-    options::{CallOptions, Output},
-};
+use crate::{console::Console, failure::Failure, options::CallOptions};
 
 #[derive(Debug, clap::Args)]
 pub struct Rm {
@@ -17,9 +13,6 @@ pub struct Rm {
 
 pub(super) async fn run(rm: Rm, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let index = options.client()?.delete_variable(&rm.name, rm.condition.into()).await?;
-    match options.output {
-        Output::Json => console.json(&serde_json::json!({ "name": rm.name, "index": index }))?,
-        Output::Table => console.line(format!("deleted {}", rm.name))?,
-    }
-    Ok(())
+    let line = format!("deleted {}", rm.name);
+    options.output.print(&serde_json::json!({ "name": rm.name, "index": index }), line, console)
 }

@@ -64,7 +64,7 @@ pub(crate) async fn run(
         VolumeCommand::Create(Location { name, cell }) => {
             show(&client.create_volume(&name, &cell).await.map_err(about(&name))?, "", output, console)
         }
-        VolumeCommand::Ls => list(&client.volumes().await?, output, console),
+        VolumeCommand::Ls => output.print_list(&client.volumes().await?, table, "no volumes", console),
         VolumeCommand::Rm(rm) => remove(&rm, &client, output, console).await,
         VolumeCommand::Move(wish) => data::relocate(wish, &client, output, console).await,
         VolumeCommand::Export(export) => data::export(export, &client, console).await,
@@ -73,38 +73,23 @@ pub(crate) async fn run(
 }
 
 fn show(volume: &VolumeEntry, remark: &str, output: Output, console: &mut Console) -> Result<(), Failure> {
-    match output {
-        Output::Json => console.json(volume)?,
-        Output::Table => {
-            let cell = words::machine(&volume.cell, volume.cell_name.as_deref());
-            console.line(escape::line(&format!("volume {} is on {cell}{remark}", volume.name)))?;
-        }
-    }
-    Ok(())
+    let cell = words::machine(&volume.cell, volume.cell_name.as_deref());
+    output.print(volume, escape::line(&format!("volume {} is on {cell}{remark}", volume.name)), console)
 }
 
-fn list(volumes: &[VolumeEntry], output: Output, console: &mut Console) -> Result<(), Failure> {
-    match output {
-        Output::Json => console.json(&volumes)?,
-        Output::Table if volumes.is_empty() => {
-            console.note(&console.painted_for_error(Shade::Dim, "no volumes"))?;
-        }
-        Output::Table => {
-            let mut table = Table::new(&["NAME", "NODE", "STATE", "USED BY"]);
-            for volume in volumes {
-                let shade = if volume.state == VolumeState::Lost { Shade::Bad } else { Shade::Plain };
-                let cells = [
-                    Cell::text(&volume.name),
-                    Cell::text(volume.cell_name.as_ref().unwrap_or(&volume.cell)),
-                    Cell::text(volume.activity()).shaded(shade),
-                    Cell::maybe(users(volume)),
-                ];
-                table.row(cells);
-            }
-            console.line(table.render(console))?;
-        }
+fn table(volumes: &[VolumeEntry]) -> Table {
+    let mut table = Table::new(&["NAME", "NODE", "STATE", "USED BY"]);
+    for volume in volumes {
+        let shade = if volume.state == VolumeState::Lost { Shade::Bad } else { Shade::Plain };
+        let cells = [
+            Cell::text(&volume.name),
+            Cell::text(volume.cell_name.as_ref().unwrap_or(&volume.cell)),
+            Cell::text(volume.activity()).shaded(shade),
+            Cell::maybe(users(volume)),
+        ];
+        table.row(cells);
     }
-    Ok(())
+    table
 }
 
 async fn remove(rm: &Rm, client: &Client, output: Output, console: &mut Console) -> Result<(), Failure> {
