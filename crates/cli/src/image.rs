@@ -121,7 +121,7 @@ async fn list(client: &Client, console: &mut Console) -> Result<(), Failure> {
             Cell::text(&entry.platform),
             Cell::text(if entry.missing.is_empty() { size(entry.bytes) } else { "incomplete".to_owned() }),
             Cell::text(ago(entry.pushed_at, (console.now)())),
-            Cell::maybe(Some(entry.used_by.join(", ")).filter(|users| !users.is_empty())),
+            Cell::text(entry.used_by.join(", ")).or_dash(),
         ]);
     }
     Ok(console.line(table.render(console))?)

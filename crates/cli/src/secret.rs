@@ -119,12 +119,11 @@ fn list(secrets: &[SecretEntry], console: &mut Console) -> Result<(), Failure> {
     }
     let mut table = Table::new(&["NAME", "REVISION", "CHANGED", "USED BY"]);
     for secret in secrets {
-        let users = Some(secret.used_by.join(", ")).filter(|users| !users.is_empty());
         table.row([
             Cell::text(&secret.name),
             Cell::number(secret.revision),
             Cell::text(ago(secret.changed_at, (console.now)())),
-            Cell::maybe(users),
+            Cell::text(secret.used_by.join(", ")).or_dash(),
         ]);
     }
     console.line(table.render(console))?;

@@ -48,7 +48,7 @@ fn table(approvals: &[PendingApproval], console: &Console) -> Table {
         table.row([
             Cell::text(&approval.request_id),
             Cell::text(&approval.request_type),
-            Cell::maybe(Some(&approval.user).filter(|user| !user.is_empty())),
+            Cell::text(&approval.user).or_dash(),
             Cell::text(&approval.job_id),
             Cell::text(&approval.name),
             Cell::text(time::ago(approval.since, now)),

@@ -82,8 +82,8 @@ pub(super) async fn history(name: &str, options: &CallOptions, console: &mut Con
     for release in &project.record.releases {
         let changed = Vec::from_iter(&release.differences(before) | &release.tasks).join(", ");
         let [number, result, at, by] = summary(Some(release), console);
-        let [commit, changed, message] =
-            [format!("{:.12}", release.commit), changed, release.description()].map(unless_empty);
+        let texts = [format!("{:.12}", release.commit), changed, release.description()];
+        let [commit, changed, message] = texts.map(|text| Cell::text(text).or_dash());
         table.row([number, result, at, by, commit, changed, message]);
         before = &release.services;
     }
@@ -130,10 +130,6 @@ fn summary(release: Option<&ComposeRelease>, console: &Console) -> [Cell; 4] {
         Cell::text(number.to_string()),
         Cell::text(result.name()).shaded(shade),
         Cell::maybe(at.map(|at| ago(at, (console.now)()))),
-        unless_empty(by.clone()),
+        Cell::text(by).or_dash(),
     ]
-}
-
-fn unless_empty(text: String) -> Cell {
-    Cell::maybe(Some(text).filter(|text| !text.is_empty()))
 }

@@ -74,7 +74,7 @@ pub(super) async fn run(client: &Client, output: Output, console: &mut Console) 
         let shade = if problem.is_some() { Shade::Bad } else { Shade::Plain };
         table.row([
             Cell::maybe(route.url.map(|url| format!("{url}{redirect}{limit}"))),
-            Cell::maybe(Some(route.process_guid).filter(|guid| !guid.is_empty())),
+            Cell::text(route.process_guid).or_dash(),
             if has_instances { Cell::number(route.instances) } else { Cell::maybe(None::<String>) },
             // Only own certificates are shared.
             Cell::maybe(

@@ -51,7 +51,7 @@ fn table(found: &LrpVersions, now: UtcTime) -> Table {
         let cells = [
             Cell::number(version.version),
             Cell::text(when(version.created_at, now)),
-            Cell::maybe((!version.by.is_empty()).then_some(&version.by)),
+            Cell::text(&version.by).or_dash(),
             Cell::number(version.running),
             Cell::text(state).shaded(shade),
         ];

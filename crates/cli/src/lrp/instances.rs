@@ -26,7 +26,6 @@ pub(super) fn table(
     let first: &[&str] = if has_versions { &["INDEX", "VERSION"] } else { &["INDEX"] };
     let mut table = Table::new(&[first, &columns].concat());
     for instance in instances {
-        let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
         let why = if instance.placement_error.is_empty() {
             &instance.crash_reason
         } else {
@@ -38,9 +37,9 @@ pub(super) fn table(
         }
         row.extend([
             Cell::text(state(instance)).shaded(shade_of(instance.state)),
-            Cell::maybe(name(instance).or_else(|| given(&instance.cell_id))),
-            Cell::maybe(given(&instance.address)),
-            Cell::maybe(given(&ports(instance))),
+            Cell::text(name(instance).as_ref().unwrap_or(&instance.cell_id)).or_dash(),
+            Cell::text(&instance.address).or_dash(),
+            Cell::text(ports(instance)).or_dash(),
             Cell::number(instance.crash_count),
             Cell::maybe(moment(instance.since).map(|since| ago(since, now))),
             Cell::text(why),

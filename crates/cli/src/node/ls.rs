@@ -124,7 +124,7 @@ fn table(nodes: &[NodeRow]) -> Table {
         let cells = [
             Cell::number(node.id),
             Cell::text(&node.address),
-            Cell::maybe(Some(&node.http).filter(|http| !http.is_empty())),
+            Cell::text(&node.http).or_dash(),
             Cell::text(node.state).shaded(shade),
             Cell::text(if node.votes { "yes" } else { "no" }),
             Cell::text(

@@ -72,7 +72,7 @@ fn table(requests: &[Request], now: UtcTime) -> Table {
         let cells = [
             Cell::text(&request.id),
             Cell::text(&request.kind),
-            Cell::maybe((!request.user.is_empty()).then_some(&request.user)),
+            Cell::text(&request.user).or_dash(),
             Cell::text(request.state).shaded(shade_of(request.state)),
             Cell::text(format!("{} of {}", request.finished_jobs, request.total_jobs)),
             Cell::text(ago(request.created_at, now)),

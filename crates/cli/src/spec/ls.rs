@@ -39,7 +39,7 @@ fn table(list: &SpecsList, console: &Console) -> Table {
             Cell::number(version.number),
             Cell::text(short(&version.version)).shaded(shade),
             Cell::text(ago(version.pushed_at, now)),
-            Cell::maybe((!version.pushed_by.is_empty()).then_some(&version.pushed_by)),
+            Cell::text(&version.pushed_by).or_dash(),
             Cell::number(version.file_count),
             Cell::number(version.bytes),
             Cell::maybe(version.parent.as_deref().map(short)),

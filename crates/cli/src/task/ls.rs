@@ -44,9 +44,7 @@ fn table(tasks: &[Task], names: &CellNames, now: UtcTime) -> Table {
             Cell::text(&task.manifest.task_guid),
             Cell::text(&task.manifest.domain),
             Cell::text(state).shaded(shade),
-            Cell::maybe(
-                (!task.cell_id.is_empty()).then(|| names.get(&task.cell_id).unwrap_or(&task.cell_id)),
-            ),
+            Cell::text(names.get(&task.cell_id).unwrap_or(&task.cell_id)).or_dash(),
             Cell::maybe(created.map(|created| ago(created, now))),
             Cell::text(&task.failure_reason),
         ];

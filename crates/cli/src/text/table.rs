@@ -77,7 +77,8 @@ impl Cell {
         text.map_or_else(|| Self::text("-"), Self::text)
     }
 
-    fn or_dash(self) -> Self {
+    /// An empty cell is drawn as `-`.
+    pub(crate) fn or_dash(self) -> Self {
         if self.text.is_empty() { Self { text: "-".to_owned(), ..self } } else { self }
     }
 

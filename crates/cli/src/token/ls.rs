@@ -25,7 +25,6 @@ fn table(tokens: &[TokenEntry], now: UtcTime) -> Table {
             Some(parent) => format!("{}, session of {parent}", token.name),
             None => token.name.clone(),
         };
-        let by = Some(&token.created_by).filter(|by| !by.is_empty());
         let expires = token.expires_at.map_or_else(|| "never".to_owned(), |end| time::ago(end, now));
         table.row([
             Cell::text(&token.id),
@@ -33,7 +32,7 @@ fn table(tokens: &[TokenEntry], now: UtcTime) -> Table {
             Cell::text(token.roles.join(",")),
             Cell::text(expires),
             Cell::text(time::ago(token.created_at, now)),
-            Cell::maybe(by),
+            Cell::text(&token.created_by).or_dash(),
         ]);
     }
     table
