@@ -255,24 +255,21 @@ async fn execute(
     store: &Store,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let calls_context = !matches!(command, Command::Login(_) | Command::Context(_));
-    let mut signed_in = None;
-    if calls_context {
-        command.options_mut().select_context(store);
-        // The session of a browser ends with its token.
-        signed_in =
-            command.options_mut().exchange_id_token().await.filter(|_| !matches!(command, Command::Ui(_)));
+    if matches!(command, Command::Login(_) | Command::Context(_)) {
+        return dispatch(command, tools, store, console).await;
     }
-    let options = calls_context.then(|| command.options_mut().clone());
+    let is_ui = matches!(command, Command::Ui(_));
+    let options = command.options_mut();
+    options.select_context(store);
+    // The session of a browser ends with its token.
+    let signed_in = options.exchange_id_token().await.filter(|_| !is_ui);
+    let options = options.clone();
     let result = dispatch(command, tools, store, console).await;
     if let Some(client) = signed_in {
         // Unused tokens would displace those of other jobs with the same name. If this fails, the token expires.
         let _ = tokio::time::timeout(Duration::from_secs(3), client.end_session()).await;
     }
-    result.map_err(|failure| match options {
-        Some(options) => options.explain(failure),
-        None => failure,
-    })
+    result.map_err(|failure| options.explain(failure))
 }
 
 async fn dispatch(

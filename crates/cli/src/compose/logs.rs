@@ -141,6 +141,11 @@ pub(super) async fn run(
 }
 
 impl Writer {
+    /// A service with one instance.
+    fn new(service: String, guid: String, since: Option<UtcTime>) -> Self {
+        Self { service, guid, is_task: false, since, has_several: false, versions: None }
+    }
+
     /// The mark of a line whose version did not succeed. The cluster remembers only the last failure, so a
     /// version that another one replaced before it was complete is `abandoned`. One that is younger than
     /// the command is `new`, because its lines are printed before its outcome is known.
@@ -177,30 +182,16 @@ async fn writers(
     let mut writers = Vec::new();
     for deployed::DeployedLrp { marker, lrp, .. } in deployed::lrps(client, project).await? {
         let has_several = lrp.instances != 1;
-        writers.push(Writer {
-            service: marker.service,
-            guid: lrp.process_guid,
-            is_task: false,
-            since,
-            has_several,
-            versions: None,
-        });
+        writers.push(Writer { has_several, ..Writer::new(marker.service, lrp.process_guid, since) });
     }
     for (service, task) in deployed::tasks(client, project).await? {
-        writers.push(Writer {
-            service,
-            guid: task.manifest.task_guid,
-            is_task: true,
-            since,
-            has_several: false,
-            versions: None,
-        });
+        writers.push(Writer { is_task: true, ..Writer::new(service, task.manifest.task_guid, since) });
     }
     // The cluster forgets a task soon, but its cell keeps the output, also that of earlier runs.
     for (service, run) in record::read(client, project).await?.record.tasks {
         if writers.iter().all(|writer| writer.service != service) {
             let (guid, since) = (guid_of(project, &service), since.max(run.output_since));
-            writers.push(Writer { service, guid, is_task: true, since, has_several: false, versions: None });
+            writers.push(Writer { is_task: true, ..Writer::new(service, guid, since) });
         }
     }
     let missing = wanted.iter().find(|name| writers.iter().all(|writer| writer.service != **name));

@@ -22,7 +22,7 @@ use crate::{
     text::{escape, time::duration},
 };
 
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub struct Log {
     /// Id of the request
     pub(super) id: String,
@@ -56,18 +56,7 @@ pub struct Log {
 
 impl Log {
     pub(super) fn of_steps(id: &str, flags: String) -> Self {
-        Self {
-            id: id.to_owned(),
-            job: None,
-            job_flag: None,
-            follow: true,
-            all: false,
-            grep: None,
-            around: None,
-            raw: false,
-            is_run: true,
-            flags,
-        }
+        Self { id: id.to_owned(), follow: true, is_run: true, flags, ..Self::default() }
     }
 
     /// The id or the name of the job to show; `None` for all jobs.
