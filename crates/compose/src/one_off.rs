@@ -74,16 +74,12 @@ impl<'a> OneOffContainer<'a> {
     ) -> Result<Self, Error> {
         let (suffix, wait_max) = (format!("{:08x}", rand::random::<u32>()), options.wait_max);
         let mut secrets = BTreeMap::new();
-        let (manifest, anonymous, survey) = if options.deployed || files::is_absent(selection)? {
+        let (mut manifest, anonymous, survey) = if options.deployed || files::is_absent(selection)? {
             let project = files::project_name(selection, observer)?;
             let survey = plan::survey(client, &project, &ExistingData::default()).await?;
-            let anonymous = survey
-                .record
-                .volumes
-                .iter()
-                .filter(|(_, it)| it.kind == VolumeKind::Anonymous)
-                .map(|(name, _)| name.clone());
-            (deployed_manifest(&project, &options.service, client).await?, Vec::from_iter(anonymous), survey)
+            let anonymous = survey.record.volumes.iter().filter(|(_, it)| it.kind == VolumeKind::Anonymous);
+            let anonymous: Vec<String> = anonymous.map(|(name, _)| name.clone()).collect();
+            (deployed_manifest(&project, &options.service, client).await?, anonymous, survey)
         } else {
             let RunOptions { no_deps, images, .. } = *options;
             let up = UpOptions {
@@ -104,21 +100,13 @@ impl<'a> OneOffContainer<'a> {
                     secrets.insert(name.clone(), value);
                 }
             }
-            let anonymous = project
-                .volumes
-                .iter()
-                .filter(|(_, it)| it.kind == VolumeKind::Anonymous)
-                .map(|(name, _)| name.clone());
-            (
-                manifest,
-                anonymous.collect(),
-                plan::survey(client, &project.name, &ExistingData::default()).await?,
-            )
+            let anonymous = project.volumes.iter().filter(|(_, it)| it.kind == VolumeKind::Anonymous);
+            let anonymous = anonymous.map(|(name, _)| name.clone()).collect();
+            (manifest, anonymous, plan::survey(client, &project.name, &ExistingData::default()).await?)
         };
-        let mut container = Self { client, wait_max, survey, manifest, anonymous: Vec::new(), secrets };
-        container.anonymous = share_data(&mut container.manifest, &anonymous, &container.survey, observer);
-        options.rename(&mut container.manifest, &format!("-run-{suffix}"));
-        Ok(container)
+        let anonymous = share_data(&mut manifest, &anonymous, &survey, observer);
+        options.rename(&mut manifest, &format!("-run-{suffix}"));
+        Ok(Self { client, wait_max, survey, manifest, anonymous, secrets })
     }
 
     pub fn guid(&self) -> &str {

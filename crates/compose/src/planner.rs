@@ -7,11 +7,10 @@ use capstan_client::{
     cluster::{LrpManifest, LrpPlan, OwnMembers},
     receptor::DesiredLrpCreate,
 };
-use capstan_model::processes::lrp::publish::Publish;
 
 use crate::{
     Error,
-    convert::Service,
+    convert::{Service, fixed_ports},
     deployed::DeployedLrp,
     place::{Placement, Survey},
 };
@@ -140,9 +139,7 @@ impl Planner<'_> {
         };
         let others =
             self.survey.lrps.iter().map(|deployed| &deployed.lrp).filter(|lrp| !stays(&lrp.process_guid));
-        let wanted: Vec<Publish> =
-            service.manifest.lrp.publish.iter().filter_map(|port| port.parse().ok()).collect();
-        let mut held = others.flat_map(|lrp| &lrp.publish).filter_map(|port| port.parse::<Publish>().ok());
-        held.any(|held| wanted.iter().any(|port| port.collides_with(&held)))
+        let mut held = others.flat_map(fixed_ports);
+        held.any(|held| fixed_ports(&service.manifest.lrp).any(|port| port.collides_with(&held)))
     }
 }

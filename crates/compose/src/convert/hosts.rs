@@ -2,10 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use capstan_model::{
-    ingress::declared::{self, ENTRY_KEYS, HOSTS, Route, RouteError, Site},
-    processes::lrp::publish::Publish,
-};
+use capstan_model::ingress::declared::{self, ENTRY_KEYS, HOSTS, Route, RouteError, Site};
 use serde_json::{json, value::to_raw_value};
 
 use super::{Converter, Service, needs_version_5, service::push_new};
@@ -111,8 +108,7 @@ impl Converter<'_> {
     /// Those in `ports` and `expose`. A range counts with both ends.
     fn tcp_ports(&self, node: &Node, service: &Service) -> KeyResult<Vec<u16>> {
         let lrp = &service.manifest.lrp;
-        let fixed =
-            lrp.publish.iter().filter_map(|port| port.parse::<Publish>().ok()).filter(|it| !it.is_udp);
+        let fixed = super::fixed_ports(lrp).filter(|it| !it.is_udp);
         let mut ports: BTreeSet<u16> = fixed.map(|it| it.port).chain(lrp.ports.iter().copied()).collect();
         for item in self.items_of(node, "expose") {
             let text = item.text()?;

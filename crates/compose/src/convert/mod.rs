@@ -363,14 +363,7 @@ impl Service {
             let has_selector =
                 [self, service].iter().any(|service| !service.manifest.lrp.selector.is_empty());
             let is_near = service.pin == self.pin && self.pin != Pin::Any && !has_selector;
-            service
-                .manifest
-                .lrp
-                .publish
-                .iter()
-                .filter(|_| is_near)
-                .filter_map(|port| port.parse().ok())
-                .collect()
+            if is_near { fixed_ports(&service.manifest.lrp).collect() } else { Vec::new() }
         };
         let own = if self.has_replicas() { Vec::new() } else { ports(self) };
         for other in earlier.iter().filter(|other| !other.has_replicas()) {
@@ -424,6 +417,11 @@ pub(crate) fn as_task(manifest: &Extended<LrpManifest>) -> Extended<TaskCreate> 
         ..TaskCreate::default()
     };
     Extended::new(task, extras)
+}
+
+/// The fixed host ports that an LRP publishes.
+pub(crate) fn fixed_ports(lrp: &DesiredLrpCreate) -> impl Iterator<Item = Publish> {
+    lrp.publish.iter().filter_map(|port| port.parse().ok())
 }
 
 fn no_effect(node: &Node) -> Finding {
