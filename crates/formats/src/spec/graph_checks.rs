@@ -108,11 +108,8 @@ fn check_inputs(
     }
     for (arg, at) in unset {
         let help = inputs.help(place, arg);
-        findings.error(
-            Rule::G2,
-            at,
-            format!("expected job args to be set by some previous node: {arg}{help}"),
-        );
+        let message = format!("expected job args to be set by some previous node: {arg}{help}");
+        findings.error(Rule::G2, at, message);
     }
 }
 

@@ -47,11 +47,8 @@ pub(super) fn order_nodes<'a>(
     let cycle: Vec<&Text> =
         (0..nodes.len()).filter(|place| !outside.contains(place)).map(|place| nodes[place].0).collect();
     let names: Vec<&str> = cycle.iter().map(|name| name.value.as_str()).collect();
-    findings.error(
-        Rule::G4,
-        cycle[0].at,
-        format!("cyclical dependencies found amongst: [{}]", names.join(" ")),
-    );
+    let message = format!("cyclical dependencies found amongst: [{}]", names.join(" "));
+    findings.error(Rule::G4, cycle[0].at, message);
     None
 }
 

@@ -80,11 +80,8 @@ impl SpecReader {
             return None;
         };
         if name.literal().is_some_and(|name| name.contains("${{")) {
-            self.fail(
-                Rule::P3,
-                name.at,
-                "the name of a lock is literal; write lock: {name: NAME, by: [ARG]}",
-            );
+            let message = "the name of a lock is literal; write lock: {name: NAME, by: [ARG]}";
+            self.fail(Rule::P3, name.at, message);
             return None;
         }
         let text = self.text(name, "lock")?;
@@ -100,11 +97,8 @@ impl SpecReader {
         let by = fields.get("by").map(|by| self.texts(by, "by")).unwrap_or_default();
         for unknown in by.iter().filter(|arg| !names.contains(&&*arg.value)) {
             let near = did_you_mean(&unknown.value, names.iter().copied());
-            self.fail(
-                Rule::P4,
-                unknown.at,
-                format!("'by' names '{}', which is not an arg{near}", unknown.value),
-            );
+            let message = format!("'by' names '{}', which is not an arg{near}", unknown.value);
+            self.fail(Rule::P4, unknown.at, message);
         }
         let by = by.into_iter().map(|arg| arg.value.into()).collect();
         Some(LockRule { name, by, max: max.filter(|_| self.failures == before)? })
@@ -163,11 +157,8 @@ impl SpecReader {
     /// Checks the name of an environment variable.
     pub(super) fn variable(&mut self, name: &Text) -> Arc<str> {
         if is_reserved_variable(&name.value) {
-            self.fail(
-                Rule::P2,
-                name.at,
-                format!("'{}': Capstan sets the variables CAPSTAN_*; use another name", name.value),
-            );
+            let message = format!("'{}': Capstan sets the variables CAPSTAN_*; use another name", name.value);
+            self.fail(Rule::P2, name.at, message);
         }
         self.identifier(name, "an environment variable")
     }

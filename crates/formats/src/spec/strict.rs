@@ -125,11 +125,8 @@ impl SpecReader {
     pub(super) fn literal(&mut self, tree: &Tree, field: &str) -> Option<Arc<str>> {
         let text = self.text(tree, field)?;
         if text.contains("${{") {
-            self.fail(
-                Rule::P3,
-                tree.at,
-                format!("'{field}' cannot have expressions; write the value itself"),
-            );
+            let message = format!("'{field}' cannot have expressions; write the value itself");
+            self.fail(Rule::P3, tree.at, message);
             return None;
         }
         Some(text)
@@ -245,11 +242,8 @@ impl SpecReader {
                     || rest.trim_start().starts_with("}}") && is_arg(name))
         };
         if text.match_indices("{{").any(|found| is_meant(&found)) {
-            self.fail(
-                Rule::P3,
-                at,
-                "'{{ … }}' is not an expression; write ${{ args.NAME }}, or \"$NAME\" in a script",
-            );
+            let message = "'{{ … }}' is not an expression; write ${{ args.NAME }}, or \"$NAME\" in a script";
+            self.fail(Rule::P3, at, message);
         }
     }
 
@@ -269,11 +263,8 @@ impl SpecReader {
         let literal = tree.literal().unwrap_or_default();
         match (&tree.value, &mut *check) {
             (Value::List(_) | Value::Mapping(_), _) if depth == 0 => {
-                self.fail(
-                    Rule::P1,
-                    tree.at,
-                    format!("'{field}' is nested more than {DATA_DEPTH_MAX} levels deep"),
-                );
+                let message = format!("'{field}' is nested more than {DATA_DEPTH_MAX} levels deep");
+                self.fail(Rule::P1, tree.at, message);
                 json("null")
             }
             (Value::List(list), _) => {

@@ -51,11 +51,8 @@ pub(super) fn check_node(node: &Node, findings: &mut SequenceFindings<'_>) {
 /// C1.
 fn check_timeout(timeout: &Text, findings: &mut SequenceFindings<'_>) {
     if wait(timeout).is_none_or(|wait| wait.duration().is_zero()) {
-        findings.error(
-            Rule::C1,
-            timeout.at,
-            invalid("timeout", &timeout.value, TIMEOUT) + unit_hint(&timeout.value),
-        );
+        let message = invalid("timeout", &timeout.value, TIMEOUT) + unit_hint(&timeout.value);
+        findings.error(Rule::C1, timeout.at, message);
     }
 }
 
@@ -86,11 +83,8 @@ fn check_backoff(node: &Node, findings: &mut SequenceFindings<'_>) {
     match (wait(wait_max), retry_wait.and_then(wait)) {
         (None, _) => {
             let expected = "a duration such as 500ms, 30s or 1h30m";
-            findings.error(
-                Rule::C8,
-                wait_max.at,
-                invalid("retryWaitMax", &wait_max.value, expected) + unit_hint(&wait_max.value),
-            );
+            let message = invalid("retryWaitMax", &wait_max.value, expected) + unit_hint(&wait_max.value);
+            findings.error(Rule::C8, wait_max.at, message);
         }
         (Some(max), Some(first)) if max.duration() < first.duration() => {
             let message = format!("field 'retryWaitMax' ({max}) is below 'retryWait' ({first})");

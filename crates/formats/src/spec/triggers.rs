@@ -189,22 +189,16 @@ fn after(reader: &mut SpecReader, tree: &Tree, state: Option<&Tree>, args: &Data
     };
     if kind == "problem" && name != "*" && !is_problem(name) {
         let of_cluster = CLUSTER_PROBLEMS.map(|(name, _)| name).join(", ");
-        reader.fail(
-            Rule::P1,
-            tree.at,
-            format!("there is no problem '{name}'; write *, lrp/NAME, node/NAME, {of_cluster}"),
-        );
+        let message = format!("there is no problem '{name}'; write *, lrp/NAME, node/NAME, {of_cluster}");
+        reader.fail(Rule::P1, tree.at, message);
     }
     if kind == "request" && name != "*" && !name.contains('@') {
         reader.mentions.awaited.push(Text { value: name.to_owned(), at: tree.at });
     }
     let states = state.map(|state| reader.texts(state, "state")).unwrap_or_default();
     for wrong in states.iter().filter(|state| !ends.contains(&&*state.value)) {
-        reader.fail(
-            Rule::P1,
-            wrong.at,
-            format!("a {kind} does not end as '{}'; write {}", wrong.value, ends.join(", ")),
-        );
+        let message = format!("a {kind} does not end as '{}'; write {}", wrong.value, ends.join(", "));
+        reader.fail(Rule::P1, wrong.at, message);
     }
     let references = args.expressions().into_iter().flat_map(Expression::references);
     let args = references
@@ -250,11 +244,8 @@ fn args(
     }
     for arg in declared.iter().filter(|arg| arg.kind == ArgKind::Required) {
         if given.iter().all(|(name, _)| *name != arg.name) {
-            reader.fail(
-                Rule::P4,
-                at,
-                format!("the trigger must set the required arg; add args: {{{}: …}}", arg.name),
-            );
+            let message = format!("the trigger must set the required arg; add args: {{{}: …}}", arg.name);
+            reader.fail(Rule::P4, at, message);
         }
     }
     Data::Mapping(given)

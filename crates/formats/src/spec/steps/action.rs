@@ -39,25 +39,17 @@ impl StepsReader<'_> {
             (_, Some(key)) => (&*key.value, fields.get(&key.value).expect("it is a key")),
             (Value::Mapping(_) | Value::Null, None) => {
                 if !fields.has_unknown {
-                    self.reader.fail(
-                        Rule::P1,
-                        name.at,
-                        format!(
-                            "the step does nothing; indent its keys, or add one of {}",
-                            ACTIONS.join(", ")
-                        ),
-                    );
+                    let actions = ACTIONS.join(", ");
+                    let message = format!("the step does nothing; indent its keys, or add one of {actions}");
+                    self.reader.fail(Rule::P1, name.at, message);
                 }
                 return (Action::Script(Arc::default()), EndedSteps::new());
             }
             _ => ("run", step),
         };
         for second in keys {
-            self.reader.fail(
-                Rule::P1,
-                second.at,
-                format!("a step has one action; make '{}' a step of its own", second.value),
-            );
+            let message = format!("a step has one action; make '{}' a step of its own", second.value);
+            self.reader.fail(Rule::P1, second.at, message);
         }
         let action = match key {
             "run" => self.run(tree, visible),
@@ -159,25 +151,16 @@ impl StepsReader<'_> {
             return Action::Request { request_type: called, args: Data::Mapping(args) };
         }
         if called.starts_with("actions/") && called.contains("-artifact@") {
-            self.reader.fail(
-                Rule::P1,
-                tree.at,
-                "write artifacts: [PATH] beside 'run', and inputs: [STEP] where you need the files",
-            );
+            let message = "write artifacts: [PATH] beside 'run', and inputs: [STEP] where you need the files";
+            self.reader.fail(Rule::P1, tree.at, message);
         } else if called.contains('@') {
-            self.reader.fail(
-                Rule::P1,
-                tree.at,
-                "'uses' names a job type of Capstan, not an action of GitHub; use 'run'",
-            );
+            let message = "'uses' names a job type of Capstan, not an action of GitHub; use 'run'";
+            self.reader.fail(Rule::P1, tree.at, message);
         } else if *called == *COMPOSE_UP {
             self.reader.fail(Rule::P1, tree.at, format!("a step cannot use '{called}'; {COMPOSE_RECIPE}"));
         } else if !runs_process(&called) || called.starts_with("step/") {
-            self.reader.fail(
-                Rule::P1,
-                tree.at,
-                format!("a step cannot use '{called}'; write 'run', 'approve' or 'sleep'"),
-            );
+            let message = format!("a step cannot use '{called}'; write 'run', 'approve' or 'sleep'");
+            self.reader.fail(Rule::P1, tree.at, message);
         } else {
             self.reader.mentions.job_types.push(call);
         }
@@ -187,11 +170,8 @@ impl StepsReader<'_> {
 
 fn check_script(reader: &mut SpecReader, script: &str, tree: &Tree) {
     if script.len() > SCRIPT_BYTES_MAX {
-        reader.fail(
-            Rule::P1,
-            tree.at,
-            format!("a script has at most {SCRIPT_BYTES_MAX} bytes; put it into 'files'"),
-        );
+        let message = format!("a script has at most {SCRIPT_BYTES_MAX} bytes; put it into 'files'");
+        reader.fail(Rule::P1, tree.at, message);
     }
     for (_, rest) in script.match_indices("${{").map(|(at, _)| script.split_at(at)).take(10) {
         let expression = rest[3..].split("}}").next().unwrap_or_default().trim();
@@ -206,11 +186,9 @@ fn check_script(reader: &mut SpecReader, script: &str, tree: &Tree) {
                 quote(expression).replace("\\'", "'")
             ),
         };
-        reader.fail(
-            Rule::P3,
-            tree.at,
-            format!("a script cannot have expressions, because a value would become code; {remedy}"),
-        );
+        let message =
+            format!("a script cannot have expressions, because a value would become code; {remedy}");
+        reader.fail(Rule::P3, tree.at, message);
     }
     if script.contains("GITHUB_OUTPUT") && !script.contains("CAPSTAN_OUTPUT") {
         let message = "Capstan does not set $GITHUB_OUTPUT; write $CAPSTAN_OUTPUT".to_owned();

@@ -61,11 +61,8 @@ impl StepsReader<'_> {
             let message = format!("'artifacts' has more than {PATTERNS_MAX} paths; list their directories");
             self.reader.fail(Rule::P1, tree.at, message);
         } else if self.reader.failures == before && paths.first().is_none_or(|first| first.excludes) {
-            self.reader.fail(
-                Rule::P1,
-                tree.at,
-                "'artifacts' must begin with a path to keep, such as . or dist",
-            );
+            let message = "'artifacts' must begin with a path to keep, such as . or dist";
+            self.reader.fail(Rule::P1, tree.at, message);
         }
         paths
     }

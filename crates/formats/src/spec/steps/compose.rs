@@ -54,11 +54,9 @@ impl StepsReader<'_> {
                 self.reader.unexpected(run, "run", "a list: [SERVICE, PROGRAM, ARG, …]");
             }
             for key in fields.keys().filter(|key| !matches!(&*key.value, "project" | "run")) {
-                self.reader.fail(
-                    Rule::P1,
-                    key.at,
-                    format!("'{}' has no effect beside 'run', which deploys nothing; remove it", key.value),
-                );
+                let message =
+                    format!("'{}' has no effect beside 'run', which deploys nothing; remove it", key.value);
+                self.reader.fail(Rule::P1, key.at, message);
             }
         }
         let mut args = Vec::new();

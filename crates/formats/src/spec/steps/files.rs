@@ -57,11 +57,8 @@ pub(super) fn read(
     for named in reader.texts(tree, "files") {
         let name = quote(&named.value);
         let Some(path) = beside(spec, &named.value) else {
-            reader.fail(
-                Rule::P7,
-                named.at,
-                format!("'{name}' is not below the directory of the spec; move it there"),
-            );
+            let message = format!("'{name}' is not below the directory of the spec; move it there");
+            reader.fail(Rule::P7, named.at, message);
             continue;
         };
         let inside = format!("{path}/");
@@ -75,11 +72,8 @@ pub(super) fn read(
         }
         for (path, text) in found {
             if text.starts_with("#!") && text.split('\n').next().is_some_and(|line| line.ends_with('\r')) {
-                reader.fail(
-                    Rule::P7,
-                    named.at,
-                    format!("the script {path} has Windows line endings; save it with LF"),
-                );
+                let message = format!("the script {path} has Windows line endings; save it with LF");
+                reader.fail(Rule::P7, named.at, message);
             }
             files.entry(path[directory_of(spec).len()..].into()).or_insert_with(|| Arc::from(*text));
         }

@@ -232,11 +232,8 @@ fn read_acl(reader: &mut SpecReader, tree: &Tree) -> Vec<AclRule> {
         let ops = fields.get("ops").map(|ops| reader.texts(ops, "ops")).unwrap_or_default();
         let admin = reader.flag(fields.get("admin"), "admin") || ops.iter().any(|op| op.value == "admin");
         for op in ops.iter().filter(|op| op.value != "admin" && !AclRule::OPERATIONS.contains(&&*op.value)) {
-            reader.fail(
-                Rule::P1,
-                op.at,
-                format!("there is no operation '{}'; write start or stop", op.value),
-            );
+            let message = format!("there is no operation '{}'; write start or stop", op.value);
+            reader.fail(Rule::P1, op.at, message);
         }
         match fields.get("role").and_then(|role| reader.literal(role, "role")) {
             Some(role) => {

@@ -31,11 +31,8 @@ pub(super) fn read(
     let volumes = fields.get("volumes").and_then(|tree| volumes(reader, tree, has_image)).unwrap_or_default();
     let is_pinned = volumes.iter().any(|mount| matches!(mount.source, MountOrigin::Volume(_)));
     if let Some(tree) = fields.get("everywhere").filter(|_| is_pinned) {
-        reader.fail(
-            Rule::P1,
-            tree.at,
-            "only one machine has a named volume; remove 'everywhere', or mount a 'host' path",
-        );
+        let message = "only one machine has a named volume; remove 'everywhere', or mount a 'host' path";
+        reader.fail(Rule::P1, tree.at, message);
     }
     let resources = StepResources { memory_mb, cpu_millis, volumes };
     (resources != StepResources::default()).then(|| Arc::new(resources))
@@ -59,11 +56,8 @@ fn volumes(reader: &mut SpecReader, tree: &Tree, has_image: bool) -> Option<Vec<
         let overlaps =
             |other: &&str| Path::new(other).starts_with(&**path) || Path::new(&**path).starts_with(other);
         if let Some(other) = taken.iter().copied().find(overlaps) {
-            reader.fail(
-                Rule::P1,
-                entry.at,
-                format!("the path '{}' overlaps '{}'; choose another", quote(path), quote(other)),
-            );
+            let message = format!("the path '{}' overlaps '{}'; choose another", quote(path), quote(other));
+            reader.fail(Rule::P1, entry.at, message);
         }
         taken.push(path);
     }

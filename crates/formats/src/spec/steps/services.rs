@@ -153,11 +153,8 @@ impl SpecReader {
             return None;
         };
         if !taken.insert(local) {
-            self.fail(
-                Rule::P1,
-                tree.at,
-                format!("port {local} of the step's localhost is taken; choose another"),
-            );
+            let message = format!("port {local} of the step's localhost is taken; choose another");
+            self.fail(Rule::P1, tree.at, message);
         }
         Some((Some(local), port))
     }

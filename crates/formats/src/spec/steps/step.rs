@@ -146,11 +146,8 @@ impl StepsReader<'_> {
             if found.is_none() {
                 let near = did_you_mean(&name.value, before.iter().map(|step| &*step.name));
                 let help = if near.is_empty() { "; move that step up, or name its group" } else { &near };
-                self.reader.fail(
-                    Rule::P4,
-                    name.at,
-                    format!("no step '{}' comes before this one in its group{help}", name.value),
-                );
+                let message = format!("no step '{}' comes before this one in its group{help}", name.value);
+                self.reader.fail(Rule::P4, name.at, message);
             }
             found.map(|(at, _)| at)
         };
@@ -160,11 +157,8 @@ impl StepsReader<'_> {
     fn step(&mut self, name: &Text, tree: &Tree, mut visible: NamesInScope) -> (Step, EndedSteps) {
         let own = self.reader.identifier(name, "a step");
         if [GUARDED, FINALLY].contains(&&*own) {
-            self.reader.fail(
-                Rule::P2,
-                name.at,
-                format!("'{own}' cannot name a step; check the indentation, or rename it"),
-            );
+            let message = format!("'{own}' cannot name a step; check the indentation, or rename it");
+            self.reader.fail(Rule::P2, name.at, message);
         } else if !self.names.insert(own.clone()) {
             self.reader.fail(Rule::P2, name.at, format!("the file has another step '{own}'; rename one"));
         }
@@ -281,11 +275,8 @@ impl StepsReader<'_> {
                 _ => continue,
             };
             if !fields.has_unknown {
-                self.reader.fail(
-                    Rule::P1,
-                    key.at,
-                    format!("'{}' has no effect here; it is for {is_for}", key.value),
-                );
+                let message = format!("'{}' has no effect here; it is for {is_for}", key.value);
+                self.reader.fail(Rule::P1, key.at, message);
             }
         }
     }
@@ -324,11 +315,8 @@ impl StepsReader<'_> {
             fields.get("env").map(|env| self.reader.entries(env, "env", "{NAME: value}")).unwrap_or_default()
         {
             if secrets.env.contains_key(&*name.value) {
-                self.reader.fail(
-                    Rule::P2,
-                    name.at,
-                    format!("'{}' is in 'secrets' too; remove one", name.value),
-                );
+                let message = format!("'{}' is in 'secrets' too; remove one", name.value);
+                self.reader.fail(Rule::P2, name.at, message);
             }
             let text = value.literal().unwrap_or_default();
             let is_read = |variable: &&str| {
