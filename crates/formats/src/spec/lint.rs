@@ -36,47 +36,36 @@ pub struct LintedSequence {
 
 /// Checks spec files, given as path and text, or as path and the reason why there is no text. Reports all
 /// problems at once.
-pub fn lint<P, T>(files: impl IntoIterator<Item = (P, Result<T, ParseError>)>, jobs: &JobTypes) -> LintReport
-where
-    P: AsRef<str>,
-    T: AsRef<str>,
-{
+pub fn lint<P: AsRef<str>, T: AsRef<str>>(
+    files: impl IntoIterator<Item = (P, Result<T, ParseError>)>,
+    jobs: &JobTypes,
+) -> LintReport {
     run(files, jobs, SpecSource::Push)
 }
 
 /// As [`lint`], for one file of a directory, with its data. An unknown request type is only a warning.
-pub fn lint_alone<P, T>(
+pub fn lint_alone<P: AsRef<str>, T: AsRef<str>>(
     files: impl IntoIterator<Item = (P, Result<T, ParseError>)>,
     jobs: &JobTypes,
-) -> LintReport
-where
-    P: AsRef<str>,
-    T: AsRef<str>,
-{
+) -> LintReport {
     run(files, jobs, SpecSource::Alone)
 }
 
 /// As [`lint`], for specs that are in use already. They may be older than [`ALIAS_BYTES_MAX`], and must stay
 /// readable.
-pub fn lint_accepted<P, T>(files: impl IntoIterator<Item = (P, Result<T, ParseError>)>) -> LintReport
-where
-    P: AsRef<str>,
-    T: AsRef<str>,
-{
+pub fn lint_accepted<P: AsRef<str>, T: AsRef<str>>(
+    files: impl IntoIterator<Item = (P, Result<T, ParseError>)>,
+) -> LintReport {
     run(files, &JobTypes::default(), SpecSource::Accepted)
 }
 
 /// As [`lint`], for one file in the steps format. The others are its data. The request types that its steps
 /// start are not checked.
-pub fn lint_ad_hoc<P, T>(
+pub fn lint_ad_hoc<P: AsRef<str>, T: AsRef<str>>(
     spec: &str,
     files: impl IntoIterator<Item = (P, Result<T, ParseError>)>,
     jobs: &JobTypes,
-) -> LintReport
-where
-    P: AsRef<str>,
-    T: AsRef<str>,
-{
+) -> LintReport {
     run(files, jobs, SpecSource::AdHoc(spec))
 }
 

@@ -100,15 +100,11 @@ fn may_define(lost: Option<&str>, name: &str) -> bool {
 
 /// Reads all files in Spin Cycle's order, directory by directory. If two sequences have the same name, the first is
 /// kept. A file that could not be read comes with the reason.
-pub(super) fn parse<P, T>(
+pub(super) fn parse<P: AsRef<str>, T: AsRef<str>>(
     files: impl IntoIterator<Item = (P, Result<T, ParseError>)>,
     source: SpecSource<'_>,
     findings: &mut Findings,
-) -> ParsedSpecs
-where
-    P: AsRef<str>,
-    T: AsRef<str>,
-{
+) -> ParsedSpecs {
     let mut files: Vec<_> = files.into_iter().collect();
     files.sort_by(|(a, _), (b, _)| a.as_ref().split('/').cmp(b.as_ref().split('/')));
     let texts: Texts<'_> =
@@ -145,66 +141,44 @@ where
     };
     for (path, text) in &files {
         let path = path.as_ref();
-        let mut file = FileFindings { findings, file: Arc::from(path) };
         match refused.get(path).or(text.as_ref().err()) {
-            Some(ParseError { at, reason }) => {
-                file.error(*at, reason.clone());
+            Some(error) => {
+                findings.push(unreadable(path, error.clone()));
                 parsed.lost.push(None);
             }
             None if is_data(path) => {}
-            None => parse_file(texts[path], (&texts, source), &mut parsed, &mut file),
+            None => parse_file(path, (&texts, source), &mut parsed, findings),
         }
     }
     parsed
 }
 
-/// Collects findings about one file.
-struct FileFindings<'a> {
-    findings: &'a mut Findings,
-    file: Arc<str>,
-}
-
-impl FileFindings<'_> {
-    fn error(&mut self, at: Option<Position>, message: String) {
-        let finding = self.finding(Level::Error, at, message);
-        self.findings.push(finding);
-    }
-
-    fn problem(&mut self, problem: Problem) {
-        let finding = self.finding(problem.level, Some(problem.at), problem.message);
-        self.findings.push(Finding {
-            rule: problem.rule,
-            sequence: problem.sequence,
-            node: problem.node,
-            ..finding
-        });
-    }
-
-    fn finding(&self, level: Level, at: Option<Position>, message: String) -> Finding {
-        let file = self.file.clone();
-        Finding { level, rule: Rule::Parse, file, at, sequence: None, node: None, message }
-    }
+/// The finding for a file that is not text, or not YAML.
+fn unreadable(path: &str, ParseError { at, reason: message }: ParseError) -> Finding {
+    let file = path.into();
+    Finding { level: Level::Error, rule: Rule::Parse, file, at, sequence: None, node: None, message }
 }
 
 fn parse_file(
-    text: &str,
+    path: &str,
     (texts, from): (&Texts<'_>, SpecSource<'_>),
     parsed: &mut ParsedSpecs,
-    findings: &mut FileFindings<'_>,
+    findings: &mut Findings,
 ) {
+    let text = texts[path];
     let Document { tree, tags, repeated, misread } = match yaml::read_leniently(text) {
         Ok(read) => read,
         Err(ParseError { at, reason }) => {
             let line = at.and_then(|at| text.lines().nth(usize::try_from(at.line).ok()?.checked_sub(1)?));
-            findings
-                .error(at, reason + line.filter(|_| !text.contains("sequences:")).map_or("", quoting_hint));
+            let hint = line.filter(|_| !text.contains("sequences:")).map_or("", quoting_hint);
+            findings.push(unreadable(path, ParseError { at, reason: reason + hint }));
             parsed.lost.push(Some(text.to_owned()));
             return;
         }
     };
     let mut reader = SpecReader::new(parsed.strict_level);
     let is_steps = steps::is_steps(&tree) || matches!(from, SpecSource::AdHoc(_));
-    let file = findings.file.clone();
+    let file = Arc::<str>::from(path);
     let request = is_steps.then(|| steps::read(&mut reader, &tree, &tags, &file, texts));
     if !is_steps {
         read_sequences(&tree, &file, parsed, &mut reader);
@@ -238,10 +212,10 @@ fn parse_file(
             )),
         }
     }
-    parsed.mentions.push((file, reader.mentions));
-    for problem in reader.problems {
-        findings.problem(problem);
+    for Problem { level, rule, at, sequence, node, message } in reader.problems {
+        findings.push(Finding { level, rule, file: file.clone(), at: Some(at), sequence, node, message });
     }
+    parsed.mentions.push((file, reader.mentions));
 }
 
 /// The remedy for a line of steps that is not YAML, or nothing.
@@ -251,10 +225,7 @@ fn quoting_hint(line: &str) -> &'static str {
         "; write an expression as \"${{ args.NAME }}\", in quotes"
     } else if line.trim_start().starts_with("- *") || line.contains("[*") || line.contains(", *") {
         "; put a pattern in quotes, as in \"*.xml\""
-    } else if value.starts_with(['*', '@'])
-        || value.starts_with(['[', '!', '"', '\''])
-        || value.contains(": ")
-    {
+    } else if value.starts_with(['*', '@', '[', '!', '"', '\'']) || value.contains(": ") {
         "; put the whole value in quotes, or after '|' on a line of its own"
     } else {
         ""

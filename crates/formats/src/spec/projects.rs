@@ -8,11 +8,9 @@ use super::{Finding, Level, LintReport, LintedSequence, Rule, Specs, lint_accept
 
 /// Reads spec files that were accepted before, given as path and text. The error lists all findings by
 /// file and place, including warnings.
-pub fn load<P, T>(files: impl IntoIterator<Item = (P, T)>) -> Result<Specs, Vec<Finding>>
-where
-    P: AsRef<str>,
-    T: AsRef<str>,
-{
+pub fn load<P: AsRef<str>, T: AsRef<str>>(
+    files: impl IntoIterator<Item = (P, T)>,
+) -> Result<Specs, Vec<Finding>> {
     let mut by_project = BTreeMap::<Option<String>, Vec<_>>::new();
     for (path, text) in files {
         let project = split_path(path.as_ref()).0.map(str::to_owned);
