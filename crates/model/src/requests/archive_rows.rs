@@ -41,6 +41,14 @@ pub(crate) struct FinishedRow {
     pub(crate) title: Option<Arc<str>>,
 }
 
+impl FinishedRow {
+    /// The values under which the indexes list its request.
+    pub(crate) fn into_index_values(self, id: RequestId, args: &[RequestArg]) -> IndexValues {
+        let Self { request_type, user, state, created_at, finished_at, .. } = self;
+        IndexValues { id, request_type, user, state, created_at, finished_at, args: ArgTerm::all_of(args) }
+    }
+}
+
 /// The first fields of a [`super::command::CreateRequest`], for readers that need no job graph.
 #[derive(Debug, Deserialize)]
 pub(crate) struct CreatedHead {
@@ -134,7 +142,7 @@ pub(super) fn write_try(
         started_at: report.started_at,
         finished_at: report.finished_at,
     };
-    sink.archive(&job_log_key(live.id(), spec.id).u32(try_no.0), &row);
+    sink.archive(&try_key(Table::JobLog, live.id(), spec.id, try_no), &row);
 }
 
 /// The most job data that is kept of a finished request, so that a retry with it fits into a command.
@@ -208,19 +216,9 @@ pub(super) fn write_finished(live: &LiveRequest, state: RequestState, at: Timest
     sink.archive(&finished_key(Table::FinishedChain, created.id), &**created);
     sink.archive(&finished_key(Table::FinishedJobs, created.id), &jobs);
     write_rest(live, state, sink);
-    if row.root.is_some() {
-        return;
+    if row.root.is_none() {
+        row.into_index_values(created.id, &created.args).write(sink);
     }
-    let indexed = IndexValues {
-        id: created.id,
-        args: ArgTerm::all_of(&created.args),
-        request_type: row.request_type,
-        user: row.user,
-        state,
-        created_at: row.created_at,
-        finished_at: at,
-    };
-    indexed.write(sink);
 }
 
 /// The key of a finished request in one of its tables.
@@ -228,17 +226,12 @@ pub(crate) fn finished_key(table: Table, request: RequestId) -> Key {
     Key::new(table).fixed(&request.0)
 }
 
-/// The start of the keys of the decisions on a request's approvals; job and try follow.
-pub(crate) fn decision_key(request: RequestId) -> Key {
-    Key::new(Table::Decision).fixed(&request.0)
-}
-
 /// The start of the keys of a finished request's retries; the retry follows.
 pub(crate) fn retries_key(request: RequestId) -> Key {
     Key::new(Table::ByRetryOf).fixed(&request.0)
 }
 
-/// The start of the keys of a job's logs; the try follows.
-pub(crate) fn job_log_key(request: RequestId, job: JobId) -> Key {
-    Key::new(Table::JobLog).fixed(&request.0).fixed(&job.0)
+/// The key of the log, the result or the decision of a try.
+pub(crate) fn try_key(table: Table, request: RequestId, job: JobId, try_no: TryNo) -> Key {
+    finished_key(table, request).fixed(&job.0).u32(try_no.0)
 }

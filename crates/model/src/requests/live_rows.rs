@@ -137,7 +137,7 @@ impl LiveRequests {
 fn write_changed(before: &LiveRequest, live: &LiveRequest, sink: &mut RowSink) {
     let request = live.id();
     if before.progress != live.progress {
-        sink.replace(&request_key(request), Some(&before.progress), Some(&live.progress));
+        sink.replace(&request_key(Table::Request, request), Some(&before.progress), Some(&live.progress));
     }
     if before.control != live.control {
         replace_control(before, live, sink);
@@ -156,7 +156,7 @@ fn write_changed(before: &LiveRequest, live: &LiveRequest, sink: &mut RowSink) {
 /// Replaces the control row of a request.
 fn replace_control(before: &LiveRequest, live: &LiveRequest, sink: &mut RowSink) {
     mutant!("pause-not-stored", return);
-    sink.replace(&control_key(live.id()), before.control.row(), live.control.row());
+    sink.replace(&request_key(Table::Control, live.id()), before.control.row(), live.control.row());
 }
 
 /// Replaces the rows of the values that differ between two versions of a map.
@@ -177,10 +177,10 @@ fn replace_each<P: Ord + Copy, V: PartialEq + Serialize>(
 }
 
 fn remove_all(live: &LiveRequest, sink: &mut RowSink) {
-    sink.replace(&request_key(live.id()), Some(&live.progress), None);
-    sink.replace(&chain_key(live.id()), Some(&*live.created), None);
-    sink.replace(&terms_key(live.id()), live.terms.row(), None);
-    sink.replace(&control_key(live.id()), live.control.row(), None);
+    sink.replace(&request_key(Table::Request, live.id()), Some(&live.progress), None);
+    sink.replace(&request_key(Table::Chain, live.id()), Some(&*live.created), None);
+    sink.replace(&request_key(Table::Terms, live.id()), live.terms.row(), None);
+    sink.replace(&request_key(Table::Control, live.id()), live.control.row(), None);
     remove_jobs(live, sink);
     for (sequence, progress) in &live.sequences {
         sink.replace(&sequence_key(live.id(), *sequence), Some(progress), None);
@@ -202,10 +202,10 @@ fn remove_jobs(live: &LiveRequest, sink: &mut RowSink) {
 
 /// Writes every row of a request as if it were new.
 fn write_new(live: &LiveRequest, sink: &mut RowSink) {
-    sink.replace(&request_key(live.id()), None, Some(&live.progress));
-    sink.replace(&chain_key(live.id()), None, Some(&*live.created));
-    sink.replace(&terms_key(live.id()), None, live.terms.row());
-    sink.replace(&control_key(live.id()), None, live.control.row());
+    sink.replace(&request_key(Table::Request, live.id()), None, Some(&live.progress));
+    sink.replace(&request_key(Table::Chain, live.id()), None, Some(&*live.created));
+    sink.replace(&request_key(Table::Terms, live.id()), None, live.terms.row());
+    sink.replace(&request_key(Table::Control, live.id()), None, live.control.row());
     for (spec, job) in touched(live) {
         sink.replace(&job_key(live.id(), spec.id), None, Some(job));
     }
@@ -236,20 +236,8 @@ fn contradiction(request: RequestId, what: &str) -> LoadError {
     LoadError::Contradiction { reason: format!("request {request} has {what}") }
 }
 
-fn request_key(request: RequestId) -> Key {
-    Key::new(Table::Request).fixed(&request.0)
-}
-
-fn chain_key(request: RequestId) -> Key {
-    Key::new(Table::Chain).fixed(&request.0)
-}
-
-fn terms_key(request: RequestId) -> Key {
-    Key::new(Table::Terms).fixed(&request.0)
-}
-
-fn control_key(request: RequestId) -> Key {
-    Key::new(Table::Control).fixed(&request.0)
+fn request_key(table: Table, request: RequestId) -> Key {
+    Key::new(table).fixed(&request.0)
 }
 
 fn sequence_key(request: RequestId, sequence: SequencePlace) -> Key {

@@ -45,8 +45,8 @@ pub use self::{
 pub(crate) use self::{
     archive_indexes::{Index, LENGTH_CLASSES, newest_first},
     archive_rows::{
-        CreatedHead, FinishedDataRow, FinishedRow, FinishedTermsRow, JobLogRow, decision_key, finished_key,
-        job_log_key, retries_key,
+        CreatedHead, FinishedDataRow, FinishedRow, FinishedTermsRow, JobLogRow, finished_key, retries_key,
+        try_key,
     },
     build::label::Label,
     check::check,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    archive_rows::finished_key,
+    archive_rows::try_key,
     command::TryEnd,
     event::EndedTry,
     job::{JobState, is_approval, is_child, is_noop},
@@ -78,8 +78,7 @@ pub(super) fn write(
             .unwrap_or_default(),
         artifact: report.artifact.as_deref().copied(),
     };
-    let key = finished_key(Table::Try, live.id()).fixed(&spec.id.0).u32(ended.try_no.0);
-    sink.archive(&key, &row);
+    sink.archive(&try_key(Table::Try, live.id(), spec.id, ended.try_no), &row);
 }
 
 fn outputs(data: &JsonMap) -> JsonMap {

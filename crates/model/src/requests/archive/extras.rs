@@ -5,17 +5,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Scan, finished_request, get};
+use super::{finished_request, get, rows_by_try};
 use crate::{
     ids::{JobId, RequestId, TryNo},
     machine::{
-        rows::{self, KeyReader, LoadError, RowReader, Table},
+        rows::{KeyReader, LoadError, RowReader, Table},
         state::State,
     },
     requests::{
         FinishedDataRow, FinishedTermsRow,
         build::request_retry::{ArchivedRequest, FinishedData},
-        decision_key, retries_key,
+        retries_key,
         run::{approval::ApprovalRecord, control::Control},
         terms::{JobData, RequestPolicy},
     },
@@ -70,15 +70,7 @@ pub(super) fn decisions(
     rows: &dyn RowReader,
     id: RequestId,
 ) -> Result<Vec<(JobId, TryNo, ApprovalRecord)>, LoadError> {
-    let prefix = decision_key(id);
-    let decision = |(key, value): (Bytes, Bytes)| {
-        let mut parts = KeyReader::new(&key);
-        let _: [u8; 12] = parts.fixed()?;
-        let (job, try_no) = (JobId(parts.fixed()?), TryNo(parts.u32()?));
-        parts.end()?;
-        Ok((job, try_no, rows::decode_archive(&key, &value)?.1))
-    };
-    Scan::new(rows, &prefix, &prefix.clone().end()).map(decision).collect()
+    rows_by_try(rows, Table::Decision, id)
 }
 
 /// A finished request with everything that a retry of it needs.

@@ -37,8 +37,7 @@ const TABLES: [Table; 8] = [
 
 /// All descendants of a root, in the order in which they were created.
 pub fn descendants(rows: &dyn RowReader, root: RequestId) -> Result<Vec<ChildRow>, LoadError> {
-    let prefix = finished_key(Table::Child, root);
-    Scan::new(rows, &prefix, &prefix.clone().end()).map(|(key, value)| child(&key, &value)).collect()
+    Scan::new(rows, Table::Child, root).map(|(key, value)| child(&key, &value)).collect()
 }
 
 /// A request and its descendants.
@@ -152,13 +151,11 @@ fn finished_with_terms(
 
 /// The keys of at most `limit` rows of a root's descendants, in an order in which they can be removed.
 pub(super) fn keys(rows: &dyn RowReader, root: RequestId, limit: usize) -> Result<Vec<Bytes>, LoadError> {
-    let (prefix, mut keys) = (finished_key(Table::Child, root), Vec::new());
-    for (key, value) in Scan::new(rows, &prefix, &prefix.clone().end()) {
+    let mut keys = Vec::new();
+    for (key, value) in Scan::new(rows, Table::Child, root) {
         let id = child(&key, &value)?.id;
-        for prefix in TABLES.map(|table| finished_key(table, id)) {
-            keys.extend(
-                Scan::new(rows, &prefix, &prefix.clone().end()).map(|(key, _)| key).take(limit - keys.len()),
-            );
+        for table in TABLES {
+            keys.extend(Scan::new(rows, table, id).map(|(key, _)| key).take(limit - keys.len()));
         }
         if keys.len() == limit {
             break;

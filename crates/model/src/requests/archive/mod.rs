@@ -25,6 +25,7 @@ mod trim;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use serde::de::DeserializeOwned;
 
 pub(crate) use self::trim::trim;
 pub use self::{
@@ -54,8 +55,8 @@ use crate::{
         command::CreateRequest,
         finished_key,
         job::JobState,
-        job_log_key,
         output::Output,
+        try_key,
         view::{RequestDetail, RequestSummary},
     },
     time::Timestamp,
@@ -122,12 +123,9 @@ pub(crate) fn lifetime(
 
 /// The logs of the tries of a request, live or finished, by job and then by try.
 pub fn job_logs(rows: &dyn RowReader, request: RequestId) -> Result<Vec<JobLog>, LoadError> {
-    let of_member = |member| {
-        let prefix = finished_key(Table::JobLog, member);
-        Scan::new(rows, &prefix, &prefix.clone().end())
-            .map(|(key, value)| Ok(JobLog { request, ..job_log(&key, &value)? }))
-    };
-    family::members(rows, request)?.into_iter().flat_map(of_member).collect()
+    let members = family::members(rows, request)?;
+    let logs = members.into_iter().flat_map(|member| Scan::new(rows, Table::JobLog, member));
+    logs.map(|(key, value)| job_log(request, &key, &value)).collect()
 }
 
 /// The log of one try; `None` if it has not ended.
@@ -137,8 +135,8 @@ pub fn log_of_try(
     job: JobId,
     try_no: TryNo,
 ) -> Result<Option<JobLog>, LoadError> {
-    let key = job_log_key(holder(rows, request, job)?, job).u32(try_no.0);
-    rows.get(&key).map(|value| Ok(JobLog { request, ..job_log(&key, &value)? })).transpose()
+    let key = try_key(Table::JobLog, holder(rows, request, job)?, job, try_no);
+    rows.get(&key).map(|value| job_log(request, &key, &value)).transpose()
 }
 
 /// The log of a job's newest try.
@@ -147,9 +145,9 @@ pub fn newest_job_log(
     request: RequestId,
     job: JobId,
 ) -> Result<Option<JobLog>, LoadError> {
-    let prefix = job_log_key(holder(rows, request, job)?, job);
+    let prefix = finished_key(Table::JobLog, holder(rows, request, job)?).fixed(&job.0);
     let newest = rows.scan_back(&prefix, &prefix.clone().end(), 1);
-    newest.first().map(|(key, value)| Ok(JobLog { request, ..job_log(key, value)? })).transpose()
+    newest.first().map(|(key, value)| job_log(request, key, value)).transpose()
 }
 
 /// The main row of a finished request.
@@ -193,10 +191,9 @@ fn summary(id: RequestId, row: FinishedRow) -> RequestSummary {
     }
 }
 
-fn job_log(key: &[u8], value: &[u8]) -> Result<JobLog, LoadError> {
-    let mut parts = KeyReader::new(key);
-    let (request, job, try_no) = (RequestId(parts.fixed()?), JobId(parts.fixed()?), TryNo(parts.u32()?));
-    parts.end()?;
+/// Decodes a log as one of `request`, even if a child of it ran the job.
+fn job_log(request: RequestId, key: &[u8], value: &[u8]) -> Result<JobLog, LoadError> {
+    let (job, try_no) = try_of_key(key)?;
     let (_, row): (u64, JobLogRow) = rows::decode_archive(key, value)?;
     Ok(JobLog {
         request,
@@ -216,7 +213,7 @@ fn job_log(key: &[u8], value: &[u8]) -> Result<JobLog, LoadError> {
     })
 }
 
-fn get<V: serde::de::DeserializeOwned>(
+fn get<V: DeserializeOwned>(
     rows: &dyn RowReader,
     table: Table,
     id: RequestId,
@@ -225,7 +222,29 @@ fn get<V: serde::de::DeserializeOwned>(
     rows.get(&key).map(|value| rows::decode_archive(&key, &value).map(|(_, row)| row)).transpose()
 }
 
-/// All rows of a range, read a page at a time.
+/// The rows of a request in a table with one row for each try, by job and then by try.
+fn rows_by_try<V: DeserializeOwned>(
+    rows: &dyn RowReader,
+    table: Table,
+    id: RequestId,
+) -> Result<Vec<(JobId, TryNo, V)>, LoadError> {
+    let decode = |(key, value): (Bytes, Bytes)| {
+        let (job, try_no) = try_of_key(&key)?;
+        Ok((job, try_no, rows::decode_archive(&key, &value)?.1))
+    };
+    Scan::new(rows, table, id).map(decode).collect()
+}
+
+/// The job and the try in a [`try_key`].
+fn try_of_key(key: &[u8]) -> Result<(JobId, TryNo), LoadError> {
+    let mut parts = KeyReader::new(key);
+    let _request: [u8; 12] = parts.fixed()?;
+    let (job, try_no) = (JobId(parts.fixed()?), TryNo(parts.u32()?));
+    parts.end()?;
+    Ok((job, try_no))
+}
+
+/// All rows of a request in one table, read a page at a time.
 struct Scan<'a> {
     rows: &'a dyn RowReader,
     /// Where the next page starts; `None` after the last.
@@ -235,8 +254,9 @@ struct Scan<'a> {
 }
 
 impl<'a> Scan<'a> {
-    fn new(rows: &'a dyn RowReader, from: &[u8], to: &[u8]) -> Self {
-        Self { rows, from: Some(from.to_vec()), to: to.to_vec(), page: Vec::new().into_iter() }
+    fn new(rows: &'a dyn RowReader, table: Table, id: RequestId) -> Self {
+        let prefix = finished_key(table, id);
+        Self { rows, from: Some(prefix.to_vec()), to: prefix.end().to_vec(), page: Vec::new().into_iter() }
     }
 }
 

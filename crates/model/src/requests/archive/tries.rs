@@ -2,13 +2,11 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use bytes::Bytes;
-
-use super::{JobLog, Scan, finished_row, job_logs};
+use super::{JobLog, job_logs, lifetime, rows_by_try};
 use crate::{
     ids::{JobId, NodeId, RequestId, TryNo},
     machine::{
-        rows::{self, KeyReader, LoadError, RowReader, Table},
+        rows::{self, LoadError, RowReader, Table},
         state::State,
     },
     requests::{
@@ -16,7 +14,7 @@ use crate::{
         job::{JobState, is_approval, is_child, is_noop},
         json::JsonMap,
         request::LiveRequest,
-        shortened,
+        shortened, try_key,
     },
     time::Timestamp,
 };
@@ -44,19 +42,12 @@ pub struct Try {
 ///
 /// A `noop` takes no time. Its tries are left out, unless they failed.
 pub fn tries(state: &State, rows: &dyn RowReader, id: RequestId) -> Result<Option<Vec<Try>>, LoadError> {
-    let live = state.requests.get(&id);
-    let created_at = match live {
-        Some(live) => live.progress.created_at,
-        None => match finished_row(rows, id)? {
-            Some(row) => row.created_at,
-            None => return Ok(None),
-        },
-    };
+    let Some((created_at, _)) = lifetime(state, rows, id)? else { return Ok(None) };
     let mut tries: Vec<Try> = Vec::new();
     for member in super::family::members(rows, id)? {
         tries.extend(results(rows, member)?.into_iter().map(of_row));
     }
-    if tries.is_empty() && !live.is_some_and(|live| live.chain().is_labelled()) {
+    if tries.is_empty() && !state.requests.get(&id).is_some_and(|live| live.chain().is_labelled()) {
         // An older request, whose tries have only their logs.
         let is_shown = |log: &JobLog| !is_noop(&log.job_type) || log.state != JobState::Complete;
         let logs = job_logs(rows, id)?.into_iter().filter(is_shown);
@@ -81,7 +72,7 @@ pub fn origin_of_try(
     try_no: TryNo,
 ) -> Result<Option<(NodeId, RequestId)>, LoadError> {
     let holder = super::holder(rows, root, job)?;
-    let key = finished_key(Table::Try, holder).fixed(&job.0).u32(try_no.0);
+    let key = try_key(Table::Try, holder, job, try_no);
     let Some(value) = rows.get(&key) else { return Ok(None) };
     let (_, row): (u64, TryRow) = rows::decode_archive(&key, &value)?;
     let holder = if mutant!("child-log-sought-under-root") { root } else { holder };
@@ -97,15 +88,7 @@ pub fn has_tries(state: &State, rows: &dyn RowReader, id: RequestId) -> bool {
 
 /// The rows of ended tries, by job and then by try.
 pub(super) fn results(rows: &dyn RowReader, id: RequestId) -> Result<Vec<(JobId, TryNo, TryRow)>, LoadError> {
-    let prefix = finished_key(Table::Try, id);
-    let result = |(key, value): (Bytes, Bytes)| {
-        let mut parts = KeyReader::new(&key);
-        let _: [u8; 12] = parts.fixed()?;
-        let (job, try_no) = (JobId(parts.fixed()?), TryNo(parts.u32()?));
-        parts.end()?;
-        Ok((job, try_no, rows::decode_archive(&key, &value)?.1))
-    };
-    Scan::new(rows, &prefix, &prefix.clone().end()).map(result).collect()
+    rows_by_try(rows, Table::Try, id)
 }
 
 fn of_row((job, try_no, row): (JobId, TryNo, TryRow)) -> Try {

@@ -16,9 +16,7 @@ use crate::{
         rows::{self, LoadError, RowReader, RowSink, Table},
         state::State,
     },
-    requests::{
-        ArgTerm, FinishedTermsRow, IndexValues, finished_key, job_log_key, request::RequestState, retries_key,
-    },
+    requests::{FinishedTermsRow, IndexValues, finished_key, request::RequestState, retries_key, try_key},
     time::Timestamp,
 };
 
@@ -139,9 +137,9 @@ impl TrimmedLogs {
 /// Removes the logs of tries, and the rows beside them.
 fn remove_logs(request: RequestId, logs: &[TrimmedLog], sink: &mut RowSink) {
     for TrimmedLog { job, try_no, beside } in logs {
-        sink.remove_archived(&job_log_key(request, *job).u32(try_no.0));
+        sink.remove_archived(&try_key(Table::JobLog, request, *job, *try_no));
         for table in beside.tables() {
-            sink.remove_archived(&finished_key(*table, request).fixed(&job.0).u32(try_no.0));
+            sink.remove_archived(&try_key(*table, request, *job, *try_no));
         }
     }
 }
@@ -238,15 +236,7 @@ impl FinishedEntry {
             has_terms: terms.is_some(),
             has_data: !is_complete && rows.get(&finished_key(Table::FinishedData, self.id)).is_some(),
             retry_of: retry_of.map(|retry_of| retry_of.request),
-            indexed: IndexValues {
-                id: self.id,
-                args: ArgTerm::all_of(&created.args),
-                request_type: row.request_type,
-                user: row.user,
-                state: row.state,
-                created_at: row.created_at,
-                finished_at: row.finished_at,
-            },
+            indexed: row.into_index_values(self.id, &created.args),
         })
     }
 }

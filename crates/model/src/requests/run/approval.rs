@@ -16,12 +16,12 @@ use crate::{
     machine::{
         rejection::{self, Rejection},
         reply::CommandOutput,
-        rows::RowSink,
+        rows::{RowSink, Table},
         state::State,
     },
     requests::{
         LiveRequests,
-        archive_rows::decision_key,
+        archive_rows::try_key,
         build::chain::JobPlace,
         command::{DecideApproval, TryEnd, TryReport},
         event::{AfterTry, EndedTry, WorkflowEvent},
@@ -177,7 +177,7 @@ impl LiveRequests {
         mutant!("decision-not-kept", return);
         if let Some(sink) = sink {
             let id = self.live_mut(request).chain().job(job).id;
-            sink.archive(&decision_key(request).fixed(&id.0).u32(try_no.0), decision);
+            sink.archive(&try_key(Table::Decision, request, id, try_no), decision);
         }
     }
 }
