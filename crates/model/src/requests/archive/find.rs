@@ -1,6 +1,6 @@
 //! Lists over live and finished requests.
 
-use std::iter::Peekable;
+use std::iter;
 
 use super::{
     created_head,
@@ -8,7 +8,7 @@ use super::{
     finished_row, get,
     metered::MeteredRows,
     place::ArchiveCursor,
-    sorted::{SeekResult, SortedList},
+    sorted::{Candidate, SeekResult, SortedList},
     summary,
 };
 use crate::{
@@ -65,7 +65,7 @@ pub fn find(
     let list = filter.finished(Indexes { rows: &rows, fingerprint: &fingerprint });
     let live = state.requests.newest_first_from(first).filter(|live| filter.matches_live(live));
     let finished = FinishedMatches { rows: &rows, filter, list, from: Some(first) };
-    let mut merged = Merge { live: live.peekable(), finished: finished.peekable() };
+    let mut merged = merge(live, finished);
     let (mut requests, mut rest) = (Vec::new(), page);
     // Nothing after the limit is searched.
     while rest.limit != Some(0) {
@@ -136,18 +136,7 @@ impl<'a> FinishedMatches<'a> {
                 }
                 SeekResult::Candidate(candidate) => {
                     self.from = candidate.place.next();
-                    let is_match = candidate.is_sure
-                        || created_head(self.rows, candidate.place.id())?
-                            .is_some_and(|created| self.filter.matches_args(&created.args));
-                    let is_match = is_match
-                        && (self.filter.projects.is_none()
-                            || get::<FinishedTermsRow>(
-                                self.rows,
-                                Table::FinishedTerms,
-                                candidate.place.id(),
-                            )?
-                            .is_some_and(|row| self.filter.matches_project(&row.terms)));
-                    is_match.then_some(candidate.place)
+                    is_match(self.rows, self.filter, candidate)?.then_some(candidate.place)
                 }
             };
             if let Some(place) = next {
@@ -170,30 +159,33 @@ impl<'a> Iterator for FinishedMatches<'a> {
     }
 }
 
-/// Live and finished requests as one list.
-struct Merge<'a, L: Iterator<Item = &'a LiveRequest>, F: Iterator<Item = Result<ListEntry<'a>, LoadError>>> {
-    live: Peekable<L>,
-    finished: Peekable<F>,
+/// Checks the parts of a filter that the indexes leave open.
+fn is_match(rows: &dyn RowReader, filter: &Filter, candidate: Candidate) -> Result<bool, LoadError> {
+    let id = candidate.place.id();
+    if !candidate.is_sure && !created_head(rows, id)?.is_some_and(|head| filter.matches_args(&head.args)) {
+        return Ok(false);
+    }
+    if filter.projects.is_none() {
+        return Ok(true);
+    }
+    let row: Option<FinishedTermsRow> = get(rows, Table::FinishedTerms, id)?;
+    Ok(row.is_some_and(|row| filter.matches_project(&row.terms)))
 }
 
-impl<'a, L, F> Iterator for Merge<'a, L, F>
-where
-    L: Iterator<Item = &'a LiveRequest>,
-    F: Iterator<Item = Result<ListEntry<'a>, LoadError>>,
-{
-    type Item = Result<ListEntry<'a>, LoadError>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let is_live_first = match (self.live.peek(), self.finished.peek()) {
+/// Live and finished requests as one list.
+fn merge<'a>(
+    live: impl Iterator<Item = &'a LiveRequest>,
+    finished: FinishedMatches<'a>,
+) -> impl Iterator<Item = Result<ListEntry<'a>, LoadError>> {
+    let (mut live, mut finished) = (live.peekable(), finished.peekable());
+    iter::from_fn(move || {
+        let is_live_first = match (live.peek(), finished.peek()) {
             (Some(live), Some(Ok(ListEntry::Finished(place) | ListEntry::Unread(place)))) => {
                 live.place() < *place
             }
             (Some(_), None) => true,
             _ => false,
         };
-        if is_live_first {
-            return self.live.next().map(|live| Ok(ListEntry::Live(live)));
-        }
-        self.finished.next()
-    }
+        if is_live_first { live.next().map(ListEntry::Live).map(Ok) } else { finished.next() }
+    })
 }

@@ -55,7 +55,7 @@ impl<'a> IndexList<'a> {
             page: Vec::new(),
             at: 0,
             read_to: Some(ArchiveCursor::FIRST),
-            pace: PageSizer::new(),
+            pace: PageSizer::default(),
         }
     }
 
@@ -143,6 +143,7 @@ impl<'a> IndexList<'a> {
 
 /// Chooses the size of the next page: larger than the last if skipping rows in it cost less than new reads
 /// would have; smaller otherwise.
+#[derive(Default)]
 struct PageSizer {
     page_rows: usize,
     /// Calls that moved forward.
@@ -152,10 +153,6 @@ struct PageSizer {
 }
 
 impl PageSizer {
-    fn new() -> Self {
-        Self { page_rows: 0, calls: 0, skipped: 0 }
-    }
-
     /// Records a call that moved forward by this many rows. The first of them was needed.
     fn pass(&mut self, rows: usize) {
         self.calls += usize::from(rows > 0);
@@ -166,7 +163,7 @@ impl PageSizer {
     fn next_page(&mut self) -> usize {
         let is_read_through = self.skipped <= ROWS_OF_A_SCAN * self.calls;
         let rows = if is_read_through { self.page_rows * 4 } else { self.page_rows / 4 };
-        *self = Self { page_rows: rows.clamp(ROWS_MIN, ROWS_MAX), ..Self::new() };
+        *self = Self { page_rows: rows.clamp(ROWS_MIN, ROWS_MAX), ..Self::default() };
         self.page_rows
     }
 }
@@ -183,7 +180,7 @@ mod tests {
 
     #[test]
     fn pages_grow_where_an_index_is_read_through_and_shrink_where_it_is_leapt_over() {
-        let mut pace = PageSizer::new();
+        let mut pace = PageSizer::default();
         assert_eq!(after(&mut pace, &[0]), ROWS_MIN);
         assert_eq!(after(&mut pace, &[1; 16]), 64, "each row was needed");
         assert_eq!(after(&mut pace, &[30; 3]), 256, "few rows were skipped at a time");
