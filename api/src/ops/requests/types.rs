@@ -1,6 +1,6 @@
 //! The types of requests, with their args.
 
-use capstan_model::requests::spec::{ListedArg, ListedRequest, Specs};
+use capstan_model::requests::spec::{Arg, Sequence, Specs};
 use capstan_types::spin_cycle::{RequestArg, RequestListEntry};
 use serde_json::Value;
 
@@ -8,9 +8,9 @@ use crate::{context::VisibleObjects, ops::requests::shapes};
 
 /// The requests that callers may start, by name.
 pub(crate) fn entries(specs: &Specs, visible: &VisibleObjects) -> Vec<RequestListEntry> {
-    let entry = |request: ListedRequest| RequestListEntry {
+    let entry = |request: &Sequence| RequestListEntry {
         name: request.name.to_string(),
-        args: request.args.iter().map(arg).collect(),
+        args: request.settable_args().map(arg).collect(),
     };
     specs
         .request_list()
@@ -20,7 +20,7 @@ pub(crate) fn entries(specs: &Specs, visible: &VisibleObjects) -> Vec<RequestLis
         .collect()
 }
 
-fn arg(arg: &ListedArg) -> RequestArg {
+fn arg(arg: &Arg) -> RequestArg {
     RequestArg {
         pos: 0,
         name: arg.name.to_string(),

@@ -97,7 +97,7 @@ fn wrong_args(call: &Call, called: &Sequence) -> Vec<String> {
     if !called.is_request {
         return vec![format!("'{}' is not a request; give it 'request: true'", call.called)];
     }
-    let settable = || called.args.iter().filter(|arg| arg.kind != ArgKind::Static).map(|arg| &*arg.name);
+    let settable = || called.settable_args().map(|arg| &*arg.name);
     let unknown = call.args.iter().filter(|given| settable().all(|known| known != &***given));
     let unknown = unknown
         .map(|given| format!("'{}' has no arg '{given}'{}", call.called, did_you_mean(given, settable())));

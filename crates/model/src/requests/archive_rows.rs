@@ -157,7 +157,7 @@ pub(crate) struct FinishedTermsRow {
 
 /// The job data of a finished request that is not complete; absent if there was none.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum FinishedDataRow {
+pub enum FinishedDataRow {
     Kept(JobData),
     /// It exceeded the bound.
     TooLarge {

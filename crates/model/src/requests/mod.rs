@@ -38,15 +38,14 @@ pub mod view;
 
 pub use self::{
     archive_indexes::{ARG_TEXT_BYTES_MAX, ARGS_INDEXED_MAX, ArgTerm, IndexValues},
-    archive_rows::{ChildRow, FinishedJob},
+    archive_rows::{ChildRow, FinishedDataRow, FinishedJob},
     live::LiveRequests,
     placement::{ownership::TAKEN_OVER_MAX, placing::UNMATCHED_WAIT_MAX},
 };
 pub(crate) use self::{
     archive_indexes::{Index, LENGTH_CLASSES, newest_first},
     archive_rows::{
-        CreatedHead, FinishedDataRow, FinishedRow, FinishedTermsRow, JobLogRow, finished_key, retries_key,
-        try_key,
+        CreatedHead, FinishedRow, FinishedTermsRow, JobLogRow, finished_key, retries_key, try_key,
     },
     build::label::Label,
     check::check,

@@ -23,7 +23,7 @@ impl Runner {
         let mut text = String::new();
         for request in self.specs.request_list() {
             writeln!(text, "{}", request.name).unwrap();
-            for arg in request.args {
+            for arg in request.settable_args() {
                 writeln!(text, "  {} {:?}, default {:?}: {:?}", arg.name, arg.kind, arg.default, arg.desc)
                     .unwrap();
             }

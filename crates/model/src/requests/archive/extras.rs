@@ -14,7 +14,7 @@ use crate::{
     },
     requests::{
         FinishedDataRow, FinishedTermsRow,
-        build::request_retry::{ArchivedRequest, FinishedData},
+        build::request_retry::ArchivedRequest,
         retries_key,
         run::{approval::ApprovalRecord, control::Control},
         terms::{JobData, RequestPolicy},
@@ -78,7 +78,7 @@ pub fn finished_for_retry(rows: &dyn RowReader, id: RequestId) -> Result<Option<
     let Some(detail) = finished_request(rows, id)? else { return Ok(None) };
     let FinishedTermsRow { terms, .. } = get(rows, Table::FinishedTerms, id)?.unwrap_or_default();
     let data: Option<FinishedDataRow> = get(rows, Table::FinishedData, id)?;
-    let data = data.map_or_else(|| FinishedData::Kept(JobData::default()), FinishedData::from);
+    let data = data.unwrap_or_else(|| FinishedDataRow::Kept(JobData::default()));
     let ends = super::family::ends(rows, &detail, &terms)?;
     Ok(Some(ArchivedRequest { detail, terms, data, ends }))
 }

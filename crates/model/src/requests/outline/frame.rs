@@ -39,18 +39,17 @@ enum Part {
     /// An author wrote it.
     Written,
     /// It begins a group.
-    Begin(Group),
+    Begin(Step),
     /// The builder added it for another reason.
     Added,
 }
 
-#[derive(Clone)]
-struct Group {
-    kind: StepKind,
-    name: Arc<str>,
-    called: Arc<str>,
-    parallel: Option<u32>,
-    last: JobPlace,
+impl Step {
+    /// A step that is not yet linked to others.
+    fn new(kind: StepKind, name: Arc<str>, called: Arc<str>, first: JobPlace, last: JobPlace) -> Self {
+        let (element, after) = (JsonMap::new(), Vec::new());
+        Self { kind, group: None, name, called, element, after, parallel: None, first, last }
+    }
 }
 
 impl<'a> OutlineFrame<'a> {
@@ -72,20 +71,13 @@ impl<'a> OutlineFrame<'a> {
     /// The step that begins with a job, without the group around it.
     pub(super) fn step(&self, first: JobPlace) -> Option<Step> {
         let spec = self.chain.job(first);
-        let group = match &self.parts[first.at()] {
-            Part::Written => Group {
-                kind: StepKind::Job,
-                name: spec.name.clone(),
-                called: spec.job_type.clone(),
-                parallel: None,
-                last: first,
-            },
-            Part::Begin(group) => group.clone(),
-            Part::Added => return None,
-        };
-        let Group { kind, name, called, parallel, last } = group;
-        let (element, after) = (JsonMap::new(), Vec::new());
-        Some(Step { kind, group: None, name, called, element, after, parallel, first, last })
+        match &self.parts[first.at()] {
+            Part::Written => {
+                Some(Step::new(StepKind::Job, spec.name.clone(), spec.job_type.clone(), first, first))
+            }
+            Part::Begin(group) => Some(group.clone()),
+            Part::Added => None,
+        }
     }
 
     /// The first job of the group around the step that begins with a job.
@@ -108,8 +100,8 @@ impl<'a> OutlineFrame<'a> {
             if spec.parent.is_some() {
                 let name = ["sequence_", "conditional_"].iter().find_map(|kind| node.strip_prefix(kind));
                 let (name, called) = (name.unwrap_or(node).into(), called.into());
-                let kind = StepKind::Sequence;
-                self.parts[first.at()] = Part::Begin(Group { kind, name, called, parallel: None, last });
+                self.parts[first.at()] =
+                    Part::Begin(Step::new(StepKind::Sequence, name, called, first, last));
                 group = Some(first);
             }
         }
@@ -134,7 +126,7 @@ impl<'a> OutlineFrame<'a> {
         self.parts[first.at()] = Part::Begin(group);
     }
 
-    fn list(&self, second: JobPlace) -> Option<([JobPlace; 4], Group)> {
+    fn list(&self, second: JobPlace) -> Option<([JobPlace; 4], Step)> {
         let spec = self.chain.job(second);
         let [element, _, ..] = spec.successors[..] else { return None };
         let is_written = |place: &JobPlace| matches!(self.parts[place.at()], Part::Written);
@@ -148,8 +140,8 @@ impl<'a> OutlineFrame<'a> {
         }
         let parallel = self.chain.parallels().behind(second);
         let parallel = parallel.map(|place| self.chain.parallel(place).running_max);
-        let (kind, called) = (StepKind::Repeat, Arc::default());
-        Some((places, Group { kind, name: name.into(), called, parallel, last }))
+        let group = Step::new(StepKind::Repeat, name.into(), Arc::default(), first, last);
+        Some((places, Step { parallel, ..group }))
     }
 
     /// Finds the two jobs in place of a node with empty lists, if this is the first of them.
@@ -159,7 +151,7 @@ impl<'a> OutlineFrame<'a> {
         let Some(Label::Empty(called)) = Label::of(spec) else { return };
         let Some(last) = spec.successors.first().copied() else { return };
         let Some(name) = self.stem(first, last).and_then(|stem| stem.strip_prefix("noop_")) else { return };
-        let group = Group { kind: StepKind::Repeat, name: name.into(), called, parallel: None, last };
+        let group = Step::new(StepKind::Repeat, name.into(), called, first, last);
         self.parts[first.at()] = Part::Begin(group);
         self.parts[last.at()] = Part::Added;
     }

@@ -6,7 +6,6 @@ mod backoff;
 mod duration;
 mod finding;
 mod nearest;
-mod request_list;
 mod rule;
 mod sequence;
 
@@ -15,7 +14,6 @@ pub use self::{
     duration::{InvalidWait, Wait, unit_hint},
     finding::{Finding, Level, Position},
     nearest::{did_you_mean, nearest},
-    request_list::{ListedArg, ListedRequest},
     rule::Rule,
     sequence::{
         AclRule, Arg, ArgKind, BranchCondition, Node, NodeWork, Placement, Rename, RequestOptions, Sequence,
@@ -77,5 +75,10 @@ impl Specs {
     /// By name.
     pub fn sequences(&self) -> impl Iterator<Item = &Sequence> {
         self.sequences.values()
+    }
+
+    /// The requests that callers may start, by name.
+    pub fn request_list(&self) -> Vec<&Sequence> {
+        self.sequences().filter(|sequence| sequence.is_request).collect()
     }
 }

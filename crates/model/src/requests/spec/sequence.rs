@@ -64,6 +64,11 @@ impl Sequence {
         }
     }
 
+    /// The args that callers may set: required ones, then optional ones.
+    pub fn settable_args(&self) -> impl Iterator<Item = &Arg> {
+        self.args.iter().filter(|arg| arg.kind != ArgKind::Static)
+    }
+
     /// The secrets that it names itself, without those of the sequences that it calls.
     pub fn secrets(&self) -> BTreeSet<&SecretName> {
         let of_nodes = self.nodes.iter().filter_map(|node| Some(&node.secrets.as_ref()?.refs));

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{BuildError, EachError, NodePath, each::Elements, plan::Span};
+use super::{BuildError, NodePath, each::Elements, plan::Span};
 use crate::requests::{
     build::chain::{JOBS_MAX, SequencePlace},
     json::{JsonMap, JsonText},
@@ -76,13 +76,9 @@ pub(super) struct ExpansionAt {
 impl Calls {
     /// The lists of a node. Lists that are too long are refused first.
     pub(super) fn elements(&self, at: NodeAt, node: &Node) -> Result<Elements, BuildError> {
-        let list = |arg: &Arc<str>| {
-            self.arg_of(at, node, arg).cloned().ok_or_else(|| EachFault::Build(self.not_set(at, node, arg)))
-        };
-        let elements = Elements::read(&node.each, list).map_err(|fault| match fault {
-            EachFault::Each(reason) => BuildError::Each { path: self.path(Some(at)), reason },
-            EachFault::Build(error) => error,
-        })?;
+        let list =
+            |arg: &Arc<str>| self.arg_of(at, node, arg).cloned().ok_or_else(|| self.not_set(at, node, arg));
+        let elements = Elements::read(&node.each, list, || self.path(Some(at)))?;
         if elements.len() > JOBS_MAX { Err(BuildError::TooManyJobs) } else { Ok(elements) }
     }
 
@@ -151,18 +147,6 @@ impl Calls {
             .collect();
         path.reverse();
         NodePath(path)
-    }
-}
-
-/// The reason why the lists of a node cannot be read.
-enum EachFault {
-    Each(EachError),
-    Build(BuildError),
-}
-
-impl From<EachError> for EachFault {
-    fn from(error: EachError) -> Self {
-        Self::Each(error)
     }
 }
 

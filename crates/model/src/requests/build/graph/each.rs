@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::EachError;
+use super::{BuildError, EachError, NodePath};
 use crate::requests::{
     json::{JsonMap, JsonText},
     spec::Rename,
@@ -18,16 +18,18 @@ pub(super) struct Elements {
 impl Elements {
     /// Reads the lists of a node's `each`; `arg` finds the value of an arg of the sequence. Without `each`
     /// there is one expansion, which gets no element.
-    pub(super) fn read<E: From<EachError>>(
+    pub(super) fn read(
         each: &[Rename],
-        mut arg: impl FnMut(&Arc<str>) -> Result<JsonText, E>,
-    ) -> Result<Self, E> {
+        arg: impl Fn(&Arc<str>) -> Result<JsonText, BuildError>,
+        path: impl Fn() -> NodePath,
+    ) -> Result<Self, BuildError> {
+        let invalid = |reason| BuildError::Each { path: path(), reason };
         let mut lists: Vec<(Arc<str>, Vec<JsonText>)> = Vec::with_capacity(each.len());
         for Rename { from, to } in each {
-            let list =
-                arg(from)?.elements().map_err(|kind| EachError::NotAList { arg: from.clone(), kind })?;
+            let not_a_list = |kind| invalid(EachError::NotAList { arg: from.clone(), kind });
+            let list = arg(from)?.elements().map_err(not_a_list)?;
             if lists.first().is_some_and(|(_, first)| first.len() != list.len()) {
-                return Err(EachError::Lengths.into());
+                return Err(invalid(EachError::Lengths));
             }
             // Spin Cycle decodes the list, so `1.50` reaches a job as `1.5`.
             lists.push((to.clone(), list.iter().map(|element| (&element.to_value()).into()).collect()));

@@ -43,29 +43,9 @@ pub struct ArchivedRequest {
     pub detail: RequestDetail,
     /// The parts that Spin Cycle does not have.
     pub terms: Arc<RequestPolicy>,
-    pub data: FinishedData,
+    pub data: FinishedDataRow,
     /// By the job of each complete step.
     pub ends: BTreeMap<JobPlace, StepEnds>,
-}
-
-/// The job data of a finished request.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum FinishedData {
-    Kept(JobData),
-    /// It exceeded the bound.
-    TooLarge {
-        /// Counts names and values up to the job that exceeded the bound.
-        bytes: u64,
-    },
-}
-
-impl From<FinishedDataRow> for FinishedData {
-    fn from(row: FinishedDataRow) -> Self {
-        match row {
-            FinishedDataRow::Kept(data) => Self::Kept(data),
-            FinishedDataRow::TooLarge { bytes } => Self::TooLarge { bytes },
-        }
-    }
 }
 
 /// The retry of a finished request, without its id.
@@ -95,7 +75,7 @@ pub enum RetryRefusal {
     )]
     DataTooLarge {
         request: RequestId,
-        /// See [`FinishedData::TooLarge`].
+        /// See [`FinishedDataRow::TooLarge`].
         bytes: u64,
     },
     /// The request has no such arg.
@@ -263,8 +243,8 @@ impl ArchivedRequest {
 
     fn kept_data(&self) -> Result<&JobData, RetryRefusal> {
         match &self.data {
-            FinishedData::Kept(data) => Ok(data),
-            FinishedData::TooLarge { bytes } => {
+            FinishedDataRow::Kept(data) => Ok(data),
+            FinishedDataRow::TooLarge { bytes } => {
                 Err(RetryRefusal::DataTooLarge { request: self.detail.summary.id, bytes: *bytes })
             }
         }
