@@ -131,10 +131,6 @@ impl LiveRequest {
             None => (self.progress.owner, self.progress.epoch),
         }
     }
-
-    fn indexed_job(&self, job: JobId) -> (&JobSpec, &Job) {
-        self.job(job).expect("indexes name jobs of their request's chain")
-    }
 }
 
 /// The work of a request's owner: tries that are not placed, and all retries that wait.
@@ -291,15 +287,10 @@ impl State {
 impl LiveRequests {
     /// The jobs of an incarnation's requests that wait between two tries, the earliest first.
     pub fn retries_under(&self, owner: Incarnation) -> impl Iterator<Item = RetryWait> {
-        self.indexes
-            .retries
-            .range((owner, Timestamp::ZERO, FIRST_REQUEST, FIRST_JOB)..)
-            .take_while(move |(of, ..)| *of == owner)
-            .map(move |(_, until, request, job)| {
-                let live = self.indexed(request);
-                let (_, row) = live.indexed_job(*job);
-                RetryWait { until: *until, id: live.try_id(owner, *job, row.try_no) }
-            })
+        let retries = self.indexes.retries.range((owner, Timestamp::ZERO, FIRST_REQUEST, FIRST_JOB)..);
+        retries.take_while(move |(of, ..)| *of == owner).map(move |(_, _, request, job)| {
+            self.retry_wait(owner, *request, *job).expect("the index names jobs that wait for a retry")
+        })
     }
 
     /// The wait of one job of an incarnation's requests between two tries.

@@ -6,7 +6,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::{
-    chain_checks::{check_acyclic, check_ends, check_sequences, check_ways_in_and_out, count_parents},
+    chain_checks::{
+        check_acyclic, check_ends, check_sequences, check_ways_in_and_out, count_parents, topological_order,
+    },
     nesting::SequenceTree,
 };
 use crate::{
@@ -84,6 +86,14 @@ pub struct JobSpec {
     pub sequence: SequencePlace,
     /// The jobs that directly depend on it, in order.
     pub successors: Vec<JobPlace>,
+}
+
+impl JobSpec {
+    /// A job without args, retries or successors.
+    pub(crate) fn new(id: JobId, name: Arc<str>, job_type: Arc<str>, sequence: SequencePlace) -> Self {
+        let (args, bytes, retry, retry_wait, idempotent, successors) = Default::default();
+        Self { id, name, job_type, args, bytes, retry, retry_wait, idempotent, sequence, successors }
+    }
 }
 
 /// A sequence in the job graph of a request: a group of jobs that are retried together.
@@ -230,18 +240,7 @@ impl ValidChain {
 
     /// The places of all jobs, each after those on which it depends.
     pub fn in_order(&self) -> Vec<JobPlace> {
-        let mut left = self.parents.clone();
-        let mut order = Vec::with_capacity(self.jobs.len());
-        order.push(self.source);
-        for at in 0..self.jobs.len() {
-            for next in &self.job(order[at]).successors {
-                left[next.at()] -= 1;
-                if left[next.at()] == 0 {
-                    order.push(*next);
-                }
-            }
-        }
-        order
+        topological_order(&self.jobs, &self.parents, self.source)
     }
 
     /// The same chain with consecutive ids, from a number on.

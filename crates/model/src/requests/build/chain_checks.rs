@@ -67,17 +67,24 @@ pub(super) fn check_ends(jobs: &[JobSpec], parents: &[u32]) -> Result<JobPlace, 
 }
 
 pub(super) fn check_acyclic(jobs: &[JobSpec], parents: &[u32], source: JobPlace) -> Result<(), InvalidChain> {
-    let mut left = parents.to_vec();
-    let mut ready = vec![source];
-    let mut seen = 0;
-    while let Some(place) = ready.pop() {
-        seen += 1;
-        for successor in &jobs[place.at()].successors {
-            left[successor.at()] -= 1;
-            if left[successor.at()] == 0 {
-                ready.push(*successor);
+    if topological_order(jobs, parents, source).len() == jobs.len() {
+        Ok(())
+    } else {
+        Err(InvalidChain::Cycle)
+    }
+}
+
+/// The jobs, each after its parents (Kahn's algorithm, breadth first). Leaves out a cycle and all jobs behind it.
+pub(super) fn topological_order(jobs: &[JobSpec], parents: &[u32], source: JobPlace) -> Vec<JobPlace> {
+    let (mut left, mut order) = (parents.to_vec(), vec![source]);
+    for at in 0..jobs.len() {
+        let Some(&place) = order.get(at) else { break };
+        for next in &jobs[place.at()].successors {
+            left[next.at()] -= 1;
+            if left[next.at()] == 0 {
+                order.push(*next);
             }
         }
     }
-    if seen == jobs.len() { Ok(()) } else { Err(InvalidChain::Cycle) }
+    order
 }

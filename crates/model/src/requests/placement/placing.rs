@@ -118,7 +118,7 @@ impl LiveRequests {
     /// The shapes of the frames of a request and of its ancestors.
     pub(super) fn shapes_around(&self, request: RequestId) -> impl Iterator<Item = &FrameShape> {
         let family = std::iter::successors(self.get(&request), |live| self.get(&live.terms.parent?.request));
-        family.filter_map(|live| Some(&live.terms.frame.as_ref()?.shape))
+        family.filter_map(LiveRequest::shape)
     }
 
     /// The first job of each queue that may be for a machine, and of each lock with room.

@@ -144,11 +144,11 @@ impl Rights<'_> {
                 self.named(ObjectKind::Network, network.clone().map(Data::Text).as_ref())
             }
             Action::Job { job_type, args } => match &**job_type {
-                BUILD => self.named(ObjectKind::Image, field(args, "name")),
+                BUILD => self.named(ObjectKind::Image, args.field("name")),
                 COMPOSE_FILES | COMPOSE_UP => {
-                    let mut images = field(args, "images").into_iter().flat_map(Data::fields);
+                    let mut images = args.field("images").into_iter().flat_map(Data::fields);
                     images.try_for_each(|(_, image)| self.image(Some(image)))?;
-                    self.named(ObjectKind::Domain, field(args, "project"))
+                    self.named(ObjectKind::Domain, args.field("project"))
                 }
                 _ => self.job(job_type, args),
             },
@@ -163,12 +163,12 @@ impl Rights<'_> {
         match job_type {
             "noop" | "sleep" | "approval" | "http-request" => Ok(()),
             CONTAINER_JOB => {
-                self.image(field(args, "image"))?;
-                self.named(ObjectKind::Network, field(args, "network"))
+                self.image(args.field("image"))?;
+                self.named(ObjectKind::Network, args.field("network"))
             }
             "lrp/apply" | "lrp/desire" | "lrp/update" | "lrp/scale" | "lrp/wait-running" | "lrp/delete" => {
-                let of_manifest = |key| field(field(args, "lrp")?, key);
-                let guid = field(args, "processGuid").or(of_manifest("process_guid")).or(of_manifest("name"));
+                let of_manifest = |key| args.field("lrp")?.field(key);
+                let guid = args.field("processGuid").or(of_manifest("process_guid")).or(of_manifest("name"));
                 self.named(ObjectKind::Lrp, guid)
             }
             _ => self.object(ObjectKind::HostAccess, &format!("a host process (job type {job_type})")),
@@ -209,8 +209,4 @@ impl Rights<'_> {
             .check_use(self.project, &kind.named(name))
             .map_err(|why| StepError::OutOfScope(Arc::new(why)))
     }
-}
-
-fn field<'a>(mapping: &'a Data, name: &str) -> Option<&'a Data> {
-    mapping.fields().iter().find(|(key, _)| **key == *name).map(|(_, value)| value)
 }

@@ -59,10 +59,8 @@ impl LiveRequest {
 
     /// Whether its only step, or an item of it, has failed and counts as complete.
     pub(super) fn has_failed_item(&self) -> bool {
-        self.terms.frame.as_ref().is_some_and(|frame| {
-            matches!(frame.shape, FrameShape::Each { .. } | FrameShape::Single)
-                && self.jobs.iter().any(|job| job.mark == Some(Mark::Failed))
-        })
+        matches!(self.shape(), Some(FrameShape::Each { .. } | FrameShape::Single))
+            && self.jobs.iter().any(|job| job.mark == Some(Mark::Failed))
     }
 
     /// Whether a rejected approval rules out a retry of its step. Since version 5, one that may fail does not.

@@ -6,7 +6,7 @@ use super::{
     handle::{self, RequestDecision},
 };
 use crate::{
-    ids::TryNo,
+    ids::{RequestId, TryNo},
     machine::{rejection::Rejection, reply::CommandOutput, state::State},
     requests::{
         LiveRequests, build::chain::JobPlace, command::Expire, event::WorkflowEvent, job::JobPhase,
@@ -32,7 +32,7 @@ pub(crate) fn expire(state: &State, at: Timestamp, expire: &Expire) -> RequestDe
                 return Err(Rejection::NotOverdue { request });
             }
             sometimes!("a request times out");
-            draft.expire_request(expire);
+            draft.expire_request(request);
         }
         Some((job, try_no)) => {
             let place = live.chain().place(job).ok_or(Rejection::NoSuchJob { request, job })?;
@@ -43,7 +43,7 @@ pub(crate) fn expire(state: &State, at: Timestamp, expire: &Expire) -> RequestDe
             if !is_over(live.try_deadline(place), at) {
                 return Err(Rejection::NotOverdue { request });
             }
-            draft.expire_try(expire, place, try_no);
+            draft.expire_try(request, place, try_no);
         }
     }
     Ok((CommandOutput::Done, draft.into_events()))
@@ -55,15 +55,13 @@ fn is_over(deadline: Option<Timestamp>, at: Timestamp) -> bool {
 
 impl RequestDraft<'_> {
     /// Stops a request like a user's stop, except that it ends as failed.
-    fn expire_request(&mut self, expire: &Expire) {
-        let request = expire.request;
+    fn expire_request(&mut self, request: RequestId) {
         self.record(WorkflowEvent::RequestTimedOut { request, at: self.at });
         self.wind_up(request, false);
     }
 
     /// Ends an approval at once. Other tries are stopped by their owner, which reports the end.
-    fn expire_try(&mut self, expire: &Expire, job: JobPlace, try_no: TryNo) {
-        let request = expire.request;
+    fn expire_try(&mut self, request: RequestId, job: JobPlace, try_no: TryNo) {
         match self.job(request, job).1.phase {
             JobPhase::Awaiting { since } => {
                 sometimes!("an approval times out");

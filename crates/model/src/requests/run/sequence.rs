@@ -125,7 +125,7 @@ impl RequestDraft<'_> {
 impl LiveRequests {
     /// Withdraws the waiting jobs of a sequence. None of its jobs starts until it is reset.
     pub(crate) fn fail_sequence(&mut self, request: RequestId, sequence: SequencePlace) {
-        let members = self.members(request, sequence);
+        let members = self.live_mut(request).chain().members(sequence).to_vec();
         for place in members {
             let phase = self.live_mut(request).job_at(place).phase;
             if matches!(phase, JobPhase::Ready | JobPhase::RetryWait { .. }) {
@@ -171,10 +171,6 @@ impl LiveRequests {
             self.set_sequence(request, inner, None);
         }
         self.set_sequence(request, sequence, Some(SequenceProgress { tries_failed, failing: false }));
-    }
-
-    fn members(&mut self, request: RequestId, sequence: SequencePlace) -> Vec<JobPlace> {
-        self.live_mut(request).chain().members(sequence).to_vec()
     }
 
     /// Sets the progress of a sequence, and updates the list of failing sequences.

@@ -24,7 +24,7 @@ impl LiveRequest {
         self.terms.frame.as_ref()?.step(job)
     }
 
-    fn shape(&self) -> Option<&FrameShape> {
+    pub(crate) fn shape(&self) -> Option<&FrameShape> {
         self.terms.frame.as_ref().map(|frame| &frame.shape)
     }
 

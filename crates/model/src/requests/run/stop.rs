@@ -20,7 +20,7 @@ pub(crate) const GUARDED_JOB: JobPlace = JobPlace(1);
 impl LiveRequest {
     /// Whether it has `finally`.
     pub(crate) fn is_guarded(&self) -> bool {
-        self.terms.frame.as_ref().is_some_and(|frame| frame.shape == FrameShape::Guarded)
+        matches!(self.shape(), Some(FrameShape::Guarded))
     }
 
     /// Whether it is paused, and `finally` comes after this job.

@@ -60,14 +60,9 @@ impl StepTry<'_> {
             let parent = live.terms.frame.as_ref()?.base.and(live.terms.parent)?;
             Some((self.state.requests.get(&parent.request)?, parent.job))
         });
-        let lists = around.filter_map(|(live, job)| {
-            live.terms
-                .frame
-                .as_ref()
-                .filter(|frame| matches!(frame.shape, FrameShape::Each { .. }))?
-                .item(job)
-        });
-        lists.map(|item| format!("[{item}]")).collect()
+        let lists = around.filter(|(live, _)| matches!(live.shape(), Some(FrameShape::Each { .. })));
+        let items = lists.filter_map(|(live, job)| live.terms.frame.as_ref()?.item(job));
+        items.map(|item| format!("[{item}]")).collect()
     }
 
     pub(super) fn cache_user(&self) -> Option<CacheUser> {

@@ -2,8 +2,6 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use bytes::Bytes;
-
 use super::{
     Action, Expression, Frame, FrameShape, Scope, Step, StepError, Workspace, expression::budget::Budget,
 };
@@ -199,16 +197,5 @@ impl Step {
 }
 
 fn new_job(place: JobPlace, name: Arc<str>, job_type: Arc<str>) -> JobSpec {
-    JobSpec {
-        id: JobId::numbered(place.0),
-        name,
-        job_type,
-        args: JsonMap::new(),
-        bytes: Bytes::new(),
-        retry: 0,
-        retry_wait: None,
-        idempotent: false,
-        sequence: SequencePlace(0),
-        successors: Vec::new(),
-    }
+    JobSpec::new(JobId::numbered(place.0), name, job_type, SequencePlace(0))
 }

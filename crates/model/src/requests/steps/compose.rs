@@ -74,9 +74,6 @@ impl Step {
     /// The value of a key of `compose`, if this is the job that calls the API.
     pub fn compose_arg(&self, key: &str) -> Option<&Data> {
         let Action::Job { args, .. } = &self.action else { return None };
-        args.fields()
-            .iter()
-            .find(|(name, _)| **name == *key && self.has_job_type(COMPOSE_UP))
-            .map(|(_, value)| value)
+        args.field(key).filter(|_| self.has_job_type(COMPOSE_UP))
     }
 }

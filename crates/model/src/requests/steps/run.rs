@@ -122,8 +122,7 @@ impl StepRun {
                 environment.network.as_ref()?.render(scope).ok()
             }
             Action::Job { job_type, args } if **job_type == *CONTAINER_JOB => {
-                let (_, network) = args.fields().iter().find(|(name, _)| &**name == "network")?;
-                Some(network.render(scope).ok()?.to_plain())
+                Some(args.field("network")?.render(scope).ok()?.to_plain())
             }
             _ => None,
         }

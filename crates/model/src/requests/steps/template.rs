@@ -149,6 +149,11 @@ impl Data {
         }
     }
 
+    /// One field of a mapping.
+    pub(crate) fn field(&self, name: &str) -> Option<&Self> {
+        self.fields().iter().find(|(key, _)| **key == *name).map(|(_, value)| value)
+    }
+
     /// # Errors
     /// An expression fails, or the value is too large.
     pub fn render(&self, scope: &Scope) -> Result<JsonText, StepError> {

@@ -77,13 +77,11 @@ impl Step {
     pub(super) fn image(&self, default: Option<&Template>) -> Option<Template> {
         match &self.action {
             Action::Script(_) | Action::Program(_) => self.environment.image.as_ref().or(default).cloned(),
-            Action::Job { job_type, args } if **job_type == *CONTAINER_JOB => {
-                match &args.fields().iter().find(|(name, _)| &**name == "image")?.1 {
-                    Data::Text(image) => Some(image.clone()),
-                    Data::Literal(image) => Some(Template::literal(&image.to_plain())),
-                    _ => None,
-                }
-            }
+            Action::Job { job_type, args } if **job_type == *CONTAINER_JOB => match args.field("image")? {
+                Data::Text(image) => Some(image.clone()),
+                Data::Literal(image) => Some(Template::literal(&image.to_plain())),
+                _ => None,
+            },
             _ => None,
         }
     }

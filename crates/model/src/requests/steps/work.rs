@@ -322,8 +322,7 @@ fn outputs_before(state: &State, live: &LiveRequest, job: JobPlace) -> JsonMap {
     let mut outputs = around.map(|(live, job)| outputs_before(state, live, job)).unwrap_or_default();
     let mut add =
         |job: &Job| outputs.extend(job.data.iter().map(|(name, value)| (name.clone(), value.clone())));
-    let is_item =
-        live.terms.frame.as_ref().is_some_and(|frame| matches!(frame.shape, FrameShape::Each { .. }));
+    let is_item = matches!(live.shape(), Some(FrameShape::Each { .. }));
     if live.terms.data_stays && !is_item {
         // The linter lets a step read only those that have ended before it.
         live.jobs().take(job.0 as usize).for_each(|(_, earlier)| add(earlier));

@@ -97,18 +97,8 @@ impl<D: FnMut() -> JobId> ChainPlan<D> {
     ) -> Result<usize, BuildError> {
         self.reserve(1)?;
         self.add_bytes(JOB_BYTES + name.len() + job_type.len() + json::size(&args))?;
-        let spec = JobSpec {
-            id: self.free_id()?,
-            name: name.clone(),
-            job_type: job_type.clone(),
-            args,
-            bytes: Bytes::new(),
-            retry: 0,
-            retry_wait: None,
-            idempotent: false,
-            sequence,
-            successors: Vec::new(),
-        };
+        let spec =
+            JobSpec { args, ..JobSpec::new(self.free_id()?, name.clone(), job_type.clone(), sequence) };
         self.jobs.push(NewJob { spec, terms: JobTerms::default(), successors: BTreeSet::new() });
         Ok(self.jobs.len() - 1)
     }

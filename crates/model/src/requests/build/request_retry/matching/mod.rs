@@ -5,9 +5,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fmt,
     sync::Arc,
 };
+
+use derive_more::Display;
 
 use crate::requests::{
     build::chain::{JobPlace, SequencePlace, ValidChain},
@@ -22,30 +23,23 @@ type SequenceKey<'a> = (Option<SequenceNumber>, &'a Arc<str>, usize);
 type JobKey<'a> = (SequenceNumber, &'a Arc<str>);
 
 /// The difference that a complete job would have in the new chain.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Display)]
 pub enum Mismatch {
     /// It would be missing.
+    #[display("would be missing")]
     Gone,
     /// It would have another type.
+    #[display("would be of another type")]
     Type,
     /// These args would differ.
+    #[display("would have another value of {}", _0.join(", "))]
     Args(Vec<Arc<str>>),
     /// The new chain would have fewer jobs like it.
+    #[display("there would be fewer like it")]
     Fewer,
     /// Its `where` or its machine of `everywhere` would differ.
+    #[display("would run on other machines")]
     Machine,
-}
-
-impl fmt::Display for Mismatch {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Gone => f.write_str("would be missing"),
-            Self::Type => f.write_str("would be of another type"),
-            Self::Args(args) => write!(f, "would have another value of {}", args.join(", ")),
-            Self::Fewer => f.write_str("there would be fewer like it"),
-            Self::Machine => f.write_str("would run on other machines"),
-        }
-    }
 }
 
 /// Matches the job graph (chain) of a finished request with that of its retry.
