@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use capstan_model::requests::steps::{ARTIFACT, ArtifactPath, PATTERNS_MAX, Template, Transfers};
 
-use super::{StepsReader, visible::NamesInScope};
+use super::{
+    StepsReader,
+    visible::{NamesInScope, why_not_ended},
+};
 use crate::{
     spec::{Rule, strict::Fields},
     yaml::{Tree, Value},
@@ -30,14 +33,14 @@ impl StepsReader<'_> {
             return inputs;
         }
         for name in self.reader.texts(tree, "inputs") {
-            let problem = match visible.ended(&name.value, &self.names) {
-                Ok(ended) if !ended.with_artifacts.is_empty() => {
+            let problem = match visible.steps.get(name.value.as_str()) {
+                Some(ended) if !ended.with_artifacts.is_empty() => {
                     inputs.retain(|known| !ended.with_artifacts.contains(known));
                     inputs.extend_from_slice(&ended.with_artifacts);
                     continue;
                 }
-                Ok(_) => format!("step '{}' has no 'artifacts'; list its files there", name.value),
-                Err(problem) => problem,
+                Some(_) => format!("step '{}' has no 'artifacts'; list its files there", name.value),
+                None => why_not_ended(&name.value, &self.names),
             };
             self.reader.fail(Rule::P4, name.at, problem);
         }

@@ -153,17 +153,6 @@ impl NamesInScope {
         })
     }
 
-    /// A step that has ended at this place, or the problem with its name.
-    pub(super) fn ended(&self, step: &str, names: &BTreeSet<Arc<str>>) -> Result<&EndedStep, String> {
-        self.steps.get(step).ok_or_else(|| match names.contains(step) {
-            true => format!("step '{step}' may not have ended here; add it to 'needs'"),
-            false => format!(
-                "no step '{step}' comes before this one{}",
-                did_you_mean(step, names.iter().map(|name| &**name))
-            ),
-        })
-    }
-
     fn output_problem(
         &self,
         expression: &Expression,
@@ -171,10 +160,7 @@ impl NamesInScope {
         output: &str,
         names: &BTreeSet<Arc<str>>,
     ) -> Option<String> {
-        let ended = match self.ended(step, names) {
-            Ok(ended) => ended,
-            Err(problem) => return Some(problem),
-        };
+        let Some(ended) = self.steps.get(step) else { return Some(why_not_ended(step, names)) };
         let is_checked = |condition: &Expression| {
             ended.condition.as_ref() == Some(condition)
                 || condition.references().iter().any(|path| path[..] == ["steps", step, STATE])
@@ -194,4 +180,13 @@ impl NamesInScope {
             None
         }
     }
+}
+
+/// The problem with the name of a step that is not among those that have ended.
+pub(super) fn why_not_ended(step: &str, names: &BTreeSet<Arc<str>>) -> String {
+    if names.contains(step) {
+        return format!("step '{step}' may not have ended here; add it to 'needs'");
+    }
+    let near = did_you_mean(step, names.iter().map(|name| &**name));
+    format!("no step '{step}' comes before this one{near}")
 }
