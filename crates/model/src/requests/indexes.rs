@@ -146,8 +146,9 @@ impl Indexes {
         if let Some(parent) = live.terms.parent {
             self.children.remove(&(parent.request, id));
         }
-        let leaks = mutant!("limit-leaks") && live.control.is_admitted && progress.stopped_at.is_some();
-        if let Some(limit) = live.terms.limit.as_ref().filter(|_| !leaks) {
+        let mut limit = live.terms.limit.as_ref();
+        mutant!("limit-leaks", limit.take_if(|_| live.control.is_admitted && progress.stopped_at.is_some()));
+        if let Some(limit) = limit {
             self.limits.remove(limit, live.claim(None));
         }
         if let Some(host) = live.hosts.get(&HostOf::Workspace) {

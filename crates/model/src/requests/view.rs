@@ -123,13 +123,9 @@ impl LiveRequest {
 
     /// The incarnation and the epoch that the report of a running job has to name.
     pub(super) fn runner(&self, job: JobPlace) -> (Option<Incarnation>, Epoch) {
-        match self.host(job) {
-            Some(host) if mutant!("placed-try-takes-owner-epoch") => {
-                (Some(host.incarnation), self.progress.epoch)
-            }
-            Some(host) => (Some(host.incarnation), host.epoch),
-            None => (self.progress.owner, self.progress.epoch),
-        }
+        let Some(mut host) = self.host(job) else { return (self.progress.owner, self.progress.epoch) };
+        mutant!("placed-try-takes-owner-epoch", host.epoch = self.progress.epoch);
+        (Some(host.incarnation), host.epoch)
     }
 }
 
@@ -263,7 +259,8 @@ impl State {
                 && (live.is_unrepeatable(place) || ownership::may_run(self, live, owner))
         };
         let survives = || {
-            self.awaits_successor(owner) && !live.grace(place).is_zero() && !mutant!("restart-stops-steps")
+            mutant!("restart-stops-steps", return false);
+            self.awaits_successor(owner) && !live.grace(place).is_zero()
         };
         RunningTry {
             live,

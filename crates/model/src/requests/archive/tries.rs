@@ -71,19 +71,19 @@ pub fn origin_of_try(
     job: JobId,
     try_no: TryNo,
 ) -> Result<Option<(NodeId, RequestId)>, LoadError> {
-    let holder = super::holder(rows, root, job)?;
+    let mut holder = super::holder(rows, root, job)?;
     let key = try_key(Table::Try, holder, job, try_no);
     let Some(value) = rows.get(&key) else { return Ok(None) };
     let (_, row): (u64, TryRow) = rows::decode_archive(&key, &value)?;
-    let holder = if mutant!("child-log-sought-under-root") { root } else { holder };
+    mutant!("child-log-sought-under-root", holder = root);
     Ok(row.node.map(|node| (node, holder)))
 }
 
 /// Whether a request or a child is live, or the archive still has one of its tries.
 pub fn has_tries(state: &State, rows: &dyn RowReader, id: RequestId) -> bool {
-    let prefix = finished_key(Table::Try, id);
-    state.requests.get(&id).is_some()
-        || !rows.scan(&prefix, &prefix.clone().end(), 1).is_empty() && !mutant!("finished-log-pruned")
+    let (prefix, is_live) = (finished_key(Table::Try, id), state.requests.get(&id).is_some());
+    mutant!("finished-log-pruned", return is_live);
+    is_live || !rows.scan(&prefix, &prefix.clone().end(), 1).is_empty()
 }
 
 /// The rows of ended tries, by job and then by try.

@@ -187,7 +187,8 @@ fn adopt(state: &State, at: Timestamp, incarnation: Incarnation, guardian: Optio
     let (mut draft, node) = (RequestDraft::new(state, at), incarnation.node);
     let known = state.record(node).and_then(|record| record.guardian);
     if let Some(known) = known {
-        let is_same = guardian == Some(known.id) || guardian.is_some() && mutant!("any-guardian-adopts");
+        let mut is_same = guardian == Some(known.id);
+        mutant!("any-guardian-adopts", is_same = guardian.is_some());
         for part in state.survivors(known.served).into_keys() {
             sometimes!("a workspace is adopted", is_same && part.1 == HostOf::Workspace);
             sometimes!("detached work is lost with its guardian", !is_same);
@@ -202,13 +203,14 @@ fn adopt(state: &State, at: Timestamp, incarnation: Incarnation, guardian: Optio
     draft.into_events().into_iter().map(Event::Workflow).chain(changed).collect()
 }
 
-fn expire(state: &State, at: Timestamp, DetachedWork { host, grace }: DetachedWork) -> Vec<Event> {
+fn expire(state: &State, at: Timestamp, DetachedWork { host, mut grace }: DetachedWork) -> Vec<Event> {
+    mutant!("shortest-grace-expires-all", grace = Duration::MAX);
     if ownership::is_current(state, host) {
         return vec![];
     }
     let mut draft = RequestDraft::new(state, at);
     for (part, own) in state.survivors(host) {
-        if own <= grace || mutant!("shortest-grace-expires-all") {
+        if own <= grace {
             sometimes!("detached work expires");
             draft.reattach(part, None);
         }

@@ -39,16 +39,19 @@ impl Demand {
         let is_elsewhere = |name: &&VolumeName| {
             state.volumes.get(name.as_str()).is_none_or(|volume| volume.node != node || volume.is_removing)
         };
-        if let Some(name) = self.volumes.iter().find(is_elsewhere).filter(|_| !mutant!("step-ignores-pin")) {
+        let mut missing = self.volumes.iter().find(is_elsewhere);
+        mutant!("step-ignores-pin", missing = None);
+        if let Some(name) = missing {
             return Some(Obstacle::NoVolume(name));
         }
         if let Some(name) = self.volumes.iter().find(|name| state.volumes.is_held(name)) {
             return Some(Obstacle::HeldVolume(name));
         }
-        if self.has_grace
+        let mut needs_service = self.has_grace;
+        mutant!("grace-without-service", needs_service = false);
+        if needs_service
             && state.record(node).is_some_and(|record| record.guardian.is_none())
             && state.nodes.values().any(|server| server.guardian.is_some())
-            && !mutant!("grace-without-service")
         {
             return Some(Obstacle::NoGuardianService);
         }

@@ -193,9 +193,10 @@ impl RequestDraft<'_> {
         if host.survives && self.machines.awaits_successor(host.incarnation) {
             return Binding::Awaited(host);
         }
+        mutant!("workspace-continued-elsewhere", return Binding::Free);
         let is_optional =
             live.terms.frame.as_ref().is_none_or(|frame| matches!(frame.workspace, Workspace::IfAlive(_)));
-        if is_optional || mutant!("workspace-continued-elsewhere") { Binding::Free } else { Binding::Lost }
+        if is_optional { Binding::Free } else { Binding::Lost }
     }
 
     /// The last host of the part of a job, if its jobs share one.
@@ -229,7 +230,9 @@ impl RequestDraft<'_> {
             self.live.placed_on(node).filter(|(host, ..)| !ownership::is_current(self.machines, *host));
         for (_, request, job) in lost.collect::<Vec<_>>() {
             let job = self.place_of(request, job);
-            if !self.request(request).grace(job).is_zero() && !mutant!("detached-try-lost-at-once") {
+            let mut has_grace = !self.request(request).grace(job).is_zero();
+            mutant!("detached-try-lost-at-once", has_grace = false);
+            if has_grace {
                 continue;
             }
             sometimes!("a placed try is lost with its host");

@@ -81,9 +81,10 @@ impl LiveRequests {
 
 /// Starts the jobs that wait on their hosts, if a command has freed their memory or removed an earlier waiter.
 pub(crate) fn hand_out_memory(state: &State, at: Timestamp) -> Vec<WorkflowEvent> {
+    mutant!("freed-memory-not-handed-out", return Vec::new());
     let indexes = &state.requests.indexes;
     let may_wait = !indexes.ready_by_memory.is_empty() || indexes.locks.has_next();
-    if !may_wait || !state.allows(versions::V5) || mutant!("freed-memory-not-handed-out") {
+    if !may_wait || !state.allows(versions::V5) {
         return Vec::new();
     }
     let mut draft = RequestDraft::new(state, at);

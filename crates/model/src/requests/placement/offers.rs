@@ -97,11 +97,12 @@ impl RequestDraft<'_> {
 
     /// Takes back the open offers of a node that takes no parts any more. Returns their requests.
     pub(super) fn withdraw_offers(&mut self, node: NodeId) -> Vec<RequestId> {
+        mutant!("offer-not-withdrawn", return Vec::new());
         let mut changed = Vec::new();
         for (host, request, job) in self.live.placed_on(node).collect::<Vec<_>>() {
             let job = self.place_of(request, job);
             let is_usable = ownership::is_current(self.machines, host) && self.machines.takes_parts(node);
-            if is_usable || !self.request(request).is_offered(job) || mutant!("offer-not-withdrawn") {
+            if is_usable || !self.request(request).is_offered(job) {
                 continue;
             }
             self.close_shared_offer(request, job, None);

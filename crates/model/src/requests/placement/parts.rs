@@ -137,8 +137,8 @@ impl HostNeeds {
 
     /// Whether a machine has the labels, the job types and the version. A part stays on such a host.
     pub(crate) fn fit(&self, state: &State, record: &NodeRecord) -> bool {
-        (state.matches(record.incarnation.node, &self.selector) || mutant!("part-labels-not-rechecked"))
-            && self.unmet(state, record).is_none()
+        mutant!("part-labels-not-rechecked", return self.unmet(state, record).is_none());
+        state.matches(record.incarnation.node, &self.selector) && self.unmet(state, record).is_none()
     }
 
     fn unmet(&self, state: &State, record: &NodeRecord) -> Option<Obstacle<'_>> {

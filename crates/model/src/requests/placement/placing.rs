@@ -254,8 +254,8 @@ impl RequestDraft<'_> {
     /// The first job without a host that could start on this one. Only the auction gives jobs to an impaired machine.
     pub(crate) fn next_unplaced(&self, host: Incarnation) -> Option<SlotOrder> {
         let is_impaired = || {
+            mutant!("impaired-slot-handed-on", return false);
             self.machines.record(host.node).is_some_and(|record| record.is_impaired)
-                && !mutant!("impaired-slot-handed-on")
         };
         if !self.live.has_waiting_parts() || !self.has_room(host) || is_impaired() {
             return None;

@@ -166,10 +166,11 @@ impl LiveRequests {
 pub(crate) fn start_child(state: &State, at: Timestamp, start: &StartChild) -> RequestDecision {
     let StartChild { id, child: CreateWithTerms { create, terms, data } } = start;
     let (live, job) = handle::find_try(state, id)?;
-    let is_running = matches!(live.job_at(job).phase, JobPhase::Running { .. });
-    let is_repeat =
-        mutant!("child-started-twice") && matches!(live.job_at(job).phase, JobPhase::Delegated { .. });
-    if !(is_running || is_repeat) || !is_child(&live.chain().job(job).job_type) {
+    let phase = live.job_at(job).phase;
+    let is_running = matches!(phase, JobPhase::Running { .. });
+    let mut may_start = is_running;
+    mutant!("child-started-twice", may_start |= matches!(phase, JobPhase::Delegated { .. }));
+    if !may_start || !is_child(&live.chain().job(job).job_type) {
         sometimes!("a child is started for a try that has one, or has ended");
         return Err(Rejection::TryOver { job: id.job, try_no: id.try_no });
     }

@@ -243,7 +243,8 @@ fn check_owner(state: &State, live: &LiveRequest, id: &TryId) -> Result<(), Reje
 }
 
 fn check_try(current: TryNo, id: &TryId) -> Result<(), Rejection> {
-    if mutant!("stale-try-accepted") || current == id.try_no {
+    mutant!("stale-try-accepted", return Ok(()));
+    if current == id.try_no {
         return Ok(());
     }
     sometimes!("a report of an earlier try is refused");

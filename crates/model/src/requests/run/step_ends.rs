@@ -40,16 +40,19 @@ impl LiveRequest {
         // The outputs of a group are those of its complete steps, however it has ended.
         let has_outputs =
             is_final && (report.end == TryEnd::Complete || is_child(&self.chain().job(job).job_type));
-        if !has_outputs && !mutant!("output-of-failed-try") {
+        let (mut keeps_outputs, mut passes_artifact) = (has_outputs, is_final);
+        mutant!("output-of-failed-try", keeps_outputs = true);
+        mutant!("artifact-of-failed-step-lost", passes_artifact = has_outputs);
+        if !keeps_outputs {
             report.job_data.clear();
         }
-        if is_final && (has_outputs || !mutant!("artifact-of-failed-step-lost")) {
+        if passes_artifact {
             step.pass_on_artifact(report);
         }
         let inside = step.with_inner().skip(1).take_while(|_| report.skipped);
         let read = inside.filter(|inner| inner.outputs.contains(STATE));
         report.job_data.extend(read.map(|inner| (inner.output_key(STATE), JsonText::string("SKIPPED"))));
-        let is_guarded = self.is_guarded() && job == GUARDED_JOB;
+        let mut is_guarded = self.is_guarded() && job == GUARDED_JOB;
         if is_final && step.outputs.contains(STATE) {
             let state = match then {
                 AfterTry::Complete if report.skipped => "SKIPPED",
@@ -62,7 +65,7 @@ impl LiveRequest {
                 .job_data
                 .extend(is_guarded.then(|| (step.output_key("error"), JsonText::string(&report.error))));
         }
-        let is_guarded = is_guarded && !(mutant!("finally-lost-at-takeover") && self.progress.epoch.0 > 1);
+        mutant!("finally-lost-at-takeover", is_guarded &= self.progress.epoch.0 <= 1);
         match then {
             AfterTry::Failed | AfterTry::Stopped if is_guarded => AfterTry::Complete,
             AfterTry::Failed if step.continue_on_error || self.shape() == Some(&FrameShape::Finally) => {

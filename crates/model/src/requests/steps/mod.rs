@@ -360,7 +360,8 @@ impl Step {
         let has_image = has_default || self.environment.image.is_some();
         match &self.action {
             Action::Script(_) | Action::Program(_) => {
-                has_image || !self.services.is_empty() && !crate::mutant!("services-need-no-images")
+                crate::mutant!("services-need-no-images", return has_image);
+                has_image || !self.services.is_empty()
             }
             action => action.is_build() || self.inner().iter().any(|inner| inner.needs_images(has_image)),
         }

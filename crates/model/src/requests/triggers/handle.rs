@@ -97,18 +97,18 @@ fn fire(state: &State, at: Timestamp, Fire { trigger: name, cause, request }: &F
     let mut origin = TriggerOrigin { triggers: Vec::new(), due: None, cascade: None };
     let (mut events, mut missed) = (Vec::new(), Vec::new());
     match *cause {
-        Cause::Due { first, newest, passed, next } => {
-            let is_due = trigger.wakes_at() == Some(first)
+        Cause::Due { first, newest, passed, mut next } => {
+            let mut is_due = trigger.wakes_at() == Some(first)
                 && first <= newest
                 && newest <= at
                 && next.is_none_or(|next| next > newest);
-            if !is_due && !mutant!("fired-twice") {
+            mutant!("fired-twice", is_due = true);
+            if !is_due {
                 sometimes!("a schedule is fired that is not due");
                 return Err(Rejection::TriggerNotDue { name: name.clone() });
             }
-            if !mutant!("next-not-moved") {
-                trigger.next = next;
-            }
+            mutant!("next-not-moved", next = trigger.next);
+            trigger.next = next;
             origin.due = Some(newest);
             missed
                 .extend((passed > 0).then(|| (passed, "only the newest of several due starts runs".into())));

@@ -91,7 +91,8 @@ impl IncidentWatch {
         self.ended_at.retain(|_, at| now - *at < FLAPPING);
         self.sightings.retain(|name, seen| open.contains_key(name) || now - seen.last < DEBOUNCE);
         for name in found.keys().chain(open.keys()) {
-            let is_flapping = self.ended_at.contains_key(name) && !mutant!("flapping-not-folded");
+            let mut is_flapping = self.ended_at.contains_key(name);
+            mutant!("flapping-not-folded", is_flapping = false);
             let patience = if is_flapping { FLAPPING } else { DEBOUNCE };
             let seen = self.sightings.entry(name.clone()).or_insert(ProblemSighting {
                 first: now,
