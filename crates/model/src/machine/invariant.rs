@@ -50,10 +50,8 @@ fn check_content(state: &State) -> Result<(), Violation> {
     require(state.idempotency.index_matches(), "the time index holds exactly the idempotency keys", || {
         format!("{} keys", state.idempotency.len())
     })?;
-    requests::check(state)
-        .map_err(|found| violation("live requests agree with their chains, indexes and owners", found))?;
-    spec_store::check(state)
-        .map_err(|found| violation("versions of specs agree with their texts and their requests", found))?;
+    requests::check(state)?;
+    spec_store::check(state)?;
     state.secrets.check().map_err(|found| violation("members keep the key of each secret", found))?;
     state
         .certificates

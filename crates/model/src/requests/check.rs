@@ -9,10 +9,18 @@ use super::{
     request::{LiveRequest, RequestState},
     run::sequence,
 };
-use crate::{ids::Incarnation, machine::state::State};
+use crate::{
+    ids::Incarnation,
+    machine::{invariant::Violation, state::State},
+};
 
 /// Returns the first invariant that does not hold.
-pub(crate) fn check(state: &State) -> Result<(), String> {
+pub(crate) fn check(state: &State) -> Result<(), Violation> {
+    let invariant = "live requests agree with their chains, indexes and owners";
+    check_requests(state).map_err(|found| Violation { invariant, found })
+}
+
+fn check_requests(state: &State) -> Result<(), String> {
     let requests = &state.requests;
     if requests.indexes != requests.rebuild_indexes() {
         return Err("the indexes do not follow from the requests".into());

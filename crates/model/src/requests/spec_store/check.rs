@@ -3,10 +3,15 @@
 use std::collections::BTreeMap;
 
 use super::{SpecsId, TextHash};
-use crate::machine::state::State;
+use crate::machine::{invariant::Violation, state::State};
 
 /// Counts the texts and hashes the contents again. Returns the first invariant that does not hold.
-pub(crate) fn check(state: &State) -> Result<(), String> {
+pub(crate) fn check(state: &State) -> Result<(), Violation> {
+    let invariant = "versions of specs agree with their texts and their requests";
+    check_store(state).map_err(|found| Violation { invariant, found })
+}
+
+fn check_store(state: &State) -> Result<(), String> {
     let store = &state.specs;
     let mut uses: BTreeMap<TextHash, u32> = BTreeMap::new();
     for (number, version) in &store.versions {
