@@ -51,7 +51,8 @@ impl Adopter {
         if now.standing.is_admitted && !is_required && !mem::replace(&mut self.is_settled, true) {
             self.adopt(tools, now);
         }
-        self.is_settled || mutant!("workspaces-removed-before-adoption")
+        mutant!("workspaces-removed-before-adoption", return true);
+        self.is_settled
     }
 
     fn adopt(&mut self, tools: &TryTools, now: &Assignment) {

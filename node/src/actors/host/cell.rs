@@ -194,11 +194,11 @@ impl Cell {
 
     /// Whether another unit on this cell may still have a volume or a fixed port of this one.
     fn has_to_wait(&self, unit: &Unit, knows_all_units: bool) -> bool {
+        mutant!("started-before-old-ended", return false);
         let Some(needs) = self.bindings(unit).filter(|needs| needs.is_exclusive()) else { return false };
         let mut bound =
             self.held.iter().filter_map(|(other, holding)| Some((other, holding.bindings.as_deref()?)));
-        let waits = !knows_all_units || bound.any(|other| volumes::collides((unit, &needs), other));
-        waits && !mutant!("started-before-old-ended")
+        !knows_all_units || bound.any(|other| volumes::collides((unit, &needs), other))
     }
 
     fn tend_volumes(&mut self, ctx: &Context<Self>) {
@@ -235,7 +235,8 @@ impl Cell {
             return;
         }
         let CellTools { zone, capacity, rootfs, isolation, drivers, .. } = self.cell.clone();
-        let kept = if mutant!("kept-not-announced") { vec![] } else { drivers.kept() };
+        let mut kept = drivers.kept();
+        mutant!("kept-not-announced", kept.clear());
         let announced = self.link.report(HostReport::Announce { zone, capacity, rootfs, isolation, kept });
         ctx.spawn(announced.into_actor(self).map(|announced, cell, _ctx| {
             match announced.map(|reported| reported.refusal()) {

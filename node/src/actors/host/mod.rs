@@ -119,8 +119,8 @@ async fn ended_tries(
     match event {
         Ok(ExecEvent::Ended { key: ProcessKey::Try(key), outcome }) => Some(vec![(key, outcome)]),
         Ok(ExecEvent::Ended { key: ProcessKey::Call(_), .. }) => Some(vec![]),
-        Err(RecvError::Lagged(_)) if mutant!("missed-ends-ignored") => Some(vec![]),
         Err(RecvError::Lagged(missed)) => {
+            mutant!("missed-ends-ignored", return Some(vec![]));
             sometimes!("ends of processes are missed");
             tracing::warn!(missed, "missed the ends of processes: reading them from the register");
             let register = executor.register().await.unwrap_or_default();

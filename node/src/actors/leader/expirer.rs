@@ -34,5 +34,6 @@ pub(super) async fn run(tools: Tools) {
 
 /// The guardian's clock may be 10 % slow, and this one 10 % fast (ADR 5).
 fn wait(grace: Duration, kill: Duration) -> Duration {
-    if mutant!("expired-too-soon") { grace / 4 } else { (grace + kill) * 11 / 9 }
+    mutant!("expired-too-soon", return grace / 4);
+    (grace + kill) * 11 / 9
 }

@@ -143,7 +143,8 @@ impl Steward {
         keys.retain(|node, _| !is_left_out(node));
         let mut voters = raft.voters.iter().flatten();
         let has_keys = voters.all(|voter| keys.contains_key(voter) || is_left_out(voter));
-        let may_raise = is_due && has_keys || capstan_model::mutant!("raise-not-checked");
+        let mut may_raise = is_due && has_keys;
+        capstan_model::mutant!("raise-not-checked", may_raise = true);
         if !may_raise || next.to > versions::NEWEST || !self.is_saved(state, now) {
             return None;
         }

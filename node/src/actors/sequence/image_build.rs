@@ -51,8 +51,8 @@ pub(super) fn prepare(
 
 /// Fails the outcome unless the servers have the image that it names.
 pub(super) async fn push(tools: &TryTools, key: TryKey, grace: Duration, outcome: &mut Outcome) {
-    if outcome.end != TryEnd::Complete || outcome.skipped || capstan_model::mutant!("built-image-not-pushed")
-    {
+    capstan_model::mutant!("built-image-not-pushed", return);
+    if outcome.end != TryEnd::Complete || outcome.skipped {
         return;
     }
     let named = outcome.job_data.values().find_map(|output| output.to_plain().parse::<Image>().ok());

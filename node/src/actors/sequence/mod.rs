@@ -188,7 +188,9 @@ impl Sequence {
             stage,
         };
 
-        if tools.adopted.borrow().contains(&key) && !capstan_model::mutant!("adopted-try-prepared-again") {
+        let mut is_adopted = tools.adopted.borrow().contains(&key);
+        capstan_model::mutant!("adopted-try-prepared-again", is_adopted = false);
+        if is_adopted {
             let stopping = capstan_model::mutant!("adopted-try-never-stopped");
             self.held.insert(key, hold(Stage::Process { stopping }));
             return self.resume(key, stop_requested, ctx);
@@ -199,7 +201,9 @@ impl Sequence {
             self.held.insert(key, hold(Stage::Reporting));
             return self.ended(key, Outcome::not_started(&reason), ctx);
         };
-        if stop_requested && !capstan_model::mutant!("stop-not-checked-at-start") {
+        let mut is_stopped = stop_requested;
+        capstan_model::mutant!("stop-not-checked-at-start", is_stopped = false);
+        if is_stopped {
             sometimes!("a try is stopped before it is started");
             let now = tools.host.clock.wall();
             self.held.insert(key, hold(Stage::Reporting));

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use capstan_model::mutant;
+
 use crate::work::executor::TryKey;
 
 /// An idempotent action that brings the running tries and retry timers of some jobs in line with the desired ones.
@@ -38,9 +40,7 @@ pub(super) fn plan(
             Some(_) => {}
         }
     }
-    if capstan_model::mutant!("stop-not-passed-on") {
-        steps.retain(|step| !matches!(step, SequenceAction::Stop(_)));
-    }
+    mutant!("stop-not-passed-on", steps.retain(|step| !matches!(step, SequenceAction::Stop(_))));
     for (key, view) in held.iter().filter(|(key, _)| !wanted.contains_key(key)) {
         // The state wants no such try. Stop it if it runs, and forget it if it was reported.
         match view {

@@ -72,7 +72,9 @@ impl PreparedTry {
 
 /// `None` if the cluster no longer wants the try.
 pub(super) async fn prepare(tools: &TryTools, id: TryId, mut job: Arc<AssignedJob>) -> Option<PreparedTry> {
-    if job.is_offer && !mutant!("offer-started-unaccepted") {
+    let mut must_accept = job.is_offer;
+    mutant!("offer-started-unaccepted", must_accept = false);
+    if must_accept {
         accept(tools, id).await?;
     }
     let (began, began_at) = (Instant::now(), tools.host.clock.wall());

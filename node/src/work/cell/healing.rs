@@ -61,10 +61,10 @@ impl Healer {
             let earlier = crash.as_ref().map_or(known, |crash| crash.count);
             let count = if healthy_for > FORGOTTEN_AFTER { 1 } else { earlier.saturating_add(1) };
             mutant!("cell-never-heals", break end);
-            let Some(wait) = self.restarts.wait(count) else {
+            let Some(mut wait) = self.restarts.wait(count) else {
                 break end;
             };
-            let wait = if mutant!("cell-heals-without-backoff") { Duration::ZERO } else { wait };
+            mutant!("cell-heals-without-backoff", wait = Duration::ZERO);
             tokio::select! {
                 biased;
                 () = run.stop.cancelled() => break Observation::Stopped,

@@ -45,7 +45,8 @@ pub(crate) async fn advance(
     let receives = transfer.receiver() == Some(reporter.link.incarnation().node);
     let done = match transfer.phase {
         TransferPhase::Copying if receives => {
-            let is_whole = transfers.receive(name.as_str(), transfer).await || mutant!("partial-import-used");
+            let mut is_whole = transfers.receive(name.as_str(), transfer).await;
+            mutant!("partial-import-used", is_whole = true);
             Ok(if is_whole { TransferProgress::Received } else { TransferProgress::Closed })
         }
         TransferPhase::Copying => {

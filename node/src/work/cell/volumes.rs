@@ -56,8 +56,9 @@ pub(crate) async fn provide(
         volume.ok_or_else(|| DriverError::VolumeElsewhere(name.clone(), cell()))
     };
     let failed = |error| DriverError::Volume(name.clone(), Box::new(error));
-    let Volume { was_used, revision, .. } = record()?;
-    if !was_used || mutant!("empty-volume-made") {
+    let Volume { mut was_used, revision, .. } = record()?;
+    mutant!("empty-volume-made", was_used = false);
+    if !was_used {
         drivers.create_volume(name.as_str()).await.map_err(failed)?;
         reporter.commit(HostReport::VolumeUsed { name: name.clone(), revision }, || true).await;
         return record()?.was_used.then_some(()).ok_or_else(|| failed(DriverError::UseNotRecorded));

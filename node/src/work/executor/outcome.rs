@@ -11,6 +11,7 @@ use capstan_guardian::{
 use capstan_model::{
     blobs::BlobId,
     ids::NodeId,
+    mutant,
     requests::{
         build::graph::CreateOutput,
         command::{TryEnd, TryReport},
@@ -108,7 +109,7 @@ impl Outcome {
             stderr: report.stderr,
             ..Self::plain(own_end, report.started_at, report.finished_at)
         };
-        let says_complete = matches!(&result, Ok(Some(result)) if result.state == Some(TryEnd::Complete));
+        let mut says_complete = matches!(&result, Ok(Some(result)) if result.state == Some(TryEnd::Complete));
         match result {
             Ok(None) => {}
             Ok(Some(result)) => outcome.take_result(result),
@@ -117,6 +118,7 @@ impl Outcome {
                 outcome.error = bounded(error.to_string());
             }
         }
+        mutant!("stopped-taken-for-complete", says_complete |= outcome.end == TryEnd::Complete);
         match report.cut {
             Some(KillReason::Stopped) if says_complete => {}
             cut => outcome.apply_cut(context, cut),
@@ -189,11 +191,6 @@ impl Outcome {
     fn apply_cut(&mut self, context: &Context<'_>, cut: Option<KillReason>) {
         let (end, error) = match cut {
             None => return,
-            Some(KillReason::Stopped)
-                if self.end == TryEnd::Complete && capstan_model::mutant!("stopped-taken-for-complete") =>
-            {
-                return;
-            }
             Some(KillReason::Stopped) => (TryEnd::Stopped, None),
             Some(KillReason::Killed) => {
                 (TryEnd::KilledStopping, Some("did not stop in time and was killed".to_owned()))
@@ -204,9 +201,7 @@ impl Outcome {
             Some(KillReason::OutOfMemory) => {
                 (TryEnd::Failed, Some("ran out of memory; raise its memory_mb".to_owned()))
             }
-            Some(KillReason::LeaseOver) if capstan_model::mutant!("lease-end-taken-for-stop") => {
-                (TryEnd::Stopped, None)
-            }
+            Some(KillReason::LeaseOver) if mutant!("lease-end-taken-for-stop") => (TryEnd::Stopped, None),
             Some(KillReason::LeaseOver) => (TryEnd::CutOff, Some(TryReport::cut_off_error(context.node))),
         };
         self.end = end;

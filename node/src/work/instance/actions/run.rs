@@ -63,6 +63,8 @@ async fn announce(executed: BoxFuture<'static, bool>, scope: &Scope) -> Infallib
 }
 
 fn process(run: &Run, scope: &Scope) -> Process {
+    let mut step = scope.step();
+    mutant!("leaf-started-again", step = None);
     Process {
         path: Arc::clone(&run.path),
         args: run.args.clone(),
@@ -71,7 +73,7 @@ fn process(run: &Run, scope: &Scope) -> Process {
         user: Arc::clone(&run.user),
         open_files: run.resource_limits.nofile,
         keep: scope.keep(),
-        step: if mutant!("leaf-started-again") { None } else { scope.step() },
+        step,
     }
 }
 

@@ -143,11 +143,10 @@ impl WorkerJudge {
             let is_back = now.saturating_sub(heard.at) <= self.timing.unreachable_after();
             return is_back.then_some(LivenessChange::EndSilence(incarnation));
         }
-        let patience = match counted {
-            Some(heard) if heard.is_gone => self.timing.silent_after(),
-            _ if mutant!("gateway-loss-counts-as-silence") => self.timing.response_max(),
-            _ => self.timing.silent_after() * 2,
-        };
+        let is_gone = counted.is_some_and(|heard| heard.is_gone);
+        let mut patience_max = self.timing.silent_after() * 2;
+        mutant!("gateway-loss-counts-as-silence", patience_max = self.timing.response_max());
+        let patience = if is_gone { self.timing.silent_after() } else { patience_max };
         (may_judge && silence > patience).then_some(LivenessChange::Silence(incarnation))
     }
 }
