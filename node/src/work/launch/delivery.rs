@@ -4,8 +4,9 @@
 //! launcher of the step could start no container.
 
 use std::{
+    io,
     path::{Path, PathBuf},
-    process::{Command, ExitCode, Stdio},
+    process::{Command, ExitCode, ExitStatus, Stdio},
     sync::Arc,
 };
 
@@ -26,7 +27,23 @@ pub struct Delivery {
     caches: Vec<Arc<str>>,
 }
 
-pub(super) fn deliver(launch: &JobLaunch, scratch: &Path, top: &Path) -> Result<(), String> {
+/// Why a step lacks its inputs or caches.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DeliveryError {
+    #[error(transparent)]
+    Inputs(#[from] artifacts::TransferError),
+    #[error(transparent)]
+    Cache(#[from] caches::NoCache),
+    #[error("cannot deliver the inputs and caches: {0}")]
+    HelperNotStarted(io::Error),
+    #[error("cannot deliver the inputs and caches: {0}")]
+    HelperEnded(ExitStatus),
+    /// The reason that the helper process printed.
+    #[error("{0}")]
+    HelperFailed(String),
+}
+
+pub(super) fn deliver(launch: &JobLaunch, scratch: &Path, top: &Path) -> Result<(), DeliveryError> {
     let caches = caches::relative_paths(launch).cloned().collect();
     let delivery =
         Delivery { scratch: scratch.into(), top: top.into(), inputs: launch.inputs.clone(), caches };
@@ -37,21 +54,19 @@ pub(super) fn deliver(launch: &JobLaunch, scratch: &Path, top: &Path) -> Result<
     let mut command = Command::new(PROGRAM);
     command.args(Subcommand::Launch.args()).stderr(Stdio::inherit());
     let output = request.and_then(|request| command.stdin(request).output());
-    let output = output.map_err(|error| format!("cannot deliver the inputs and caches: {error}"))?;
+    let output = output.map_err(DeliveryError::HelperNotStarted)?;
     match String::from_utf8_lossy(&output.stdout) {
         _ if output.status.success() => Ok(()),
-        reason if reason.is_empty() => {
-            Err(format!("cannot deliver the inputs and caches: {}", output.status))
-        }
-        reason => Err(reason.into_owned()),
+        reason if reason.is_empty() => Err(DeliveryError::HelperEnded(output.status)),
+        reason => Err(DeliveryError::HelperFailed(reason.into_owned())),
     }
 }
 
 impl Delivery {
     /// Standard output gets the reason of a failure.
     pub(super) fn main(&self) -> ExitCode {
-        let delivered =
-            enter_launcher_namespace().map_err(|error| error.to_string()).and_then(|()| self.run());
+        let entered = enter_launcher_namespace().map_err(|error| error.to_string());
+        let delivered = entered.and_then(|()| self.run().map_err(|error| error.to_string()));
         // A failure may leave new files too.
         let noted = note_new_files(&self.top).map_err(|error| format!("cannot mark the workspace: {error}"));
         delivered
@@ -60,10 +75,8 @@ impl Delivery {
             .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
     }
 
-    fn run(&self) -> Result<(), String> {
-        artifacts::unpack(&self.inputs, &self.top).map_err(|error| error.to_string())?;
-        self.caches.iter().try_for_each(|path| {
-            caches::place(&self.scratch, &self.top, path).map_err(|error| error.to_string())
-        })
+    fn run(&self) -> Result<(), DeliveryError> {
+        artifacts::unpack(&self.inputs, &self.top)?;
+        Ok(self.caches.iter().try_for_each(|path| caches::place(&self.scratch, &self.top, path))?)
     }
 }

@@ -30,8 +30,21 @@ impl Drop for Umask {
     }
 }
 
+/// Why a step has no directory to run in.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DirectoryError {
+    #[error("cannot write the files of the step: {0}")]
+    Write(io::Error),
+    #[error("an earlier step has deleted or replaced the workspace, or removed its permissions")]
+    WorkspaceLost,
+    #[error(transparent)]
+    Volume(io::Error),
+    #[error("dir: there is no directory {0}")]
+    Missing(String),
+}
+
 /// Writes the files, and returns their directory.
-pub(super) fn prepare_top(launch: &JobLaunch, scratch: &Path) -> Result<PathBuf, String> {
+pub(super) fn prepare_top(launch: &JobLaunch, scratch: &Path) -> Result<PathBuf, DirectoryError> {
     let top = launch.workspace.as_ref().map_or(scratch, Path::new).join(WORK_DIRECTORY);
     let write_all = |top: &Path| {
         fs::create_dir(top)?;
@@ -52,26 +65,24 @@ pub(super) fn prepare_top(launch: &JobLaunch, scratch: &Path) -> Result<PathBuf,
         let new = scratch.join("new");
         let written: io::Result<()> = write_all(&new).and_then(|()| rename_new(&new, &top));
         let written = written.and_then(|()| used.map_or(Ok(()), |used| fs::write(used, "")));
-        written.map_err(|error| format!("cannot write the files of the step: {error}"))?;
+        written.map_err(DirectoryError::Write)?;
     }
     if top.is_symlink() || !top.join(".").is_dir() {
-        return Err(
-            "an earlier step has deleted or replaced the workspace, or removed its permissions".to_owned()
-        );
+        return Err(DirectoryError::WorkspaceLost);
     }
     if launch.container.is_none() {
-        super::volumes::link(&launch.volumes, &top).map_err(|error| error.to_string())?;
+        super::volumes::link(&launch.volumes, &top).map_err(DirectoryError::Volume)?;
     }
     Ok(top)
 }
 
-pub(super) fn working_directory(launch: &JobLaunch, top: &Path) -> Result<PathBuf, String> {
+pub(super) fn working_directory(launch: &JobLaunch, top: &Path) -> Result<PathBuf, DirectoryError> {
     let directory = launch.dir.as_ref().map_or(top.to_owned(), |dir| top.join(dir));
     // Another container may own the directories above it.
     let is_closed =
         |error: io::Error| launch.owns_workspace && error.kind() == io::ErrorKind::PermissionDenied;
     if !directory.metadata().map_or_else(is_closed, |found| found.is_dir()) {
-        return Err(format!("dir: there is no directory {}", launch.dir.as_deref().unwrap_or(".")));
+        return Err(DirectoryError::Missing(launch.dir.as_deref().unwrap_or(".").to_owned()));
     }
     Ok(directory)
 }

@@ -161,16 +161,16 @@ pub(super) fn main(launch: &JobLaunch) -> ExitCode {
     }
     let masks = launch.masks();
     run(launch, &masks)
-        .unwrap_or_else(|reason| helper::fail_job(masks.text(&reason), launch.variable(RESULT)))
+        .unwrap_or_else(|reason| helper::fail_job(masks.text(&reason.to_string()), launch.variable(RESULT)))
 }
 
-fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, String> {
+fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, Box<dyn std::error::Error>> {
     let scratch =
         env::current_dir().map_err(|error| format!("cannot find the directory of the try: {error}"))?;
     let (program, args) = launch.command.split_first().ok_or("there is no program to run")?;
     let umask = Umask::set(Umask::OF_IMAGES);
     let top = prepare_top(launch, &scratch)?;
-    let caches = caches::take(launch, &scratch, &top).map_err(|error| error.to_string())?;
+    let caches = caches::take(launch, &scratch, &top)?;
     delivery::deliver(launch, &scratch, &top)?;
     let directory = working_directory(launch, &top)?;
     // The program may write elsewhere, so it gets the operator's umask.
@@ -196,8 +196,8 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, String> {
         command.envs(launch.env.iter().cloned()).envs(reports);
         command
     };
-    let files = launch.secrets.provide(&mut command, &scratch.join("secrets"), launch.container.is_some());
-    let _files = files.map_err(|error| error.to_string())?;
+    let _files =
+        launch.secrets.provide(&mut command, &scratch.join("secrets"), launch.container.is_some())?;
     let ExecutionResult { end, stdout, cache_use } =
         execute(&command, launch, masks, &status_file, (&scratch, &top))
             .map_err(|error| format!("cannot run {program}: {error}"))?;
@@ -205,11 +205,11 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, String> {
     caches::print_hints(launch, &top, end);
     if launch.build.is_some() || launch.lends_workspace() && caches::relative_paths(launch).next().is_some() {
         // The work user could neither measure the layers, nor copy the files of a container.
-        enter_launcher_namespace().map_err(|error| error.to_string())?;
+        enter_launcher_namespace()?;
     }
     caches::save(&caches, cache_use, masks);
     let written = read(&result_file, "the result file")?;
-    let own = result_file::parse(written.as_bytes()).map_err(|error| error.to_string())?.unwrap_or_default();
+    let own = result_file::parse(written.as_bytes())?.unwrap_or_default();
     let mut result = JsonText::normalised(&written).ok().and_then(|json| json.fields()).unwrap_or_default();
     let mut data = result.get("jobData").and_then(JsonText::fields).unwrap_or_default();
     let is_complete = own.state.map_or(end == End::Exited(0), |state| state == TryEnd::Complete);
@@ -219,13 +219,13 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, String> {
         packed => packed?,
     }
     if let Some(step) = launch.outputs().filter(|_| is_complete) {
-        let written = outputs::parse(&read(&output_file, "$CAPSTAN_OUTPUT")?);
-        data.extend(written.map_err(|error| error.to_string())?);
-        data = step.job_data(data, &stdout, masks).map_err(|error| error.to_string())?;
+        data.extend(outputs::parse(&read(&output_file, "$CAPSTAN_OUTPUT")?)?);
+        data = step.job_data(data, &stdout, masks)?;
     } else if launch.step.is_some() {
         data.clear();
     } else if let Some((name, _)) = data.iter().find(|(_, value)| masks.withhold_json(value) != **value) {
-        return Err(format!("the job data '{name}' contains a secret; give later jobs the secret itself"));
+        let reason = format!("the job data '{name}' contains a secret; give later jobs the secret itself");
+        return Err(reason.into());
     }
     let error = match end {
         End::NotStarted(failure) => Some(start_failure::text(failure, program, &directory.to_string_lossy())),
