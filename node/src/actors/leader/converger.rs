@@ -4,7 +4,6 @@
 
 use std::time::Duration;
 
-use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message, SpawnHandle};
 use capstan_api::metrics::Metric;
 use capstan_model::{
     auth::AuthCommand,
@@ -23,8 +22,8 @@ use capstan_model::{
 use capstan_raft_store::handle::View;
 use metrics::Counter;
 
-use super::proposals;
-use crate::actors::{Tools, log_clock::LogClock, state_changes::StateChanges};
+use super::reconciler::{PlannedStep, Planner};
+use crate::actors::{Tools, log_clock::LogClock};
 
 /// The most instances of lost cells that start elsewhere in a second, unless there are more open cells: then one
 /// for each. More at once would only slow each other down.
@@ -45,18 +44,6 @@ const EARLY_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay of a late convergence in simulations. A silent cell may report again in that time.
 const PUT_OFF: Duration = Duration::from_secs(1);
 
-/// A message to the converger, the leader's reconciliation loop.
-#[derive(Debug, Message)]
-#[rtype(result = "()")]
-pub enum ConvergerMessage {
-    /// The state has changed. Losing this message does no harm.
-    StateChanged,
-    /// The last proposal is committed, or never will be.
-    Proposed,
-    /// This node no longer leads.
-    TermEnded,
-}
-
 const PASSES: Metric = Metric::counter(
     "capstan_convergence_passes_total",
     &[],
@@ -71,9 +58,7 @@ pub(crate) const METRICS: &[Metric] = &[PASSES, STEPS];
 
 /// The leader's reconciliation loop, which proposes the changes that time and lost or drained machines require. All its
 /// knowledge comes from State, except for the times of its next steps.
-pub struct Converger {
-    tools: Tools,
-    changes: StateChanges,
+pub(super) struct Converger {
     clock: LogClock,
     /// The next time to replace lost instances, on the monotonic clock.
     replaces_from: Duration,
@@ -82,9 +67,6 @@ pub struct Converger {
     /// The end of the rest after the last poll, on the monotonic clock.
     rests_until: Duration,
     counted: ConvergerMetrics,
-    is_proposing: bool,
-    /// For the next poll.
-    timer: Option<SpawnHandle>,
 }
 
 struct ConvergerMetrics {
@@ -139,8 +121,29 @@ fn trims(view: &View, at: Timestamp) -> Result<Vec<Command>, LoadError> {
     Ok(events.into_iter().chain(requests.map(|trim| Command::TrimRequests(Box::new(trim)))).collect())
 }
 
+impl Planner for Converger {
+    const PROPOSES: &'static str = "a convergence";
+
+    fn next_step(&mut self, tools: &Tools) -> PlannedStep {
+        let view = tools.cluster.view();
+        let now = tools.clock.monotonic();
+        if now < self.rests_until {
+            return PlannedStep::Sleep(self.rests_until - now);
+        }
+        let at = self.clock.at(&view, now);
+        let commands = self.plan(tools, &view, at, now);
+        if commands.is_empty() {
+            let pause = self.replaces_from.saturating_sub(now);
+            let due = if pause.is_zero() { next_due(view.state(), at) } else { pause };
+            return PlannedStep::Sleep(due.min(self.trims_from.saturating_sub(now)));
+        }
+        failpoint!("convergence: due, not proposed");
+        PlannedStep::Propose(commands)
+    }
+}
+
 impl Converger {
-    pub(super) fn new(tools: Tools, changes: StateChanges) -> Self {
+    pub(super) fn new(tools: &Tools) -> Self {
         let now = tools.clock.monotonic();
         Self {
             clock: LogClock::new(now),
@@ -148,35 +151,10 @@ impl Converger {
             trims_from: now,
             rests_until: now,
             counted: ConvergerMetrics::new(),
-            is_proposing: false,
-            timer: None,
-            tools,
-            changes,
         }
     }
 
-    fn reconcile(&mut self, ctx: &mut Context<Self>) {
-        if self.is_proposing {
-            return;
-        }
-        let view = self.tools.cluster.view();
-        let now = self.tools.clock.monotonic();
-        if now < self.rests_until {
-            return self.wake_after(self.rests_until - now, ctx);
-        }
-        let at = self.clock.at(&view, now);
-        let commands = self.plan(&view, at, now);
-        if commands.is_empty() {
-            let pause = self.replaces_from.saturating_sub(now);
-            let due = if pause.is_zero() { next_due(view.state(), at) } else { pause };
-            self.wake_after(due.min(self.trims_from.saturating_sub(now)), ctx);
-        } else {
-            failpoint!("convergence: due, not proposed");
-            self.propose(commands, ctx);
-        }
-    }
-
-    fn plan(&mut self, view: &View, at: Timestamp, now: Duration) -> Vec<Command> {
+    fn plan(&mut self, tools: &Tools, view: &View, at: Timestamp, now: Duration) -> Vec<Command> {
         let state = view.state();
         let mut commands = Vec::new();
         self.counted.passes.increment(1);
@@ -188,7 +166,7 @@ impl Converger {
             } else {
                 self.counted.lrp_steps.increment(next.steps.into());
                 self.replaces_from = now + pause_after(next.replaced, state.lrps.open_cells());
-                commands.push(Command::Lrp(LrpCommand::Converge { draw: self.tools.entropy.u128() }));
+                commands.push(Command::Lrp(LrpCommand::Converge { draw: tools.entropy.u128() }));
             }
         }
         let task_steps = task::convergence::steps(state, at).take(STEPS_MAX).count();
@@ -200,7 +178,7 @@ impl Converger {
             commands.push(Command::Auth(AuthCommand::DropExpired));
         }
         // The search for old rows below waits for the disk, and has a timer of its own.
-        let took = self.tools.clock.monotonic().saturating_sub(now);
+        let took = tools.clock.monotonic().saturating_sub(now);
         self.rests_until =
             now + if took < SHORT_POLL { Duration::ZERO } else { (took * REST_FACTOR).min(REST_MAX) };
         if now >= self.trims_from {
@@ -217,51 +195,6 @@ impl Converger {
             }
         }
         commands
-    }
-
-    fn propose(&mut self, commands: Vec<Command>, ctx: &Context<Self>) {
-        self.is_proposing = true;
-        let (cluster, actor, alarm) = (self.tools.cluster.clone(), ctx.address(), self.tools.alarm.clone());
-        actix::spawn(async move {
-            let _alarm = alarm;
-            proposals::commit(&cluster, commands, "a convergence").await;
-            // The actor may have stopped.
-            let _ = actor.send(ConvergerMessage::Proposed).await;
-        });
-    }
-
-    fn wake_after(&mut self, wait: Duration, ctx: &mut Context<Self>) {
-        if let Some(earlier) = self.timer.take() {
-            ctx.cancel_future(earlier);
-        }
-        self.timer = Some(ctx.run_later(wait, |converger, ctx| {
-            converger.timer = None;
-            converger.reconcile(ctx);
-        }));
-    }
-}
-
-impl Actor for Converger {
-    type Context = Context<Self>;
-
-    fn started(&mut self, ctx: &mut Self::Context) {
-        self.changes.wake(ctx.address(), || ConvergerMessage::StateChanged);
-        self.reconcile(ctx);
-    }
-}
-
-impl Handler<ConvergerMessage> for Converger {
-    type Result = ();
-
-    fn handle(&mut self, message: ConvergerMessage, ctx: &mut Self::Context) {
-        match message {
-            ConvergerMessage::StateChanged => self.reconcile(ctx),
-            ConvergerMessage::Proposed => {
-                self.is_proposing = false;
-                self.reconcile(ctx);
-            }
-            ConvergerMessage::TermEnded => ctx.stop(),
-        }
     }
 }
 

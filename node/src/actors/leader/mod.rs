@@ -10,6 +10,7 @@ mod incidents;
 pub mod liveness;
 mod placer;
 pub(super) mod proposals;
+mod reconciler;
 pub mod resolver;
 pub mod scheduler;
 pub mod steward;
@@ -18,9 +19,10 @@ use actix::{Actor, Addr};
 use tokio::task::JoinHandle;
 
 use self::{
-    auctioneer::{Auctioneer, AuctioneerMessage},
-    converger::{Converger, ConvergerMessage},
+    auctioneer::Auctioneer,
+    converger::Converger,
     liveness::{Liveness, LivenessMessage},
+    reconciler::{Reconciler, ReconcilerMessage},
     resolver::{Resolver, ResolverMessage},
     scheduler::Scheduler,
     steward::{Steward, StewardMessage},
@@ -31,8 +33,8 @@ use super::{Tools, state_changes::StateChanges};
 struct LeaderActors {
     term: u64,
     liveness: Addr<Liveness>,
-    auctioneer: Addr<Auctioneer>,
-    converger: Addr<Converger>,
+    auctioneer: Addr<Reconciler<Auctioneer>>,
+    converger: Addr<Reconciler<Converger>>,
     placer: JoinHandle<()>,
     expirer: JoinHandle<()>,
     incidents: JoinHandle<()>,
@@ -48,8 +50,8 @@ impl LeaderActors {
         Self {
             term,
             liveness: Liveness::new(term, tools.clone()).start(),
-            auctioneer: Auctioneer::new(tools.clone(), changes.clone()).start(),
-            converger: Converger::new(tools.clone(), changes.clone()).start(),
+            auctioneer: Reconciler::new(Auctioneer::new(tools), tools.clone(), changes.clone()).start(),
+            converger: Reconciler::new(Converger::new(tools), tools.clone(), changes.clone()).start(),
             placer: actix::spawn(placer::run(tools.clone())),
             expirer: actix::spawn(expirer::run(tools.clone())),
             incidents: actix::spawn(incidents::run(term, tools.clone())),
@@ -63,8 +65,8 @@ impl LeaderActors {
     fn end(self) {
         tracing::info!(term = self.term, "no longer leading");
         self.liveness.do_send(LivenessMessage::TermEnded);
-        self.auctioneer.do_send(AuctioneerMessage::TermEnded);
-        self.converger.do_send(ConvergerMessage::TermEnded);
+        self.auctioneer.do_send(ReconcilerMessage::TermEnded);
+        self.converger.do_send(ReconcilerMessage::TermEnded);
         self.placer.abort();
         self.expirer.abort();
         self.incidents.abort();

@@ -7,11 +7,10 @@ mod returning_cells;
 
 use std::time::Duration;
 
-use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message, SpawnHandle};
 use capstan_api::metrics::Metric;
 use capstan_model::{
     failpoint,
-    machine::{command::Command, state::State},
+    machine::state::State,
     placement::auction::{
         self, Auction, AuctionResult, Item,
         work::{AGAIN_AFTER, AuctionWork, next_again, work},
@@ -24,8 +23,8 @@ use capstan_model::{
 use metrics::{Counter, Histogram};
 
 use self::returning_cells::ReturningCells;
-use super::proposals;
-use crate::actors::{Tools, log_clock::LogClock, state_changes::StateChanges};
+use super::reconciler::{PlannedStep, Planner};
+use crate::actors::{Tools, log_clock::LogClock};
 
 /// The most indexes in an auction, and the most tasks. No other actor works while the plan is made.
 const BATCH_MAX: usize = 512;
@@ -35,18 +34,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(30);
 const RETURN_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The time between searches for work that fits into freed room or a new cell, and between polls of the brake.
 const SEEK_EVERY: Duration = Duration::from_secs(1);
-
-/// A message to the auctioneer, the leader's actor that places instances and tasks on machines.
-#[derive(Debug, Message)]
-#[rtype(result = "()")]
-pub enum AuctioneerMessage {
-    /// The state has changed. Losing this message does no harm.
-    StateChanged,
-    /// The last proposal is committed, or never will be.
-    Proposed,
-    /// This node no longer leads.
-    TermEnded,
-}
 
 const AUCTIONS: Metric =
     Metric::counter("capstan_auctions_total", &[], "Auctions that this node held as the leader");
@@ -61,16 +48,11 @@ pub(crate) const METRICS: &[Metric] = &[AUCTIONS, OUTCOMES, PLAN_SECONDS];
 
 /// Places waiting instances and tasks. All its knowledge comes from State, except for its last poll of the
 /// cells.
-pub struct Auctioneer {
-    tools: Tools,
-    changes: StateChanges,
+pub(super) struct Auctioneer {
     clock: LogClock,
     returning: ReturningCells,
     round: Round,
     counted: AuctionMetrics,
-    is_proposing: bool,
-    /// For the next poll.
-    timer: Option<SpawnHandle>,
 }
 
 struct AuctionMetrics {
@@ -156,29 +138,29 @@ impl Round {
 }
 
 impl Auctioneer {
-    pub(super) fn new(tools: Tools, changes: StateChanges) -> Self {
+    pub(super) fn new(tools: &Tools) -> Self {
         let now = tools.clock.monotonic();
         let clock = LogClock::new(now);
         let returning = ReturningCells::new(tools.cluster.view().state(), tools.cluster.incarnation(), now);
-        let (round, counted) = (Round::default(), AuctionMetrics::new());
-        Self { tools, changes, clock, returning, round, counted, is_proposing: false, timer: None }
+        Self { clock, returning, round: Round::default(), counted: AuctionMetrics::new() }
     }
+}
 
-    fn reconcile(&mut self, ctx: &mut Context<Self>) {
-        if self.is_proposing {
-            return;
-        }
-        let view = self.tools.cluster.view();
+impl Planner for Auctioneer {
+    const PROPOSES: &'static str = "a placement";
+
+    fn next_step(&mut self, tools: &Tools) -> PlannedStep {
+        let view = tools.cluster.view();
         let state = view.state();
-        let now = self.tools.clock.monotonic();
-        if let Some(left) = self.returning.left(state, &self.tools.cluster.heartbeats(), now) {
-            return self.wake_after(left.min(RETURN_POLL_INTERVAL), ctx);
+        let now = tools.clock.monotonic();
+        if let Some(left) = self.returning.left(state, &tools.cluster.heartbeats(), now) {
+            return PlannedStep::Sleep(left.min(RETURN_POLL_INTERVAL));
         }
         let at = self.clock.at(&view, now);
-        let is_braked = self.tools.workers.is_braking();
+        let is_braked = tools.workers.is_braking();
         sometimes!("an auction leaves out the workers", is_braked);
         let work = self.round.work(state, at, is_braked);
-        let begun = self.tools.clock.monotonic();
+        let begun = tools.clock.monotonic();
         let outcomes = self.round.plan(work, is_braked);
         if outcomes.is_empty() {
             let due = [next_again(state), self.round.retry_due(), self.round.room_due()]
@@ -186,57 +168,11 @@ impl Auctioneer {
                 .flatten()
                 .min();
             let sleep_max = if is_braked { SEEK_EVERY } else { POLL_INTERVAL };
-            return self.wake_after(due.map_or(sleep_max, |due| due.since(at).min(sleep_max)), ctx);
+            return PlannedStep::Sleep(due.map_or(sleep_max, |due| due.since(at).min(sleep_max)));
         }
-        self.counted.record(&outcomes, self.tools.clock.monotonic().saturating_sub(begun));
+        self.counted.record(&outcomes, tools.clock.monotonic().saturating_sub(begun));
         failpoint!("auction: over, not proposed");
-        let entropy = &self.tools.entropy;
-        self.propose(auction::commands(outcomes, || as_uuid_v4(entropy.u128())), ctx);
-    }
-
-    fn propose(&mut self, commands: Vec<Command>, ctx: &Context<Self>) {
-        self.is_proposing = true;
-        let (cluster, actor, alarm) = (self.tools.cluster.clone(), ctx.address(), self.tools.alarm.clone());
-        actix::spawn(async move {
-            let _alarm = alarm;
-            proposals::commit(&cluster, commands, "a placement").await;
-            // The actor may have stopped.
-            let _ = actor.send(AuctioneerMessage::Proposed).await;
-        });
-    }
-
-    fn wake_after(&mut self, wait: Duration, ctx: &mut Context<Self>) {
-        if let Some(earlier) = self.timer.take() {
-            ctx.cancel_future(earlier);
-        }
-        self.timer = Some(ctx.run_later(wait, |auctioneer, ctx| {
-            auctioneer.timer = None;
-            auctioneer.reconcile(ctx);
-        }));
-    }
-}
-
-impl Actor for Auctioneer {
-    type Context = Context<Self>;
-
-    fn started(&mut self, ctx: &mut Self::Context) {
-        self.changes.wake(ctx.address(), || AuctioneerMessage::StateChanged);
-        self.reconcile(ctx);
-    }
-}
-
-impl Handler<AuctioneerMessage> for Auctioneer {
-    type Result = ();
-
-    fn handle(&mut self, message: AuctioneerMessage, ctx: &mut Self::Context) {
-        match message {
-            AuctioneerMessage::StateChanged => self.reconcile(ctx),
-            AuctioneerMessage::Proposed => {
-                self.is_proposing = false;
-                self.reconcile(ctx);
-            }
-            AuctioneerMessage::TermEnded => ctx.stop(),
-        }
+        PlannedStep::Propose(auction::commands(outcomes, || as_uuid_v4(tools.entropy.u128())))
     }
 }
 
@@ -248,7 +184,7 @@ mod tests {
         ids::{CommandId, DiskId, Incarnation, NodeId},
         machine::{
             apply::apply,
-            command::{EncodedCommand, Entry, NodeJoined},
+            command::{Command, EncodedCommand, Entry, NodeJoined},
         },
         processes::{
             lrp::{

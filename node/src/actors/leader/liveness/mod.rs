@@ -108,9 +108,7 @@ impl Liveness {
             {
                 continue; // A report has arrived just now.
             }
-            if self.proposed.insert(step.key()) {
-                self.propose(step, ctx);
-            }
+            self.propose(step, ctx);
         }
         if cluster.has_quorum() {
             self.reconcile_workers(view.state(), now, ctx);
@@ -123,13 +121,15 @@ impl Liveness {
         let steps = self.workers.plan(&mut table, state, now, room, &self.proposed);
         drop(table);
         for step in steps {
-            if self.proposed.insert(step.key()) {
-                self.propose(step, ctx);
-            }
+            self.propose(step, ctx);
         }
     }
 
-    fn propose(&self, step: LivenessChange, ctx: &mut Context<Self>) {
+    /// Does nothing if the same change is in flight.
+    fn propose(&mut self, step: LivenessChange, ctx: &mut Context<Self>) {
+        if !self.proposed.insert(step.key()) {
+            return;
+        }
         let (tools, actor, alarm) = (self.tools.clone(), ctx.address(), self.tools.alarm.clone());
         let (key, command) = (step.key(), step.into_command(self.term));
         actix::spawn(async move {
