@@ -12,7 +12,7 @@ mod placer;
 pub(super) mod proposals;
 mod reconciler;
 pub mod resolver;
-pub mod scheduler;
+mod scheduler;
 pub mod steward;
 
 use actix::{Actor, Addr};
@@ -24,7 +24,6 @@ use self::{
     liveness::{Liveness, LivenessMessage},
     reconciler::{Reconciler, ReconcilerMessage},
     resolver::{Resolver, ResolverMessage},
-    scheduler::Scheduler,
     steward::{Steward, StewardMessage},
 };
 use super::{Tools, state_changes::StateChanges};
@@ -40,7 +39,7 @@ struct LeaderActors {
     incidents: JoinHandle<()>,
     certifier: JoinHandle<()>,
     resolver: Addr<Resolver>,
-    scheduler: Addr<Scheduler>,
+    scheduler: JoinHandle<()>,
     steward: Addr<Steward>,
 }
 
@@ -57,7 +56,7 @@ impl LeaderActors {
             incidents: actix::spawn(incidents::run(term, tools.clone())),
             certifier: actix::spawn(certifier::run(tools.clone())),
             resolver: Resolver::new(tools.clone(), changes.clone()).start(),
-            scheduler: Scheduler::new(tools.clone()).start(),
+            scheduler: actix::spawn(scheduler::run(tools.clone())),
             steward: Steward::new(term, tools.clone()).start(),
         }
     }
@@ -72,7 +71,7 @@ impl LeaderActors {
         self.incidents.abort();
         self.certifier.abort();
         self.resolver.do_send(ResolverMessage::TermEnded);
-        self.scheduler.do_send(scheduler::TermEnded);
+        self.scheduler.abort();
         self.steward.do_send(StewardMessage::TermEnded);
     }
 }

@@ -5,7 +5,6 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message, WrapFuture};
 use capstan_api::{SpecsError, build_request, generate_request_id};
 use capstan_model::{
     failpoint,
@@ -46,24 +45,11 @@ const PROPOSE_AGAIN: Duration = Duration::from_millis(200);
 /// this old is followed by an empty one. So a start is at most 0.4 s late.
 const STAMP_AGE_MAX: Duration = Duration::from_secs(20);
 
-/// Tells the trigger scheduler that this node is no longer the Raft leader.
-#[derive(Debug, Message)]
-#[rtype(result = "()")]
-pub struct TermEnded;
-
-/// The leader's actor that starts requests when their triggers are due.
-pub struct Scheduler(Tools);
-
-impl Scheduler {
-    pub(crate) fn new(tools: Tools) -> Self {
-        Self(tools)
-    }
-}
-
 /// A start that is due: its trigger, and the number of its pending end.
 type StartKey = (Arc<str>, Option<u64>);
 
-struct Rounds {
+/// The leader's loop that starts requests when their triggers are due.
+struct Scheduler {
     tools: Tools,
     clock: LogClock,
     /// The newest specs that need no declaration.
@@ -80,7 +66,12 @@ enum Attempt {
     Failed,
 }
 
-impl Rounds {
+pub(super) async fn run(tools: Tools) {
+    let clock = LogClock::new(tools.clock.monotonic());
+    Scheduler { tools, clock, declared: None, failing: BTreeMap::new() }.run().await;
+}
+
+impl Scheduler {
     async fn run(mut self) {
         let mut changes = self.tools.cluster.watch_nodes();
         loop {
@@ -326,22 +317,5 @@ fn scope_of(state: &State, pending: &PendingStart) -> Scope {
         args: pending.args.clone(),
         others: [("event".into(), JsonText::from(&serde_json::Value::from(event)))].into(),
         ..Scope::default()
-    }
-}
-
-impl Actor for Scheduler {
-    type Context = Context<Self>;
-
-    fn started(&mut self, ctx: &mut Self::Context) {
-        let (tools, clock) = (self.0.clone(), LogClock::new(self.0.clock.monotonic()));
-        ctx.spawn(Rounds { tools, clock, declared: None, failing: BTreeMap::new() }.run().into_actor(self));
-    }
-}
-
-impl Handler<TermEnded> for Scheduler {
-    type Result = ();
-
-    fn handle(&mut self, _: TermEnded, ctx: &mut Self::Context) {
-        ctx.stop();
     }
 }
