@@ -12,7 +12,6 @@ use capstan_model::requests::{
 use futures::future::{BoxFuture, FutureExt, ready};
 
 use super::{ArgError, Description, JobType, Run, RunInput, optional_text_arg};
-use crate::work::executor::Outcome;
 
 /// The job type that waits for an approval. Its optional arg `message` is a string for the caller who decides.
 #[derive(Debug, Clone, Copy)]
@@ -32,7 +31,7 @@ impl JobType for Approval {
     }
 
     fn run(&self, _input: RunInput) -> Run {
-        Run::Done(Box::new(Outcome::not_started("an approval is decided, and never run")))
+        Run::not_started("an approval is decided, and never run")
     }
 }
 

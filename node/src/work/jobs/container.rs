@@ -16,7 +16,7 @@ use futures::future::{BoxFuture, FutureExt, ready};
 use serde_json::Value;
 
 use super::{ArgError, Description, JobType, Run, RunInput, optional_text_arg, text_arg};
-use crate::work::{executor::Outcome, images::Images};
+use crate::work::images::Images;
 
 /// A plugin may have this name too, because 0.2.0 had no such type. It then replaces this one.
 pub(crate) const NAME: &str = CONTAINER_JOB;
@@ -81,7 +81,7 @@ impl JobType for Container {
     }
 
     fn run(&self, _: RunInput) -> Run {
-        Run::Done(Box::new(Outcome::not_started("the try of a container was not prepared")))
+        Run::not_started("the try of a container was not prepared")
     }
 }
 

@@ -26,10 +26,12 @@ use capstan_model::{
     requests::{
         build::graph::{CreateError, CreateOutput},
         json::JsonMap,
+        spec::Wait,
         steps,
     },
 };
 use futures::future::{BoxFuture, FutureExt, join_all};
+use serde::Serialize;
 use serde_json::Value;
 use tokio::sync::watch;
 
@@ -104,6 +106,13 @@ pub enum Run {
     },
     /// The try ends at once.
     Done(Box<Outcome>),
+}
+
+impl Run {
+    /// A try that fails without a process.
+    fn not_started(reason: &str) -> Self {
+        Self::Done(Box::new(Outcome::not_started(reason)))
+    }
 }
 
 /// The job types of a node.
@@ -213,6 +222,32 @@ fn optional_text_arg(args: &JsonMap, name: &'static str) -> Result<Option<String
 /// A string for a message, in quotes and escaped as in JSON, like the args themselves.
 fn quoted(text: &str) -> Value {
     Value::from(text)
+}
+
+fn duration_arg(args: &JsonMap, name: &'static str) -> Result<Option<Duration>, ArgError> {
+    let Some(text) = optional_text_arg(args, name)? else { return Ok(None) };
+    let given = Wait::try_from(Arc::from(text)).map_err(|error| ArgError::Duration(name, error))?;
+    Ok(Some(given.duration()))
+}
+
+/// The arg `timeout` in milliseconds, which is at least 1. `max` has whole hours.
+fn timeout_arg(args: &JsonMap, default: Duration, max: Duration) -> Result<u64, ArgError> {
+    let timeout = duration_arg(args, "timeout")?.unwrap_or(default);
+    if timeout.is_zero() || timeout > max {
+        let expected = format!("expected more than 0s and at most {}h", max.as_secs() / 3_600);
+        return Err(ArgError::value("timeout", humantime::format_duration(timeout), expected));
+    }
+    Ok(millis(timeout).max(1))
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// The result of [`JobType::create`] for a type that stores its parsed args as JSON.
+fn store_as_json(job: Result<impl Serialize, ArgError>) -> Result<CreateOutput, CreateError> {
+    let bytes = serde_json::to_vec(&job?).expect("strings and numbers are serialisable");
+    Ok(CreateOutput { bytes: bytes.into(), ..CreateOutput::default() })
 }
 
 #[cfg(test)]

@@ -11,8 +11,8 @@ use capstan_model::requests::{
 use futures::future::{BoxFuture, FutureExt, ready};
 use serde::{Deserialize, Serialize};
 
-use super::{ArgError, Description, JobType, Run, RunInput, optional_text_arg, text_arg};
-use crate::work::executor::{Outcome, StartSpec};
+use super::{ArgError, Description, JobType, Run, RunInput, optional_text_arg, store_as_json, text_arg};
+use crate::work::executor::StartSpec;
 
 /// The `shell-command` job type, which runs a program with arguments, without a shell.
 #[derive(Debug, Clone, Copy)]
@@ -36,17 +36,13 @@ impl JobType for ShellCommand {
     }
 
     fn create(&self, args: JsonMap) -> BoxFuture<'static, Result<CreateOutput, CreateError>> {
-        let created = parse(&args).map(|stored| {
-            let bytes = serde_json::to_vec(&stored).expect("texts are serialisable");
-            CreateOutput { bytes: bytes.into(), ..CreateOutput::default() }
-        });
-        ready(created.map_err(CreateError::from)).boxed()
+        ready(store_as_json(parse(&args))).boxed()
     }
 
     fn run(&self, input: RunInput) -> Run {
         match serde_json::from_slice::<ShellJob>(&input.bytes) {
             Ok(ShellJob { cmd, args }) => Run::Process(StartSpec { args, ..StartSpec::new(input.key, cmd) }),
-            Err(error) => Run::Done(Box::new(Outcome::not_started(&error.to_string()))),
+            Err(error) => Run::not_started(&error.to_string()),
         }
     }
 }

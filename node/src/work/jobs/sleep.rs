@@ -10,8 +10,7 @@ use capstan_model::requests::{
 use futures::future::{BoxFuture, FutureExt, ready};
 use serde::{Deserialize, Serialize};
 
-use super::{ArgError, Description, JobType, Run, RunInput, quoted, text_arg};
-use crate::work::executor::Outcome;
+use super::{ArgError, Description, JobType, Run, RunInput, quoted, store_as_json, text_arg};
 
 /// The `sleep` job type, which waits for a given time.
 #[derive(Debug, Clone, Copy)]
@@ -34,11 +33,8 @@ impl JobType for Sleep {
     }
 
     fn create(&self, args: JsonMap) -> BoxFuture<'static, Result<CreateOutput, CreateError>> {
-        let created = text_arg(&args, "duration").and_then(|text| parse_millis(&text)).map(|duration| {
-            let bytes = serde_json::to_vec(&SleepJob { duration }).expect("a number is serialisable");
-            CreateOutput { bytes: bytes.into(), ..CreateOutput::default() }
-        });
-        ready(created.map_err(CreateError::from)).boxed()
+        let duration = text_arg(&args, "duration").and_then(|text| parse_millis(&text));
+        ready(store_as_json(duration.map(|duration| SleepJob { duration }))).boxed()
     }
 
     fn run(&self, input: RunInput) -> Run {
@@ -46,7 +42,7 @@ impl JobType for Sleep {
             Ok(SleepJob { duration }) => {
                 Run::Timer { duration: Duration::from_nanos(duration), status: "sleeping" }
             }
-            Err(error) => Run::Done(Box::new(Outcome::not_started(&error.to_string()))),
+            Err(error) => Run::not_started(&error.to_string()),
         }
     }
 }

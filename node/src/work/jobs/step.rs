@@ -14,7 +14,6 @@ use futures::{
 };
 
 use super::{Description, JobType, Run, RunInput};
-use crate::work::executor::Outcome;
 
 /// A job type that only the steps format can use. The actor of a try prepares its work.
 #[derive(Debug, Clone, Copy)]
@@ -38,7 +37,7 @@ impl JobType for StepType {
     }
 
     fn run(&self, _: RunInput) -> Run {
-        Run::Done(Box::new(Outcome::not_started(ONLY_STEPS)))
+        Run::not_started(ONLY_STEPS)
     }
 }
 

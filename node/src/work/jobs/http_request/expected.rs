@@ -2,15 +2,16 @@
 
 use std::{ops::RangeInclusive, str::FromStr};
 
-use derive_more::Display;
+use derive_more::{Display, Into};
 use serde::{Deserialize, Serialize};
 
 /// Ranges of status codes, as in `2xx`, `200,404` or `200-299,304`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Display)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Display, Into)]
 #[serde(try_from = "String", into = "String")]
 #[display("{text}")]
 pub(super) struct ExpectedStatus {
     text: String,
+    #[into(skip)]
     ranges: Vec<RangeInclusive<u16>>,
 }
 
@@ -66,12 +67,6 @@ impl TryFrom<String> for ExpectedStatus {
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
         text.parse()
-    }
-}
-
-impl From<ExpectedStatus> for String {
-    fn from(expected: ExpectedStatus) -> Self {
-        expected.text
     }
 }
 

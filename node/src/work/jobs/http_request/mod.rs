@@ -11,7 +11,6 @@ mod redirect;
 use std::{
     borrow::Cow,
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
     time::Duration,
 };
 
@@ -19,7 +18,6 @@ use capstan_formats::spec::JobSignature;
 use capstan_model::requests::{
     build::graph::{CreateError, CreateOutput},
     json::{JsonMap, JsonText},
-    spec::Wait,
     steps::FORM_TYPE,
 };
 use futures::future::{BoxFuture, FutureExt, ready};
@@ -28,11 +26,11 @@ use serde_json::Value;
 use ureq::http::{HeaderName, HeaderValue, Method, Uri, header};
 
 use self::expected::ExpectedStatus;
-use super::{ArgError, Description, JobType, Run, RunInput, optional_text_arg, quoted, text_arg};
-use crate::work::{
-    executor::{Outcome, StartSpec},
-    helper::Subcommand,
+use super::{
+    ArgError, Description, JobType, Run, RunInput, optional_text_arg, quoted, store_as_json, text_arg,
+    timeout_arg,
 };
+use crate::work::{executor::StartSpec, helper::Subcommand};
 
 /// The time limit of a call, unless the spec has another one.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -71,11 +69,7 @@ impl JobType for HttpRequest {
     }
 
     fn create(&self, args: JsonMap) -> BoxFuture<'static, Result<CreateOutput, CreateError>> {
-        let created = parse(&args).map(|stored| {
-            let bytes = serde_json::to_vec(&stored).expect("texts and numbers are serialisable");
-            CreateOutput { bytes: bytes.into(), ..CreateOutput::default() }
-        });
-        ready(created.map_err(CreateError::from)).boxed()
+        ready(store_as_json(parse(&args))).boxed()
     }
 
     fn run(&self, input: RunInput) -> Run {
@@ -86,7 +80,7 @@ impl JobType for HttpRequest {
                 deadline: Some(Duration::from_millis(stored.timeout_ms).saturating_add(PROCESS_SLACK)),
                 ..StartSpec::new(input.key, "/proc/self/exe")
             }),
-            Err(error) => Run::Done(Box::new(Outcome::not_started(&error.to_string()))),
+            Err(error) => Run::not_started(&error.to_string()),
         }
     }
 }
@@ -105,16 +99,7 @@ fn parse(args: &JsonMap) -> Result<HttpJob, ArgError> {
     if body.is_some() && matches!(parsed, Method::HEAD | Method::CONNECT) {
         return Err(ArgError::value("body", "set", format!("a {method} has none")));
     }
-    let timeout = match optional_text_arg(args, "timeout")? {
-        None => TIMEOUT,
-        Some(text) => {
-            Wait::try_from(Arc::from(text)).map_err(|error| ArgError::Duration("timeout", error))?.duration()
-        }
-    };
-    if timeout.is_zero() || timeout > TIMEOUT_MAX {
-        let timeout = humantime::format_duration(timeout);
-        return Err(ArgError::value("timeout", timeout, "expected more than 0s and at most 1h"));
-    }
+    let timeout_ms = timeout_arg(args, TIMEOUT, TIMEOUT_MAX)?;
     Ok(HttpJob {
         method,
         url,
@@ -126,7 +111,7 @@ fn parse(args: &JsonMap) -> Result<HttpJob, ArgError> {
                 text.parse().map_err(|error| ArgError::value("expectedStatus", quoted(&text), error))?
             }
         },
-        timeout_ms: u64::try_from(timeout.as_millis()).expect("an hour at most").max(1),
+        timeout_ms,
     })
 }
 

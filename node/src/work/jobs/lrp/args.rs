@@ -1,6 +1,6 @@
 //! Turns the args of an `lrp/…` job into its order.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use capstan_client::receptor::DesiredLrpUpdate;
 use capstan_formats::{
@@ -9,7 +9,7 @@ use capstan_formats::{
 };
 use capstan_model::{
     processes::lrp::{cell, guid::ProcessGuid, validate},
-    requests::{json::JsonMap, spec::Wait},
+    requests::json::JsonMap,
 };
 use serde::de::DeserializeOwned;
 
@@ -17,7 +17,7 @@ use super::{
     LrpJobKind,
     order::{LrpOrder, OnFailure},
 };
-use crate::work::jobs::{ArgError, optional_text_arg, quoted, text_arg};
+use crate::work::jobs::{ArgError, duration_arg, millis, optional_text_arg, quoted, text_arg, timeout_arg};
 
 /// The time limit of a wait, unless the spec has another one.
 const TIMEOUT: Duration = Duration::from_secs(5 * 60);
@@ -36,9 +36,10 @@ pub(super) fn order(kind: LrpJobKind, args: &JsonMap) -> Result<LrpOrder, ArgErr
         LrpJobKind::Update => update(args)?,
         LrpJobKind::Scale => scale(args)?,
         LrpJobKind::WaitRunning => wait_running(args)?,
-        LrpJobKind::Delete => {
-            LrpOrder::Delete { process_guid: guid(args)?, timeout_ms: timeout_ms(args, TIMEOUT)? }
-        }
+        LrpJobKind::Delete => LrpOrder::Delete {
+            process_guid: guid(args)?,
+            timeout_ms: timeout_arg(args, TIMEOUT, TIMEOUT_MAX)?,
+        },
         LrpJobKind::Apply => apply(args)?,
     })
 }
@@ -68,7 +69,10 @@ fn apply(args: &JsonMap) -> Result<LrpOrder, ArgError> {
     cell::assume_known(&mut checked.lrp.cell);
     validate::extended_manifest(&checked, &checked.extras)
         .map_err(|faults| ArgError::content("lrp", faults))?;
-    Ok(LrpOrder::Apply { lrp: text_of(&manifest), timeout_ms: timeout_ms(args, UPDATE_TIMEOUT)? })
+    Ok(LrpOrder::Apply {
+        lrp: text_of(&manifest),
+        timeout_ms: timeout_arg(args, UPDATE_TIMEOUT, TIMEOUT_MAX)?,
+    })
 }
 
 fn manifest_arg<T>(args: &JsonMap, read: fn(&str) -> Result<T, ParseError>) -> Result<T, ArgError> {
@@ -98,7 +102,7 @@ fn scale(args: &JsonMap) -> Result<LrpOrder, ArgError> {
 }
 
 fn wait_running(args: &JsonMap) -> Result<LrpOrder, ArgError> {
-    let (timeout_ms, stable) = (timeout_ms(args, TIMEOUT)?, duration(args, "stableFor")?);
+    let (timeout_ms, stable) = (timeout_arg(args, TIMEOUT, TIMEOUT_MAX)?, duration_arg(args, "stableFor")?);
     if let Some(stable) = stable.filter(|stable| millis(*stable) >= timeout_ms) {
         let stable = humantime::format_duration(stable);
         return Err(ArgError::value("stableFor", stable, "expected less than the timeout"));
@@ -127,25 +131,6 @@ fn instances(args: &JsonMap) -> Result<Option<i64>, ArgError> {
         .parse::<u32>()
         .map_err(|_| ArgError::value("instances", quoted(&text), "expected a whole number"))?;
     Ok(Some(count.into()))
-}
-
-fn timeout_ms(args: &JsonMap, default: Duration) -> Result<u64, ArgError> {
-    let Some(timeout) = duration(args, "timeout")? else { return Ok(millis(default)) };
-    if timeout.is_zero() || timeout > TIMEOUT_MAX {
-        let timeout = humantime::format_duration(timeout);
-        return Err(ArgError::value("timeout", timeout, "expected more than 0s and at most 24h"));
-    }
-    Ok(millis(timeout).max(1))
-}
-
-fn duration(args: &JsonMap, name: &'static str) -> Result<Option<Duration>, ArgError> {
-    let Some(text) = optional_text_arg(args, name)? else { return Ok(None) };
-    let given = Wait::try_from(Arc::from(text)).map_err(|error| ArgError::Duration(name, error))?;
-    Ok(Some(given.duration()))
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn on_failure(args: &JsonMap) -> Result<OnFailure, ArgError> {

@@ -26,9 +26,9 @@ use tokio::sync::watch;
 pub use self::api_config::ApiClientConfig;
 pub(crate) use self::api_config::node_of;
 use self::{api_config::Input, order::LrpOrder};
-use super::{Description, JobType, Run, RunInput};
+use super::{Description, JobType, Run, RunInput, store_as_json};
 use crate::work::{
-    executor::{Outcome, StartSpec},
+    executor::StartSpec,
     helper::{self, Subcommand},
 };
 
@@ -77,9 +77,7 @@ impl LrpJobKind {
             Self::Apply => "lrp/apply",
         }
     }
-}
 
-impl LrpJobKind {
     /// The required args.
     fn needs(self) -> &'static [&'static str] {
         match self {
@@ -106,11 +104,7 @@ impl JobType for LrpJob {
     }
 
     fn create(&self, args: JsonMap) -> BoxFuture<'static, Result<CreateOutput, CreateError>> {
-        let created = args::order(self.kind, &args).map(|order| {
-            let bytes = serde_json::to_vec(&order).expect("texts and numbers are serialisable");
-            CreateOutput { bytes: bytes.into(), ..CreateOutput::default() }
-        });
-        ready(created.map_err(CreateError::from)).boxed()
+        ready(store_as_json(args::order(self.kind, &args))).boxed()
     }
 
     fn is_ready(&self, state: &State) -> bool {
@@ -120,11 +114,11 @@ impl JobType for LrpJob {
     fn run(&self, input: RunInput) -> Run {
         let order = match serde_json::from_slice::<LrpOrder>(&input.bytes) {
             Ok(order) => order,
-            Err(error) => return Run::Done(Box::new(Outcome::not_started(&error.to_string()))),
+            Err(error) => return Run::not_started(&error.to_string()),
         };
         let api_config = ApiClientConfig { project: input.project, ..self.api_config.borrow().clone() };
         if api_config.addresses.is_empty() {
-            return Run::Done(Box::new(Outcome::not_started("there is no node whose API could be called")));
+            return Run::not_started("there is no node whose API could be called");
         }
         let deadline = order.wait_max().saturating_add(PROCESS_SLACK);
         let stdin = Input {
