@@ -6,7 +6,7 @@
 
 use std::{
     collections::BTreeMap,
-    fmt, fs, io,
+    fs, io,
     net::Ipv4Addr,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, OnceLock},
@@ -30,6 +30,8 @@ const PAUSE: Duration = Duration::from_millis(50);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Writes one file for each container network, from which the launchers of containers learn its members.
+#[derive(derive_more::Debug)]
+#[debug("NetworkFiles {{ .. }}")]
 pub(crate) struct NetworkFiles {
     directory: PathBuf,
     link: OnceLock<Arc<dyn Link>>,
@@ -82,12 +84,6 @@ impl NetworkFiles {
             tracing::warn!(%error, "cannot write the members of networks: containers may call old addresses");
         }
         refreshed.is_ok()
-    }
-}
-
-impl fmt::Debug for NetworkFiles {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("NetworkFiles").finish_non_exhaustive()
     }
 }
 

@@ -1,8 +1,11 @@
 //! The machine of an instance, as its steps use it.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
-pub use capstan_guardian::{output::Stream, protocol::instance::StepId};
+pub use capstan_guardian::{
+    output::Stream,
+    protocol::instance::{InstanceSignal as Signal, StepId},
+};
 use capstan_model::processes::lrp::{
     action::{Download, EnvVar, Upload},
     version::Health,
@@ -163,18 +166,15 @@ pub enum Keep {
 pub struct ProcessNo(pub u32);
 
 /// A started process.
+#[derive(derive_more::Debug)]
 pub struct RunningProcess {
     pub process: ProcessNo,
     /// Whether its program was executed. Ready with `end` at the latest.
+    #[debug(skip)]
     pub executed: BoxFuture<'static, bool>,
     /// Ready when the process itself has ended.
+    #[debug(skip)]
     pub end: BoxFuture<'static, ProcessEnd>,
-}
-
-impl fmt::Debug for RunningProcess {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Running").field("process", &self.process).finish_non_exhaustive()
-    }
 }
 
 /// The end of a process.
@@ -192,15 +192,6 @@ pub enum ProcessEnd {
     Failed(String),
 }
 
-/// A signal that stops a process of an instance.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Signal {
-    /// SIGTERM.
-    Terminate,
-    /// SIGKILL.
-    Kill,
-}
-
 /// A fetched archive on the cell.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchedArchive {
@@ -211,16 +202,10 @@ pub struct FetchedArchive {
 /// The step of an upload that failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum UploadError {
-    /// The directory for a copy cannot be made.
-    TempDir,
     /// The file cannot be read.
     Establish,
     /// The path is not a file.
     NoFile,
-    /// The copy cannot be made.
-    TempFile,
-    /// The copy cannot be finished.
-    Copy,
     /// The call failed. The text may contain secrets from the URL, so it never goes to the output.
     Call(String),
 }

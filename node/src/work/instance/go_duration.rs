@@ -1,48 +1,34 @@
 //! Writes durations as Go does, for the messages of failures.
 
-use std::fmt::Write;
-
 const NANOS_PER_SEC: u64 = 1_000_000_000;
 
 /// Writes a duration in nanoseconds as Go's `time.Duration.String` does: `1.5s`, `2m0s`, `100ms`, `0s`.
 pub fn format(nanos: i64) -> String {
-    let mut text = String::new();
-    if nanos < 0 {
-        text.push('-');
+    let sign = if nanos < 0 { "-" } else { "" };
+    match nanos.unsigned_abs() {
+        0 => "0s".to_owned(),
+        nanos @ 1..1_000 => format!("{sign}{nanos}ns"),
+        nanos @ 1_000..1_000_000 => format!("{sign}{}µs", decimal(nanos, 1_000)),
+        nanos @ 1_000_000..NANOS_PER_SEC => format!("{sign}{}ms", decimal(nanos, 1_000_000)),
+        nanos => format!("{sign}{}", clock(nanos)),
     }
-    let nanos = nanos.unsigned_abs();
-    match nanos {
-        0 => text.push_str("0s"),
-        1..1_000 => write_fraction(&mut text, nanos, 1, "ns"),
-        1_000..1_000_000 => write_fraction(&mut text, nanos, 1_000, "µs"),
-        1_000_000..NANOS_PER_SEC => write_fraction(&mut text, nanos, 1_000_000, "ms"),
-        _ => write_clock(&mut text, nanos),
-    }
-    text
 }
 
 /// Omits leading units that are zero.
-fn write_clock(text: &mut String, nanos: u64) {
-    let minutes = nanos / NANOS_PER_SEC / 60;
-    if minutes >= 60 {
-        write!(text, "{}h", minutes / 60).expect("texts can be written to");
+fn clock(nanos: u64) -> String {
+    let seconds = decimal(nanos % (60 * NANOS_PER_SEC), NANOS_PER_SEC);
+    match nanos / NANOS_PER_SEC / 60 {
+        0 => format!("{seconds}s"),
+        minutes @ 1..60 => format!("{minutes}m{seconds}s"),
+        minutes => format!("{}h{}m{seconds}s", minutes / 60, minutes % 60),
     }
-    if minutes > 0 {
-        write!(text, "{}m", minutes % 60).expect("texts can be written to");
-    }
-    write_fraction(text, nanos % (60 * NANOS_PER_SEC), NANOS_PER_SEC, "s");
 }
 
 /// Writes `nanos / unit` as a decimal without trailing zeros. A unit is a power of ten.
-fn write_fraction(text: &mut String, nanos: u64, unit: u64, name: &str) {
-    write!(text, "{}", nanos / unit).expect("texts can be written to");
-    let rest = nanos % unit;
-    if rest > 0 {
-        let digits = unit.ilog10() as usize;
-        let fraction = format!("{rest:0digits$}");
-        write!(text, ".{}", fraction.trim_end_matches('0')).expect("texts can be written to");
-    }
-    text.push_str(name);
+fn decimal(nanos: u64, unit: u64) -> String {
+    let digits = unit.ilog10() as usize;
+    let text = format!("{}.{:0digits$}", nanos / unit, nanos % unit);
+    text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
 #[cfg(test)]

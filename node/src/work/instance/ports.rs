@@ -131,8 +131,7 @@ impl Pool {
 
 /// Whether a program could listen there.
 fn is_free(address: SocketAddr) -> bool {
-    let listening: io::Result<_> = TcpListener::bind(address);
-    listening.is_ok()
+    TcpListener::bind(address).is_ok()
 }
 
 impl PortLease {

@@ -3,7 +3,7 @@
 //! Each process starts below a [launcher](crate::work::launch). The guardian passes its request on in memory, and keeps no
 //! copy for adoption.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use capstan_api::ports::SecretError;
 use capstan_model::secrets::{SecretName, SecretRefs};
@@ -17,7 +17,8 @@ const KEY_WAIT_MAX: Duration = Duration::from_secs(5);
 const TRY_AGAIN: Duration = Duration::from_millis(500);
 
 /// The decrypted secrets of an instance or a task.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, derive_more::Debug)]
+#[debug("Secrets {{ .. }}")]
 pub struct Secrets {
     values: SecretValues,
     /// Whether a restarted node cannot decrypt them. The running processes have their secrets, and the
@@ -75,12 +76,6 @@ impl Secrets {
         let value =
             self.values.variables.get(variable).map(String::as_str).or(self.are_lost.then_some(""))?;
         Some(value.trim_end_matches(['\r', '\n']).to_owned())
-    }
-}
-
-impl fmt::Debug for Secrets {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Secrets").finish_non_exhaustive()
     }
 }
 

@@ -302,11 +302,8 @@ async fn a_download_is_fetched_then_unpacked() {
 #[tokio::test(start_paused = true)]
 async fn an_upload_fails_with_a_text_for_each_step() {
     let cases = [
-        (UploadError::TempDir, "Failed to create temp dir"),
         (UploadError::Establish, "Failed to establish stream from container"),
         (UploadError::NoFile, "Failed to find first item in tar stream"),
-        (UploadError::TempFile, "Failed to create temp file"),
-        (UploadError::Copy, "Failed to copy stream contents into temp file"),
         (UploadError::Call("https://key@host: 500".into()), "https://key@host: 500"),
     ];
     let upload = action(ActionKind::Upload(Upload { artifact: "droplet".into(), ..Upload::default() }));

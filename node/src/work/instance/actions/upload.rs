@@ -35,11 +35,8 @@ pub(super) async fn perform(driver: &dyn Driver, upload: &Upload, scope: Scope) 
 /// The text of a failed call may contain a URL with secrets, so it must not go to the output.
 fn failure(error: UploadError) -> ActionFailure {
     match error {
-        UploadError::TempDir => ActionFailure::quotable("Failed to create temp dir"),
         UploadError::Establish => ActionFailure::quotable("Failed to establish stream from container"),
         UploadError::NoFile => ActionFailure::quotable("Failed to find first item in tar stream"),
-        UploadError::TempFile => ActionFailure::quotable("Failed to create temp file"),
-        UploadError::Copy => ActionFailure::quotable("Failed to copy stream contents into temp file"),
         UploadError::Call(text) => ActionFailure::plain(text),
     }
 }

@@ -17,7 +17,7 @@ use capstan_model::processes::lrp::action::EnvVar;
 use futures::future::FutureExt;
 use serde::Serialize;
 
-use super::{HostDriver, ended, lost, resumable::FIRST_INSIDE, transfer::Transfer};
+use super::{HostDriver, ended, resumable::FIRST_INSIDE, transfer::Transfer};
 use crate::work::{
     helper::{self, Subcommand},
     instance::driver::{
@@ -178,7 +178,7 @@ impl HostDriver {
         let end = async move {
             tokio::select! {
                 biased;
-                end = end => end.map_or_else(|_| lost(), |end| ended(end, &process)),
+                end = end => ended(end.ok(), &process),
                 reason = cut_off => ProcessEnd::Failed(reason),
             }
         };

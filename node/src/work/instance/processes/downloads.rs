@@ -11,6 +11,8 @@ use std::{
 use capstan_guardian::protocol::instance::InstanceId;
 use capstan_os::DraftFile;
 
+use super::directories::entries;
+
 /// The size of the cache.
 pub(super) const BYTES_MAX: u64 = 10 * 1024 * 1024 * 1024;
 
@@ -61,14 +63,9 @@ pub(super) fn remove_uncached(directory: &Path, kept: &BTreeSet<String>) -> io::
 }
 
 fn remove_files(directory: &Path, is_removed: impl Fn(&str) -> bool) -> io::Result<()> {
-    let entries = match fs::read_dir(directory) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        entries => entries?,
-    };
-    for entry in entries {
-        let entry = entry?;
-        if is_removed(&entry.file_name().to_string_lossy()) {
-            fs::remove_file(entry.path())?;
+    for path in entries(directory)? {
+        if is_removed(&path.file_name().unwrap_or_default().to_string_lossy()) {
+            fs::remove_file(path)?;
         }
     }
     Ok(())

@@ -14,7 +14,7 @@ use tokio::{
 };
 
 use super::{
-    HostDriver, downloads, ended, lost,
+    HostDriver, downloads, ended,
     transfer::{self, Fetch, Transfer},
 };
 use crate::work::{
@@ -139,7 +139,7 @@ impl HostDriver {
             never = scope.runs() => match never {},
         };
         guard.process = None;
-        match end.map_or_else(|_| lost(), |end| ended(end, &process)) {
+        match ended(end.ok(), &process) {
             ProcessEnd::Failed(reason) => Err(DriverError::Process(reason)),
             ProcessEnd::Exited { status, held, .. } => {
                 Ok((status, String::from_utf8_lossy(&held).trim_end().to_owned()))

@@ -36,8 +36,8 @@ use capstan_guardian::{
     protocol::{
         End, StartFailure, StartStep,
         instance::{
-            Destination, InstanceEnd, InstanceId, InstanceProcess, InstanceSignal, InstanceSpec, Output,
-            OwnLines, ProcessPlacement, Resources,
+            Destination, InstanceEnd, InstanceId, InstanceProcess, InstanceSpec, Output, OwnLines,
+            ProcessPlacement, Resources,
         },
     },
 };
@@ -442,10 +442,6 @@ impl Driver for HostDriver {
     }
 
     fn signal(&self, process: ProcessNo, signal: Signal) {
-        let signal = match signal {
-            Signal::Terminate => InstanceSignal::Terminate,
-            Signal::Kill => InstanceSignal::Kill,
-        };
         self.cell.host.signal(InstanceProcess { instance: self.id, number: process.0 }, signal);
     }
 
@@ -526,11 +522,9 @@ pub fn task_output_name(guid: &str) -> PathBuf {
     Path::new(TASKS).join(output_name(guid, 0).parent().expect("it was joined from two"))
 }
 
-fn lost() -> ProcessEnd {
-    ProcessEnd::Failed("the guardian is gone".to_owned())
-}
-
-fn ended(end: InstanceEnd, process: &Process) -> ProcessEnd {
+/// `end` is `None` if the guardian has not reported it.
+fn ended(end: Option<InstanceEnd>, process: &Process) -> ProcessEnd {
+    let Some(end) = end else { return ProcessEnd::Failed("the guardian is gone".to_owned()) };
     let status = match end.end {
         End::Exited(status) => status,
         End::Signalled(number) => 128 + number,

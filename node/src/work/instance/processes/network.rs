@@ -7,7 +7,7 @@ use capstan_guardian::protocol::instance::{InstanceEnd, InstanceSpec, ProcessPla
 use futures::future::{BoxFuture, FutureExt, Shared};
 use tokio::{io::AsyncReadExt, net::unix::pipe, sync::oneshot, task::spawn_blocking};
 
-use super::{HostDriver, ended, lost, resumable::FIRST_INSIDE};
+use super::{HostDriver, ended, resumable::FIRST_INSIDE};
 use crate::work::{
     helper::Subcommand,
     instance::{
@@ -105,7 +105,7 @@ impl HostDriver {
 
 async fn why_ended(end: oneshot::Receiver<InstanceEnd>) -> String {
     let relay = Process::held(PROGRAM.into(), Vec::new(), "".into());
-    let reason = match end.await.map_or_else(|_| lost(), |end| ended(end, &relay)) {
+    let reason = match ended(end.await.ok(), &relay) {
         ProcessEnd::Failed(reason) => reason,
         ProcessEnd::Exited { status, held, .. } => match String::from_utf8_lossy(&held).trim() {
             "" => format!("exit status {status}"),
