@@ -38,7 +38,6 @@ use crate::{
     work::{
         cell::{
             CellTools,
-            counters::CellMetrics,
             healing::Healer,
             plan::{CellAction, Unit, UnitStage, plan},
             preparation::{Preparation, Preparations},
@@ -107,11 +106,7 @@ impl Cell {
             link: Arc::clone(&tools.link),
             alarm: tools.alarm.clone(),
             cell,
-            reporter: Reporter {
-                link: Arc::clone(&tools.link),
-                counted: CellMetrics::new(),
-                lingering: Default::default(),
-            },
+            reporter: Reporter::new(Arc::clone(&tools.link)),
             held: BTreeMap::new(),
             kept_ending: 0,
             volume_work: VolumeWork::default(),

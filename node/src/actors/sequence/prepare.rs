@@ -159,12 +159,11 @@ impl Preparation<'_> {
                     container::work(&args).map_err(|error| error.to_string())?;
                 (self.program(words), Process { image, ..process })
             }
-            StepWork::Job(mut args, process) if matches!(&*self.job.job_type, COMPOSE_FILES | COMPOSE_UP) => {
-                let process = compose::detach(&mut args, process, &mut launch.secrets);
-                (self.run(self.create(args, &launch).await?, Arc::default()), process)
-            }
             // A step gets the outputs of others only through expressions, not as job data.
-            StepWork::Job(args, process) => {
+            StepWork::Job(mut args, mut process) => {
+                if matches!(&*self.job.job_type, COMPOSE_FILES | COMPOSE_UP) {
+                    process = compose::detach(&mut args, process, &mut launch.secrets);
+                }
                 (self.run(self.create(args, &launch).await?, Arc::default()), process)
             }
             StepWork::Child(_) | StepWork::Request { .. } => {

@@ -9,7 +9,7 @@ use capstan_model::{processes::lrp::sandbox::MountOrigin, requests::steps::StepR
 use super::prepare::Obstacle;
 use crate::{
     actors::host::HostTools,
-    work::cell::{counters::CellMetrics, report::Reporter, volumes},
+    work::cell::{report::Reporter, volumes},
 };
 
 /// `None` if the step needs no cgroup.
@@ -21,8 +21,7 @@ pub(super) fn limits(&StepResources { memory_mb, cpu_millis, .. }: &StepResource
 /// Makes sure that each volume has its directory, as the cell does for a task.
 pub(super) async fn mounts(host: &HostTools, resources: &StepResources) -> Result<Vec<Bind>, Obstacle> {
     let drivers = &*host.cell.as_ref().ok_or_else(|| "this machine is no longer a cell".to_owned())?.drivers;
-    let reporter =
-        Reporter { link: Arc::clone(&host.link), counted: CellMetrics::new(), lingering: Default::default() };
+    let reporter = Reporter::new(Arc::clone(&host.link));
     let mut binds = Vec::new();
     for mount in &resources.volumes {
         if let MountOrigin::Volume(name) = &mount.source {

@@ -143,31 +143,19 @@ pub fn tools(config: &CellSettings, machine: CellMachine, kept: Vec<KeptInstance
         tracing::warn!(%error, "cannot open the file next-port: instances may get recently used ports");
     }
     let place = |kept: ResumableInstance| {
-        let ResumableInstance {
-            id,
-            ports: mappings,
-            own_network,
-            tunnel_port,
-            last_number,
-            stop_rules,
-            crash,
-            ..
-        } = kept;
-        let tunnel_port = tunnel_port.map(|(host, token)| TunnelPortLease {
+        let tunnel_port = kept.tunnel_port.map(|(host, token)| TunnelPortLease {
             port: ports.retake(vec![PortMapping { container: 0, host }]),
             token,
         });
-        (
-            id.0,
-            Allocation {
-                ports: ports.retake(mappings),
-                tunnel_port,
-                own_network,
-                last_number: Some(last_number),
-                stop_rules,
-                crash,
-            },
-        )
+        let allocation = Allocation {
+            ports: ports.retake(kept.ports),
+            tunnel_port,
+            own_network: kept.own_network,
+            last_number: Some(kept.last_number),
+            stop_rules: kept.stop_rules,
+            crash: kept.crash,
+        };
+        (kept.id.0, allocation)
     };
     let irreplaceable = kept.iter().filter(|kept| kept.is_irreplaceable()).map(|kept| kept.id.0).collect();
     let kept = Mutex::new(kept.into_iter().map(place).collect());
@@ -301,10 +289,8 @@ impl Drivers for HostDrivers {
         let instance = self.place(id, &[], false).and_then(|place| {
             let work = UnitDefinition { guid: key.guid.as_str(), rootfs, action, sandbox, publish: &[] };
             let output = output_name(key.guid.as_str(), key.index);
-            self.describe(
-                id,
-                Parts { work, output, identity: None, env: Vec::new(), resources: resources(0, 0), place },
-            )
+            let (env, resources) = (Vec::new(), resources(0, 0));
+            self.describe(id, Parts { work, output, identity: None, env, resources, place })
         });
         if let Ok(instance) = &instance {
             self.hold(key, ImageUse::NextStart, instance.contents.images());
@@ -347,7 +333,7 @@ impl Drivers for HostDrivers {
             self.cell.directories.instance(InstanceId(*guid)) == directory
                 && !self.irreplaceable.contains(guid)
         };
-        let guid = self.drivers.lock().expect("no holder panics").keys().copied().find(is_it);
+        let guid = self.drivers().keys().copied().find(is_it);
         guid.and_then(|guid| self.find(guid)).is_some_and(|driver| driver.evict(reason))
     }
 
@@ -359,7 +345,7 @@ impl Drivers for HostDrivers {
 
     fn needed_images(&self) -> Vec<String> {
         let mut needed: Vec<_> = self.held().values().flat_map(|(images, _)| images.clone()).collect();
-        let drivers = self.drivers.lock().expect("no holder panics");
+        let drivers = self.drivers();
         needed.extend(drivers.values().filter_map(Weak::upgrade).flat_map(|driver| driver.contents.images()));
         needed
     }
@@ -368,13 +354,8 @@ impl Drivers for HostDrivers {
         if !self.kept().is_empty() {
             return Ok(());
         }
-        let running: Vec<_> = self
-            .drivers
-            .lock()
-            .expect("no holder panics")
-            .values()
-            .filter_map(|it| Some(it.upgrade()?.output.clone()))
-            .collect();
+        let running: Vec<_> =
+            self.drivers().values().filter_map(|it| Some(it.upgrade()?.output.clone())).collect();
         self.cell.directories.expire_output(age_max, running.iter().map(PathBuf::as_path))
     }
 
@@ -437,6 +418,10 @@ impl HostDrivers {
 
     fn hold(&self, key: &ActualKey, purpose: ImageUse, images: Vec<String>) {
         self.held().insert((key.clone(), purpose), (images, Instant::now()));
+    }
+
+    fn drivers(&self) -> MutexGuard<'_, BTreeMap<u128, Weak<HostDriver>>> {
+        self.drivers.lock().expect("no holder panics")
     }
 
     fn take_kept(&self, guid: u128) -> Option<Allocation> {
@@ -502,12 +487,12 @@ impl HostDrivers {
     }
 
     fn find(&self, guid: u128) -> Option<Arc<HostDriver>> {
-        self.drivers.lock().expect("no holder panics").get(&guid).and_then(Weak::upgrade)
+        self.drivers().get(&guid).and_then(Weak::upgrade)
     }
 
     fn register(&self, guid: u128, driver: HostDriver) -> Arc<dyn Driver> {
         let driver = Arc::new(driver);
-        let mut drivers = self.drivers.lock().expect("no holder panics");
+        let mut drivers = self.drivers();
         drivers.retain(|_, driver| driver.strong_count() > 0);
         drivers.insert(guid, Arc::downgrade(&driver));
         driver

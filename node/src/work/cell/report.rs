@@ -50,6 +50,10 @@ pub(crate) struct Subject {
 }
 
 impl Reporter {
+    pub(crate) fn new(link: Arc<dyn Link>) -> Self {
+        Self { link, counted: CellMetrics::new(), lingering: Default::default() }
+    }
+
     /// Reports the observations of an instance in their order, until the last.
     pub(crate) async fn follow(
         &self,
@@ -95,13 +99,8 @@ impl Reporter {
     /// Reports that an instance could not be started at all.
     pub(crate) async fn failed(&self, key: ActualKey, instance: InstanceKey, reason: &str) {
         self.counted.crashes.increment(1);
-        let crashed = HostReport::Crashed {
-            key,
-            instance_guid: instance.instance_guid,
-            reason: reason.into(),
-            cause: None,
-        };
-        self.commit(crashed, || true).await;
+        let (instance_guid, reason) = (instance.instance_guid, reason.into());
+        self.commit(HostReport::Crashed { key, instance_guid, reason, cause: None }, || true).await;
     }
 
     /// Reports an instance as idle that must not start, because its index has had its only run.
