@@ -56,7 +56,7 @@ pub(super) async fn run(link: Arc<Link>, shared: Arc<PeerNetState>, this: Arc<Th
     let mut dialling = DialGuard { link, reason: "the connection was dropped".to_owned() };
     let link = &dialling.link;
     // The peer may have moved since the last attempt.
-    let address = shared.dial.get(&link.peer).cloned().or_else(|| this.service.address_of(link.peer));
+    let address = shared.options.dial.get(&link.peer).cloned().or_else(|| this.service.address_of(link.peer));
     let Err(end) = tokio::select! {
         end = connect_and_carry(link, address.as_deref(), &shared, &this) => end,
         () = shared.closing.cancelled() => Err(EndOfLink::Closing),
@@ -152,8 +152,8 @@ pub(super) async fn members_at(
     this: &ThisNode,
 ) -> Result<Vec<KnownPeer>, SeedError> {
     let mut members = ask_for_members(address, None, shared, this).await;
-    let token =
-        shared.invitation.as_ref().filter(|token| token.addresses.iter().any(|known| known == address));
+    let invitation = shared.options.invitation.as_ref();
+    let token = invitation.filter(|token| token.addresses.iter().any(|known| known == address));
     if token.is_some() && matches!(members, Err(EndOfLink::Hello(HelloError::Refused { .. }))) {
         members = ask_for_members(address, token, shared, this).await;
     }

@@ -46,7 +46,7 @@ pub(super) struct Link {
     queued: Notify,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Calls {
     phase: Phase,
     /// Attempts to connect since the last response.
@@ -57,9 +57,10 @@ struct Calls {
     waiting: HashMap<u64, PendingReply>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 enum Phase {
     /// There is no connection. The next call needs a dialler.
+    #[default]
     Idle,
     /// The last attempt failed. Until this time calls fail at once.
     Pausing { until: Instant, reason: String },
@@ -96,19 +97,12 @@ pub(super) enum DialNeed {
 
 impl Link {
     pub(super) fn new(peer: NodeId, channel: Channel) -> Self {
-        let calls = Calls {
-            phase: Phase::Idle,
-            failures: 0,
-            queue: VecDeque::new(),
-            queue_bytes: 0,
-            waiting: HashMap::new(),
-        };
         Self {
             peer,
             channel,
             log_limit: LogLimit::default(),
             next_id: AtomicU64::new(1),
-            calls: Mutex::new(calls),
+            calls: Mutex::default(),
             queued: Notify::new(),
         }
     }

@@ -120,12 +120,11 @@ async fn begin_with_peer(
     port: &Port,
     address: &str,
 ) -> Result<(), HelloError> {
-    let Port { shared, this, log_limit, .. } = port;
     if first == FIRST_BYTES {
-        let (socket, secured) = shared.tls.accept(tcp).await.map_err(HelloError::Unencrypted)?;
-        converse(socket, Frames::default(), Some(&secured), this, address, log_limit).await
+        let (socket, secured) = port.shared.tls.accept(tcp).await.map_err(HelloError::Unencrypted)?;
+        converse(socket, Frames::default(), Some(&secured), port, address).await
     } else {
-        converse(tcp, Frames::after(&first), None, this, address, log_limit).await
+        converse(tcp, Frames::after(&first), None, port, address).await
     }
 }
 
@@ -133,9 +132,8 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
     mut socket: S,
     mut frames: Frames,
     secured: Option<&TlsFacts>,
-    this: &ThisNode,
+    Port { this, log_limit, .. }: &Port,
     address: &str,
-    log_limit: &LogLimit,
 ) -> Result<(), HelloError> {
     let (channel, peer) = match this.welcome(&mut socket, &mut frames, secured).await? {
         Caller::Node(channel, peer) => (channel, peer),

@@ -82,11 +82,7 @@ pub struct PeerNetOptions {
 
 struct PeerNetState {
     tls: Tls,
-    dial: BTreeMap<NodeId, String>,
-    secret: Option<String>,
-    address: Arc<str>,
-    newest: u32,
-    invitation: Option<JoinToken>,
+    options: Arc<PeerNetOptions>,
     /// Made at the first call.
     links: Mutex<BTreeMap<(NodeId, Channel), Arc<Link>>>,
     /// Set while this node serves. Its service holds the net, so only [`PeerNet::close`] lets both be
@@ -103,14 +99,9 @@ impl PeerNet {
     /// # Panics
     /// Outside a tokio runtime.
     pub fn new(options: PeerNetOptions) -> Self {
-        let PeerNetOptions { key, dial, secret, address, newest, invitation } = options;
         Self(Arc::new(PeerNetState {
-            tls: Tls::new(&key),
-            dial,
-            secret,
-            address,
-            newest,
-            invitation,
+            tls: Tls::new(&options.key),
+            options: Arc::new(options),
             links: Mutex::default(),
             this: Mutex::default(),
             closing: CancellationToken::new(),
@@ -161,12 +152,8 @@ impl Drop for BeforeServing {
 impl PeerNetState {
     /// This node, with the service that knows its identity.
     fn introduced_by(&self, service: Arc<dyn PeerService>) -> Arc<ThisNode> {
-        Arc::new(ThisNode {
-            service,
-            newest: self.newest,
-            address: Arc::clone(&self.address),
-            secret: self.secret.clone(),
-        })
+        let PeerNetOptions { newest, address, secret, .. } = &*self.options;
+        Arc::new(ThisNode { service, newest: *newest, address: Arc::clone(address), secret: secret.clone() })
     }
 
     /// Queues a call. Starts a dialler if there is none.
@@ -239,14 +226,10 @@ impl Transport for PeerNet {
     }
 
     fn before_serving(&self, this: Arc<dyn PeerService>) -> Option<Arc<dyn Transport>> {
-        let PeerNetState { tls, dial, secret, address, newest, invitation, closing, runtime, .. } = &*self.0;
+        let PeerNetState { tls, options, closing, runtime, .. } = &*self.0;
         let net = PeerNet(Arc::new(PeerNetState {
             tls: tls.clone(),
-            dial: dial.clone(),
-            secret: secret.clone(),
-            address: Arc::clone(address),
-            newest: *newest,
-            invitation: invitation.clone(),
+            options: Arc::clone(options),
             links: Mutex::default(),
             this: Mutex::new(Some(self.0.introduced_by(this))),
             closing: closing.child_token(),

@@ -78,14 +78,10 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
             .catch_unwind()
             .map(move |outcome| HandlerResult { id, until, outcome })
     };
-    let end = serve_calls(&mut socket, &mut frames, &mut out, &mut running, admit, handle).await;
+    let Err(end) = serve_calls(&mut socket, &mut frames, &mut out, &mut running, admit, handle).await;
     if !running.is_empty() {
         tokio::spawn(running.for_each(|_served| std::future::ready(())));
     }
-    let end = match end {
-        Ok(never) => match never {},
-        Err(end) => end,
-    };
     if let EndOfService::Refused { reason } = &end {
         // Whole frames come before the reason.
         let _ = timeout(hello::PATIENCE, socket.write_all(&out)).await;
