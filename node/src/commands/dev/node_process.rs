@@ -2,7 +2,6 @@
 
 use std::{
     ffi::OsString,
-    fmt,
     path::{Path, PathBuf},
     process::{ExitStatus, Stdio},
     time::Duration,
@@ -40,19 +39,12 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 const STABLE_AFTER: Duration = Duration::from_secs(10);
 
 /// A machine of the cluster: a server by its id, or a worker by its number.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
 pub(super) enum MachineKey {
+    #[display("node {_0}")]
     Server(usize),
+    #[display("worker w{_0}")]
     Worker(usize),
-}
-
-impl fmt::Display for MachineKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Server(id) => write!(f, "node {id}"),
-            Self::Worker(number) => write!(f, "worker w{number}"),
-        }
-    }
 }
 
 /// A machine to run.

@@ -1,7 +1,7 @@
 //! The signals that stop a node, and the end of its supervisor.
 
 use std::{
-    env, fmt,
+    env,
     io::{self, Read},
     thread,
 };
@@ -24,24 +24,17 @@ pub(crate) struct Stop {
 }
 
 /// The signal or event that asks a node to shut down.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]
 pub(crate) enum StopRequest {
+    #[display("SIGINT")]
     Interrupt,
+    #[display("SIGTERM")]
     Terminate,
     /// The supervisor starts the node again at once, so a guardian service keeps the instances.
+    #[display("SIGUSR1")]
     Restart,
+    #[display("the supervisor is gone")]
     SupervisorGone,
-}
-
-impl fmt::Display for StopRequest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Interrupt => "SIGINT",
-            Self::Terminate => "SIGTERM",
-            Self::Restart => "SIGUSR1",
-            Self::SupervisorGone => "the supervisor is gone",
-        })
-    }
 }
 
 impl Stop {
