@@ -86,31 +86,24 @@ fn main() -> ExitCode {
             init::run().unwrap_or_else(|error| report(&error, 1))
         }
         Command::Server(args) => run_server(*args),
-        Command::Guardian(args) => match guardian::run(&args) {
-            Ok(exit_code) => exit_code,
-            Err(error) => report(&error, EXIT_CONFIG),
-        },
+        Command::Guardian(args) => guardian::run(&args).unwrap_or_else(|error| report(&error, EXIT_CONFIG)),
         Command::Dev(args) => {
             report_misspelt_variables();
-            match dev::run(&args) {
-                Ok(()) => ExitCode::SUCCESS,
-                Err(error) => report(&error, 1),
-            }
+            exit_code_of(dev::run(&args))
         }
-        Command::Recover(args) => match recover::run(&args) {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(error) => report(&error, 1),
-        },
-        Command::Isolate(args) => match isolate::run(&args) {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(error) => report(&error, 1),
-        },
+        Command::Recover(args) => exit_code_of(recover::run(&args)),
+        Command::Isolate(args) => exit_code_of(isolate::run(&args)),
         Command::Client(command) => {
             report_misspelt_variables();
             capstan_cli::run(*command, &NodeTools)
         }
         Command::Reference(command) => capstan_cli::describe(&command, Cli::command()),
     }
+}
+
+/// Reports the error of a command, if it has failed.
+fn exit_code_of(result: Result<(), impl std::error::Error>) -> ExitCode {
+    result.map_or_else(|error| report(&error, 1), |()| ExitCode::SUCCESS)
 }
 
 fn run_server(args: ServerArgs) -> ExitCode {
@@ -148,10 +141,7 @@ fn run_server(args: ServerArgs) -> ExitCode {
     let log_lines = telemetry::start_log(&config.settings.log);
     match server::run(config, supervision, log_lines) {
         Ok(ExitReason::Stopped | ExitReason::Removed) => ExitCode::SUCCESS,
-        Ok(ExitReason::Lost) => match lost::restart() {
-            Ok(never) => match never {},
-            Err(error) => report(&error, 1),
-        },
+        Ok(ExitReason::Lost) => report(&lost::restart(), 1),
         Err(error) => report(&error, error.exit_code()),
     }
 }

@@ -42,8 +42,7 @@ impl Started {
 
     async fn hand_over(self, keeps: bool) {
         match self {
-            Self::Server(handle) if keeps => leave::for_restart(&handle).await,
-            Self::Server(handle) => leave::hand_everything_over(&handle).await,
+            Self::Server(handle) => leave::as_server(&handle, keeps).await,
             Self::Worker(link) => {
                 let mut is_connected = link.is_connected();
                 let unreachable = async {

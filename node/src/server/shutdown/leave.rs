@@ -23,17 +23,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Announces that this server leaves, and waits until it has no requests, nothing that could run elsewhere, and
 /// no leadership. After the time limit, other nodes take over the rest as from a lost node.
-pub async fn hand_everything_over(cluster: &ClusterHandle) {
-    as_server(cluster, false).await;
-}
-
-/// Does the same for a server that starts again at once, but leaves its steps, instances and tasks with the
-/// guardian. The next incarnation of the node takes them over.
-pub async fn for_restart(cluster: &ClusterHandle) {
-    as_server(cluster, true).await;
-}
-
-async fn as_server(cluster: &ClusterHandle, restarts: bool) {
+///
+/// A server that `restarts` at once leaves its steps, instances and tasks with the guardian. The next incarnation of
+/// the node takes them over.
+pub async fn as_server(cluster: &ClusterHandle, restarts: bool) {
     let me = cluster.incarnation();
     let send = |report| link::propose(cluster, report, me, 0).map_ok(|(reported, _)| reported);
     let has_work = || {

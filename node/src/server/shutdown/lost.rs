@@ -5,7 +5,7 @@
 //! no state of the old incarnation remains. Its guardian keeps the instances meanwhile, and the new
 //! incarnation ends those that the cluster has replaced.
 
-use std::{convert::Infallible, io, os::unix::process::CommandExt, process::Command, time::Duration};
+use std::{io, os::unix::process::CommandExt, process::Command, time::Duration};
 
 use capstan_model::placement::assignment::IncarnationStatus;
 use capstan_raft_store::handle::ClusterHandle;
@@ -25,6 +25,6 @@ pub async fn declared(cluster: ClusterHandle) {
 }
 
 /// Executes this binary again with the same arguments. Returns only if that fails.
-pub fn restart() -> io::Result<Infallible> {
-    Err(Command::new("/proc/self/exe").arg0("capstan").args(std::env::args_os().skip(1)).exec())
+pub fn restart() -> io::Error {
+    Command::new("/proc/self/exe").arg0("capstan").args(std::env::args_os().skip(1)).exec()
 }

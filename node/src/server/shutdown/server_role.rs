@@ -48,11 +48,7 @@ impl Role for Server {
     }
 
     async fn hand_over(&self, restarts: bool) {
-        if restarts {
-            leave::for_restart(&self.node.cluster).await;
-        } else {
-            leave::hand_everything_over(&self.node.cluster).await;
-        }
+        leave::as_server(&self.node.cluster, restarts).await;
     }
 
     fn drain(&self) {
