@@ -1,6 +1,10 @@
 //! The errors that end a node, or keep it from starting, and their exit codes.
 
-use std::{io, net::SocketAddr, path::PathBuf};
+use std::{
+    io,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+};
 
 use capstan_client::spin_cycle::UtcTime;
 use capstan_guardian::{ServiceError, protocol::NotIsolated};
@@ -120,6 +124,11 @@ impl ServerError {
     /// Adds the failed `attempt` to an error of the system.
     pub(super) fn system(attempt: &'static str) -> impl Fn(io::Error) -> Self {
         move |source| Self::System { attempt, source }
+    }
+
+    /// For `map_err`: the data directory at `path` cannot be used.
+    pub(super) fn data(path: &Path) -> impl Copy + Fn(io::Error) -> Self {
+        move |source| Self::Data { path: path.to_owned(), source }
     }
 
     /// Blames a full disk for a failed write, if one of these directories is on one. They may be missing.

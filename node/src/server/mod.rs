@@ -139,15 +139,12 @@ pub fn check(mut config: Config) -> Result<Vec<ServerError>, ConfigError> {
     let settings = config.settings.clone();
     let errors = [
         startup::addresses::resolve(&mut config).err(),
-        if let Start::Restore(restoration) = &config.start {
-            startup::restoring::check(restoration).err()
-        } else {
-            None
+        match &config.start {
+            Start::Restore(restoration) => startup::restoring::check(restoration).err(),
+            _ => None,
         },
     ];
-    let certificate = settings.http.certificate.zip(settings.http.key);
-    let certificate =
-        certificate.and_then(|(certificate, key)| OwnCertificate::new(certificate, key).check().err());
+    let certificate = OwnCertificate::of(&config).and_then(|own| own.check().err());
     let errors = errors.iter().flatten().map(ToString::to_string);
     let problems: Vec<_> =
         errors.chain(certificate.map(|error| error.to_string())).chain(config.doubts).collect();

@@ -51,7 +51,7 @@ impl OpenNode {
             return Ok(());
         }
         let stored = self.cluster.set_choice(UpgradeChoice::Now);
-        stored.map_err(|source| ServerError::Data { path: self.config.data.clone(), source })
+        stored.map_err(ServerError::data(&self.config.data))
     }
 
     /// Whether this node bootstraps its cluster, alone or as the first of the configured voters.

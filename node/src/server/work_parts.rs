@@ -61,7 +61,7 @@ pub(super) fn check_machine(config: &Config) -> Result<(), ServerError> {
 /// Loads the key, and reaches the guardian service or starts a guardian. Call it while the process has one
 /// thread.
 pub(super) fn begin(config: &Config) -> Result<(Arc<NodeKey>, Guardian), ServerError> {
-    let in_data = |source| ServerError::Data { path: config.data.clone(), source };
+    let in_data = ServerError::data(&config.data);
     let key = Arc::new(NodeKey::load_or_create(&config.data).map_err(in_data)?);
     note_start(config).map_err(in_data)?;
     let guardian = match Guardian::reach(&config.data)? {

@@ -58,7 +58,7 @@ impl Bootstrap {
     /// Returns once callers must authenticate. Until then the node must serve none.
     pub(crate) async fn complete(self) -> Result<(), ServerError> {
         let (cluster, authority) = self.members().await;
-        let in_data = |source| ServerError::Data { path: self.data.clone(), source };
+        let in_data = ServerError::data(&self.data);
         admin_token::make_first(&self.data, &self.cluster, &*self.entropy).await.map_err(in_data)??;
         let require = PolicyChange { required: Some(true), ..PolicyChange::default() };
         commit(&self.cluster, |_| Command::Auth(AuthCommand::ChangePolicy(require.clone()))).await?;

@@ -29,7 +29,7 @@ const OURS: [&str; 4] = [KEY_FILE, PULSE, LOCK_FILE, worker_identity::FILE];
 /// Names the file, the reason and the remedy.
 pub(crate) fn prepare(directory: &Path) -> Result<(), ServerError> {
     let prepared = fs::create_dir_all(directory).and_then(|()| check_files(directory));
-    prepared.map_err(|source| ServerError::Data { path: directory.to_owned(), source })
+    prepared.map_err(ServerError::data(directory))
 }
 
 fn check_files(directory: &Path) -> io::Result<()> {

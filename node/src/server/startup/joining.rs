@@ -78,8 +78,7 @@ pub(crate) async fn join(
     let (host, port) = (config.host.as_deref(), config.peer_listen.port());
     let (joined, address) = until_admitted(async || join::join(key, token, host, port).await).await?;
     let host = host_of(&address).unwrap_or(address);
-    write(config, &joined, &host, disk)
-        .map_err(|source| ServerError::Data { path: config.data.clone(), source })?;
+    write(config, &joined, &host, disk).map_err(ServerError::data(&config.data))?;
     // Standard output may be closed; the node starts all the same.
     let _ = writeln!(io::stdout(), "{}", greeting(&joined));
     Ok(Member { node: joined.node, host })

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     actors::{self, Alarm, BackupFirst, Tools, callbacks::HttpCallbacks, leader::liveness, traces},
-    config::{Config, Start, telemetry::Metrics},
+    config::{Start, telemetry::Metrics},
     net::{
         blobs::{BlobStore, CHUNK_BYTES},
         gateway::{Gateway, GatewayParts},
@@ -88,7 +88,7 @@ impl PreparedNode {
         let keys = Box::new(KeyFile::of(&config.data));
         let keyring =
             Keyring::open(keys, cluster.clone(), Arc::new(node.net.clone()), Arc::new(SystemEntropy));
-        let keyring = keyring.map_err(|source| ServerError::Data { path: config.data.clone(), source })?;
+        let keyring = keyring.map_err(ServerError::data(&config.data))?;
         tokio::spawn(keyring.clone().follow());
         let disk = Arc::new(storage::data_directory(config, shares)?);
         let blobs = BlobStore::new(cluster.clone(), Arc::new(node.net.clone()), disk, CHUNK_BYTES);
@@ -123,7 +123,7 @@ impl PreparedNode {
         let (data, pulse) = (config.data.clone(), actors.pulse());
         vital.send_replace(Some(WatchdogTargets { cluster: Some(cluster.clone()), actors: pulse, data }));
 
-        let certificate = own_certificate(config);
+        let certificate = OwnCertificate::of(config);
         let work_is_admin = work::is_admin(config, &node.host.executor);
         let machine = Arc::new(Machine::new(cluster.clone(), config.data.clone(), work_is_admin));
         let health = Arc::new(Health::new(
@@ -300,13 +300,6 @@ fn opening(node: &OpenNode) -> ServeCondition {
             exposed: config.http_needs_auth.then_some(config.http_listen),
         },
     }
-}
-
-/// The certificate for callers that the configuration names.
-fn own_certificate(config: &Config) -> Option<OwnCertificate> {
-    let http = &config.settings.http;
-    let files = http.certificate.clone().zip(http.key.clone());
-    files.map(|(certificate, key)| OwnCertificate::new(certificate, key))
 }
 
 /// The newest certificate for callers: that of the configuration, or else one that this node signs.

@@ -66,10 +66,8 @@ pub(super) async fn open_unless_stopped(
 }
 
 pub(super) fn data_directory(config: &Config, shares: Shares) -> Result<RocksDisk, ServerError> {
-    let opened = RocksDisk::open(&config.data);
-    opened
-        .map(|disk| disk.with_tables_max(shares.tables))
-        .map_err(|source| ServerError::Data { path: config.data.clone(), source })
+    let disk = RocksDisk::open(&config.data).map_err(ServerError::data(&config.data))?;
+    Ok(disk.with_tables_max(shares.tables))
 }
 
 /// Opens the store and starts Raft. The node does not listen to its peers yet.

@@ -17,7 +17,7 @@ use crate::{
 
 /// Call it before the node joins or opens its store, which makes the directory a used one.
 pub(crate) async fn isolate(config: &Config, executor: &HostExecutor) -> Result<(), ServerError> {
-    let in_data = |source| ServerError::Data { path: config.data.clone(), source };
+    let in_data = ServerError::data(&config.data);
     let settings = &config.settings.work;
     let noted = directory::work_user(&config.data).map_err(in_data)?;
     let user = settings.user.as_ref().or(noted.as_ref());

@@ -31,7 +31,7 @@ pub(super) async fn identify(
     config: &Config,
     dialer: &TlsDialer,
 ) -> Result<(WorkerIdentity, String), ServerError> {
-    let in_data = |source| ServerError::Data { path: config.data.clone(), source };
+    let in_data = ServerError::data(&config.data);
     let known = WorkerIdentity::read(&config.data).map_err(in_data)?;
     let (mut identity, host) = match (known, &config.start) {
         (Some(mut identity), _) => {

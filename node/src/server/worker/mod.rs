@@ -72,8 +72,7 @@ impl WorkerStart {
             return Err(ServerError::WorkerRemoved { node, data: config.data });
         }
         work_parts::check_machine(&config)?;
-        let lock =
-            lock(&config.data).map_err(|source| ServerError::Data { path: config.data.clone(), source })?;
+        let lock = lock(&config.data).map_err(ServerError::data(&config.data))?;
         let dns = bind_dns(&config)?;
         let (key, guardian) = work_parts::begin(&config)?;
         Ok(Self { config, dns, key, guardian, lock })

@@ -17,7 +17,10 @@ use rustls::{
 use tokio::{task::spawn_blocking, time::interval};
 
 use super::{Configs, SESSIONS_MAX, ServerCertificate, prepare};
-use crate::{config::unreadable::cannot_read, os::clock::SystemClock};
+use crate::{
+    config::{Config, unreadable::cannot_read},
+    os::clock::SystemClock,
+};
 
 const READ_EVERY: Duration = Duration::from_secs(60);
 
@@ -54,7 +57,13 @@ pub enum CertificateError {
 }
 
 impl OwnCertificate {
-    pub fn new(certificate: PathBuf, key: PathBuf) -> Self {
+    /// The certificate for callers that the configuration names.
+    pub fn of(config: &Config) -> Option<Self> {
+        let http = &config.settings.http;
+        Some(Self::new(http.certificate.clone()?, http.key.clone()?))
+    }
+
+    fn new(certificate: PathBuf, key: PathBuf) -> Self {
         Self { certificate: certificate.into(), key: key.into(), standing: Arc::default() }
     }
 

@@ -75,14 +75,9 @@ impl Files {
         if !from.is_dir() {
             return Ok(Self { backup: from.to_owned(), logs: Vec::new() });
         }
-        Self::within(from, until)
-            .map_err(|source| FilesError::Directory { directory: from.to_owned(), source })
-            .flatten()
-    }
-
-    fn within(directory: &Path, until: Option<Timestamp>) -> io::Result<Result<Self, FilesError>> {
+        let unreadable = |source| FilesError::Directory { directory: from.to_owned(), source };
         let mut backups = Vec::new();
-        for path in named(directory, BACKUP)? {
+        for path in named(from, BACKUP).map_err(unreadable)? {
             match Backup::read(&path) {
                 Ok(backup) => backups.push(backup),
                 Err(reason) => warn!(reason, "leaving out {}", path.display()),
@@ -90,7 +85,7 @@ impl Files {
         }
         backups.sort_unstable();
         let Some(oldest) = backups.first().map(|oldest| shown(oldest.time)) else {
-            return Ok(Err(FilesError::NoBackup { directory: directory.to_owned() }));
+            return Err(FilesError::NoBackup { directory: from.to_owned() });
         };
         // A cluster without a backup up to `until` cannot be the wanted one.
         let mut newest = BTreeMap::new();
@@ -99,16 +94,16 @@ impl Files {
         }
         if newest.len() > 1 {
             let newest = newest.values().map(Backup::line).collect();
-            return Ok(Err(FilesError::SeveralClusters { directory: directory.to_owned(), newest }));
+            return Err(FilesError::SeveralClusters { directory: from.to_owned(), newest });
         }
         let Some((cluster, Backup { time, index, path, .. })) = newest.pop_first() else {
-            return Ok(Err(FilesError::TooEarly { directory: directory.to_owned(), oldest }));
+            return Err(FilesError::TooEarly { directory: from.to_owned(), oldest });
         };
-        let logs = logs_after(directory, index, cluster)?;
+        let logs = logs_after(from, index, cluster).map_err(unreadable)?;
         if logs.is_empty() && until.is_some_and(|until| time < until) {
-            return Ok(Err(FilesError::NoLog { backup: path, time: shown(time) }));
+            return Err(FilesError::NoLog { backup: path, time: shown(time) });
         }
-        Ok(Ok(Self { backup: path, logs }))
+        Ok(Self { backup: path, logs })
     }
 }
 

@@ -54,9 +54,8 @@ pub(crate) async fn begin(
     let (restoration, data) = (restoration.clone(), config.data.clone());
     let restored =
         spawn_blocking(move || run(&restoration, &data, first, &(Arc::new(disk) as Arc<dyn Disk>)));
-    let restored = restored.await.map_err(io::Error::other);
     let (restored, keys) =
-        restored.map_err(|source| ServerError::System { attempt: "restore the backup", source })??;
+        restored.await.map_err(io::Error::other).map_err(ServerError::system("restore the backup"))??;
     // Standard output may be closed; the node starts all the same.
     let _ = writeln!(io::stdout(), "{}", greeting(&restored, &config.data));
     let lost = restored.secrets.count_without(&keys);
@@ -90,7 +89,7 @@ fn run(
     let mut file = file.map_err(|error| unusable(error.into()))?;
     // The keys come first, because a node that crashes after the restore does not repeat it.
     let keys = KeyFile::of(data).add(BackupReader::new(&file).map_err(unusable)?.keys());
-    let keys = keys.map_err(|source| ServerError::Data { path: data.to_owned(), source })?;
+    let keys = keys.map_err(ServerError::data(data))?;
     file.rewind().map_err(|error| unusable(error.into()))?;
     let mut logs_ended = false;
     let mut entries = files::entries(logs).chain(iter::from_fn(|| {
