@@ -1,8 +1,7 @@
 //! A temporary node for `capstan run --local`: a development cluster of one, in a directory that ends with it.
 
 use std::{
-    fs,
-    io::{self, Read},
+    fs, io,
     net::{Ipv4Addr, TcpListener},
     os::unix::{fs::DirBuilderExt, process::CommandExt},
     path::{Path, PathBuf},
@@ -75,9 +74,7 @@ impl LocalNode for TemporaryNode {
 
     fn failure(&mut self) -> Option<String> {
         let status = self.process.try_wait().ok()??;
-        let mut log = String::new();
-        // Without the log, the status is all there is to say.
-        let _ = fs::File::open(self.directory.join("log")).and_then(|mut file| file.read_to_string(&mut log));
+        let log = fs::read_to_string(self.directory.join("log")).unwrap_or_default();
         Some(format!("{status}: {}", log.trim()))
     }
 }

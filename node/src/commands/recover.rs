@@ -19,10 +19,10 @@ use capstan_raft_store::{
     ports::Clock,
     recover::{LastLeader, RecoverError, RecoveredCluster, RecoveryPlan, plan, recover},
 };
-use nix::unistd::{Uid, User, geteuid};
+use nix::unistd::{Uid, geteuid};
 
 use crate::{
-    config::{DataDirectoryError, data_directory, home},
+    config::{DataDirectoryError, data_directory, home, unreadable::user_name},
     net::tls::NodeKey,
     os::{clock::SystemClock, entropy::SystemEntropy},
     server::ADMIN_TOKEN_WANTED,
@@ -122,8 +122,7 @@ fn check_owner(data: &Path) -> Result<(), RecoverCommandError> {
     if owner == geteuid() {
         return Ok(());
     }
-    let name = User::from_uid(owner).ok().flatten().map_or_else(|| owner.to_string(), |user| user.name);
-    Err(RecoverCommandError::OtherUser { path: data.to_owned(), owner: name })
+    Err(RecoverCommandError::OtherUser { path: data.to_owned(), owner: user_name(owner) })
 }
 
 /// The plan as text for the operator.

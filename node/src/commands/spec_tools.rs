@@ -53,12 +53,10 @@ impl SpecTools for NodeTools {
     ) -> BoxFuture<'static, Result<Box<dyn JobFactory>, ToolError>> {
         let directory = directory.map(Path::to_owned);
         async move {
-            let Some(directory) = directory else {
-                return Ok(
-                    Box::new(Factory { types: JobTypes::built_in(), _plugins: None }) as Box<dyn JobFactory>
-                );
-            };
             let mut types = JobTypes::built_in();
+            let Some(directory) = directory else {
+                return Ok(Box::new(Factory { types, _plugins: None }) as Box<dyn JobFactory>);
+            };
             let workshop = TemporaryGuardian::open().await.map_err(ToolError::Guardian)?;
             let executor = Arc::clone(&workshop.executor) as Arc<dyn Executor>;
             plugin::discover(&directory, &executor, &mut types)

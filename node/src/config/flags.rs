@@ -70,8 +70,7 @@ impl GivenSettings {
     pub(super) fn overlay(&self, settings: &mut Settings) {
         let Some(given) = &self.0 else { return };
         settings.update_from_arg_matches(given).expect("their values were parsed");
-        let dialled = std::mem::take(&mut settings.peer.dial_flags);
-        settings.peer.dial.extend(dialled.into_iter().map(|peer| (peer.id, peer.address)));
+        settings.peer.dial.extend(std::mem::take(&mut settings.peer.dial_flags));
     }
 }
 

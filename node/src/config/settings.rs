@@ -129,9 +129,9 @@ pub struct PeerSettings {
     #[arg(skip)]
     pub dial: BTreeMap<String, String>,
     /// Address at which this node dials a peer [default: the peer address of that voter]
-    #[arg(id = "peer.dial", long, value_name = "ID=HOST:PORT", value_delimiter = ',')]
+    #[arg(id = "peer.dial", long, value_name = "ID=HOST:PORT", value_delimiter = ',', value_parser = dial_flag)]
     #[serde(skip)]
-    pub(super) dial_flags: Vec<DialFlag>,
+    pub(super) dial_flags: Vec<(String, String)>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Args)]
@@ -380,13 +380,6 @@ pub enum LogFormat {
     Json,
 }
 
-/// The value of a dial flag: `ID=HOST:PORT`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct DialFlag {
-    pub(super) id: String,
-    pub(super) address: String,
-}
-
 impl Settings {
     /// Name, value and lower bound of numbers. The value is `None` if the number is not set or has no effect.
     pub(super) fn numbers(&self) -> [(&'static str, Option<u64>, u64); 6] {
@@ -493,13 +486,10 @@ impl FromStr for VoterSettings {
     }
 }
 
-impl FromStr for DialFlag {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let (id, address) = text.split_once('=').ok_or("expected ID=HOST:PORT, such as 2=127.0.0.1:9742")?;
-        Ok(Self { id: id.trim().to_owned(), address: address.trim().to_owned() })
-    }
+/// Parses `ID=HOST:PORT` into the id and the address.
+fn dial_flag(text: &str) -> Result<(String, String), &'static str> {
+    let (id, address) = text.split_once('=').ok_or("expected ID=HOST:PORT, such as 2=127.0.0.1:9742")?;
+    Ok((id.trim().to_owned(), address.trim().to_owned()))
 }
 
 fn port_range(text: &str) -> Result<RangeInclusive<u16>, String> {

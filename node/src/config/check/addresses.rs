@@ -1,7 +1,7 @@
 //! Checks the addresses of this node and of others.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::{IpAddr, Ipv4Addr, SocketAddr},
 };
 
@@ -25,13 +25,13 @@ pub(super) fn voters(given: &[VoterSettings], problems: &mut Vec<String>) -> Vec
     if given.len() > VOTERS_MAX {
         problems.push(format!("{} voters: a cluster has at most {VOTERS_MAX}", given.len()));
     }
-    let mut ids: BTreeMap<u64, ()> = BTreeMap::new();
+    let mut ids = BTreeSet::new();
     let mut addresses: BTreeMap<&str, u64> = BTreeMap::new();
     for VoterSettings { id, peer, http } in given {
         if *id == 0 {
             problems.push("voter 0: ids start at 1".to_owned());
         }
-        if ids.insert(*id, ()).is_some() {
+        if !ids.insert(*id) {
             problems.push(format!("voter {id} is listed twice: give each voter its own id"));
         }
         for (setting, address) in [("peer", peer), ("http", http)] {

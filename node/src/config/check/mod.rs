@@ -8,7 +8,7 @@ mod worker;
 use std::{
     io::{self, IsTerminal},
     net::{IpAddr, SocketAddr},
-    path::{self, Path},
+    path::{self, Path, PathBuf},
     thread,
     time::Duration,
 };
@@ -148,19 +148,22 @@ pub(super) fn check(mut settings: Settings, flags: &StartFlags) -> Result<Config
 /// Replaces `~` by the home directory. The node makes its data directory; the others must exist.
 fn directories(settings: &mut Settings, problems: &mut Vec<String>) {
     for (name, directory) in settings.directories() {
-        match directory.take().map(home::expand).transpose() {
-            Ok(expanded) => *directory = expanded,
-            Err(problem) => problems.push(format!("{name} = {problem}")),
-        }
+        expand_home(name, directory, problems);
         if let Some(directory) = directory.as_ref().filter(|path| name != "node.data" && !path.is_dir()) {
             problems.push(format!("{name} = {}: there is no such directory", directory.display()));
         }
     }
+    expand_home("work.directory", &mut settings.work.directory, problems);
     // The processes that use it have other working directories.
-    let absolute = |work| home::expand(work).map(|work| path::absolute(&work).unwrap_or(work));
-    match settings.work.directory.take().map(absolute).transpose() {
-        Ok(work) => settings.work.directory = work,
-        Err(problem) => problems.push(format!("work.directory = {problem}")),
+    settings.work.directory =
+        settings.work.directory.take().map(|work| path::absolute(&work).unwrap_or(work));
+}
+
+/// Replaces `~` in the setting `name`. If that fails, it unsets the path.
+fn expand_home(name: &str, path: &mut Option<PathBuf>, problems: &mut Vec<String>) {
+    match path.take().map(home::expand).transpose() {
+        Ok(expanded) => *path = expanded,
+        Err(problem) => problems.push(format!("{name} = {problem}")),
     }
 }
 
@@ -208,10 +211,7 @@ fn restoration(start: Option<&Start>, problems: &mut Vec<String>) {
 /// Checks that the files of the certificate exist. The node reads them when it serves callers.
 fn certificate(settings: &mut Settings, problems: &mut Vec<String>) {
     for (name, file) in settings.files() {
-        match file.take().map(home::expand).transpose() {
-            Ok(expanded) => *file = expanded,
-            Err(problem) => problems.push(format!("{name} = {problem}")),
-        }
+        expand_home(name, file, problems);
         if let Some(file) = file.as_ref().filter(|path| !path.is_file()) {
             problems.push(format!("{name} = {}: there is no such file", file.display()));
         }
@@ -312,10 +312,7 @@ fn cell_paths(given: &CellSettings, data: Option<&Path>, problems: &mut Vec<Stri
 /// Checks the settings of backups. A missing directory is only a doubt: its disk may be away for a while, and
 /// the node must run without it.
 fn backup(given: &mut BackupSettings, problems: &mut Vec<String>, doubts: &mut Vec<String>) {
-    match given.directory.take().map(home::expand).transpose() {
-        Ok(directory) => given.directory = directory,
-        Err(problem) => problems.push(format!("backup.directory = {problem}")),
-    }
+    expand_home("backup.directory", &mut given.directory, problems);
     let Some(directory) = &given.directory else { return };
     if !(BACKUP_EVERY_MIN..=BACKUP_EVERY_MAX).contains(&*given.every) {
         problems.push(format!("backup.every = {}: it must be from 1s to 365days", given.every));
