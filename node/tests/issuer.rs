@@ -136,8 +136,10 @@ fn an_own_certificate_must_fit_its_host_its_key_and_the_time() {
         params.self_signed(&key).unwrap().pem()
     };
     let (exact, wildcard, private) = (signed("a.b.com", 2100), signed("*.b.com", 2100), key.serialize_pem());
-    let checked =
-        |host: &str, pem: String| check("it", host, pem.as_bytes(), SystemClock.wall()).map(|it| it.pem);
+    let checked = |host: &str, pem: String| {
+        let checked = check("it", host, pem.as_bytes(), SystemClock.wall());
+        checked.map(|it| it.pem).map_err(|error| error.to_string())
+    };
     for (host, chain) in [("a.b.com", &exact), ("a.b.com", &wildcard), ("_.b.com", &wildcard)] {
         let untidy = format!("Bag Attributes\n{private}{chain}").replace('\n', "\r\n");
         assert_eq!(checked(host, untidy), Ok(format!("{chain}{private}")));
@@ -189,7 +191,7 @@ fn an_own_certificate_that_visitors_would_refuse_replaces_none() {
         (format!("{good}{other}"), "is not signed by"),
         (good.clone(), "without its issuer"),
     ] {
-        let error = checked(&chain, &full).unwrap_err();
+        let error = checked(&chain, &full).unwrap_err().to_string();
         assert!(error.contains(problem), "{error}");
     }
 }

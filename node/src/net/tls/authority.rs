@@ -28,7 +28,7 @@ pub struct RealAuthorities;
 
 impl Authorities for RealAuthorities {
     fn make(&self, former: Option<&Authority>, now: Timestamp) -> Authority {
-        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("the kernel has random numbers");
+        let key = new_key();
         let mut params = named(&key);
         valid_for(&mut params, AUTHORITY_VALID, now);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -56,8 +56,13 @@ impl Authorities for RealAuthorities {
         [pem, replaced]: [&[u8]; 2],
         now: Timestamp,
     ) -> Result<(), String> {
-        super::issuer::check_own(name, host, pem, replaced, now).map(drop)
+        super::issuer::check_own(name, host, pem, replaced, now).map(drop).map_err(|error| error.to_string())
     }
+}
+
+/// Generates a P-256 key.
+pub(super) fn new_key() -> KeyPair {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("the kernel has random numbers")
 }
 
 /// Signs a certificate for the key of a node, and returns it with those that clients need to trust it.

@@ -47,13 +47,21 @@ struct Pair {
     key: Vec<u8>,
 }
 
-/// Why an operator's TLS certificate cannot be used.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+/// Why a TLS certificate cannot be used.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateError {
     #[error("{0}")]
     Unusable(String),
     #[error("a certificate in {0} expired at {1}: replace it")]
-    Expired(PathBuf, UtcTime),
+    FileExpired(PathBuf, UtcTime),
+    #[error("a certificate in {0} expired at {1}")]
+    Expired(String, UtcTime),
+}
+
+impl CertificateError {
+    pub(in crate::net::tls) fn unusable(reason: impl ToString) -> Self {
+        Self::Unusable(reason.to_string())
+    }
 }
 
 impl OwnCertificate {
@@ -84,15 +92,9 @@ impl OwnCertificate {
     /// # Errors
     /// The node cannot use them, or clients would refuse them because they have expired.
     pub fn check(&self) -> Result<(), CertificateError> {
-        let prepared = self.read().and_then(|pair| self.prepare(&pair, &ServerSessionMemoryCache::new(1)));
-        match prepared.map_err(CertificateError::Unusable)?.expires_at.filter(|end| *end < SystemClock.wall())
-        {
-            Some(end) => Err(CertificateError::Expired(
-                self.certificate.to_path_buf(),
-                UtcTime::from_unix_nanos(end.0),
-            )),
-            None => Ok(()),
-        }
+        let prepared = self.prepare(&self.read()?, &ServerSessionMemoryCache::new(1))?;
+        let Some(end) = prepared.expires_at.filter(|end| *end < SystemClock.wall()) else { return Ok(()) };
+        Err(CertificateError::FileExpired(self.certificate.to_path_buf(), UtcTime::from_unix_nanos(end.0)))
     }
 
     /// The problem for an operator, if the newest files are not in use.
@@ -114,12 +116,12 @@ impl OwnCertificate {
     /// used.
     async fn renew(
         &self,
-        read: &mut Option<Result<Pair, String>>,
+        read: &mut Option<Result<Pair, CertificateError>>,
         sessions: &Arc<ServerSessionMemoryCache>,
         configs: &Configs,
     ) {
         let own = self.clone();
-        let newest = spawn_blocking(move || own.read()).await.map_err(|error| error.to_string()).flatten();
+        let newest = spawn_blocking(move || own.read()).await.map_err(CertificateError::unusable).flatten();
         if read.as_ref() == Some(&newest) {
             return;
         }
@@ -142,8 +144,10 @@ impl OwnCertificate {
         *read = Some(newest);
     }
 
-    fn read(&self) -> Result<Pair, String> {
-        let content = |file: &Path| fs::read(file).map_err(|error| cannot_read(file, &error));
+    fn read(&self) -> Result<Pair, CertificateError> {
+        let content = |file: &Path| {
+            fs::read(file).map_err(|error| CertificateError::unusable(cannot_read(file, &error)))
+        };
         Ok(Pair { certificate: content(&self.certificate)?, key: content(&self.key)? })
     }
 
@@ -151,7 +155,7 @@ impl OwnCertificate {
         &self,
         pair: &Pair,
         sessions: &Arc<ServerSessionMemoryCache>,
-    ) -> Result<ServerCertificate, String> {
+    ) -> Result<ServerCertificate, CertificateError> {
         let (certificate, key) = (self.certificate.to_string_lossy(), self.key.to_string_lossy());
         PemPair::read((&*certificate, &pair.certificate[..]), (&*key, &pair.key[..]))?.prepare(sessions)
     }
@@ -170,26 +174,30 @@ impl<'a> PemPair<'a> {
     pub(crate) fn read(
         (certificate, chain_pem): (&'a str, &[u8]),
         (key, key_pem): (&'a str, &[u8]),
-    ) -> Result<Self, String> {
+    ) -> Result<Self, CertificateError> {
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain_pem).collect();
         let chain = chain.ok().filter(|chain| !chain.is_empty());
-        let chain = chain.ok_or_else(|| format!("{certificate} has no certificate in PEM"))?;
+        let chain = chain
+            .ok_or_else(|| CertificateError::unusable(format!("{certificate} has no certificate in PEM")))?;
         // The headers of PKCS#8, and of OpenSSL's traditional format.
         let text = String::from_utf8_lossy(key_pem);
         if text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type: 4,ENCRYPTED") {
-            return Err(format!("the key in {key} is encrypted: remove its passphrase with openssl pkey"));
+            return Err(CertificateError::unusable(format!(
+                "the key in {key} is encrypted: remove its passphrase with openssl pkey"
+            )));
         }
         let private = PrivateKeyDer::from_pem_slice(key_pem);
-        let private = private.map_err(|_| format!("{key} has no private key in PEM"))?;
+        let private =
+            private.map_err(|_| CertificateError::unusable(format!("{key} has no private key in PEM")))?;
         Ok(Self { chain, key: private, origins: (certificate, key) })
     }
 
     pub(in crate::net::tls) fn prepare(
         &self,
         sessions: &Arc<ServerSessionMemoryCache>,
-    ) -> Result<ServerCertificate, String> {
+    ) -> Result<ServerCertificate, CertificateError> {
         let (certificate, key) = self.origins;
-        prepare(self.chain.clone(), self.key.clone_key(), sessions).map_err(|error| match error {
+        let explain = |error: rustls::Error| match error {
             rustls::Error::InconsistentKeys(_) => {
                 format!("the key in {key} does not belong to the first certificate in {certificate}")
             }
@@ -201,7 +209,9 @@ impl<'a> PemPair<'a> {
                 "the key in {key} is not supported: use RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519"
             ),
             error => format!("cannot use {certificate} with {key}: {error}"),
-        })
+        };
+        let prepared = prepare(self.chain.clone(), self.key.clone_key(), sessions);
+        prepared.map_err(|error| CertificateError::unusable(explain(error)))
     }
 }
 

@@ -25,7 +25,7 @@ use rustls::{
 };
 use tokio::{sync::watch, time::interval};
 
-pub use self::files::OwnCertificate;
+pub use self::files::{CertificateError, OwnCertificate};
 use super::{NodeKey, authority};
 use crate::os::clock::SystemClock;
 

@@ -15,7 +15,6 @@ use capstan_model::{
 };
 use capstan_types::spin_cycle::UtcTime;
 use futures::future::LocalBoxFuture;
-use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
 use rustls::{
     client::verify_server_name,
     pki_types::{PrivateKeyDer, ServerName},
@@ -26,8 +25,8 @@ use tokio::task::spawn_blocking;
 
 pub use self::own::check_own;
 use super::{
-    authority::{self, RealAuthorities},
-    http::{expiry, files::PemPair},
+    authority::{self, RealAuthorities, new_key},
+    http::{CertificateError, expiry, files::PemPair},
 };
 
 /// A request for the TLS certificate of one ingress host.
@@ -55,6 +54,12 @@ pub struct OrderError {
 impl From<String> for OrderError {
     fn from(reason: String) -> Self {
         Self { reason, retry_after: Duration::ZERO }
+    }
+}
+
+impl From<CertificateError> for OrderError {
+    fn from(error: CertificateError) -> Self {
+        error.to_string().into()
     }
 }
 
@@ -138,25 +143,27 @@ impl Issuer for RealIssuer {
 
 /// Checks that clients of a host can accept a chain with its key, if they trust its CA. `origin` names the text in
 /// the error. The host `_.DOMAIN` needs a wildcard.
-pub fn check(origin: &str, host: &str, pem: &[u8], now: Timestamp) -> Result<CertifiedPem, String> {
+pub fn check(origin: &str, host: &str, pem: &[u8], now: Timestamp) -> Result<CertifiedPem, CertificateError> {
     let pair = PemPair::read((origin, pem), (origin, pem))?;
     pair.prepare(&ServerSessionMemoryCache::new(1))?;
     let name = host.strip_prefix("_.").map_or_else(|| host.to_owned(), |domain| format!("any-host.{domain}"));
     let name =
         ServerName::try_from(name).ok().filter(|_| host == host.trim_end_matches('.').to_ascii_lowercase());
-    let name = name.ok_or_else(|| format!("{origin} must end with a host name in lower case"))?;
+    let name = name.ok_or_else(|| {
+        CertificateError::unusable(format!("{origin} must end with a host name in lower case"))
+    })?;
     if ParsedCertificate::try_from(&pair.chain[0]).and_then(|leaf| verify_server_name(&leaf, &name)).is_err()
     {
         let host = host.replacen("_.", "*.", 1);
-        return Err(format!("the first certificate in {origin} is not for {host}: check its subjectAltName"));
+        return Err(CertificateError::unusable(format!(
+            "the first certificate in {origin} is not for {host}: check its subjectAltName"
+        )));
     }
     let expires_at = pair.chain.iter().map(expiry::of).min().flatten();
-    let expires_at = expires_at.ok_or_else(|| format!("a certificate in {origin} is malformed"))?;
+    let expires_at = expires_at
+        .ok_or_else(|| CertificateError::unusable(format!("a certificate in {origin} is malformed")))?;
     if expires_at <= now {
-        return Err(format!(
-            "a certificate in {origin} expired at {}",
-            UtcTime::from_unix_nanos(expires_at.0)
-        ));
+        return Err(CertificateError::Expired(origin.to_owned(), UtcTime::from_unix_nanos(expires_at.0)));
     }
     let label = match pair.key {
         PrivateKeyDer::Pkcs1(_) => "RSA PRIVATE KEY",
@@ -165,10 +172,6 @@ pub fn check(origin: &str, host: &str, pem: &[u8], now: Timestamp) -> Result<Cer
     };
     let chain: String = pair.chain.iter().map(|certificate| to_pem("CERTIFICATE", certificate)).collect();
     Ok(CertifiedPem { pem: chain + &to_pem(label, pair.key.secret_der()), expires_at })
-}
-
-fn new_key() -> KeyPair {
-    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("the kernel has random numbers")
 }
 
 fn to_pem(label: &str, der: &[u8]) -> String {

@@ -10,7 +10,7 @@ use rustls::{
 };
 use webpki::{EndEntityCert, Error, KeyUsage, anchor_from_trusted_cert};
 
-use super::{CertifiedPem, check};
+use super::{CertificateError, CertifiedPem, check};
 
 /// A certificate may come straight from a machine whose clock is a little ahead.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(5);
@@ -22,7 +22,7 @@ pub fn check_own(
     pem: &[u8],
     replaced: &[u8],
     now: Timestamp,
-) -> Result<CertifiedPem, String> {
+) -> Result<CertifiedPem, CertificateError> {
     let checked = check(&format!("secret {name}"), host, pem, now)?;
     let chain = chain_of(pem);
     let problem = chain_problem(&chain, now).or_else(|| {
@@ -31,7 +31,8 @@ pub fn check_own(
         (had_intermediate && lacks_issuer)
             .then(|| "comes without its issuer, unlike the present one: store the full chain".to_owned())
     });
-    problem.map_or(Ok(checked), |problem| Err(format!("the first certificate in secret {name} {problem}")))
+    let Some(problem) = problem else { return Ok(checked) };
+    Err(CertificateError::unusable(format!("the first certificate in secret {name} {problem}")))
 }
 
 /// Capstan cannot know the CAs that visitors trust. So it trusts the rest of the chain, and checks the first link.
