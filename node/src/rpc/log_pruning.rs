@@ -78,9 +78,12 @@ impl AllTries {
 fn machines_with_logs(cluster: &ClusterHandle) -> Vec<Incarnation> {
     let view = cluster.view();
     let state = view.state();
-    let workers = state.workers.iter().map(|(node, _)| node).filter(|_| !mutant!("worker-logs-kept"));
-    let all = state.nodes.keys().copied().chain(workers);
-    let records =
-        all.filter(|node| state.allows_on(*node, versions::V5)).filter_map(|node| state.record(node));
+    let workers = state.workers.iter().map(|(node, _)| node);
+    let mut all: Vec<NodeId> = state.nodes.keys().copied().chain(workers).collect();
+    mutant!("worker-logs-kept", all = state.nodes.keys().copied().collect());
+    let records = all
+        .into_iter()
+        .filter(|node| state.allows_on(*node, versions::V5))
+        .filter_map(|node| state.record(node));
     records.filter(|record| !record.lost).map(|record| record.incarnation).collect()
 }

@@ -104,7 +104,9 @@ impl BlobFiles {
         };
         let (chunk, sum) = (read("data", self.chunk_bytes)?, read("sums", 8)?);
         let skipped = (offset % self.chunk_bytes) as usize;
-        if skipped < chunk.len() && (sum[..] == checksum(&chunk) || mutant!("damaged-blob-served")) {
+        let mut is_intact = sum[..] == checksum(&chunk);
+        mutant!("damaged-blob-served", is_intact = true);
+        if skipped < chunk.len() && is_intact {
             return Ok(chunk.slice(skipped..));
         }
         sometimes!("a server finds a damaged blob");
@@ -163,7 +165,9 @@ impl BlobFiles {
         if is_complete && written.id(blob.request) != blob {
             return Err(FileError::Mismatch);
         }
-        if is_complete && !mutant!("blob-not-synced") || written.bytes().is_multiple_of(SYNC_EVERY_BYTES) {
+        let mut must_sync = is_complete || written.bytes().is_multiple_of(SYNC_EVERY_BYTES);
+        mutant!("blob-not-synced", must_sync = written.bytes().is_multiple_of(SYNC_EVERY_BYTES));
+        if must_sync {
             disk.sync_file(&data)?;
         }
         if is_complete {
@@ -192,7 +196,8 @@ impl BlobFiles {
     fn check_room(&self, bytes: u64) -> Result<(), FileError> {
         let space = self.disk.space()?;
         let missing_bytes = (bytes + RESERVES_FREE * space.reserve()).saturating_sub(space.free);
-        if missing_bytes == 0 || mutant!("blobs-fill-the-disk") {
+        mutant!("blobs-fill-the-disk", return Ok(()));
+        if missing_bytes == 0 {
             return Ok(());
         }
         sometimes!("a disk has no room for a blob");

@@ -60,7 +60,9 @@ impl BlobStore {
     async fn delete_garbage(&self, state: &State, listing: &BlobListing) -> Result<(), BlobError> {
         let all = listing.complete.union(&listing.partial).copied();
         let garbage: Vec<BlobId> = all.filter(|blob| is_garbage(state, *blob)).collect();
-        if !garbage.is_empty() && !mutant!("lagging-server-deletes-blobs") {
+        let mut must_catch_up = !garbage.is_empty();
+        mutant!("lagging-server-deletes-blobs", must_catch_up = false);
+        if must_catch_up {
             // After a restart, the state may be older than the files.
             self.cluster.read(Consistency::Linearizable).await.map_err(BlobError::unavailable)?;
         }
@@ -99,7 +101,8 @@ impl BlobStore {
         complete: &BTreeSet<BlobId>,
         until: Instant,
     ) -> Result<(), BlobError> {
-        if state.is_leaving(self.cluster.node_id()) || mutant!("blobs-not-repaired") {
+        mutant!("blobs-not-repaired", return Ok(()));
+        if state.is_leaving(self.cluster.node_id()) {
             return Ok(());
         }
         let missing: BTreeSet<(usize, BlobId)> = state

@@ -46,9 +46,10 @@ impl BlobStore {
         chunk: Bytes,
     ) -> Result<BlobReply, BlobError> {
         let mut failure = match self.upload_own(blob, offset, chunk.clone()).await {
-            Err(full @ BlobError::DiskFull { .. }) if !mutant!("full-server-fails-upload") => full,
+            Err(full @ BlobError::DiskFull { .. }) => full,
             uploaded => return uploaded,
         };
+        mutant!("full-server-fails-upload", return Err(failure));
         for voter in self.others(&self.voters()) {
             match self.call(voter, &PUT_BLOB, (blob, offset, chunk.clone()), COPY_TURN + 2 * READ_MAX).await {
                 Err(BlobError::DiskFull { .. }) => {}
@@ -86,12 +87,8 @@ impl BlobStore {
     }
 
     fn is_on_majority(&self, blob: BlobId) -> bool {
-        self.cluster
-            .view()
-            .state()
-            .blobs
-            .get(blob)
-            .is_some_and(|row| is_majority(&row.holders, &self.voters()))
+        let view = self.cluster.view();
+        view.state().blobs.get(blob).is_some_and(|row| is_majority(&row.holders, &self.voters()))
     }
 
     /// Returns the servers with a copy as soon as they are a majority; `None` if one needs another turn.

@@ -191,9 +191,10 @@ impl GatewayState {
 
     /// A worker reads only the inputs and images of its work, and uploads only for tries with artifacts and for builds.
     fn may_call(&self, from: Incarnation, sent: &Assignment, call: &BlobCall) -> bool {
+        mutant!("any-blob-served", return true);
         let assigned = trusted_with(self.parts.cluster.view().state(), from, sent);
         let mut tries = assigned.tries.values();
-        let is_needed = match call {
+        match call {
             BlobCall::Put { blob, .. } => {
                 tries.any(|given| given.id.request == blob.request && given.job.has_artifacts())
             }
@@ -202,8 +203,7 @@ impl GatewayState {
                 tries.any(|given| given.job.pushes_images())
             }
             BlobCall::ReadImage { image, .. } => assigned.has_image(image),
-        };
-        is_needed || mutant!("any-blob-served")
+        }
     }
 
     async fn secret(

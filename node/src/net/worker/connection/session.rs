@@ -135,7 +135,8 @@ impl<'a> Session<'a> {
 
     /// An older assignment could have work that has ended, and the worker would start it again.
     fn index_min(&self) -> u64 {
-        if mutant!("older-assignment-accepted") { 0 } else { self.assignment().index }
+        mutant!("older-assignment-accepted", return 0);
+        self.assignment().index
     }
 
     /// On a slow link, acknowledgements wait behind the bytes in the network. Starting again would not help.
@@ -186,7 +187,8 @@ impl<'a> Session<'a> {
         (connection.timing, connection.workers) = (timing.bounded(), workers);
         let now = connection.parts.clock.monotonic();
         // The leader counts time without heartbeats from a moment after the heartbeat was sent, but before this one.
-        let from = if mutant!("lease-from-answer") { now } else { sent.min(now) };
+        let mut from = sent.min(now);
+        mutant!("lease-from-answer", from = now);
         connection.shared.lease.send_replace(Some(from + connection.timing.lease));
         if self.is_assigned {
             self.waits_since = None;
