@@ -58,12 +58,6 @@ pub enum CertificateError {
     Expired(String, UtcTime),
 }
 
-impl CertificateError {
-    pub(in crate::net::tls) fn unusable(reason: impl ToString) -> Self {
-        Self::Unusable(reason.to_string())
-    }
-}
-
 impl OwnCertificate {
     /// The certificate for callers that the configuration names.
     pub fn of(config: &Config) -> Option<Self> {
@@ -121,7 +115,8 @@ impl OwnCertificate {
         configs: &Configs,
     ) {
         let own = self.clone();
-        let newest = spawn_blocking(move || own.read()).await.map_err(CertificateError::unusable).flatten();
+        let newest = spawn_blocking(move || own.read()).await;
+        let newest = newest.unwrap_or_else(|error| Err(CertificateError::Unusable(error.to_string())));
         if read.as_ref() == Some(&newest) {
             return;
         }
@@ -146,7 +141,7 @@ impl OwnCertificate {
 
     fn read(&self) -> Result<Pair, CertificateError> {
         let content = |file: &Path| {
-            fs::read(file).map_err(|error| CertificateError::unusable(cannot_read(file, &error)))
+            fs::read(file).map_err(|error| CertificateError::Unusable(cannot_read(file, &error)))
         };
         Ok(Pair { certificate: content(&self.certificate)?, key: content(&self.key)? })
     }
@@ -178,17 +173,17 @@ impl<'a> PemPair<'a> {
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain_pem).collect();
         let chain = chain.ok().filter(|chain| !chain.is_empty());
         let chain = chain
-            .ok_or_else(|| CertificateError::unusable(format!("{certificate} has no certificate in PEM")))?;
+            .ok_or_else(|| CertificateError::Unusable(format!("{certificate} has no certificate in PEM")))?;
         // The headers of PKCS#8, and of OpenSSL's traditional format.
         let text = String::from_utf8_lossy(key_pem);
         if text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type: 4,ENCRYPTED") {
-            return Err(CertificateError::unusable(format!(
+            return Err(CertificateError::Unusable(format!(
                 "the key in {key} is encrypted: remove its passphrase with openssl pkey"
             )));
         }
         let private = PrivateKeyDer::from_pem_slice(key_pem);
         let private =
-            private.map_err(|_| CertificateError::unusable(format!("{key} has no private key in PEM")))?;
+            private.map_err(|_| CertificateError::Unusable(format!("{key} has no private key in PEM")))?;
         Ok(Self { chain, key: private, origins: (certificate, key) })
     }
 
@@ -211,7 +206,7 @@ impl<'a> PemPair<'a> {
             error => format!("cannot use {certificate} with {key}: {error}"),
         };
         let prepared = prepare(self.chain.clone(), self.key.clone_key(), sessions);
-        prepared.map_err(|error| CertificateError::unusable(explain(error)))
+        prepared.map_err(|error| CertificateError::Unusable(explain(error)))
     }
 }
 

@@ -150,18 +150,18 @@ pub fn check(origin: &str, host: &str, pem: &[u8], now: Timestamp) -> Result<Cer
     let name =
         ServerName::try_from(name).ok().filter(|_| host == host.trim_end_matches('.').to_ascii_lowercase());
     let name = name.ok_or_else(|| {
-        CertificateError::unusable(format!("{origin} must end with a host name in lower case"))
+        CertificateError::Unusable(format!("{origin} must end with a host name in lower case"))
     })?;
     if ParsedCertificate::try_from(&pair.chain[0]).and_then(|leaf| verify_server_name(&leaf, &name)).is_err()
     {
         let host = host.replacen("_.", "*.", 1);
-        return Err(CertificateError::unusable(format!(
+        return Err(CertificateError::Unusable(format!(
             "the first certificate in {origin} is not for {host}: check its subjectAltName"
         )));
     }
     let expires_at = pair.chain.iter().map(expiry::of).min().flatten();
     let expires_at = expires_at
-        .ok_or_else(|| CertificateError::unusable(format!("a certificate in {origin} is malformed")))?;
+        .ok_or_else(|| CertificateError::Unusable(format!("a certificate in {origin} is malformed")))?;
     if expires_at <= now {
         return Err(CertificateError::Expired(origin.to_owned(), UtcTime::from_unix_nanos(expires_at.0)));
     }

@@ -32,7 +32,7 @@ pub fn check_own(
             .then(|| "comes without its issuer, unlike the present one: store the full chain".to_owned())
     });
     let Some(problem) = problem else { return Ok(checked) };
-    Err(CertificateError::unusable(format!("the first certificate in secret {name} {problem}")))
+    Err(CertificateError::Unusable(format!("the first certificate in secret {name} {problem}")))
 }
 
 /// Capstan cannot know the CAs that visitors trust. So it trusts the rest of the chain, and checks the first link.
