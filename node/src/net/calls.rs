@@ -179,6 +179,13 @@ impl<Q: Serialize + DeserializeOwned, T: Serialize + DeserializeOwned> PeerCall<
     }
 }
 
+impl<Q: Serialize + DeserializeOwned> PeerCall<Q, Vec<u8>> {
+    /// The reply of a call that carries a wire type as JSON.
+    pub fn reply_json(&self, reply: &impl Serialize) -> PeerReply {
+        self.reply(&serde_json::to_vec(reply).expect("wire types are plain data with string keys"))
+    }
+}
+
 fn encode<T: Serialize>(content: &T) -> Bytes {
     postcard::to_stdvec(content).expect("calls are serialisable").into()
 }

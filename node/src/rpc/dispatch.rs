@@ -28,7 +28,7 @@ use crate::{
         gateway::Gateway,
         keyring::Keyring,
     },
-    rpc::{image_tags, instance_output, instance_usage, node_status, spans, tries::Tries},
+    rpc::{image_tags, instance_output, node_status, spans, tries::Tries},
     work::{
         cell::Drivers,
         exec::Sessions,
@@ -175,10 +175,10 @@ impl Dispatcher {
             return measured.map(|measured| MEASURE_INSTANCES.reply(&measured)).boxed();
         }
         if let Some(instance) = USAGE_HISTORY.read_request(message) {
-            return ready(instance_usage::history_reply(&self.sampler.history(instance))).boxed();
+            return ready(USAGE_HISTORY.reply_json(&self.sampler.history(instance))).boxed();
         }
         if MACHINE_FACTS.read_request(message).is_some() {
-            return ready(self.machine.facts_reply()).boxed();
+            return ready(MACHINE_FACTS.reply_json(&self.machine.facts())).boxed();
         }
         if DISK_USAGE.read_request(message).is_some() {
             return self.machine.clone().usage_reply().boxed();

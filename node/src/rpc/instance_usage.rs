@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use capstan_api::ports::{InstanceUsage, MeasuredInstance, RpcError};
 use capstan_guardian::client::InstanceClient;
 use capstan_model::ids::NodeId;
-use capstan_raft_store::peer::{PeerReply, Transport};
+use capstan_raft_store::peer::Transport;
 use capstan_types::cluster::UsageHistory;
 use futures::future::{BoxFuture, FutureExt, ready};
 
@@ -53,10 +53,6 @@ impl InstanceUsage for Usages {
     }
 }
 
-pub(crate) fn history_reply(history: &UsageHistory) -> PeerReply {
-    USAGE_HISTORY.reply(&serde_json::to_vec(history).expect("wire types are plain data with string keys"))
-}
-
 fn parse_history(json: &[u8]) -> Result<UsageHistory, RpcError> {
     let parsed = (json.len() <= HISTORY_BYTES_MAX).then(|| serde_json::from_slice(json).ok());
     parsed.flatten().ok_or(RpcError::Undecodable)
@@ -81,7 +77,8 @@ mod tests {
     fn a_history_has_a_bounded_size() {
         let sent = |slots: usize| {
             let history = UsageHistory { samples: vec![None; slots], ..UsageHistory::default() };
-            parse_history(&USAGE_HISTORY.read_reply(history_reply(&history))?).map(|it| it.samples.len())
+            let reply = USAGE_HISTORY.reply_json(&history);
+            parse_history(&USAGE_HISTORY.read_reply(reply)?).map(|it| it.samples.len())
         };
         assert_eq!([sent(180), sent(20_000)], [Ok(180), Err(RpcError::Undecodable)]);
     }

@@ -61,13 +61,9 @@ impl OwnMachine {
         facts
     }
 
-    pub(super) fn facts_reply(&self) -> PeerReply {
-        MACHINE_FACTS.reply(&serde_json::to_vec(&self.facts()).expect("wire types are plain data"))
-    }
-
     pub(super) async fn usage_reply(self) -> PeerReply {
         match self.keeper.usage().await {
-            Ok(usage) => DISK_USAGE.reply(&serde_json::to_vec(&usage).expect("wire types are plain data")),
+            Ok(usage) => DISK_USAGE.reply_json(&usage),
             Err(error) => PeerReply::Failed(error.to_string()),
         }
     }

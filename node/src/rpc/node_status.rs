@@ -67,16 +67,13 @@ pub(crate) fn own_host_name() -> String {
 
 pub(super) fn own_pulls(images: Option<&Images>) -> PeerReply {
     let pulls: Vec<ImagePull> = images.iter().flat_map(|images| images.pulls.all()).collect();
-    IMAGE_PULLS.reply(&serde_json::to_vec(&pulls).expect("wire types are plain data with string keys"))
+    IMAGE_PULLS.reply_json(&pulls)
 }
 
 /// The response of this node. `api` is `None` until the node serves callers.
 pub(crate) fn of_this_node(api: Option<&Api>) -> PeerReply {
     match api {
-        Some(api) => {
-            let status = serde_json::to_vec(&api.status());
-            NODE_STATUS.reply(&status.expect("wire types are plain data with text keys"))
-        }
+        Some(api) => NODE_STATUS.reply_json(&api.status()),
         None => PeerReply::Failed("it is still starting".to_owned()),
     }
 }
