@@ -92,7 +92,7 @@ async fn call(
         invitation: None,
     });
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    net.serve(listener, Arc::new(Stranger { identity, at: cluster.nodes[0].peer }));
+    net.serve(listener, Arc::new(Stranger { identity, at: cluster.nodes[0].peer }), None);
     let response = net.call(NodeId(1), Channel::Heartbeat, PeerRequest::Members, PATIENCE).await;
     net.close();
     match response {

@@ -209,7 +209,7 @@ impl End {
             newest: versions::NEWEST,
             invitation,
         });
-        net.serve(listener, Arc::clone(&service) as Arc<dyn PeerService>);
+        net.serve(listener, Arc::clone(&service) as Arc<dyn PeerService>, None);
         Self { net, key: key.hash(), service, seen: seen_here, released: released_here, address }
     }
 

@@ -107,7 +107,7 @@ pub(crate) async fn start_on(
         };
         let StartedCluster { handle, peers } = cluster::start(options, parts).await?;
         handle.begin_reports();
-        net.serve(listener, peers);
+        net.serve(listener, peers, None);
         nodes.push(Store { handle, net });
     }
     tokio::time::timeout(Duration::from_secs(30), admit_all(&nodes))

@@ -109,24 +109,12 @@ impl PeerNet {
         }))
     }
 
-    /// Starts to accept connections and to make calls as the node that `service` identifies.
+    /// Starts to accept connections and to make calls as the node that `service` identifies. Passes the connections
+    /// of workers to `workers`.
     ///
     /// # Panics
     /// When called twice.
-    pub fn serve(&self, listener: TcpListener, service: Arc<dyn PeerService>) {
-        self.serve_with(listener, service, None);
-    }
-
-    /// As [`Self::serve`], and passes the connections of workers to `workers`.
-    ///
-    /// # Panics
-    /// When called twice.
-    pub fn serve_with(
-        &self,
-        listener: TcpListener,
-        service: Arc<dyn PeerService>,
-        workers: Option<WorkerPort>,
-    ) {
+    pub fn serve(&self, listener: TcpListener, service: Arc<dyn PeerService>, workers: Option<WorkerPort>) {
         let this = self.0.introduced_by(service);
         assert!(self.0.this().replace(Arc::clone(&this)).is_none(), "a peer net serves one node");
         self.0.runtime.spawn(listener::run(listener, Arc::clone(&self.0), this, workers));

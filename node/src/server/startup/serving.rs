@@ -111,7 +111,7 @@ impl PreparedNode {
         tokio::spawn(keeper.run(is_cell, dispatcher.drivers.clone(), Some(blobs.refusals())));
         let workers = WorkerPort::new(cluster.clone(), gateway.clone(), shares.workers);
         let service = ServerService { store: store_service, dispatcher: dispatcher.clone() };
-        node.net.serve_with(peer_listener, Arc::new(service), Some(workers));
+        node.net.serve(peer_listener, Arc::new(service), Some(workers));
         // This must begin before the first job starts.
         let api_config =
             JobApiAccess::new(&config.data, cluster.clone(), Arc::new(SystemEntropy), api_config);
