@@ -6,7 +6,7 @@ use capstan_model::{
     auth::{AuthCommand, Credential, PolicyChange},
     machine::command::Command,
 };
-use capstan_raft_store::handle::{CommittedReply, Consistency, View};
+use capstan_raft_store::handle::{Consistency, View};
 use capstan_types::cluster::AuthChange;
 use http::StatusCode;
 
@@ -32,9 +32,7 @@ pub(crate) async fn change(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
     let admin_roles = admin_roles.map(|roles| roles.into_iter().map(Arc::from).collect());
     let command =
         AuthCommand::ChangePolicy(PolicyChange { required, strict, admin_roles, confine_monitoring });
-    let options = auth::options(head, body)?;
-    let CommittedReply { reply, index } = api.parts.cluster.propose(Command::Auth(command), options).await?;
-    reply?;
+    let index = api.commit(Command::Auth(command), auth::options(head, body)?).await?;
     let view = api.parts.cluster.read(Consistency::AtLeast(index)).await?;
     Ok(status(&view, head))
 }

@@ -169,8 +169,6 @@ async fn commit(
     command: CertificateCommand,
     body: &[u8],
 ) -> Result<Response, ApiError> {
-    let options = auth::options(head, body)?;
-    let committed = api.parts.cluster.propose(Command::Certificates(Box::new(command)), options).await?;
-    committed.reply?;
-    Ok(at_index(response::empty(StatusCode::NO_CONTENT), committed.index))
+    let index = api.commit(Command::Certificates(Box::new(command)), auth::options(head, body)?).await?;
+    Ok(at_index(response::empty(StatusCode::NO_CONTENT), index))
 }

@@ -7,7 +7,7 @@ use capstan_model::{
     machine::{command::Command, rejection::Rejection},
     processes::compose::{PutCompose, releases},
 };
-use capstan_raft_store::handle::{CommittedReply, Consistency, ProposeOptions};
+use capstan_raft_store::handle::{Consistency, ProposeOptions};
 use capstan_types::cluster::ComposeList;
 use http::StatusCode;
 
@@ -65,8 +65,7 @@ pub(crate) async fn put(
     auth::commands::check(api, head, &command, None).await?;
     // `compose down` writes the record too.
     let options = ProposeOptions { frees_space: true, ..auth::options(head, body)? };
-    let CommittedReply { reply, index } = api.parts.cluster.propose(command, options).await?;
-    reply?;
+    let index = api.commit(command, options).await?;
     Ok(at_index(response::empty(StatusCode::NO_CONTENT), index))
 }
 
@@ -88,10 +87,7 @@ pub(crate) async fn rollback(
     }
     let mut last = view.index();
     for command in commands {
-        let CommittedReply { reply, index } =
-            api.parts.cluster.propose(command, auth::options_for(head, None, None)).await?;
-        reply?;
-        last = index;
+        last = api.commit(command, auth::options_for(head, None, None)).await?;
     }
     Ok(at_index(response::empty(StatusCode::ACCEPTED), last))
 }

@@ -53,10 +53,9 @@ pub(crate) async fn start(
     let record = Command::Auth(AuthCommand::RecordExec(Box::new(record)));
     auth::commands::check(api, head, &record, None).await?;
     let number = api.parts.exec.create(node, caller(head), instance.instance_guid, start).await?;
-    let committed = api.parts.cluster.propose(record, auth::options_for(head, None, None)).await?;
-    committed.reply?;
+    let log_index = api.commit(record, auth::options_for(head, None, None)).await?;
     let started = ExecStarted { session: session_id(node, number), index };
-    Ok(at_index(response::json(StatusCode::CREATED, &started), committed.index))
+    Ok(at_index(response::json(StatusCode::CREATED, &started), log_index))
 }
 
 pub(crate) async fn input(

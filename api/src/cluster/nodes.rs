@@ -1,7 +1,7 @@
 //! `/cluster/v1/nodes`: the status of all nodes, and `POST …/{id}/drain`, `/undrain` and `/lead`.
 
 use capstan_model::machine::command::Command;
-use capstan_raft_store::handle::{CommittedReply, Consistency};
+use capstan_raft_store::handle::Consistency;
 use capstan_types::cluster::{NodeDrain, NodeLead};
 use http::StatusCode;
 
@@ -33,14 +33,10 @@ pub(crate) async fn drain(
     let left_volumes =
         if draining { left_by_drain(api.parts.cluster.view().state(), node) } else { Vec::new() };
     let command = if draining { Command::DrainNode { node } } else { Command::UndrainNode { node } };
-    let CommittedReply { reply, index } =
-        api.parts.cluster.propose(command, auth::options(head, b"")?).await?;
-    reply?;
+    let index = api.commit(command, auth::options(head, b"")?).await?;
     let pinned = if draining { pinned_to(api.parts.cluster.view().state(), node) } else { Vec::new() };
-    Ok(at_index(
-        response::json(StatusCode::ACCEPTED, &NodeDrain { id: node.0, draining, pinned, left_volumes }),
-        index,
-    ))
+    let drain = NodeDrain { id: node.0, draining, pinned, left_volumes };
+    Ok(at_index(response::json(StatusCode::ACCEPTED, &drain), index))
 }
 
 /// Asks the leader to hand leadership to a node. The node leads after the response.

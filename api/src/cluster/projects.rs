@@ -8,7 +8,7 @@ use capstan_model::{
     machine::{command::Command, rejection::Rejection, state::State, versions::V5},
     requests::spec::Specs,
 };
-use capstan_raft_store::handle::{CommittedReply, Consistency, ProposeError};
+use capstan_raft_store::handle::{Consistency, ProposeError};
 use capstan_types::cluster::{
     ProjectCreate, ProjectEffect, ProjectEntry, ProjectHandover, ProjectList, ProjectUpdate,
 };
@@ -85,9 +85,7 @@ async fn change(
     if is_plan {
         return Ok(at_index(response::json(StatusCode::OK, &effect?), index));
     }
-    let CommittedReply { reply, index } =
-        api.parts.cluster.propose(command, auth::options(head, body)?).await?;
-    reply?;
+    let index = api.commit(command, auth::options(head, body)?).await?;
     // A repeat with the same idempotency key has no further effect.
     Ok(at_index(response::json(status, &effect.unwrap_or_default()), index))
 }

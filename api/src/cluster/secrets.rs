@@ -72,27 +72,16 @@ pub(crate) async fn put(
         let Some(key) = usable_key(api, head, view.state()).await? else { continue };
         let revision = view.state().secrets.get(name.as_str()).map_or(0, |old| old.revision) + 1;
         let sealed = seal(api, &key, (&name, revision), value);
-        match commit(
-            api,
-            head,
-            SecretsCommand::Put { name: name.clone(), revision, key: key.id(), sealed },
-            idempotency.clone(),
-        )
-        .await
-        {
+        let put = SecretsCommand::Put { name: name.clone(), revision, key: key.id(), sealed };
+        match commit(api, head, put, idempotency.clone()).await {
             Err(ApiError::Refused(Rejection::SecretsChanged)) => {}
             committed => {
                 let view = api.parts.cluster.read(Consistency::AtLeast(committed?)).await?;
                 // A repeat with the same idempotency key has changed nothing.
-                let revision = view
-                    .state()
-                    .secrets
-                    .get(name.as_str())
-                    .map_or(revision, |now| now.revision.min(revision));
-                return Ok(at_index(
-                    response::json(StatusCode::OK, &SecretPut { name: name.to_string(), revision }),
-                    view.index(),
-                ));
+                let stored = view.state().secrets.get(name.as_str());
+                let revision = stored.map_or(revision, |now| now.revision.min(revision));
+                let body = SecretPut { name: name.to_string(), revision };
+                return Ok(at_index(response::json(StatusCode::OK, &body), view.index()));
             }
         }
     }
@@ -180,7 +169,7 @@ async fn use_new_key(api: &Context, head: &RequestHead<'_>, state: &State) -> Re
         options.author = None;
     }
     let command = SecretsCommand::UseKey { key: key.id(), replaces: state.secrets.current_key() };
-    api.parts.cluster.propose(Command::Secrets(command), options).await?.reply?;
+    api.commit(Command::Secrets(command), options).await?;
     Ok(key)
 }
 
@@ -196,12 +185,7 @@ async fn commit(
     command: SecretsCommand,
     idempotency: Option<Idempotency>,
 ) -> Result<u64, ApiError> {
-    let committed = api
-        .parts
-        .cluster
-        .propose(Command::Secrets(command), auth::options_for(head, idempotency, None))
-        .await?;
-    Ok(committed.reply.map(|_| committed.index)?)
+    api.commit(Command::Secrets(command), auth::options_for(head, idempotency, None)).await
 }
 
 fn secret_name([first, second]: Params<'_>) -> Result<SecretName, InputError> {

@@ -9,7 +9,7 @@ use capstan_model::{
     },
     machine::{command::Command, rejection::Rejection, state::State},
 };
-use capstan_raft_store::handle::{CommittedReply, Consistency, ProposeOptions};
+use capstan_raft_store::handle::{Consistency, ProposeOptions};
 use capstan_types::{
     cluster::{SessionCode, SessionCreate, SessionCreated},
     spin_cycle::UtcTime,
@@ -84,8 +84,7 @@ pub(crate) async fn end(api: &Context, head: &RequestHead<'_>) -> Result<Respons
     });
     let id = session.ok_or(InputError::NoSession)?;
     drop(view);
-    let CommittedReply { reply, index } = propose(api, AuthCommand::RevokeToken { id }).await?;
-    reply?;
+    let index = commit(api, AuthCommand::RevokeToken { id }).await?;
     Ok(at_index(response::empty(StatusCode::NO_CONTENT), index))
 }
 
@@ -110,8 +109,7 @@ pub(super) async fn create_token(
     command: AuthCommand,
     id: TokenId,
 ) -> Result<(UtcTime, u64), ApiError> {
-    let CommittedReply { reply, index } = propose(api, command).await?;
-    reply?;
+    let index = commit(api, command).await?;
     let view = api.parts.cluster.read(Consistency::AtLeast(index)).await?;
     let expires_at = view.state().auth.token(id).and_then(|token| token.expires_at);
     // The token may already be used or revoked.
@@ -119,6 +117,6 @@ pub(super) async fn create_token(
 }
 
 /// Proposes a command for the cluster itself, because it needs no role. The node has checked the caller.
-async fn propose(api: &Context, command: AuthCommand) -> Result<CommittedReply, ApiError> {
-    Ok(api.parts.cluster.propose(Command::Auth(command), ProposeOptions::client()).await?)
+async fn commit(api: &Context, command: AuthCommand) -> Result<u64, ApiError> {
+    api.commit(Command::Auth(command), ProposeOptions::client()).await
 }

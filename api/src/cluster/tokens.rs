@@ -90,8 +90,6 @@ pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Respon
 pub(crate) async fn revoke(api: &Context, head: &RequestHead<'_>, id: &str) -> Result<Response, ApiError> {
     let id = decode_segment(id)?.parse().map_err(InputError::Name)?;
     let command = Command::Auth(AuthCommand::RevokeToken { id });
-    let options = auth::options(head, b"")?;
-    let CommittedReply { reply, index } = api.parts.cluster.propose(command, options).await?;
-    reply?;
+    let index = api.commit(command, auth::options(head, b"")?).await?;
     Ok(at_index(response::empty(StatusCode::NO_CONTENT), index))
 }

@@ -71,9 +71,7 @@ pub(crate) async fn pause(
         }
     };
     let options = auth::options_for(head, headers::idempotency(head, b"")?, acl);
-    let CommittedReply { reply, index } =
-        api.parts.cluster.propose(Command::Trigger(command), options).await?;
-    reply?;
+    let index = api.commit(Command::Trigger(command), options).await?;
     show(&api.parts.cluster.read(Consistency::AtLeast(index)).await?, &trigger)
 }
 
@@ -115,11 +113,8 @@ pub(super) async fn fire(
         let built =
             create::build_in_time(&api.parts, in_use, (request_type(trigger), &args), started).await?;
         let fire = Fire { trigger: trigger.clone(), cause, request: Ok(built.with_terms(id, user.clone())) };
-        let committed = api
-            .parts
-            .cluster
-            .propose(Command::Trigger(TriggerCommand::Fire(Box::new(fire))), options.clone())
-            .await;
+        let command = Command::Trigger(TriggerCommand::Fire(Box::new(fire)));
+        let committed = api.parts.cluster.propose(command, options.clone()).await;
         let committed =
             committed.map_err(|source| CreateError { source, location: requests::location(id) })?;
         if !rebuilds.is_due(&committed) {

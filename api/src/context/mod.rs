@@ -17,9 +17,12 @@ pub(crate) mod streams;
 
 use std::{sync::Arc, time::Duration};
 
-use capstan_model::{cluster::labels::MachineNames, machine::state::State};
+use capstan_model::{
+    cluster::labels::MachineNames,
+    machine::{command::Command, state::State},
+};
 use capstan_raft_store::{
-    handle::ClusterHandle,
+    handle::{ClusterHandle, ProposeOptions},
     ports::{Clock, Entropy},
 };
 use serde_json::Value;
@@ -112,6 +115,13 @@ impl Context {
     /// The names of the machines, as far as this node has applied the log.
     pub(crate) fn names(&self) -> MachineNames {
         self.parts.cluster.view().state().names()
+    }
+
+    /// Proposes a command, and returns the log index of its entry. A rejection is an error.
+    pub(crate) async fn commit(&self, command: Command, options: ProposeOptions) -> Result<u64, ApiError> {
+        let committed = self.parts.cluster.propose(command, options).await?;
+        committed.reply?;
+        Ok(committed.index)
     }
 
     /// The specs that new requests are built from.

@@ -8,7 +8,7 @@ use capstan_model::{
     machine::{command::Command, sha256},
     time::Timestamp,
 };
-use capstan_raft_store::handle::{CommittedReply, Consistency, View};
+use capstan_raft_store::handle::{Consistency, View};
 use http::StatusCode;
 
 use super::check_version;
@@ -39,8 +39,7 @@ pub(crate) async fn rotate(api: &Context, head: &RequestHead<'_>) -> Result<Resp
     let former = state.members.authority().map(|former| &**former);
     let authority = api.parts.authorities.make(former, state.log_time());
     let command = Command::Members(MembersCommand::ReplaceAuthority(Box::new(authority)));
-    let CommittedReply { reply, index } = cluster.propose(command, auth::options(head, b"")?).await?;
-    reply?;
+    let index = api.commit(command, auth::options(head, b"")?).await?;
     show(&cluster.read(Consistency::AtLeast(index)).await?)
 }
 

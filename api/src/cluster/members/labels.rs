@@ -4,7 +4,7 @@ use capstan_model::{
     cluster::{labels::SetLabels, workers::WorkersCommand},
     machine::command::Command,
 };
-use capstan_raft_store::handle::{CommittedReply, Consistency};
+use capstan_raft_store::handle::Consistency;
 use capstan_types::cluster::LabelsChange;
 use http::StatusCode;
 
@@ -29,10 +29,9 @@ pub(crate) async fn change(
     let node = resolve(api, id).await?;
     let values = labels.into_iter().map(|(key, value)| (key.into(), value.map(Into::into))).collect();
     let set = SetLabels { node, name: name.map(Into::into), is_reserved: reserved, values };
-    let (cluster, command) = (&api.parts.cluster, Command::Workers(WorkersCommand::SetLabels(Box::new(set))));
-    let CommittedReply { reply, index } = cluster.propose(command, auth::options(head, body)?).await?;
-    reply?;
-    let view = cluster.read(Consistency::AtLeast(index)).await?;
+    let command = Command::Workers(WorkersCommand::SetLabels(Box::new(set)));
+    let index = api.commit(command, auth::options(head, body)?).await?;
+    let view = api.parts.cluster.read(Consistency::AtLeast(index)).await?;
     // Another caller may have removed the machine already.
     let machine =
         machines::to_wire(view.state(), node).ok_or(InputError::NoSuchNode { id: node.to_string() })?;

@@ -10,7 +10,7 @@ use capstan_model::{
     },
     machine::command::Command,
 };
-use capstan_raft_store::handle::{CommittedReply, Consistency};
+use capstan_raft_store::handle::Consistency;
 use capstan_types::cluster::{IssuerConfig, Issuers};
 use http::StatusCode;
 use serde_json::{Value, json};
@@ -37,9 +37,7 @@ pub(crate) async fn set(api: &Context, head: &RequestHead<'_>, body: &[u8]) -> R
         json_body::read::<Issuers>(body)?.into_iter().map(from_wire).collect::<Result<_, _>>()?;
     check_secrets(api, &issuers).await?;
     let command = Command::Auth(AuthCommand::SetIssuers(issuers.clone()));
-    let options = auth::options(head, body)?;
-    let CommittedReply { reply, index } = api.parts.cluster.propose(command, options).await?;
-    reply?;
+    let index = api.commit(command, auth::options(head, body)?).await?;
     let (view, mut warnings) = (api.parts.cluster.view(), Vec::new());
     for issuer in &issuers {
         for (at, grant) in issuer.grants.iter().enumerate() {
@@ -55,16 +53,8 @@ async fn check_secrets(api: &Context, issuers: &[Issuer]) -> Result<(), ApiError
     for (name, secret) in
         issuers.iter().filter_map(|issuer| Some((&issuer.name, issuer.client_secret.as_ref()?)))
     {
-        if api
-            .parts
-            .cluster
-            .read(Consistency::Linearizable)
-            .await?
-            .state()
-            .secrets
-            .get(secret.as_str())
-            .is_none()
-        {
+        let view = api.parts.cluster.read(Consistency::Linearizable).await?;
+        if view.state().secrets.get(secret.as_str()).is_none() {
             let reason =
                 format!("{name}.client_secret: there is no secret with this name: see capstan secret put");
             return Err(InputError::Body { reason }.into());
