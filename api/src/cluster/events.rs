@@ -32,7 +32,7 @@ fn wants_page(headers: &HeaderMap, query: &str) -> Result<bool, InputError> {
     });
     let types: Vec<String> = types.collect();
     let has = |name: &str| types.iter().any(|media_type| media_type == name);
-    let is_given = |name: &&str| query::first(query, name).is_some_and(|value| !value.is_empty());
+    let is_given = |name: &&str| query::non_empty(query, name).is_some();
     let of_page = ["limit", "before", "at", "after", "since"].into_iter().find(is_given);
     match (has("application/json"), has("text/event-stream"), of_page) {
         (false, true, Some(name @ ("limit" | "before" | "at"))) => Err(InputError::Query {

@@ -73,9 +73,7 @@ pub(crate) async fn upload(
     let image = image_id(image)?;
     let sha256 =
         blobs::parse_digest(&decode_segment(digest)?).ok_or(Rejection::Blobs(BlobError::NotInImage))?;
-    let offset = query::first(head.query, "offset").unwrap_or("0".into());
-    let offset: u64 =
-        offset.parse().map_err(|_| query::refused("offset", &offset, "is not a number of bytes"))?;
+    let offset: u64 = query::parsed(head.query, "offset", "is not a number of bytes")?.unwrap_or(0);
     let mut next = BlobUpload::default();
     match api.parts.blobs.put_chunk(image, sha256, offset, chunk).await.map_err(Rejection::from)? {
         Some(wanted) => (next.offset, next.bytes) = (wanted.start, wanted.end - wanted.start),

@@ -35,7 +35,7 @@ pub(super) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Respon
 
 /// Reads the parameters `before`, `after` and `at`, of which one may be given.
 fn place(query: &str) -> Result<EventPlace, InputError> {
-    let given = |name| query::first(query, name).filter(|value| !value.is_empty());
+    let given = |name| query::non_empty(query, name);
     match (given("before"), given("after"), given("at")) {
         (None, None, None) => Ok(EventPlace::Newest),
         (Some(id), None, None) => event_id("before", &id).map(EventPlace::Before),

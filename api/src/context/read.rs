@@ -27,11 +27,8 @@ impl Freshness {
     /// # Errors
     /// [`InputError::Query`] and [`InputError::Header`].
     pub(crate) fn of(head: &RequestHead<'_>) -> Result<Self, InputError> {
-        let consistency = query::first(head.query, "consistency").map(|text| {
-            text.parse::<ReadConsistency>()
-                .map_err(|()| query::refused("consistency", &text, "is neither linearizable nor stale"))
-        });
-        Ok(Self { consistency: consistency.transpose()?, at_least: headers::wanted_index(head.headers)? })
+        let consistency = query::parsed(head.query, "consistency", "is neither linearizable nor stale")?;
+        Ok(Self { consistency, at_least: headers::wanted_index(head.headers)? })
     }
 }
 

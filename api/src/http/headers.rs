@@ -37,11 +37,8 @@ const IDEMPOTENCY_KEY_LEN_MAX: usize = 255;
 /// # Errors
 /// [`InputError::Header`] when it is not a number, or given twice.
 pub(crate) fn wanted_index(headers: &HeaderMap) -> Result<Option<u64>, InputError> {
-    let Some(value) = single(headers, &INDEX, INDEX_HEADER)? else { return Ok(None) };
-    match value.parse() {
-        Ok(index) => Ok(Some(index)),
-        Err(_) => Err(refused(INDEX_HEADER, "it must be a log index, a whole number below 2^64")),
-    }
+    let index = single(headers, &INDEX, INDEX_HEADER)?.map(str::parse::<u64>).transpose();
+    index.map_err(|_| refused(INDEX_HEADER, "it must be a log index, a whole number below 2^64"))
 }
 
 /// Adds the version of the specs that a request was built from. `None` stands for the specs of a node, which
@@ -175,10 +172,7 @@ pub(crate) fn single<'a>(
     if values.next().is_some() {
         return Err(refused(shown, "it must be given once"));
     }
-    match value.to_str() {
-        Ok(text) => Ok(Some(text)),
-        Err(_) => Err(refused(shown, "it must be visible ASCII")),
-    }
+    value.to_str().map(Some).map_err(|_| refused(shown, "it must be visible ASCII"))
 }
 
 /// `reason` says what the header must be.

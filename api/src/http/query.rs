@@ -1,6 +1,6 @@
 //! The parameters in the query of an HTTP request.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, str::FromStr};
 
 use capstan_model::time::Timestamp;
 use capstan_types::spin_cycle::UtcTime;
@@ -24,6 +24,19 @@ pub(crate) fn parameters(query: &str) -> impl Iterator<Item = (Cow<'_, str>, Cow
 /// The value of the first parameter with this name.
 pub(crate) fn first<'a>(query: &'a str, name: &str) -> Option<Cow<'a, str>> {
     parameters(query).find(|(given, _)| given == name).map(|(_, value)| value)
+}
+
+/// As [`first`], but an empty value counts as none.
+pub(crate) fn non_empty<'a>(query: &'a str, name: &str) -> Option<Cow<'a, str>> {
+    first(query, name).filter(|value| !value.is_empty())
+}
+
+/// Parses the first parameter with this name.
+///
+/// # Errors
+/// [`refused`] with `fault` if the value cannot be parsed.
+pub(crate) fn parsed<T: FromStr>(query: &str, name: &str, fault: &str) -> Result<Option<T>, InputError> {
+    first(query, name).map(|text| text.parse().map_err(|_| refused(name, &text, fault))).transpose()
 }
 
 pub(crate) fn has(query: &str, name: &str) -> bool {
@@ -50,10 +63,7 @@ pub(crate) fn limit(query: &str, page_max: usize) -> Result<usize, InputError> {
 /// # Errors
 /// [`InputError::Query`] for anything but a whole number.
 pub(crate) fn index(query: &str) -> Result<Option<u32>, InputError> {
-    let parse = |text: Cow<'_, str>| {
-        text.parse().map_err(|_| refused("index", &text, "is not the index of an instance"))
-    };
-    first(query, "index").map(parse).transpose()
+    parsed(query, "index", "is not the index of an instance")
 }
 
 /// A parameter that is `true` or `false`; false without it.

@@ -14,7 +14,7 @@ use crate::http::{error::InputError, query, times::utc};
 /// [`InputError::Query`].
 pub(crate) fn wanted(query: &str) -> Result<AuditFilter, InputError> {
     let operation = query::first(query, "operation").map(|name| operation(&name)).transpose()?;
-    let after = query::first(query, "after").map(|text| number(&text)).transpose()?;
+    let after = query::parsed(query, "after", "is not the number of a record")?;
     Ok(AuditFilter { caller: query::first(query, "caller").map(String::from), operation, after })
 }
 
@@ -23,10 +23,6 @@ fn operation(name: &str) -> Result<Operation, InputError> {
         let known = Operation::ALL.map(Operation::name).join(", ");
         query::refused("operation", name, &format!("is none of {known}"))
     })
-}
-
-fn number(text: &str) -> Result<u64, InputError> {
-    text.parse().map_err(|_| query::refused("after", text, "is not the number of a record"))
 }
 
 pub(crate) fn to_wire(record: AuditRow) -> AuditRecord {

@@ -26,7 +26,7 @@ impl<'a> PageQuery<'a> {
     /// # Errors
     /// A limit that is not a whole number above zero.
     pub(super) fn of(query: &'a str) -> Result<Self, LrpRefusal> {
-        let given = |name| query::first(query, name).filter(|value| !value.is_empty());
+        let given = |name| query::non_empty(query, name);
         let limit = given("limit").map(|text| {
             let limit = text.parse().ok().filter(|limit| *limit > 0 && !text.starts_with('+'));
             limit.ok_or_else(|| LrpRefusal::Request("limit must be a whole number above zero".to_owned()))

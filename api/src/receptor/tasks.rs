@@ -49,7 +49,7 @@ pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
 }
 
 pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
-    let domain = query::first(head.query, "domain").filter(|domain| !domain.is_empty());
+    let domain = query::non_empty(head.query, "domain");
     let view = read::view(&api.parts.cluster, head).await?;
     let visible = VisibleObjects::objects(&view, head);
     let all = view.state().tasks.iter().filter(|task| visible.has(ObjectKind::Task, task.guid.as_str()));

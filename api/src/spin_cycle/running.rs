@@ -46,7 +46,7 @@ impl<'a> UnmatchedReasons<'a> {
 }
 
 pub(crate) async fn running(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
-    let only = query::first(head.query, "requestId").filter(|id| !id.is_empty());
+    let only = query::non_empty(head.query, "requestId");
     let view = read::view(&api.parts.cluster, head).await?;
     let state = view.state();
     let visible = VisibleObjects::requests(&view, head);

@@ -82,11 +82,7 @@ async fn audit(reading: &PageInput) -> Result<Audit, ApiError> {
 
 /// The filters, and the number of the first record on a page that began with the newest.
 fn wanted(query: &str) -> Result<(model::AuditFilter, Option<u64>), InputError> {
-    let first = query::first(query, "first").map(|number| {
-        let parsed = number.parse::<u64>();
-        parsed.map_err(|_| query::refused("first", &number, "is not the number of a record"))
-    });
-    Ok((audit::wanted(query)?, first.transpose()?))
+    Ok((audit::wanted(query)?, query::parsed(query, "first", "is not the number of a record")?))
 }
 
 fn records(view: &View, wanted: &model::AuditFilter, first: Option<u64>) -> Result<Records, LoadError> {

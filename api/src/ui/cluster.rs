@@ -39,7 +39,7 @@ use crate::{
 
 pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
     let state = reading.view.state();
-    let planned = query::first(&reading.query, "drain").filter(|id| !id.is_empty());
+    let planned = query::non_empty(&reading.query, "drain");
     let planned = planned.map(|id| nodes::find(state, &id)).transpose()?;
     let (servers, machines) = (nodes::servers(state), selected(state, &reading.query));
     let listed = machines.list.machines.iter().map(|machine| NodeId(machine.id));

@@ -117,7 +117,7 @@ impl EventsQuery {
 
 impl Start {
     fn read(query: &str, now: UtcTime) -> Result<Self, String> {
-        let given = |name: &str| query::first(query, name).filter(|value| !value.is_empty());
+        let given = |name: &str| query::non_empty(query, name);
         if let Some(at) = given("at") {
             return when::parse(&at).map(|when| Self::Around(when.from(now)));
         }

@@ -80,7 +80,7 @@ fn instances(reading: &PageInput) -> (u64, u64) {
 }
 
 pub(super) fn filter(query: &str) -> Result<Filter, ApiError> {
-    let given = |name| query::first(query, name).map(Cow::into_owned).filter(|value| !value.is_empty());
+    let given = |name| query::non_empty(query, name).map(Cow::into_owned);
     let only_problems = query::flag(query, "problem")?;
     Ok(Filter { domain: given("domain"), only_problems, after: given("after") })
 }

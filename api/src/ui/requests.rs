@@ -134,11 +134,7 @@ fn text(query: &str) -> String {
 }
 
 fn place(query: &str, name: &str) -> Result<Option<ArchiveCursor>, InputError> {
-    let Some(text) = query::first(query, name) else { return Ok(None) };
-    match text.parse() {
-        Ok(place) => Ok(Some(place)),
-        Err(_) => Err(query::refused(name, &text, "is not a cursor of a list of requests")),
-    }
+    query::parsed(query, name, "is not a cursor of a list of requests")
 }
 
 impl RequestSearch {

@@ -31,7 +31,7 @@ use crate::{
 /// The address names a version or a file that is not kept.
 pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
     let store = &reading.view.state().specs;
-    let given = |name: &str| query::first(&reading.query, name).filter(|text| !text.is_empty());
+    let given = |name: &str| query::non_empty(&reading.query, name);
     if let (Some(from), Some(to)) = (given("from"), given("to")) {
         let difference = difference(reading, find(store, &from)?, find(store, &to)?);
         // Comparing long files takes a while.

@@ -54,11 +54,8 @@ impl EndpointsQuery {
 }
 
 fn duration(query: &str, name: &str) -> Result<Option<Duration>, InputError> {
-    let parsed = query::first(query, name).map(|text| {
-        humantime::parse_duration(&text)
-            .map_err(|_| query::refused(name, &text, "is not a duration such as 60s or 500ms"))
-    });
-    parsed.transpose()
+    let parsed = query::parsed::<humantime::Duration>(query, name, "is not a duration such as 60s or 500ms")?;
+    Ok(parsed.map(Into::into))
 }
 
 #[cfg(test)]

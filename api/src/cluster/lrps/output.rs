@@ -49,13 +49,10 @@ pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, guid: &str) -> Re
 }
 
 fn wanted(guid: ProcessGuid, query: &str) -> Result<MergeQuery, InputError> {
-    let first = query::first(query, "first_index").map(|text| {
-        text.parse::<u32>()
-            .map_err(|_| query::refused("first_index", &text, "is not the index of an instance"))
-    });
+    let first: Option<u32> = query::parsed(query, "first_index", "is not the index of an instance")?;
     Ok(MergeQuery {
         guid,
-        indices: first.transpose()?.unwrap_or(0)..u32::MAX,
+        indices: first.unwrap_or(0)..u32::MAX,
         since: output_query::since(query)?,
         tail: output_query::tail(query)?,
         stream: output_query::stream(query)?,

@@ -43,7 +43,7 @@ impl EventFilter {
     /// # Errors
     /// [`InputError::Query`].
     pub(crate) fn of(state: &State, query: &str) -> Result<Self, InputError> {
-        let given = |name| query::first(query, name).filter(|value| !value.is_empty());
+        let given = |name| query::non_empty(query, name);
         let request = given("request").map(|id| {
             let parsed = id.parse::<RequestId>();
             parsed.map_err(|_| query::refused("request", &id, "is not the id of a request"))

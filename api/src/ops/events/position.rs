@@ -71,14 +71,7 @@ async fn reach(cluster: &ClusterHandle, id: EventId) -> Result<View, ApiError> {
 
 /// The last event that the client saw. The Go client sends an empty header before its first event.
 fn last_event_id(headers: &HeaderMap) -> Result<Option<EventId>, InputError> {
-    match headers::single(headers, &LAST_EVENT_ID, "Last-Event-ID")? {
-        None | Some("") => Ok(None),
-        Some(text) => match text.parse() {
-            Ok(id) => Ok(Some(id)),
-            Err(_) => Err(headers::refused(
-                "Last-Event-ID",
-                "it must be the id of an event as it was sent, such as 1234-0, or be left out",
-            )),
-        },
-    }
+    let fault = "it must be the id of an event as it was sent, such as 1234-0, or be left out";
+    let sent = headers::single(headers, &LAST_EVENT_ID, "Last-Event-ID")?.filter(|text| !text.is_empty());
+    sent.map(str::parse::<EventId>).transpose().map_err(|_| headers::refused("Last-Event-ID", fault))
 }

@@ -88,6 +88,5 @@ pub(crate) async fn key_of_job(
 }
 
 fn request_of(head: &RequestHead<'_>) -> Result<Option<RequestId>, InputError> {
-    let Some(id) = query::first(head.query, "request") else { return Ok(None) };
-    id.parse().map(Some).map_err(|_| query::refused("request", &id, "is not a request id"))
+    query::parsed(head.query, "request", "is not a request id")
 }

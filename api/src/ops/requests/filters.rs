@@ -34,7 +34,7 @@ pub(crate) struct RequestQuery {
 /// after.
 pub(crate) fn read(query: &str) -> Result<RequestQuery, InputError> {
     let all = |name| query::parameters(query).filter(move |(given, _)| given == name).map(|(_, value)| value);
-    let given = |name| query::first(query, name).filter(|value| !value.is_empty());
+    let given = |name| query::non_empty(query, name);
 
     let states = all("state").map(|name| state(&name)).collect::<Result<Vec<_>, _>>()?;
     let args = distinct(all("arg").map(|pair| arg(&pair)).collect::<Result<Vec<_>, _>>()?)?;
