@@ -6,7 +6,7 @@ use http::StatusCode;
 use super::go_json::InvalidJson;
 use crate::{
     http::{
-        error::{ApiError, CreateError, InputError, lrps::LrpRefusal},
+        error::{ApiError, InputError, lrps::LrpRefusal},
         request::ApiFamily,
         response::Response,
     },
@@ -50,15 +50,7 @@ fn write(error: &ApiError, status: StatusCode, message: String) -> Response {
             let (name, message) = in_diegos_words(rejection).unwrap_or(("UnknownError", message));
             response::error(status, name, message)
         }
-        ApiError::Input(_)
-        | ApiError::Propose(_)
-        | ApiError::Create(CreateError { .. })
-        | ApiError::Read(_)
-        | ApiError::Archive(_)
-        | ApiError::Output(_)
-        | ApiError::Secret(_)
-        | ApiError::Exec(_)
-        | ApiError::Backup(_) => response::error(status, "UnknownError", message),
+        _ => response::error(status, "UnknownError", message),
     }
 }
 
