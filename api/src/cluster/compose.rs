@@ -18,7 +18,7 @@ use crate::{
         busy, read,
     },
     http::{
-        error::{ApiError, ArchiveError},
+        error::ApiError,
         json_body,
         request::{RequestHead, decode_segment},
         response::{self, Response, at_index},
@@ -38,7 +38,7 @@ pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Respon
         }
         at_index(response::json(StatusCode::OK, &list), view.index())
     });
-    Ok(listed.await.map_err(ArchiveError::from)?)
+    Ok(listed.await?)
 }
 
 pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, name: &str) -> Result<Response, ApiError> {
@@ -47,7 +47,7 @@ pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, name: &str) -> Re
         let project = releases::project(view.state(), &name)?.detail();
         Ok::<_, Rejection>(at_index(response::json(StatusCode::OK, &project), view.index()))
     });
-    Ok(shown.await.map_err(ArchiveError::from)??)
+    Ok(shown.await??)
 }
 
 pub(crate) async fn put(

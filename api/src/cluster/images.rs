@@ -20,7 +20,7 @@ use super::refused;
 use crate::{
     context::{Context, VisibleObjects, auth, busy, read},
     http::{
-        error::{ApiError, ArchiveError},
+        error::ApiError,
         json_body, query,
         request::{Params, RequestHead, decode_segment},
         response::{self, Response, at_index},
@@ -42,7 +42,7 @@ pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Respon
         }
         at_index(response::json(StatusCode::OK, &list), view.index())
     });
-    Ok(listed.await.map_err(ArchiveError::from)?)
+    Ok(listed.await?)
 }
 
 pub(crate) async fn declare(

@@ -17,7 +17,7 @@ use http::StatusCode;
 use crate::{
     context::{Context, auth, busy, read},
     http::{
-        error::{ApiError, ArchiveError},
+        error::ApiError,
         json_body, query,
         request::{RequestHead, decode_segment},
         response::{self, Response, at_index},
@@ -80,8 +80,7 @@ async fn change(
         check_specs(&api.specs_in_use(view.state()).await?.specs, &after, name)?;
     }
     let command = Command::Auth(AuthCommand::ChangeProject(Box::new(change.clone())));
-    let effect =
-        busy::run_blocking(move || effect(view.state(), &change)).await.map_err(ArchiveError::from)?;
+    let effect = busy::run_blocking(move || effect(view.state(), &change)).await?;
     if is_plan {
         return Ok(at_index(response::json(StatusCode::OK, &effect?), index));
     }

@@ -22,7 +22,7 @@ use super::{exec::session_id, refused};
 use crate::{
     context::{Context, VisibleObjects, auth, busy, read},
     http::{
-        error::{ApiError, ArchiveError, InputError},
+        error::{ApiError, InputError},
         json_body,
         quote::excerpt,
         request::{RequestHead, decode_segment},
@@ -41,7 +41,7 @@ pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Respon
         let volumes = shown.map(|(name, volume)| to_wire(state, name, volume)).collect();
         at_index(response::json(StatusCode::OK, &VolumeList { volumes }), view.index())
     });
-    Ok(listed.await.map_err(ArchiveError::from)?)
+    Ok(listed.await?)
 }
 
 pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, name: &str) -> Result<Response, ApiError> {

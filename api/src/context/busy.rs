@@ -1,9 +1,11 @@
 //! Measures the CPU time that a future takes, on its own thread and for work on others.
 
-use std::{cell::Cell, future::poll_fn, io, pin::pin, time::Duration};
+use std::{cell::Cell, future::poll_fn, pin::pin, time::Duration};
 
 use capstan_raft_store::runtime;
 use tokio::time::Instant;
+
+use crate::http::error::ArchiveError;
 
 tokio::task_local! {
     /// The time that work on other threads has taken for the future that is being measured.
@@ -16,7 +18,7 @@ tokio::task_local! {
 /// As [`runtime::spawn_blocking`].
 pub(crate) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
-) -> io::Result<T> {
+) -> Result<T, ArchiveError> {
     let timed = move || {
         let started = Instant::now();
         (work(), started.elapsed())

@@ -124,7 +124,7 @@ async fn versions(reading: &PageInput, guid: &ProcessGuid) -> Result<Vec<Version
         let found = versions::versions(view.state(), &guid, VERSIONS_MAX + 1);
         found.map(|found| Version::compared(&found)).unwrap_or_default()
     });
-    Ok(compared.await?)
+    compared.await
 }
 
 /// The indices that crash again and again.

@@ -20,10 +20,7 @@ use capstan_ui::{
 use super::PageInput;
 use crate::{
     context::busy,
-    http::{
-        error::{ApiError, ArchiveError},
-        query,
-    },
+    http::{error::ApiError, query},
     ops::specs::{find, finding, to_wire, versions},
 };
 
@@ -36,7 +33,7 @@ pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
         let difference = difference(reading, find(store, &from)?, find(store, &to)?);
         // Comparing long files takes a while.
         let work = move || ui::difference_page(&difference);
-        return Ok(busy::run_blocking(work).await.map_err(ArchiveError::Task)?);
+        return Ok(busy::run_blocking(work).await?);
     }
     let Some(version) = given("version") else { return Ok(ui::page(&all(reading).await)) };
     let record = find(store, &version)?;

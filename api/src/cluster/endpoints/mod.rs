@@ -22,7 +22,7 @@ use self::wanted::{EndpointsQuery, Format};
 use crate::{
     context::{Context, VisibleObjects, busy, endpoints::Tables},
     http::{
-        error::{ApiError, ArchiveError, InputError},
+        error::{ApiError, InputError},
         quote::excerpt,
         request::{RequestHead, decode_segment},
         response::{self, Response, StreamError, at_index},
@@ -43,8 +43,7 @@ pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Respon
     let (table, stale_for) = newest(api, head, None, &wanted).await?;
     let visible = VisibleObjects::new(api.parts.cluster.view().state(), &head.caller(), Operation::Endpoints);
     // A large cluster has hundreds of thousands of names.
-    let response = busy::run_blocking(move || all(&table, &visible, stale_for, wanted.format)).await;
-    Ok(response.map_err(ArchiveError::Task)?)
+    Ok(busy::run_blocking(move || all(&table, &visible, stale_for, wanted.format)).await?)
 }
 
 fn all(table: &EndpointTable, visible: &VisibleObjects, stale_for: Option<u64>, format: Format) -> Response {

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use crate::{
     context::{Context, VisibleObjects, busy, read},
     http::{
-        error::{ApiError, ArchiveError},
+        error::ApiError,
         query,
         request::RequestHead,
         response::{self, Response, at_index},
@@ -55,7 +55,7 @@ pub(crate) async fn configuration(api: &Context, head: &RequestHead<'_>) -> Resu
         let body = traefik::configuration(view.state(), &served, is_managed);
         at_index(response::json(StatusCode::OK, &body), view.index())
     });
-    let mut response = response.await.map_err(ArchiveError::Task)?;
+    let mut response = response.await?;
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     Ok(response)
 }
@@ -75,5 +75,5 @@ pub(crate) async fn list_routes(api: &Context, head: &RequestHead<'_>) -> Result
             });
         at_index(response::json(StatusCode::OK, &all.collect::<Vec<_>>()), view.index())
     });
-    Ok(response.await.map_err(ArchiveError::Task)?)
+    Ok(response.await?)
 }

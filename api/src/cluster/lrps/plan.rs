@@ -12,7 +12,7 @@ use crate::{
     cluster::refused,
     context::{Context, busy, read},
     http::{
-        error::{ApiError, ArchiveError},
+        error::ApiError,
         request::RequestHead,
         response::{self, Response, at_index},
     },
@@ -33,8 +33,8 @@ pub(super) async fn plan(
         return Err(ProposeError::NotYet { since, version }.into());
     }
     // An LRP may have thousands of instances, and the plan simulates the replacement of each.
-    let planned = busy::run_blocking(move || planned(view.state(), &apply, image)).await;
-    Ok(match planned.map_err(ArchiveError::from)? {
+    let planned = busy::run_blocking(move || planned(view.state(), &apply, image)).await?;
+    Ok(match planned {
         Ok(plan) => at_index(response::json(StatusCode::OK, &plan), index),
         Err(rejection) => refused(api, rejection, index),
     })

@@ -17,7 +17,7 @@ use crate::{
     cluster::refused,
     context::{Context, auth, busy, read},
     http::{
-        error::{ApiError, ArchiveError, lrps::LrpRefusal},
+        error::{ApiError, lrps::LrpRefusal},
         json_body,
         request::RequestHead,
         response::{self, Response, at_index},
@@ -43,8 +43,7 @@ pub(crate) async fn rebalance(
     };
     let (only, index) = (process_guid.map(known).transpose()?, view.index());
     // The plan compares every instance with the cells.
-    let planned = busy::run_blocking(move || auction::rebalance(view.state(), only.as_ref())).await;
-    let planned = planned.map_err(ArchiveError::from)?;
+    let planned = busy::run_blocking(move || auction::rebalance(view.state(), only.as_ref())).await?;
     if planned.is_empty() {
         return Ok(at_index(response::json(StatusCode::ACCEPTED, &Rebalanced::default()), index));
     }

@@ -35,14 +35,11 @@ pub(crate) async fn decide(
     let Decide { comment, try_no } = json_body::read_or_default(sent)?;
     let try_no = try_no.filter(|_| !capstan_model::mutant!("named-try-ignored"));
     let view = api.parts.cluster.read(Consistency::Linearizable).await?;
-    let live = view.state().requests.get(&request);
     let Ok(named) = job.parse::<JobId>() else {
-        let refusal = live.map(|_| not_awaiting(view.state(), request, job).into());
-        return Err(match refusal {
-            Some(refusal) => refusal,
-            None => not_live(view, request).await?,
+        if view.state().requests.get(&request).is_some() {
+            return Err(not_awaiting(view.state(), request, job).into());
         }
-        .into());
+        return Err(not_live(view, request).await?.into());
     };
     // The command names a try, so apply refuses it if another try waits by then. A decision about a job that
     // does not wait is proposed too, because a repeat with the same idempotency key must get the first

@@ -8,7 +8,7 @@ use super::plan;
 use crate::{
     context::{Context, auth, read},
     http::{
-        error::{ApiError, InputError, requests::RequestRefusal},
+        error::{ApiError, requests::RequestRefusal},
         query,
         request::RequestHead,
         response::{self, Response},
@@ -25,7 +25,7 @@ pub(crate) async fn dry_run(
     match query::first(head.query, "dry_run").as_deref() {
         Some("" | "true") => {}
         Some(other) => return Err(query::refused("dry_run", other, "is not true").into()),
-        None => return Err(InputError::from(RequestRefusal::NotADryRun).into()),
+        None => return Err(RequestRefusal::NotADryRun.into()),
     }
     let (kind, args) = create::type_and_args(head, body)?;
     let in_use = api.specs_in_use(read::newest_or_local(&api.parts.cluster).await.state()).await?;

@@ -94,10 +94,10 @@ async fn change(
         }
         Ok(other) => unreachable!("a change of a request is answered with nothing, not {other:?}"),
         Err(Rejection::NotAwaiting { job, .. } | Rejection::NoSuchJob { job, .. }) => {
-            Err(InputError::from(approval::not_awaiting(view.state(), request, &job.to_string())).into())
+            Err(approval::not_awaiting(view.state(), request, &job.to_string()).into())
         }
         Err(Rejection::StaleTry { job, named, .. }) => {
-            Err(InputError::from(approval::stale_try(view.state(), request, job, named)).into())
+            Err(approval::stale_try(view.state(), request, job, named).into())
         }
         Err(Rejection::NotLive { .. }) => Err(not_live(view, request).await?.into()),
         Err(refusal) => Err(refusal.into()),

@@ -46,7 +46,7 @@ pub(crate) async fn retry(
     let idempotency = headers::idempotency(head, sent)?;
     let finished = find(api.parts.cluster.read(Consistency::Linearizable).await?, request).await?;
     if let Some(parent) = finished.terms.parent {
-        return Err(InputError::from(RequestRefusal::Child { request, root: parent.root }).into());
+        return Err(RequestRefusal::Child { request, root: parent.root }.into());
     }
     let given = create::args_of(&args);
     let (mut drawn, mut rebuilds) = (None, Rebuilds::default());
@@ -76,14 +76,14 @@ pub(crate) async fn retry(
         } else {
             RequestRefusal::Overlap { running }
         };
-        return Err(InputError::from(refusal).into());
+        return Err(refusal.into());
     }
     super::created(api, committed).await
 }
 
 async fn find(view: View, request: RequestId) -> Result<ArchivedRequest, ApiError> {
     if view.state().requests.get(&request).is_some() {
-        return Err(InputError::from(RequestRefusal::NotEnded { request }).into());
+        return Err(RequestRefusal::NotEnded { request }.into());
     }
     let found = read_archive(view, move |view| archive::finished_for_retry(view, request)).await?;
     Ok(found.ok_or_else(|| no_such_request(&request.to_string()))?)
@@ -110,7 +110,7 @@ async fn plan_retry(
         let built = create::build_in_time(&api.parts, in_use, (kind, &args), started).await?;
         (finished.retry_with(built, given), acl)
     };
-    Ok((planned.map_err(|refused| InputError::from(RequestRefusal::from(refused)))?, acl))
+    Ok((planned.map_err(RequestRefusal::from)?, acl))
 }
 
 /// The error of a request that was not stored. A smaller body does not help, because the data of the finished
@@ -118,7 +118,7 @@ async fn plan_retry(
 fn not_stored(source: ProposeError, finished: RequestId, drawn: RequestId) -> ApiError {
     match source {
         ProposeError::TooLarge { reason } => {
-            InputError::from(RequestRefusal::RetryTooLarge { request: finished, reason }).into()
+            RequestRefusal::RetryTooLarge { request: finished, reason }.into()
         }
         source => CreateError { source, location: location(drawn) }.into(),
     }

@@ -118,19 +118,19 @@ impl ApiError {
         names: &MachineNames,
         write: impl FnOnce(StatusCode, &'static str, String) -> Response,
     ) -> Response {
-        let mut verdict = self.verdict();
+        let (mut status, code) = self.verdict();
         let is_for_browser = matches!(self, Self::Input(InputError::Browser(_)));
         let knows_403 = !matches!(api_family, ApiFamily::SpinCycle | ApiFamily::Receptor);
-        let hides_403 = verdict.status == StatusCode::FORBIDDEN && !knows_403 && !is_for_browser;
+        let hides_403 = status == StatusCode::FORBIDDEN && !knows_403 && !is_for_browser;
         if hides_403 {
-            verdict.status = StatusCode::UNAUTHORIZED;
+            status = StatusCode::UNAUTHORIZED;
         }
-        let message = self.public_message(verdict.status, names);
-        let mut response = write(verdict.status, verdict.code, message);
+        let message = self.public_message(status, names);
+        let mut response = write(status, code, message);
         let status = response.status();
         let headers = response.headers_mut();
         if hides_403 {
-            headers.insert(super::headers::CODE, HeaderValue::from_static(verdict.code));
+            headers.insert(super::headers::CODE, HeaderValue::from_static(code));
         }
         match status {
             StatusCode::TOO_MANY_REQUESTS
@@ -157,7 +157,7 @@ impl ApiError {
 
     /// The status and the message for the caller.
     pub(crate) fn shown(&self, names: &MachineNames) -> (StatusCode, String) {
-        let status = self.verdict().status;
+        let (status, _) = self.verdict();
         (status, self.public_message(status, names))
     }
 

@@ -1,5 +1,6 @@
 //! Refused changes of requests.
 
+use super::{ApiError, InputError};
 use capstan_model::{
     blobs::BlobError,
     ids::{JobId, RequestId, TryNo},
@@ -67,6 +68,12 @@ pub(crate) enum RequestRefusal {
         "{what} needs cluster version 4, because older nodes would ignore it: upgrade all nodes, and run capstan cluster finalize"
     )]
     NeedsVersion { what: String },
+}
+
+impl From<RequestRefusal> for ApiError {
+    fn from(refusal: RequestRefusal) -> Self {
+        InputError::from(refusal).into()
+    }
 }
 
 fn waiting(awaiting: &[String]) -> String {

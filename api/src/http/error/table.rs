@@ -28,12 +28,7 @@ use crate::http::{
 };
 
 /// The HTTP status and the machine-readable code of an API error.
-pub(super) struct ErrorStatus {
-    pub(super) status: StatusCode,
-    /// A stable word for programs.
-    pub(super) code: &'static str,
-}
-
+/// The code is a stable word for programs.
 type Row = (StatusCode, &'static str);
 
 // Several errors share these rows: the API and the state find the same fault, or reads and writes do.
@@ -65,12 +60,12 @@ const TOO_LARGE: Row = (StatusCode::PAYLOAD_TOO_LARGE, "too_large");
 const UNAUTHENTICATED: Row = (StatusCode::UNAUTHORIZED, "unauthenticated");
 
 impl ApiError {
-    pub(super) fn verdict(&self) -> ErrorStatus {
+    pub(super) fn verdict(&self) -> Row {
         use StatusCode as S;
         use lrps::LrpRefusal;
         use members::MemberRefusal;
         use requests::RequestRefusal;
-        let (status, code) = match self {
+        match self {
             Self::Input(e) => match e {
                 InputError::UnknownRoute => (S::NOT_FOUND, "no_such_route"),
                 InputError::MethodNotAllowed { .. } => (S::METHOD_NOT_ALLOWED, "method_not_allowed"),
@@ -353,7 +348,6 @@ impl ApiError {
             },
             Self::Backup(BackupFailure::NotFounded) => (S::SERVICE_UNAVAILABLE, "not_founded"),
             Self::Backup(BackupFailure::Disk(_)) => (S::INTERNAL_SERVER_ERROR, "backup"),
-        };
-        ErrorStatus { status, code }
+        }
     }
 }

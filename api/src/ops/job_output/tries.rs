@@ -89,7 +89,7 @@ pub(crate) async fn find(
     let newest = newest(view, request, job).await?;
     match named {
         Some(named) if named > newest => {
-            Err(InputError::from(RequestRefusal::NoSuchTry { request, job, named, newest }).into())
+            Err(RequestRefusal::NoSuchTry { request, job, named, newest }.into())
         }
         named => Ok(named.unwrap_or(newest)),
     }
