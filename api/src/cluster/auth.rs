@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use capstan_model::{
-    auth::{AuthCommand, Credential, PolicyChange},
+    auth::{AuthCommand, PolicyChange},
     machine::command::Command,
 };
 use capstan_raft_store::handle::{Consistency, View};
@@ -38,10 +38,7 @@ pub(crate) async fn change(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
 }
 
 fn status(view: &View, head: &RequestHead<'_>) -> Response {
-    let token = match head.by.map(|by| by.credential) {
-        Some(Credential::Token(id)) => Some(id.to_string()),
-        Some(Credential::None | Credential::Receptor) | None => None,
-    };
+    let token = head.token().map(|id| id.to_string());
     let status = to_wire(view.state().auth.policy(), &head.caller(), token);
     at_index(response::json(StatusCode::OK, &status), view.index())
 }

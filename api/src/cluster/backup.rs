@@ -21,7 +21,7 @@ use crate::{
 pub(crate) async fn save(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let consistency = consistency(head.query)?;
     let with_keys = !query::bare_flag(head.query, "without_keys")?;
-    let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?;
+    let open = api.open_stream(head)?;
     let keys = api.parts.secret_keys.for_backup(&api.parts.cluster, with_keys);
     let Backup { header, pieces } = api.parts.cluster.backup_with(consistency, keys).await?;
     let pieces = Pieces::unfold(Reader { open, pieces }, Reader::piece);

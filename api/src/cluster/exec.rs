@@ -1,7 +1,7 @@
 //! Commands in running instances. The cell of the instance keeps the session; this node only forwards calls.
 
 use capstan_model::{
-    auth::{AuthCommand, Author, Operation, RecordExec, projects::ObjectKind},
+    auth::{AuthCommand, Operation, RecordExec, projects::ObjectKind},
     ids::NodeId,
     machine::{command::Command, state::State, versions::V4},
     processes::lrp::{
@@ -50,7 +50,7 @@ pub(crate) async fn start(
     let record = RecordExec { key, user: start.user.as_deref().map(quoted), command };
     let record = Command::Auth(AuthCommand::RecordExec(Box::new(record)));
     auth::commands::check(api, head, &record, None).await?;
-    let number = api.parts.exec.create(node, caller(head), instance.instance_guid, start).await?;
+    let number = api.parts.exec.create(node, head.author(None), instance.instance_guid, start).await?;
     let log_index = api.commit(record, auth::options_for(head, None, None)).await?;
     let started = ExecStarted { session: session_id(node, number), index };
     Ok(at_index(response::json(StatusCode::CREATED, &started), log_index))
@@ -134,9 +134,5 @@ fn find(api: &Context, head: &RequestHead<'_>, id: &str) -> Result<(NodeId, Sess
     if is_foreign || view.state().record(node).is_none() {
         return Err(ExecError::NoSession);
     }
-    Ok((node, SessionKey { number, caller: caller(head) }))
-}
-
-fn caller(head: &RequestHead<'_>) -> Author {
-    head.by.map_or_else(Author::anonymous, |by| by.author(None))
+    Ok((node, SessionKey { number, caller: head.author(None) }))
 }

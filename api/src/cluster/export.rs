@@ -35,7 +35,7 @@ const LOOK_UP_MAX: usize = 64;
 pub(crate) async fn export(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let RequestQuery { filter, page } = filters::read(head.query)?;
     let with_logs = query::flag(head.query, "logs")?;
-    let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?;
+    let open = api.open_stream(head)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let index = view.index();
     let next = filter.is_some().then_some(page);

@@ -3,7 +3,7 @@
 
 use capstan_model::{
     auth::{
-        AuthCommand, Credential,
+        AuthCommand,
         sign_in::{CreateCode, OpenSession, SessionOrigin},
         token::TokenId,
     },
@@ -36,7 +36,7 @@ use crate::{
 /// [`InputError::NoSessionNeeded`] if the cluster requires no tokens.
 pub(crate) async fn create_code(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let is_required = api.parts.cluster.view().state().auth.policy().required;
-    let Some(by) = token_of(head).filter(|_| is_required) else {
+    let Some(by) = head.token().filter(|_| is_required) else {
         return Err(InputError::NoSessionNeeded.into());
     };
     let drawn = GeneratedToken::generate(&*api.parts.entropy);
@@ -78,7 +78,7 @@ pub(crate) async fn open(api: &Context, body: &[u8]) -> Result<Response, ApiErro
 /// [`InputError::NoSession`] for an HTTP request without one.
 pub(crate) async fn end(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let view = api.parts.cluster.view();
-    let session = token_of(head).filter(|id| {
+    let session = head.token().filter(|id| {
         let auth = &view.state().auth;
         auth.origin(*id).is_some() || auth.token(*id).is_some_and(|token| token.issuer.is_some())
     });
@@ -86,13 +86,6 @@ pub(crate) async fn end(api: &Context, head: &RequestHead<'_>) -> Result<Respons
     drop(view);
     let index = commit(api, AuthCommand::RevokeToken { id }).await?;
     Ok(at_index(response::empty(StatusCode::NO_CONTENT), index))
-}
-
-fn token_of(head: &RequestHead<'_>) -> Option<TokenId> {
-    match head.by?.credential {
-        Credential::Token(id) => Some(id),
-        Credential::None | Credential::Receptor => None,
-    }
 }
 
 /// The id of a code, if its secret is right.

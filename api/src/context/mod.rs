@@ -99,7 +99,7 @@ pub(crate) struct Context {
 impl Context {
     pub(crate) fn new(parts: ApiParts) -> Self {
         Self {
-            streams: StreamRegistry::new(parts.heartbeat_after),
+            streams: StreamRegistry::new(),
             providers: providers::Providers::default(),
             endpoints: endpoints::EndpointCache::default(),
             plain_callers: PlainCallers::new(),

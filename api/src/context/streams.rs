@@ -7,13 +7,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use capstan_model::auth::{AuthPolicy, Author, Credential, Operation, token::TokenId};
+use capstan_model::auth::{AuthPolicy, Author, Operation, token::TokenId};
 use capstan_raft_store::handle::{ClusterHandle, View};
 use metrics::Gauge;
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
-    context::{auth::permission, metric::Metric, ports::NodeHealth},
+    context::{Context, auth::permission, metric::Metric, ports::NodeHealth},
     http::{error::InputError, request::RequestHead, response::StreamError},
 };
 
@@ -39,7 +39,6 @@ pub const RESERVED_STREAMS_MAX: usize = 16;
 pub(crate) struct StreamRegistry {
     places: Places,
     stopping: watch::Sender<bool>,
-    heartbeat_after: Duration,
     open: Gauge,
 }
 
@@ -126,40 +125,34 @@ impl Drop for GaugeGuard {
 }
 
 impl StreamRegistry {
-    pub(crate) fn new(heartbeat_after: Duration) -> Self {
+    pub(crate) fn new() -> Self {
         let open = OPEN.as_gauge(&[]);
         open.set(0);
-        Self { places: Places::default(), stopping: watch::Sender::new(false), heartbeat_after, open }
+        Self { places: Places::default(), stopping: watch::Sender::new(false), open }
     }
 
     /// Ends all streams, also later ones.
     pub(crate) fn end(&self) {
         self.stopping.send_replace(true);
     }
+}
 
+impl Context {
     /// # Errors
     /// [`InputError::TooManyStreams`].
-    pub(crate) fn open(
-        &self,
-        cluster: &ClusterHandle,
-        health: &Arc<dyn NodeHealth>,
-        head: &RequestHead<'_>,
-    ) -> Result<OpenStream, InputError> {
-        let author = head.by.map_or_else(Author::anonymous, |by| by.author(None));
-        let token = if let Credential::Token(id) = author.credential { Some(id) } else { None };
-        let place =
-            self.places.take(Holder { token, polls: head.path.starts_with("/cluster/v1/endpoints") })?;
-        let (cluster, health) = (cluster.clone(), Arc::clone(health));
-        let heartbeat_after = self.heartbeat_after;
-        let counted = GaugeGuard::new(&self.open);
-        let view = cluster.view();
+    pub(crate) fn open_stream(&self, head: &RequestHead<'_>) -> Result<OpenStream, InputError> {
+        let streams = &self.streams;
+        let polls = head.path.starts_with("/cluster/v1/endpoints");
+        let place = streams.places.take(Holder { token: head.token(), polls })?;
+        let counted = GaugeGuard::new(&streams.open);
+        let view = self.parts.cluster.view();
         let policy = view.state().auth.policy();
         Ok(OpenStream {
-            cluster,
-            health,
-            stopping: self.stopping.subscribe(),
-            heartbeat_after,
-            author,
+            cluster: self.parts.cluster.clone(),
+            health: Arc::clone(&self.parts.health),
+            stopping: streams.stopping.subscribe(),
+            heartbeat_after: self.parts.heartbeat_after,
+            author: head.author(None),
             operation: Operation::Read,
             scoped_under: policy.has_scoped_role(&head.caller()).then(|| Box::new(policy.clone())),
             _counted: counted,

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use capstan_model::{
-    auth::{Acl, Author, Caller, Credential},
+    auth::{Acl, Author, Caller, Credential, token::TokenId},
     ids::RequestId,
 };
 use http::{HeaderMap, HeaderValue, Method};
@@ -39,6 +39,19 @@ impl<'a> RequestHead<'a> {
     /// The project to which the call is narrowed.
     pub(crate) fn project(&self) -> Option<&'a str> {
         self.by?.project.as_deref()
+    }
+
+    /// The caller as the author of a command.
+    pub(crate) fn author(&self, acl: Option<Acl>) -> Author {
+        self.by.map_or_else(Author::anonymous, |by| by.author(acl))
+    }
+
+    /// The token that identifies the caller.
+    pub(crate) fn token(&self) -> Option<TokenId> {
+        match self.by?.credential {
+            Credential::Token(id) => Some(id),
+            Credential::None | Credential::Receptor => None,
+        }
     }
 }
 

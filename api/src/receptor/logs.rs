@@ -55,7 +55,7 @@ async fn of_instance(
 ) -> Result<Response, ApiError> {
     let InstancePath { guid, index, key } = InstancePath::of(guid, index)?;
     let wanted = LogQuery::of(head.query)?;
-    let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?;
+    let open = api.open_stream(head)?;
     if wanted.follow {
         open.may_begin()?;
     }
@@ -93,7 +93,7 @@ async fn of_instance(
 /// response continues until the task ends.
 pub(crate) async fn of_task(api: &Context, head: &RequestHead<'_>, guid: &str) -> Result<Response, ApiError> {
     let (guid, wanted) = (task_guid(guid)?, LogQuery::of(head.query)?);
-    let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?;
+    let open = api.open_stream(head)?;
     if wanted.follow {
         open.may_begin()?;
     }

@@ -45,7 +45,7 @@ pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Respon
         response.headers_mut().insert(headers::NEXT, next);
         return Ok(response);
     }
-    let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?;
+    let open = api.open_stream(head)?;
     let left = page.limit.map(|limit| limit - found.len());
     Ok(Reader { open, view, filter, layout: JsonLayout::of(head), left }.response(found))
 }

@@ -54,7 +54,7 @@ struct Follower {
 /// [`InputError::Query`] for an address that belongs to no page.
 pub(crate) async fn follow(ui: &Arc<Ui>, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let api = &ui.api;
-    let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?.of_requests();
+    let open = api.open_stream(head)?.of_requests();
     open.may_begin_stale()?;
     let (address, screen) = page(head)?;
     let page = ui.open_pages.join(address, screen, head.caller())?;

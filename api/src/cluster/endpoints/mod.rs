@@ -93,7 +93,7 @@ async fn newest(
     if version.is_before(&known) {
         return Ok((known, stale_for));
     }
-    let mut open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?;
+    let mut open = api.open_stream(head)?;
     // A node that stops responds at once, and the caller continues at another one.
     tokio::select! {
         () = version.next(&mut tables) => {}

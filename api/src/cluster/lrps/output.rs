@@ -29,7 +29,7 @@ use crate::{
 pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, guid: &str) -> Result<Response, ApiError> {
     let (wanted, cursor) = (wanted(process_guid(guid)?, head.query)?, cursor(head.query)?);
     let (guid, follow) = (wanted.guid.clone(), wanted.follow);
-    let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?;
+    let open = api.open_stream(head)?;
     if follow {
         open.may_begin()?;
     }

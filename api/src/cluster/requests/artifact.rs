@@ -32,7 +32,7 @@ pub(crate) async fn download(
     let gone = |cause| InputError::from(RequestRefusal::ArtifactGone { name: excerpt(name), cause });
     view.state().blobs.stored(blob).map_err(gone)?;
 
-    let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?;
+    let open = api.open_stream(head)?;
     let pieces = Pieces::unfold(Download { open, chunks: api.parts.blobs.read(blob) }, Download::piece);
     let mut response = response::in_pieces(response::OCTETS, pieces);
     let attachment = HeaderValue::try_from(format!("attachment; filename=\"{name}.tar.gz\""));

@@ -83,5 +83,5 @@ async fn so_far(
 }
 
 fn open_stream(api: &Context, head: &RequestHead<'_>) -> Result<OpenStream, InputError> {
-    api.streams.open(&api.parts.cluster, &api.parts.health, head).map(OpenStream::of_requests)
+    api.open_stream(head).map(OpenStream::of_requests)
 }

@@ -99,7 +99,7 @@ pub(crate) fn options_for(
     mut acl: Option<Acl>,
 ) -> ProposeOptions {
     capstan_model::mutant!("acl-not-carried", acl = None);
-    let author = head.by.map_or_else(Author::anonymous, |by| by.author(acl));
+    let author = head.author(acl);
     let frees_space = head.method == http::Method::DELETE;
     ProposeOptions { author: Some(author), idempotency, frees_space, ..ProposeOptions::client() }
 }

@@ -38,7 +38,7 @@ pub(crate) async fn stream(
     head: &RequestHead<'_>,
     show: impl Fn(&RecordedEvent) -> Option<EventFrame> + Send + Sync + Clone + 'static,
 ) -> Result<Response, ApiError> {
-    let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?;
+    let open = api.open_stream(head)?;
     open.may_begin()?;
     let visible = VisibleObjects::objects(&api.parts.cluster.view(), head);
     let Position { next, index } = position::find(&api.parts.cluster, head).await?;
