@@ -84,12 +84,7 @@ pub(crate) async fn push(api: &Context, head: &RequestHead<'_>, body: Bytes) -> 
     let push: SpecsPush = json_body::read(&body).map_err(|error| InputError::Body {
         reason: format!("{error}; expected {{\"files\":[{{\"path\",\"text\"}}]}}"),
     })?;
-    let mut files: Vec<SpecFile> = push
-        .files
-        .into_iter()
-        .map(|file| SpecFile { path: file.path.into(), text: file.text.into() })
-        .collect();
-    files.sort_by(|a, b| a.path.cmp(&b.path));
+    let files = sorted_files(push.files);
     let may_be_empty = head.project().is_some() || crate::http::query::bare_flag(head.query, "allow_empty")?;
     let (files, specs) = match check(files, head.project().map(Arc::from), may_be_empty).await? {
         Ok(checked) => checked,
@@ -279,4 +274,10 @@ pub(super) fn invalid_specs(findings: &[Finding]) -> SpecsRefused {
 
 fn etag(id: SpecsId) -> HeaderValue {
     HeaderValue::try_from(format!("\"{id}\"")).expect("digits and quotes are legal in a header")
+}
+
+/// The files that a caller has sent, in the order of their paths.
+pub(super) fn sorted_files(mut files: Vec<SpecText>) -> Vec<SpecFile> {
+    files.sort_by(|a, b| a.path.cmp(&b.path));
+    files.into_iter().map(|file| SpecFile { path: file.path.into(), text: file.text.into() }).collect()
 }

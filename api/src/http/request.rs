@@ -6,11 +6,15 @@ use bytes::Bytes;
 use capstan_model::{
     auth::{Acl, Author, Caller, Credential, token::TokenId},
     ids::RequestId,
+    processes::lrp::guid::ProcessGuid,
 };
 use http::{HeaderMap, HeaderValue, Method};
 use percent_encoding::percent_decode_str;
 
-use crate::http::{error::InputError, quote::excerpt};
+use crate::http::{
+    error::{InputError, lrps::LrpRefusal},
+    quote::excerpt,
+};
 
 /// The part of an HTTP request that is known before its body is read.
 #[derive(Debug, Clone, Copy)]
@@ -134,6 +138,12 @@ pub(crate) fn request_id(segment: &str) -> Result<RequestId, InputError> {
 
 pub(crate) fn no_such_request(id: &str) -> InputError {
     InputError::NoSuchRequest { id: excerpt(id) }
+}
+
+/// Reads the guid in a path. A malformed one gets the same error as an unknown one.
+pub(crate) fn process_guid(segment: &str) -> Result<ProcessGuid, InputError> {
+    let guid = decode_segment(segment)?;
+    guid.parse().map_err(|_| LrpRefusal::NoSuchLrp { guid: guid.into_owned() }.into())
 }
 
 /// The authenticated caller of an HTTP request.

@@ -145,3 +145,13 @@ pub(crate) fn json(status: StatusCode, body: &impl Serialize) -> Response {
     text.push(b'\n');
     with_body(status, JSON, text)
 }
+
+/// Encodes each record as a line of JSON, for a body of the type [`LINES`].
+pub(crate) fn json_lines(records: impl IntoIterator<Item = impl Serialize>) -> Bytes {
+    let mut encoded = Vec::new();
+    for record in records {
+        serde_json::to_writer(&mut encoded, &record).expect("wire types are plain data");
+        encoded.push(b'\n');
+    }
+    encoded.into()
+}

@@ -10,7 +10,6 @@ use capstan_model::{
     machine::command::Command,
     processes::lrp::{
         command::{Desire, LrpCommand, UpdateDesired},
-        guid::ProcessGuid,
         validate::{self, ValidDesired},
     },
 };
@@ -22,7 +21,7 @@ use crate::{
     context::{Context, VisibleObjects, read},
     http::{
         error::{ApiError, CreateError, InputError, lrps::LrpRefusal},
-        request::{RequestHead, decode_segment},
+        request::{RequestHead, decode_segment, process_guid},
         response::{Response, empty},
     },
     ops::{
@@ -75,7 +74,7 @@ pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, guid: &str) -> Re
             response.headers_mut().insert(ETAG, tag::etag(desired.tag));
             response
         }
-        None => error::response(&no_such_lrp(&guid).into(), &api.names()),
+        None => error::response(&LrpRefusal::NoSuchLrp { guid: guid.into_owned() }.into(), &api.names()),
     };
     Ok(at_index(response, view.index()))
 }
@@ -105,14 +104,4 @@ pub(crate) async fn remove(
     let (guid, if_tag) = (process_guid(guid)?, tag::wanted(head.headers)?);
     let command = Command::Lrp(LrpCommand::Remove { guid, if_tag });
     propose(api, head, body, command, empty(StatusCode::NO_CONTENT)).await
-}
-
-/// The LRP in a path. A malformed guid is an unknown one.
-fn process_guid(segment: &str) -> Result<ProcessGuid, ApiError> {
-    let text = decode_segment(segment)?;
-    Ok(text.parse().map_err(|_| no_such_lrp(&text))?)
-}
-
-fn no_such_lrp(guid: &str) -> LrpRefusal {
-    LrpRefusal::NoSuchLrp { guid: guid.to_owned() }
 }

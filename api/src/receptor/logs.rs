@@ -222,10 +222,5 @@ impl Reader {
 }
 
 fn encode(lines: &[OutputLine]) -> Bytes {
-    let mut encoded = Vec::new();
-    for line in lines {
-        serde_json::to_writer(&mut encoded, &to_wire(line)).expect("wire types are plain data");
-        encoded.push(b'\n');
-    }
-    encoded.into()
+    response::json_lines(lines.iter().map(to_wire))
 }

@@ -8,7 +8,6 @@ use capstan_model::{
     requests::{
         archive as model,
         build::chain::JobSpec,
-        json::{JsonMap, JsonText},
         spec::{Sequence, nearest},
         steps::ArgType,
     },
@@ -106,8 +105,7 @@ async fn plan(
     request_type: &str,
     args: &Map<String, Value>,
 ) -> Result<PlanPreview, InputError> {
-    let args: JsonMap =
-        args.iter().map(|(name, value)| (Arc::from(name.as_str()), JsonText::from(value))).collect();
+    let args = ops::requests::create::args_of(args);
     let built = build_in_time(&reading.api.parts, in_use, (request_type, &args), Instant::now()).await?;
     let of_job = |spec: &JobSpec| (spec.id.to_string(), shapes::values(&spec.args));
     Ok(PlanPreview {

@@ -10,7 +10,7 @@ use capstan_model::{
     },
     time::Timestamp,
 };
-use capstan_types::receptor::{OutputLine, TaskState};
+use capstan_types::receptor::OutputLine;
 use capstan_ui::{
     page::Page,
     pages::tasks::{self as ui, ListedTask, ROWS_MAX, TaskDetail, Tasks},
@@ -28,6 +28,7 @@ use crate::{
     },
     ops::{
         instance_output::{self, of_version},
+        lrps::shapes::task_state,
         machines,
     },
 };
@@ -106,12 +107,7 @@ fn listed(state: &State, task: &Task) -> ListedTask {
     ListedTask {
         guid: task.guid.to_string(),
         domain: task.definition.domain.to_string(),
-        state: match task.phase {
-            TaskPhase::Pending => TaskState::Pending,
-            TaskPhase::Running { .. } => TaskState::Running,
-            TaskPhase::Completed(_) => TaskState::Completed,
-            TaskPhase::Resolving(_) => TaskState::Resolving,
-        },
+        state: task_state(task),
         node: task.cell().map(|cell| cell.node.0),
         node_name: task.cell().and_then(|cell| machines::name(state, cell.node)),
         created_at: utc(task.created_at),

@@ -24,9 +24,9 @@ use crate::{
     cluster::refused,
     context::{Context, auth},
     http::{
-        error::{ApiError, InputError, lrps::LrpRefusal},
+        error::{ApiError, InputError},
         headers, json_body, query,
-        request::{RequestHead, decode_segment},
+        request::{RequestHead, decode_segment, process_guid},
         response::{self, Response, at_index},
     },
     ops::{
@@ -109,12 +109,6 @@ pub(crate) async fn revert(
 pub(crate) async fn restart(api: &Context, head: &RequestHead<'_>, guid: &str) -> Result<Response, ApiError> {
     let of = of_version(api, head, guid)?;
     propose(api, head, &of.guid.clone(), headers::idempotency(head, b"")?, LrpCommand::RestartAll(of)).await
-}
-
-/// Reads the guid in a path. A malformed one gets the same error as an unknown one.
-pub(super) fn process_guid(segment: &str) -> Result<ProcessGuid, InputError> {
-    let guid = decode_segment(segment)?;
-    guid.parse().map_err(|_| LrpRefusal::NoSuchLrp { guid: guid.into_owned() }.into())
 }
 
 fn of_version(api: &Context, head: &RequestHead<'_>, guid: &str) -> Result<OfVersion, InputError> {

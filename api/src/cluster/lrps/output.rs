@@ -9,7 +9,6 @@ use capstan_types::cluster::LrpOutputRecord;
 use futures::FutureExt;
 use tokio::time::{Instant, sleep_until};
 
-use super::changes::process_guid;
 use crate::{
     context::{
         Context, output_query, read,
@@ -19,7 +18,7 @@ use crate::{
         buffers::Reservation,
         error::{ApiError, InputError, lrps::LrpRefusal},
         query,
-        request::RequestHead,
+        request::{RequestHead, process_guid},
         response::{self, Pieces, Response, StreamError, at_index},
     },
     ops::instance_output::merge::{Merge, MergeCursor, MergeQuery},
@@ -110,7 +109,7 @@ impl MergedReader {
             }
             let is_first = self.cursor.replace(cursor).is_none();
             if !records.is_empty() {
-                return Ok(Some((encode(&records), self)));
+                return Ok(Some((response::json_lines(&records), self)));
             }
             if !is_first {
                 return Ok(Some((HEARTBEAT, self)));
@@ -135,13 +134,4 @@ impl MergedReader {
         self.next_poll = Instant::now() + self.merge.poll_interval();
         Ok(())
     }
-}
-
-fn encode(records: &[LrpOutputRecord]) -> Bytes {
-    let mut encoded = Vec::new();
-    for record in records {
-        serde_json::to_writer(&mut encoded, record).expect("wire types are plain data");
-        encoded.push(b'\n');
-    }
-    encoded.into()
 }

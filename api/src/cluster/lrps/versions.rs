@@ -2,14 +2,13 @@
 
 use http::{StatusCode, header::ETAG};
 
-use super::changes::process_guid;
 use crate::{
     cluster::refused,
     context::{Context, read},
     http::{
         error::{ApiError, InputError, lrps::LrpRefusal},
         headers, query,
-        request::RequestHead,
+        request::{RequestHead, process_guid},
         response::{self, Response, at_index},
     },
     ops::lrps::versions::versions,

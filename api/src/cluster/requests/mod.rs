@@ -52,7 +52,7 @@ pub(super) async fn created(api: &Context, committed: CommittedReply) -> Result<
         unreachable!("a creation is answered as one")
     };
     let view = api.parts.cluster.read(Consistency::AtLeast(committed.index)).await?;
-    let mut response = show(view, id, StatusCode::CREATED).await?;
+    let mut response = respond_with(view, id, StatusCode::CREATED, detail).await?;
     let location = HeaderValue::try_from(location(id)).expect("a path of ids is legal in a header");
     response.headers_mut().insert(LOCATION, location);
     Ok(response)
@@ -60,11 +60,6 @@ pub(super) async fn created(api: &Context, committed: CommittedReply) -> Result<
 
 pub(super) fn location(id: RequestId) -> String {
     format!("/cluster/v1/requests/{id}")
-}
-
-/// Responds with a request.
-async fn show(view: View, request: RequestId, status: StatusCode) -> Result<Response, ApiError> {
-    respond_with(view, request, status, detail).await
 }
 
 async fn respond_with<T: Serialize + Send + 'static>(
@@ -90,7 +85,7 @@ async fn change(
     let view = api.parts.cluster.read(Consistency::AtLeast(committed.index)).await?;
     match committed.reply {
         Ok(CommandOutput::Done | CommandOutput::RequestStopping { .. }) => {
-            show(view, request, StatusCode::OK).await
+            respond_with(view, request, StatusCode::OK, detail).await
         }
         Ok(other) => unreachable!("a change of a request is answered with nothing, not {other:?}"),
         Err(Rejection::NotAwaiting { job, .. } | Rejection::NoSuchJob { job, .. }) => {

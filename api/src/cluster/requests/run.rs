@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use super::{super::specs::invalid_specs, location};
 use crate::{
+    cluster::specs::sorted_files,
     context::{Context, auth, read, specs_in_use::VersionedSpecs},
     http::{
         error::{ApiError, ArchiveError, CreateError, InputError},
@@ -38,9 +39,7 @@ const PREFIX: &str = "run:";
 pub(crate) async fn run(api: &Context, head: &RequestHead<'_>, body: &[u8]) -> Result<Response, ApiError> {
     create::check_open(api).map_err(InputError::from)?;
     let RunFile { spec, files, args } = json_body::read(body)?;
-    let mut files: Vec<SpecFile> =
-        files.into_iter().map(|file| SpecFile { path: file.path.into(), text: file.text.into() }).collect();
-    files.sort_by(|a, b| a.path.cmp(&b.path));
+    let files = sorted_files(files);
     spec_store::check_files(&files)?;
     if files.iter().all(|file| *file.path != spec) {
         return Err(InputError::Body { reason: "spec is not the path of one of the files".to_owned() }.into());

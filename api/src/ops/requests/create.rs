@@ -151,7 +151,7 @@ impl Rebuilds {
 /// The type and args in the body of an HTTP request.
 pub(crate) fn type_and_args(head: &RequestHead<'_>, body: &[u8]) -> Result<(String, JsonMap), InputError> {
     let NewRequest { kind, args } = create_body::read(head, body)?;
-    Ok((kind, args.iter().map(|(name, value)| (name.as_str().into(), JsonText::from(value))).collect()))
+    Ok((kind, args_of(&args)))
 }
 
 /// Builds a request, within a bound that counts from the start of the call.

@@ -10,7 +10,7 @@ use crate::{
     http::{
         buffers::{BuffersFull, Reservation},
         error::{ArchiveError, InputError},
-        query,
+        query, response,
     },
     ops::job_output::{filter::LineFilter, reader::ReadRange},
 };
@@ -75,17 +75,11 @@ impl JobOutputQuery {
                 .map(|(tail, _)| tail.finish())
                 .unwrap_or_default();
         }
-        let mut encoded = Vec::new();
-        for line in &lines {
-            if self.download {
-                encoded.extend_from_slice(line.text.as_bytes());
-                encoded.extend_from_slice(line.ending().as_bytes());
-            } else {
-                serde_json::to_writer(&mut encoded, line).expect("wire types are plain data");
-                encoded.push(b'\n');
-            }
+        if self.download {
+            let text: String = lines.iter().flat_map(|line| [line.text.as_str(), line.ending()]).collect();
+            return Ok(text.into());
         }
-        Ok(encoded.into())
+        Ok(response::json_lines(&lines))
     }
 }
 

@@ -18,7 +18,7 @@ use crate::{http::times::unix_nanos, ops::lrps::tag};
 
 pub(crate) use capstan_model::processes::lrp::cell::cell_id;
 
-pub(crate) use self::task::task;
+pub(crate) use self::task::{task, task_state};
 
 pub(crate) fn desired(desired: &DesiredRecord) -> wire::DesiredLrp {
     wire::DesiredLrp {

@@ -18,12 +18,16 @@ pub(crate) fn task(task: &Task) -> wire::Task {
         failed: outcome.failed,
         failure_reason: outcome.failure_reason.to_string(),
         result: outcome.result.to_string(),
-        state: match task.phase {
-            TaskPhase::Pending => wire::TaskState::Pending,
-            TaskPhase::Running { .. } => wire::TaskState::Running,
-            TaskPhase::Completed(_) => wire::TaskState::Completed,
-            TaskPhase::Resolving(_) => wire::TaskState::Resolving,
-        },
+        state: task_state(task),
         egress_rules,
+    }
+}
+
+pub(crate) fn task_state(task: &Task) -> wire::TaskState {
+    match task.phase {
+        TaskPhase::Pending => wire::TaskState::Pending,
+        TaskPhase::Running { .. } => wire::TaskState::Running,
+        TaskPhase::Completed(_) => wire::TaskState::Completed,
+        TaskPhase::Resolving(_) => wire::TaskState::Resolving,
     }
 }
