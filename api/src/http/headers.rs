@@ -137,12 +137,13 @@ pub(crate) fn idempotency(head: &RequestHead<'_>, body: &[u8]) -> Result<Option<
     if !legal {
         return Err(refused(IDEMPOTENCY_HEADER, "it must have 1 to 255 visible ASCII characters"));
     }
-    let scope = IdempotencyScope {
+    let mut scope = IdempotencyScope {
         caller: head.caller().name,
         method: head.method.as_str().into(),
-        path: if capstan_model::mutant!("key-scope-without-path") { "" } else { head.path }.into(),
+        path: head.path.into(),
         key: key.into(),
     };
+    capstan_model::mutant!("key-scope-without-path", scope.path = "".into());
     let of_project = head.project().map_or(0, |project| xxh3_128(project.as_bytes()));
     Ok(Some(Idempotency { scope, body_hash: xxh3_128(body) ^ of_project }))
 }

@@ -29,10 +29,10 @@ pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
     let (drawn, CommittedReply { reply, index }) =
         build_and_store(api, head, (&kind, &args), None, idempotency).await?;
     // A repeat with the same idempotency key gets the request that the first call created.
-    let CommandOutput::RequestCreated { id, .. } = reply? else {
+    let CommandOutput::RequestCreated { mut id, .. } = reply? else {
         unreachable!("a creation is answered as one")
     };
-    let id = if capstan_model::mutant!("answered-own-id") { drawn } else { id };
+    capstan_model::mutant!("answered-own-id", id = drawn);
     let view = api.parts.cluster.read(Consistency::AtLeast(index)).await?;
     let found = archive::request(view.clone(), id).await?;
     let detail = found.ok_or_else(|| InputError::NoSuchRequest { id: id.to_string() })?;

@@ -228,7 +228,9 @@ impl NewestVersion {
         if view.index() == self.state.index() {
             return true;
         }
-        if screen.may_differ(&self.state, view.state()) && !mutant!("open-page-misses-changes") {
+        let mut may_differ = screen.may_differ(&self.state, view.state());
+        mutant!("open-page-misses-changes", may_differ = false);
+        if may_differ {
             return false;
         }
         self.state = view.state().clone();

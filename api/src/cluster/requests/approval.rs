@@ -32,8 +32,8 @@ pub(crate) async fn decide(
     let request = request_id(id)?;
     let acl = auth::requests::may_change(api, head, Operation::Start, request).await?;
     let options = auth::options_for(head, headers::idempotency(head, sent)?, acl);
-    let Decide { comment, try_no } = json_body::read_or_default(sent)?;
-    let try_no = try_no.filter(|_| !capstan_model::mutant!("named-try-ignored"));
+    let Decide { comment, mut try_no } = json_body::read_or_default(sent)?;
+    capstan_model::mutant!("named-try-ignored", try_no = None);
     let view = api.parts.cluster.read(Consistency::Linearizable).await?;
     let Ok(named) = job.parse::<JobId>() else {
         if view.state().requests.get(&request).is_some() {

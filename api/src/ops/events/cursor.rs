@@ -57,7 +57,8 @@ where
     }
 
     async fn piece(mut self) -> Result<Option<(Bytes, Self)>, StreamError> {
-        let mut looks = !mutant!("event-wakeup-lost");
+        let mut looks = true;
+        mutant!("event-wakeup-lost", looks = false);
         loop {
             // First, so that a change from here on wakes the cursor.
             self.applied.borrow_and_update();

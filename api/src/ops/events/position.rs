@@ -35,9 +35,9 @@ pub(super) struct Position {
 /// the event in time.
 pub(super) async fn find(cluster: &ClusterHandle, head: &RequestHead<'_>) -> Result<Position, ApiError> {
     let Some(id) = last_event_id(head.headers)? else {
-        let view =
-            if mutant!("stream-begins-stale") { cluster.view() } else { read::view(cluster, head).await? };
-        return Ok(Position { next: view.state().history.next(), index: view.index() });
+        let end_of = |view: View| Position { next: view.state().history.next(), index: view.index() };
+        mutant!("stream-begins-stale", return Ok(end_of(cluster.view())));
+        return Ok(end_of(read::view(cluster, head).await?));
     };
     let mut view = reach(cluster, id).await?;
     loop {
@@ -58,7 +58,8 @@ pub(super) async fn find(cluster: &ClusterHandle, head: &RequestHead<'_>) -> Res
 /// includes the entry unless the id is from another cluster.
 async fn reach(cluster: &ClusterHandle, id: EventId) -> Result<View, ApiError> {
     let view = cluster.view();
-    if view.index() >= id.index || mutant!("event-not-awaited") {
+    mutant!("event-not-awaited", return Ok(view));
+    if view.index() >= id.index {
         return Ok(view);
     }
     sometimes!("a stream resumes after an event that its node has not applied");

@@ -98,8 +98,8 @@ impl StreamLines {
     /// Takes the bytes after the first `start` ones. A mark stands for bytes that were dropped before them.
     fn take(&mut self, start: u64, bytes: &[u8], at: Option<UtcTime>, to: &mut Vec<JobOutputLine>) {
         // The tail overlaps the log.
-        let known = usize::try_from(self.place.saturating_sub(start)).unwrap_or(usize::MAX);
-        let known = if capstan_model::mutant!("tail-repeats-log") { 0 } else { known };
+        let mut known = usize::try_from(self.place.saturating_sub(start)).unwrap_or(usize::MAX);
+        capstan_model::mutant!("tail-repeats-log", known = 0);
         let Some(mut rest) = bytes.get(known..) else { return };
         if start > self.place {
             self.finish(to);

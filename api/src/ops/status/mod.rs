@@ -45,9 +45,9 @@ pub(crate) fn seen(api: &Context) -> ClusterStatus {
     let cluster = &api.parts.cluster;
     let (raft, view, seen) = (cluster.status(), cluster.view(), cluster.heartbeats());
     let state = view.state();
-    let is_listed = |id: NodeId| !state.is_gone(id) || capstan_model::mutant!("removed-nodes-listed");
-    let nodes = state.nodes.iter().filter(|(id, _)| is_listed(**id));
-    let nodes = nodes.map(|(id, record)| node_status(&raft, *id, record, state, &seen)).collect();
+    let mut nodes: Vec<_> = state.nodes.iter().filter(|(id, _)| !state.is_gone(**id)).collect();
+    capstan_model::mutant!("removed-nodes-listed", nodes = state.nodes.iter().collect());
+    let nodes = nodes.into_iter().map(|(id, record)| node_status(&raft, *id, record, state, &seen)).collect();
     let not_ready = not_ready(api);
     ClusterStatus {
         cluster_id: raft.cluster_id.map(|id| id.to_string()),
