@@ -114,7 +114,7 @@ pub(super) async fn check_own(
     };
     let replaced = api.parts.secret_keys.decrypt(state, name).await.unwrap_or_default();
     let checked = api.parts.authorities.check_own(name, host, [pem, &replaced], api.parts.clock.wall());
-    checked.map_err(|reason| InputError::Body { reason })
+    checked.map_err(|error| InputError::Body { reason: error.to_string() })
 }
 
 fn check_ui_host(state: &State, host: &str) -> Result<(), InputError> {

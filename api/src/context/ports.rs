@@ -224,13 +224,18 @@ pub trait Authorities: Send + Sync + 'static {
         _host: &str,
         _values: [&[u8]; 2],
         _now: Timestamp,
-    ) -> Result<(), String> {
+    ) -> Result<(), InvalidCertificate> {
         Ok(())
     }
 }
 
+/// Why visitors would reject the certificate in a secret.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidCertificate(pub String);
+
 /// The status and the body of a response, or the reason why there is none.
-pub type ProviderResponse = Result<(u16, Vec<u8>), String>;
+pub type ProviderResponse = std::io::Result<(u16, Vec<u8>)>;
 
 /// Calls OpenID providers.
 pub trait ProviderCalls: Send + Sync + 'static {

@@ -40,6 +40,19 @@ struct ProviderCacheEntry {
     refetched_at: Option<Instant>,
 }
 
+/// Why a provider has not delivered a JSON document.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ProviderError {
+    #[error(transparent)]
+    Discovery(#[from] InputError),
+    #[error("{url}: {error}")]
+    Call { url: String, error: std::io::Error },
+    #[error("{url} responds with status {status}")]
+    Status { url: String, status: u16 },
+    #[error("{url} does not respond with JSON")]
+    NotJson { url: String },
+}
+
 impl Context {
     /// `lacks_key` says that the cached keys did not verify a token.
     ///
@@ -94,7 +107,7 @@ fn unreachable(issuer: &Issuer, reason: &str) -> InputError {
 
 async fn fetch(calls: &dyn ProviderCalls, issuer: &Issuer) -> Result<Provider, String> {
     let url = format!("{}/.well-known/openid-configuration", issuer.url.trim_end_matches('/'));
-    let found = get(calls, issuer, &url, None).await?;
+    let found = get(calls, issuer, &url, None).await.map_err(|error| error.to_string())?;
     if found["issuer"] != issuer.url {
         return Err(format!("{url} names the issuer {}, not {}", found["issuer"], issuer.url));
     }
@@ -105,8 +118,8 @@ async fn fetch(calls: &dyn ProviderCalls, issuer: &Issuer) -> Result<Provider, S
         ["jwks_uri", "authorization_endpoint", "token_endpoint", "userinfo_endpoint"]
             .map(|name| found[name].as_str().filter(is_allowed).map(str::to_owned));
     let keys_url = keys_url.ok_or_else(|| format!("{url} has no jwks_uri with HTTPS"))?;
-    let keys = get(calls, issuer, &keys_url, None).await?["keys"].as_array().cloned();
-    let keys = keys.ok_or_else(|| format!("{keys_url} has no keys"))?;
+    let key_set = get(calls, issuer, &keys_url, None).await.map_err(|error| error.to_string())?;
+    let keys = key_set["keys"].as_array().cloned().ok_or_else(|| format!("{keys_url} has no keys"))?;
     let methods = found["token_endpoint_auth_methods_supported"].as_array();
     let needs_posted_secret = methods.is_some_and(|methods| !methods.contains(&"client_secret_basic".into()));
     Ok(Provider { keys, authorization_endpoint, token_endpoint, userinfo_endpoint, needs_posted_secret })
@@ -117,9 +130,12 @@ pub(crate) async fn get(
     issuer: &Issuer,
     url: &str,
     authorization: Option<String>,
-) -> Result<Value, String> {
-    match calls.call(url, &issuer.ca, authorization, None).await.map_err(|error| format!("{url}: {error}"))? {
-        (200, body) => serde_json::from_slice(&body).map_err(|_| format!("{url} does not respond with JSON")),
-        (status, _) => Err(format!("{url} responds with status {status}")),
+) -> Result<Value, ProviderError> {
+    let called = calls.call(url, &issuer.ca, authorization, None).await;
+    let url = url.to_owned();
+    match called {
+        Ok((200, body)) => serde_json::from_slice(&body).map_err(|_| ProviderError::NotJson { url }),
+        Ok((status, _)) => Err(ProviderError::Status { url, status }),
+        Err(error) => Err(ProviderError::Call { url, error }),
     }
 }

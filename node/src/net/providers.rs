@@ -1,6 +1,6 @@
 //! Calls OpenID providers for the API.
 
-use std::{sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use capstan_api::ports::{ProviderCalls, ProviderResponse};
 use capstan_container::http_client;
@@ -44,9 +44,9 @@ impl ProviderCalls for HttpProviders {
             let permit = if form.is_some() { posts.acquire_owned().await.ok() } else { None };
             let called = spawn_blocking(move || {
                 let _permit = permit;
-                call(&url, &ca, authorization, form).map_err(|error| error.to_string())
+                call(&url, &ca, authorization, form).map_err(io::Error::other)
             });
-            called.await.unwrap_or_else(|error| Err(error.to_string()))
+            called.await.unwrap_or_else(|error| Err(io::Error::other(error)))
         })
     }
 }

@@ -54,7 +54,7 @@ impl ProviderCalls for FakeProvider {
             Some("/user") if authorization.as_deref() == Some("Bearer opaque") => {
                 self.user_info.lock().expect("no holder panics").clone()
             }
-            _ => return Box::pin(ready(Err("connection refused".to_owned()))),
+            _ => return Box::pin(ready(Err(std::io::Error::other("connection refused")))),
         };
         Box::pin(ready(Ok((200, body.to_string().into_bytes()))))
     }

@@ -103,11 +103,11 @@ pub(super) async fn redeem(
     let failed = |reason: String| {
         rejected(format!("the issuer {} has failed: {endpoint}: {reason}; sign in again", issuer.name))
     };
-    let body: Value =
-        match api.parts.providers.call(endpoint, &issuer.ca, login, Some(form)).await.map_err(failed)? {
-            (..500, body) => serde_json::from_slice(&body).unwrap_or_default(),
-            (status, _) => return Err(failed(format!("status {status}"))),
-        };
+    let called = api.parts.providers.call(endpoint, &issuer.ca, login, Some(form)).await;
+    let body: Value = match called.map_err(|error| failed(error.to_string()))? {
+        (..500, body) => serde_json::from_slice(&body).unwrap_or_default(),
+        (status, _) => return Err(failed(format!("status {status}"))),
+    };
     let field = |name: &'static str| body[name].as_str().map(str::to_owned);
     Ok((field("id_token").ok_or_else(|| refused("ID token", field))?, field("access_token")))
 }
@@ -125,8 +125,8 @@ pub(super) async fn user_info(
     api: &Context,
     issuer: &Issuer,
     access_token: &str,
-) -> Result<Option<Value>, String> {
-    let provider = api.provider(issuer, false).await.map_err(|error| error.to_string())?;
+) -> Result<Option<Value>, providers::ProviderError> {
+    let provider = api.provider(issuer, false).await?;
     let Some(endpoint) = &provider.userinfo_endpoint else { return Ok(None) };
     providers::get(&*api.parts.providers, issuer, endpoint, Some(format!("Bearer {access_token}")))
         .await

@@ -71,7 +71,7 @@ async fn sign_in(api: &Context, sent: TokenExchange, caller: &mut Arc<str>) -> R
     let (own_name, mut lacking) = (id_token.caller(issuer), String::new());
     if let Some(token) = access_token.filter(|_| issuer.claims_read().any(|name| !claims.contains_key(name)))
     {
-        let found = flow::user_info(api, issuer, &token).await;
+        let found = flow::user_info(api, issuer, &token).await.map_err(|error| error.to_string());
         let complete = |info: Value| id_token.complete(&info, issuer).map_err(|error| error.to_string());
         // The claims of the ID token may suffice.
         match found.and_then(|info| info.map(complete).transpose()) {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use capstan_api::ports::Authorities;
+use capstan_api::ports::{Authorities, InvalidCertificate};
 use capstan_model::{cluster::members::Authority, secrets::SecretName, time::Timestamp};
 use rcgen::{
     BasicConstraints, Certificate, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
@@ -55,8 +55,8 @@ impl Authorities for RealAuthorities {
         host: &str,
         [pem, replaced]: [&[u8]; 2],
         now: Timestamp,
-    ) -> Result<(), String> {
-        super::issuer::check_own(name, host, pem, replaced, now).map(drop).map_err(|error| error.to_string())
+    ) -> Result<(), InvalidCertificate> {
+        super::issuer::check_own(name, host, pem, replaced, now).map(drop).map_err(InvalidCertificate)
     }
 }
 
