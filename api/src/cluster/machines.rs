@@ -35,11 +35,7 @@ pub(crate) async fn disks(api: &Context, head: &RequestHead<'_>, node: &str) -> 
     let view = read::view(&api.parts.cluster, head).await?;
     let node = nodes::find(view.state(), node)?;
     machines::to_wire(view.state(), node).ok_or(InputError::NoSuchNode { id: node.to_string() })?;
-    let disks = api
-        .parts
-        .other_nodes
-        .disk_usage(node)
-        .await
-        .map_err(|error| OutputError::Unmeasured { node, reason: error.to_string() })?;
+    let measured = api.parts.other_nodes.disk_usage(node).await;
+    let disks = measured.map_err(|error| OutputError::Unmeasured { node, reason: error.to_string() })?;
     Ok(at_index(response::json(StatusCode::OK, &disks), view.index()))
 }

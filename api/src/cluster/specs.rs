@@ -165,12 +165,10 @@ async fn respond(
     CommittedReply { reply, index }: CommittedReply,
     has_triggers: bool,
 ) -> Result<Response, ApiError> {
-    let reply = match reply {
-        Ok(reply) => reply,
+    let (version, changed) = match reply {
+        Ok(CommandOutput::SpecsPushed { version, changed }) => (version, changed),
+        Ok(_) => unreachable!("a push is answered as one"),
         Err(rejection) => return Ok(refused(api, rejection, index)),
-    };
-    let CommandOutput::SpecsPushed { version, changed } = reply else {
-        unreachable!("a push is answered as one")
     };
     // The leader declares triggers in a later entry, and a caller may send a webhook right after this response.
     // The push is committed, so a late declaration does not fail it.

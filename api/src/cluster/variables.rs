@@ -35,12 +35,10 @@ pub(crate) async fn put(
     let options = auth::options(head, &body)?;
     let command = Command::PutVariable { name: name.clone(), value: body, condition };
     let CommittedReply { reply, index } = api.parts.cluster.propose(command, options).await?;
-    let reply = match reply {
-        Ok(reply) => reply,
+    let (revision, created) = match reply {
+        Ok(CommandOutput::VariablePut { revision, created }) => (revision, created),
+        Ok(_) => unreachable!("a put is answered as one"),
         Err(rejection) => return Ok(refused(api, rejection, index)),
-    };
-    let CommandOutput::VariablePut { revision, created } = reply else {
-        unreachable!("a put is answered as one")
     };
     let status = if created { StatusCode::CREATED } else { StatusCode::OK };
     let mut response = response::json(status, &VariablePut { name: name.as_str().to_owned(), revision });

@@ -63,11 +63,8 @@ impl PageInput {
             specs.into_iter().flat_map(Specs::sequences).filter(|spec| spec.is_request).peekable();
         (types.peek().is_none() && self.may(Operation::WriteSpecs, None, None))
             || types.any(|spec| {
-                self.may(
-                    Operation::Start,
-                    Some(&Acl::of_request(spec, self.policy())),
-                    spec.project.as_deref(),
-                )
+                let acl = Acl::of_request(spec, self.policy());
+                self.may(Operation::Start, Some(&acl), spec.project.as_deref())
             })
     }
 }

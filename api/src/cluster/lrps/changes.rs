@@ -147,14 +147,11 @@ async fn first_response(
 }
 
 fn respond(api: &Context, guid: &ProcessGuid, reply: Reply, index: u64) -> Response {
-    let reply = match reply {
-        Ok(reply) => reply,
-        Err(rejection) => return refused(api, rejection, index),
-    };
     let (version, created) = match reply {
-        CommandOutput::LrpVersion { version, created } => (version, created),
+        Err(rejection) => return refused(api, rejection, index),
+        Ok(CommandOutput::LrpVersion { version, created }) => (version, created),
         // A revert to the first version changes nothing in an LRP without versions.
-        _ => (version::FIRST, false),
+        Ok(_) => (version::FIRST, false),
     };
     let applied = LrpApplied { process_guid: guid.to_string(), version, created };
     let mut response = response::json(StatusCode::ACCEPTED, &applied);

@@ -1,11 +1,12 @@
 //! Refused changes of requests.
 
-use super::{ApiError, InputError};
 use capstan_model::{
     blobs::BlobError,
     ids::{JobId, RequestId, TryNo},
     requests::{build::request_retry, request::RequestState},
 };
+
+use super::{ApiError, InputError};
 
 /// Why an API call that changes a workflow request is refused.
 #[derive(Debug, thiserror::Error)]
