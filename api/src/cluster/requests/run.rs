@@ -17,9 +17,11 @@ use capstan_types::cluster::RunFile;
 use http::StatusCode;
 use tokio::time::Instant;
 
-use super::{super::specs::invalid_specs, location};
+use super::{
+    super::specs::{invalid_specs, sorted_files},
+    location,
+};
 use crate::{
-    cluster::specs::sorted_files,
     context::{Context, auth, read, specs_in_use::VersionedSpecs},
     http::{
         error::{ApiError, ArchiveError, CreateError, InputError},
