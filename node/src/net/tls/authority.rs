@@ -56,7 +56,8 @@ impl Authorities for RealAuthorities {
         [pem, replaced]: [&[u8]; 2],
         now: Timestamp,
     ) -> Result<(), InvalidCertificate> {
-        super::issuer::check_own(name, host, pem, replaced, now).map(drop).map_err(InvalidCertificate)
+        let checked = super::issuer::check_own(name, host, pem, replaced, now);
+        checked.map(drop).map_err(|error| InvalidCertificate(error.to_string()))
     }
 }
 
