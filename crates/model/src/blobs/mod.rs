@@ -29,7 +29,10 @@ pub use self::{
 use crate::{
     cluster::members::{Member, MembersEvent},
     ids::{NodeId, RequestId},
-    machine::rows::{self, Key, KeyReader, LoadError, RowSink, Table},
+    machine::{
+        maps::set_or_remove,
+        rows::{self, Key, KeyReader, LoadError, RowSink, Table},
+    },
     requests::event::WorkflowEvent,
     time::Timestamp,
 };
@@ -154,10 +157,7 @@ impl Blobs {
                 sink.replace(&row_key(*id), self.set(*id, now.clone()).as_ref(), now.as_ref());
             }
             BlobEvent::Image { id, now } => {
-                let before = match now {
-                    Some(now) => self.images.insert(id.clone(), now.clone()),
-                    None => self.images.remove(id),
-                };
+                let before = set_or_remove(&mut self.images, id.clone(), now.clone());
                 sink.replace(&image_key(id), before.as_ref(), now.as_ref());
             }
         }

@@ -20,7 +20,10 @@ pub use self::{
     handle::{CertificateCommand, CertificateEvent, SealedValue},
 };
 use crate::{
-    machine::rows::{self, Key, KeyReader, LoadError, RowSink, Table},
+    machine::{
+        maps::set_or_remove,
+        rows::{self, Key, KeyReader, LoadError, RowSink, Table},
+    },
     secrets::{SecretName, Secrets},
     time::Timestamp,
 };
@@ -143,10 +146,7 @@ impl Certificates {
                 sink.replace(&Key::new(Table::Ingress), old.as_ref(), Some(setup));
             }
             CertificateEvent::Host { host, now } => {
-                let old = match now {
-                    Some(now) => self.by_host.insert(host.clone(), now.clone()),
-                    None => self.by_host.remove(host),
-                };
+                let old = set_or_remove(&mut self.by_host, host.clone(), now.clone());
                 sink.replace(&row_key(host), old.as_ref(), now.as_ref());
             }
             CertificateEvent::Secret(event) => secrets.evolve(event, sink),

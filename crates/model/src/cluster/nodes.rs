@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use imbl::ordmap::DiffItem;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -261,16 +260,6 @@ pub(crate) fn evolve_joined(state: &mut State, joined: &NodeJoined, sink: &mut R
     mutant!("leave-kept-over-restart", record.leaving = known.is_some_and(|known| known.leaving));
     mutant!("drain-forgotten-at-restart", record.draining = false);
     store(state, record, sink);
-}
-
-/// The nodes whose values differ between two versions of a map. Skips the parts that both share.
-pub(crate) fn changed_between<'a, V: PartialEq>(
-    before: &'a imbl::OrdMap<NodeId, V>,
-    now: &'a imbl::OrdMap<NodeId, V>,
-) -> impl Iterator<Item = NodeId> + 'a {
-    before.diff(now).map(|item| match item {
-        DiffItem::Add(node, _) | DiffItem::Update { new: (node, _), .. } | DiffItem::Remove(node, _) => *node,
-    })
 }
 
 pub(crate) fn load_row(nodes: &mut Nodes, key: &[u8], value: &[u8]) -> Result<(), LoadError> {

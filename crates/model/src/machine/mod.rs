@@ -21,6 +21,7 @@ pub mod event;
 pub mod idempotency;
 pub mod invariant;
 pub mod log_time;
+pub(crate) mod maps;
 pub mod rejection;
 pub mod reply;
 pub mod rows;

@@ -6,9 +6,11 @@ use imbl::{OrdMap, OrdSet};
 
 use super::{Labels, NAME};
 use crate::{
-    cluster::nodes::changed_between,
     ids::NodeId,
-    machine::rows::{self, Key, KeyReader, LoadError, RowSink, Table},
+    machine::{
+        maps::diff,
+        rows::{self, Key, KeyReader, LoadError, RowSink, Table},
+    },
 };
 
 /// A key, its value, and a machine that has it.
@@ -39,7 +41,7 @@ impl LabelTable {
 
     /// The machines whose rows differ between two states.
     pub fn changed_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = NodeId> + 'a {
-        changed_between(&before.by_node, &self.by_node)
+        diff(&before.by_node, &self.by_node).map(|(node, ..)| *node)
     }
 
     /// The machines with a label, by id.

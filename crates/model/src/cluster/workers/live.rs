@@ -6,12 +6,12 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    cluster::{
-        members::KeyHash,
-        nodes::{NodeRecord, changed_between},
-    },
+    cluster::{members::KeyHash, nodes::NodeRecord},
     ids::NodeId,
-    machine::rows::{self, Key, KeyReader, LoadError, RowSink, Table},
+    machine::{
+        maps::diff,
+        rows::{self, Key, KeyReader, LoadError, RowSink, Table},
+    },
     time::Timestamp,
 };
 
@@ -86,7 +86,7 @@ impl Workers {
 
     /// The workers whose rows differ between two states.
     pub fn changed_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = NodeId> + 'a {
-        changed_between(&before.by_id, &self.by_id)
+        diff(&before.by_id, &self.by_id).map(|(node, ..)| *node)
     }
 
     /// The highest id that a worker ever had; zero before the first.

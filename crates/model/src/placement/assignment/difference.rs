@@ -2,12 +2,13 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use imbl::{OrdMap, ordmap::DiffItem};
+use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::{AssignedInstance, AssignedTry, Assignment, DesiredState, IncarnationStatus};
 use crate::{
     ids::{JobId, RequestId},
+    machine::maps::{diff, set_or_remove},
     processes::{
         lrp::{
             guid::{Guid, ProcessGuid},
@@ -92,18 +93,6 @@ impl Assignment {
     }
 }
 
-/// The keys whose values differ, each with its value before and after. Skips the parts that both maps share.
-pub(crate) fn diff<'a, K: Ord, V: PartialEq>(
-    before: &'a OrdMap<K, V>,
-    after: &'a OrdMap<K, V>,
-) -> impl Iterator<Item = (&'a K, Option<&'a V>, Option<&'a V>)> {
-    before.diff(after).map(|item| match item {
-        DiffItem::Add(key, now) => (key, None, Some(now)),
-        DiffItem::Update { old: (_, then), new: (key, now) } => (key, Some(then), Some(now)),
-        DiffItem::Remove(key, then) => (key, Some(then), None),
-    })
-}
-
 fn changes<K: Ord + Clone, V: Clone + PartialEq>(
     before: &OrdMap<K, V>,
     after: &OrdMap<K, V>,
@@ -113,9 +102,6 @@ fn changes<K: Ord + Clone, V: Clone + PartialEq>(
 
 fn apply<K: Ord + Clone, V: Clone>(map: &mut OrdMap<K, V>, changes: Changes<K, V>) {
     for (key, now) in changes {
-        match now {
-            Some(now) => map.insert(key, now),
-            None => map.remove(&key),
-        };
+        set_or_remove(map, key, now);
     }
 }

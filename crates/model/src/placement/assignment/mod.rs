@@ -20,7 +20,6 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
-pub(crate) use self::difference::diff;
 pub use self::{
     changed::{changed, changed_networks},
     difference::Difference,

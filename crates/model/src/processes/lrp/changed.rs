@@ -8,7 +8,7 @@ use super::{
     guid::ProcessGuid,
     rollout::Rollout,
 };
-use crate::{ids::NodeId, placement::assignment::diff};
+use crate::{ids::NodeId, machine::maps::diff};
 
 impl Lrps {
     /// At least the nodes whose cells, records, programs or stop rules differ. A node may come several times.

@@ -30,7 +30,7 @@ use super::{
 use crate::{
     ids::{Incarnation, NodeId},
     ingress::routes::HostClaims,
-    machine::rows::RowSink,
+    machine::{maps::set_or_remove, rows::RowSink},
     processes::volumes::VolumeName,
     time::Timestamp,
 };
@@ -356,13 +356,13 @@ impl Lrps {
             LrpEvent::CellEnded { incarnation } => self.set_cell(incarnation.node, None, sink),
             LrpEvent::VersionChanged { guid, number, now } => {
                 let key = (guid.clone(), *number);
-                let before = set(&mut self.versions, key, now.clone());
+                let before = set_or_remove(&mut self.versions, key, now.clone());
                 if let Some(sink) = sink {
                     sink.replace(&version_key(guid, *number), before.as_deref(), now.as_deref());
                 }
             }
             LrpEvent::RolloutChanged { guid, now } => {
-                let before = set(&mut self.rollouts, guid.clone(), now.clone());
+                let before = set_or_remove(&mut self.rollouts, guid.clone(), now.clone());
                 self.index_update(guid);
                 if let Some(sink) = sink {
                     sink.replace(&rollout_key(guid), before.as_deref(), now.as_deref());
@@ -383,7 +383,7 @@ impl Lrps {
                 self.set_actual(key, *presence, Some(&adopted), sink);
             }
             LrpEvent::Restarted { node, now } => {
-                let before = set(&mut self.restarts, *node, now.clone());
+                let before = set_or_remove(&mut self.restarts, *node, now.clone());
                 self.indexes.note_restart(*node, now.as_ref());
                 if let Some(sink) = sink {
                     sink.replace(&restart_key(*node), before.as_ref(), now.as_ref());
@@ -393,10 +393,7 @@ impl Lrps {
     }
 
     fn set_desired(&mut self, guid: &Guid, now: Option<&Arc<DesiredRecord>>, sink: Option<&mut RowSink>) {
-        let before = match now {
-            Some(desired) => self.desired.insert(guid.clone(), desired.clone()),
-            None => self.desired.remove(guid),
-        };
+        let before = set_or_remove(&mut self.desired, guid.clone(), now.cloned());
         if let Some(before) = &before {
             self.indexes.remove_desired(before);
         }
@@ -451,7 +448,7 @@ impl Lrps {
     }
 
     fn set_stranded(&mut self, key: &ActualKey, now: Option<&Arc<ActualRecord>>, sink: Option<&mut RowSink>) {
-        let before = set(&mut self.stranded, key.clone(), now.cloned());
+        let before = set_or_remove(&mut self.stranded, key.clone(), now.cloned());
         self.indexes.note_stranded(key, before.as_ref(), now);
         if let Some(sink) = sink {
             let (old, new) = (before.as_deref().map(ActualRow::from), now.map(|now| ActualRow::from(&**now)));
@@ -460,10 +457,7 @@ impl Lrps {
     }
 
     fn set_cell(&mut self, node: NodeId, now: Option<&Arc<Cell>>, sink: Option<&mut RowSink>) {
-        let before = match now {
-            Some(cell) => self.cells.insert(node, cell.clone()),
-            None => self.cells.remove(&node),
-        };
+        let before = set_or_remove(&mut self.cells, node, now.cloned());
         if now.is_some_and(|cell| !cell.is_available()) {
             self.indexes.unavailable.insert(node);
         } else {
@@ -485,7 +479,7 @@ impl Lrps {
             return;
         }
         let progress = wanted.map(|wanted| RolloutCounts::of(wanted, self.groups_of(guid)));
-        set(&mut self.indexes.updates, guid.clone(), progress);
+        set_or_remove(&mut self.indexes.updates, guid.clone(), progress);
     }
 
     fn index_in_update(&mut self, key: &ActualKey, change: impl FnOnce(&mut RolloutCounts, u32, &Group)) {
@@ -514,13 +508,5 @@ impl Lrps {
         self.stranded.iter().for_each(|(key, actual)| indexes.note_stranded(key, None, Some(actual)));
         self.restarts.iter().for_each(|(node, restart)| indexes.note_restart(*node, Some(restart)));
         indexes
-    }
-}
-
-/// Puts or removes a value, and returns the one before.
-fn set<K: Ord + Clone, V: Clone>(map: &mut OrdMap<K, V>, key: K, now: Option<V>) -> Option<V> {
-    match now {
-        Some(now) => map.insert(key, now),
-        None => map.remove(&key),
     }
 }

@@ -19,8 +19,7 @@ use super::{
 };
 use crate::{
     ids::NodeId,
-    machine::{encoding::added, rejection::Rejection, state::State},
-    placement::assignment::diff,
+    machine::{encoding::added, maps::diff, rejection::Rejection, state::State},
 };
 
 /// The most host names in a network. Each gets an address of a /24 inside the containers.

@@ -9,8 +9,10 @@ use xxhash_rust::xxh3;
 use super::{definition::TaskDefinition, indexes::Indexes, live_rows};
 use crate::{
     ids::{Incarnation, NodeId},
-    machine::rows::RowSink,
-    placement::assignment::diff,
+    machine::{
+        maps::{diff, set_or_remove},
+        rows::RowSink,
+    },
     processes::lrp::{Lrps, cell::UsedResources, event::LrpEvent, guid::Guid},
     time::Timestamp,
 };
@@ -279,10 +281,7 @@ impl Tasks {
     }
 
     fn set(&mut self, guid: &Guid, now: Option<&Arc<Task>>, sink: Option<&mut RowSink>) {
-        let before = match now {
-            Some(task) => self.by_guid.insert(guid.clone(), task.clone()),
-            None => self.by_guid.remove(guid),
-        };
+        let before = set_or_remove(&mut self.by_guid, guid.clone(), now.cloned());
         if let Some(before) = &before {
             self.indexes.remove(before);
             if let Some(cell) = before.cell().filter(|cell| !self.indexes.used.contains_key(cell)) {

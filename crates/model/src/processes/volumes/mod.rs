@@ -19,11 +19,11 @@ use crate::{
     ids::{NodeId, RequestId},
     machine::{
         encoding::added,
+        maps::diff,
         rejection::Rejection,
         rows::{self, Key, KeyReader, LoadError, RowSink, Table},
         state::State,
     },
-    placement::assignment::diff,
     processes::lrp::{actual::Group, bindings::Bindings, guid::Guid},
 };
 

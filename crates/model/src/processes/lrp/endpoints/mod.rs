@@ -12,7 +12,7 @@ use std::{
     sync::Arc,
 };
 
-use imbl::{OrdMap, ordmap::DiffItem};
+use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -21,7 +21,13 @@ use super::{
     desired::DesiredRecord,
     guid::ProcessGuid,
 };
-use crate::{ids::NodeId, machine::state::State, placement::assignment::diff};
+use crate::{
+    ids::NodeId,
+    machine::{
+        maps::{diff, set_or_remove},
+        state::State,
+    },
+};
 
 /// The field of `routes` that has the names of an LRP.
 pub(crate) const NAMES: &str = "names";
@@ -159,25 +165,15 @@ impl Endpoints {
     /// as a change, because its readers may know other lists from another node.
     pub fn follow(&mut self, state: &State) -> bool {
         let seen = std::mem::replace(&mut self.seen, state.lrps.clone());
-        for item in seen.cells.diff(&state.lrps.cells) {
-            if let DiffItem::Add(node, cell) | DiffItem::Update { new: (node, cell), .. } = item {
-                self.table.zones.insert(*node, cell.zone.clone());
-            }
+        for (node, _, now) in diff(&seen.cells, &state.lrps.cells) {
+            self.table.zones.extend(now.map(|cell| (*node, cell.zone.clone())));
         }
         let before = self.table.index;
         if before == 0 {
             self.table.index = state.index();
         }
         let mut changes = Changes { table: &mut self.table, lrps: &state.lrps, index: state.index() };
-        for item in seen.desired.diff(&state.lrps.desired) {
-            match item {
-                DiffItem::Add(guid, now) => changes.lrp(guid, None, Some(now)),
-                DiffItem::Update { old: (_, before), new: (guid, now) } => {
-                    changes.lrp(guid, Some(before), Some(now));
-                }
-                DiffItem::Remove(guid, before) => changes.lrp(guid, Some(before), None),
-            }
-        }
+        diff(&seen.desired, &state.lrps.desired).for_each(|(guid, then, now)| changes.lrp(guid, then, now));
         let keys = diff(&seen.actual, &state.lrps.actual).map(|(key, ..)| key);
         let mut guids = BTreeSet::from_iter(diff(&seen.desired, &state.lrps.desired).map(|(guid, ..)| guid));
         for key in keys.chain(diff(&seen.stranded, &state.lrps.stranded).map(|(key, ..)| key)) {
@@ -264,10 +260,7 @@ impl Changes<'_> {
         if self.table.instances.get(&place) == now {
             return;
         }
-        match now {
-            Some(now) => self.table.instances.insert(place, now.clone()),
-            None => self.table.instances.remove(&place),
-        };
+        set_or_remove(&mut self.table.instances, place, now.cloned());
         self.note(name);
     }
 
