@@ -165,8 +165,9 @@ pub fn page(rows: &dyn RowReader, wanted: &AuditFilter, limit: usize) -> Result<
     let from = Key::new(Table::Audit);
     let to = wanted.after.map_or_else(|| Key::new(Table::Audit).end(), record_key);
     let found = rows.scan_back(&from, &to, LOOKED_AT_MAX);
-    let mut next =
-        (found.len() == LOOKED_AT_MAX).then(|| number_of(&found[LOOKED_AT_MAX - 1].0)).transpose()?;
+    let mut next = (found.len() == LOOKED_AT_MAX)
+        .then(|| KeyReader::only_u64(&found[LOOKED_AT_MAX - 1].0))
+        .transpose()?;
     let mut records = Vec::new();
     for (key, value) in &found {
         let record = read(key, value)?;
@@ -244,17 +245,10 @@ impl AuditFilter {
 }
 
 fn read(key: &[u8], value: &[u8]) -> Result<AuditRow, LoadError> {
-    let number = number_of(key)?;
+    let number = KeyReader::only_u64(key)?;
     let (index, RecordRow { at, caller, token, operation, what, with_names }) =
         rows::decode_archive(key, value)?;
     Ok(AuditRow { number, index, at, caller, token, operation, what, with_names })
-}
-
-fn number_of(key: &[u8]) -> Result<u64, LoadError> {
-    let mut parts = KeyReader::new(key);
-    let number = parts.u64()?;
-    parts.end()?;
-    Ok(number)
 }
 
 fn record_key(number: u64) -> Key {

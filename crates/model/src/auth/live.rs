@@ -183,9 +183,7 @@ impl Auth {
             Table::AuthPolicy => self.policy = Arc::new(rows::decode(key, value)?),
             Table::AuditTrail => self.trail = rows::decode(key, value)?,
             Table::Token => {
-                let mut parts = KeyReader::new(key);
-                let id = TokenId(parts.fixed()?);
-                parts.end()?;
+                let id = TokenId(KeyReader::only_fixed(key)?);
                 let token: Token = rows::decode(key, value)?;
                 if token.id != id {
                     return Err(LoadError::unknown_key(key));
@@ -193,9 +191,7 @@ impl Auth {
                 self.insert(Arc::new(token));
             }
             Table::TokenOrigin => {
-                let mut parts = KeyReader::new(key);
-                let id = TokenId(parts.fixed()?);
-                parts.end()?;
+                let id = TokenId(KeyReader::only_fixed(key)?);
                 self.origins.insert(id, rows::decode(key, value)?);
             }
             _ => return Err(LoadError::unknown_key(key)),

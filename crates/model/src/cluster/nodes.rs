@@ -263,9 +263,7 @@ pub(crate) fn evolve_joined(state: &mut State, joined: &NodeJoined, sink: &mut R
 }
 
 pub(crate) fn load_row(nodes: &mut Nodes, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
-    let mut parts = KeyReader::new(key);
-    let node = NodeId(parts.u64()?);
-    parts.end()?;
+    let node = NodeId(KeyReader::only_u64(key)?);
     nodes.insert(node, Arc::new(rows::decode(key, value)?));
     Ok(())
 }

@@ -45,9 +45,7 @@ pub(super) fn event(rows: &dyn RowReader, number: u64) -> Result<RecordedEvent, 
 }
 
 pub(super) fn decode(key: &[u8], value: &[u8]) -> Result<RecordedEvent, LoadError> {
-    let mut parts = KeyReader::new(key);
-    let number = parts.u64()?;
-    parts.end()?;
+    let number = KeyReader::only_u64(key)?;
     let (index, EventRow { ordinal, at, event }) = rows::decode_archive(key, value)?;
     Ok(RecordedEvent { number, id: EventId { index, ordinal }, at, event: event.into() })
 }

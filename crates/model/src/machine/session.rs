@@ -218,9 +218,7 @@ impl Sessions {
     }
 
     pub(crate) fn load_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
-        let mut parts = KeyReader::new(key);
-        let node = NodeId(parts.u64()?);
-        parts.end()?;
+        let node = NodeId(KeyReader::only_u64(key)?);
         let SessionRow { incarnation, lowest } = rows::decode(key, value)?;
         self.by_node.insert(node, Session::new(incarnation, lowest));
         Ok(())

@@ -429,12 +429,8 @@ impl State {
         if self.index > 0 {
             sink.replace(&Key::new(Table::Tick), None, Some(&self.tick()));
         }
-        if let Some(cluster) = &self.cluster {
-            sink.replace(&Key::new(Table::Cluster), None, Some(cluster));
-        }
-        if let Some(unreleased) = &self.unreleased {
-            sink.replace(&Key::new(Table::Unreleased), None, Some(unreleased));
-        }
+        sink.replace(&Key::new(Table::Cluster), None, self.cluster.as_ref());
+        sink.replace(&Key::new(Table::Unreleased), None, self.unreleased.as_ref());
         self.settings.dump(sink);
         nodes::dump(&self.nodes, sink);
         self.workers.dump(sink);

@@ -87,9 +87,7 @@ impl LabelTable {
     }
 
     pub(crate) fn load_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
-        let mut parts = KeyReader::new(key);
-        let node = NodeId(parts.u64()?);
-        parts.end()?;
+        let node = NodeId(KeyReader::only_u64(key)?);
         self.replace(node, Some(rows::decode(key, value)?));
         Ok(())
     }

@@ -186,16 +186,13 @@ impl Members {
     }
 
     pub(crate) fn load_row(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
-        let mut parts = KeyReader::new(key);
         match table {
             Table::Member => {
-                let node = NodeId(parts.u64()?);
-                parts.end()?;
+                let node = NodeId(KeyReader::only_u64(key)?);
                 self.members.insert(node, Arc::new(rows::decode(key, value)?));
             }
             Table::Invitation => {
-                let id = InvitationId(parts.fixed()?);
-                parts.end()?;
+                let id = InvitationId(KeyReader::only_fixed(key)?);
                 let invitation: Invitation = rows::decode(key, value)?;
                 if invitation.id != id {
                     return Err(LoadError::unknown_key(key));
@@ -216,9 +213,7 @@ impl Members {
         for (id, invitation) in &self.invitations {
             sink.replace(&invitation_key(*id), None, Some(invitation));
         }
-        if let Some(authority) = &self.authority {
-            sink.replace(&Key::new(Table::Authority), None, Some(authority));
-        }
+        sink.replace(&Key::new(Table::Authority), None, self.authority.as_ref());
     }
 }
 

@@ -97,6 +97,16 @@ impl<'a> KeyReader<'a> {
         Self { whole: key, rest: key.get(1..).unwrap_or_default() }
     }
 
+    /// Reads a key whose only part is a `u64`.
+    pub(crate) fn only_u64(key: &'a [u8]) -> Result<u64, LoadError> {
+        Self::only_fixed(key).map(u64::from_be_bytes)
+    }
+
+    /// Reads a key whose only part has `N` bytes.
+    pub(crate) fn only_fixed<const N: usize>(key: &'a [u8]) -> Result<[u8; N], LoadError> {
+        Self::new(key).rest.try_into().map_err(|_| LoadError::unknown_key(key))
+    }
+
     /// Fails if the key is too short.
     pub fn u64(&mut self) -> Result<u64, LoadError> {
         self.fixed().map(u64::from_be_bytes)

@@ -106,19 +106,13 @@ impl RowSink {
 
     /// Writes one archive row, under this entry's index.
     pub fn archive<V: Serialize>(&mut self, key: &Key, row: &V) {
-        debug_assert!(
-            Table::of(key).is_some_and(|t| t as u8 >= ARCHIVE_FROM),
-            "an archive row has an archive key"
-        );
+        debug_assert!(is_archive_key(key), "an archive row has an archive key");
         encode_into(&mut self.new, &ArchiveRow::V1 { index: self.index, row });
         self.put(key);
     }
 
     pub fn remove_archived(&mut self, key: &Key) {
-        debug_assert!(
-            Table::of(key).is_some_and(|t| t as u8 >= ARCHIVE_FROM),
-            "an archive row has an archive key"
-        );
+        debug_assert!(is_archive_key(key), "an archive row has an archive key");
         self.delete(key);
     }
 
@@ -174,6 +168,10 @@ impl RowSink {
         self.bytes.extend_from_slice(key);
         self.changes.push(Change { key: start..self.bytes.len(), value: None });
     }
+}
+
+fn is_archive_key(key: &Key) -> bool {
+    Table::of(key).is_some_and(|table| table as u8 >= ARCHIVE_FROM)
 }
 
 #[cfg(test)]

@@ -81,8 +81,7 @@ impl Lrps {
                 self.domains.set(&domain.into(), rows::decode(key, value)?);
             }
             Some(Table::Cell) => {
-                let node = NodeId(parts.u64()?);
-                parts.end()?;
+                let node = NodeId(KeyReader::only_u64(key)?);
                 self.cells.insert(node, Arc::new(rows::decode(key, value)?));
             }
             Some(Table::LrpVersion) => {
@@ -102,8 +101,7 @@ impl Lrps {
                 self.stranded.insert(ActualKey { guid, index }, Arc::new(row.into()));
             }
             Some(Table::Restart) => {
-                let node = NodeId(parts.u64()?);
-                parts.end()?;
+                let node = NodeId(KeyReader::only_u64(key)?);
                 self.restarts.insert(node, rows::decode(key, value)?);
             }
             _ => return Err(LoadError::unknown_key(key)),
