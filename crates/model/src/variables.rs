@@ -146,8 +146,11 @@ pub(crate) fn put(
     condition: WriteCondition,
 ) -> Result<(CommandOutput, Vec<Event>), Rejection> {
     if value.len() > VALUE_BYTES_MAX {
-        let (bytes, bytes_max) = (value.len() as u64, VALUE_BYTES_MAX as u64);
-        return Err(Rejection::TooLarge { what: format!("the value of variable {name}"), bytes, bytes_max });
+        return Err(Rejection::too_large(
+            &format!("the value of variable {name}"),
+            value.len(),
+            VALUE_BYTES_MAX,
+        ));
     }
     let current = state.variables.get(name).map(|variable| variable.revision);
     check(name, current, condition)?;

@@ -100,10 +100,7 @@ impl Exchange {
         {
             Some(oldest) => auth.removal_of(&BTreeSet::from([oldest.id])),
             None if auth.tokens_len() < TOKENS_MAX - RESERVED_TOKENS => Vec::new(),
-            None => {
-                let count_max = (TOKENS_MAX - RESERVED_TOKENS) as u64;
-                return Err(Rejection::TooMany { what: "tokens".to_owned(), count_max });
-            }
+            None => return Err(Rejection::too_many("tokens", TOKENS_MAX - RESERVED_TOKENS)),
         };
         events.push(AuthEvent::TokenCreated(Arc::new(token)));
         Ok((CommandOutput::TokenCreated { id: self.id }, events))

@@ -90,7 +90,7 @@ fn create_token(
         return Err(Rejection::TokenExists { id: create.id });
     }
     if auth.tokens_len() >= TOKENS_MAX {
-        return Err(Rejection::TooMany { what: "tokens".to_owned(), count_max: TOKENS_MAX as u64 });
+        return Err(Rejection::too_many("tokens", TOKENS_MAX));
     }
     let token = Token {
         id: create.id,

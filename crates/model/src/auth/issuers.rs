@@ -172,7 +172,7 @@ pub fn is_secure_url(url: &str) -> bool {
 /// Replaces all issuers, and revokes the tokens of those that change.
 pub(super) fn set(auth: &Auth, issuers: &[Issuer]) -> Result<(CommandOutput, Vec<AuthEvent>), Rejection> {
     if issuers.len() > ISSUERS_MAX {
-        return Err(Rejection::TooMany { what: "issuers".to_owned(), count_max: ISSUERS_MAX as u64 });
+        return Err(Rejection::too_many("issuers", ISSUERS_MAX));
     }
     for (at, issuer) in issuers.iter().enumerate() {
         issuer.check(auth)?;

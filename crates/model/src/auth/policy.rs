@@ -134,6 +134,6 @@ pub(super) fn check_role(what: &str, text: &str) -> Result<(), Rejection> {
     Ok(())
 }
 
-pub(super) fn invalid(what: &str, reason: &str) -> Rejection {
+pub(crate) fn invalid(what: &str, reason: &str) -> Rejection {
     Rejection::InvalidAuth { what: what.to_owned(), reason: reason.to_owned() }
 }

@@ -80,7 +80,7 @@ pub(super) fn create_code(
     let replaced =
         first.filter(|_| count >= CHILDREN_MAX).map(|token| AuthEvent::TokenRemoved { id: token.id });
     if replaced.is_none() && auth.tokens_len() >= TOKENS_MAX {
-        return Err(Rejection::TooMany { what: "tokens".to_owned(), count_max: TOKENS_MAX as u64 });
+        return Err(Rejection::too_many("tokens", TOKENS_MAX));
     }
     let origin = SessionOrigin { parent, opens_until: Some(ends_at(SESSION_MAX)) };
     let created = child(auth, by, create.id, create.hash, (now, ends_at(CODE_MAX)), origin)?;

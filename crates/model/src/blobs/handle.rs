@@ -121,8 +121,7 @@ fn check_room(state: &State, id: BlobId) -> Result<(), Rejection> {
         return too_large("the blob store", bytes, quota);
     }
     if state.blobs.count() >= BLOBS_MAX {
-        let what = "artifacts: lower the setting artifact_days".to_owned();
-        return Err(Rejection::TooMany { what, count_max: BLOBS_MAX as u64 });
+        return Err(Rejection::too_many("artifacts: lower the setting artifact_days", BLOBS_MAX));
     }
     Ok(())
 }

@@ -46,8 +46,7 @@ pub(super) fn declare(state: &State, at: Timestamp, new: &NewImage) -> Result<Ve
     let counts =
         [("images", store.images.len() + 1, IMAGES_MAX), ("blobs", store.count() + wanted.len(), BLOBS_MAX)];
     if let Some((what, _, max)) = counts.into_iter().find(|(_, count, max)| known.is_none() && count > max) {
-        let what = format!("{what}: remove unused images with capstan image rm");
-        return Err(Rejection::TooMany { what, count_max: max as u64 });
+        return Err(Rejection::too_many(&format!("{what}: remove unused images with capstan image rm"), max));
     }
 
     let unused_since = known.is_none_or(|known| known.unused_since.is_some()).then_some(at);

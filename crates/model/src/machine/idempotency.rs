@@ -88,10 +88,7 @@ impl IdempotencyKeys {
 
     /// The rule for a new key before [`crate::machine::versions::V4`].
     pub(crate) fn check_count(&self) -> Result<(), Rejection> {
-        if self.len() < KEYS_MAX {
-            return Ok(());
-        }
-        Err(Rejection::TooMany { what: "idempotency keys".to_owned(), count_max: KEYS_MAX as u64 })
+        if self.len() < KEYS_MAX { Ok(()) } else { Err(Rejection::too_many("idempotency keys", KEYS_MAX)) }
     }
 
     /// Makes room for a new key of a caller. `usage` is that of State before the changes in the sink.

@@ -358,6 +358,14 @@ pub enum Rejection {
 }
 
 impl Rejection {
+    pub(crate) fn too_many(what: &str, count_max: usize) -> Self {
+        Self::TooMany { what: what.to_owned(), count_max: count_max as u64 }
+    }
+
+    pub(crate) fn too_large(what: &str, bytes: usize, bytes_max: usize) -> Self {
+        Self::TooLarge { what: what.to_owned(), bytes: bytes as u64, bytes_max: bytes_max as u64 }
+    }
+
     /// The message for a user.
     pub fn message(&self, names: &MachineNames) -> String {
         match self {
@@ -395,10 +403,7 @@ impl Rejection {
 
 /// Refuses a string that is too long.
 pub(crate) fn check_size(what: &str, text: &str, bytes_max: usize) -> Result<(), Rejection> {
-    if text.len() <= bytes_max {
-        return Ok(());
-    }
-    Err(Rejection::TooLarge { what: what.to_owned(), bytes: text.len() as u64, bytes_max: bytes_max as u64 })
+    if text.len() <= bytes_max { Ok(()) } else { Err(Rejection::too_large(what, text.len(), bytes_max)) }
 }
 
 fn first_of(volumes: &[VolumeName], count: u64) -> String {

@@ -72,7 +72,7 @@ pub(crate) fn handle(
                 return Err(Rejection::SecretsChanged);
             }
             if old.is_none() && secrets.by_name.len() >= SECRETS_MAX {
-                return Err(Rejection::TooMany { what: "secrets".to_owned(), count_max: SECRETS_MAX as u64 });
+                return Err(Rejection::too_many("secrets", SECRETS_MAX));
             }
             let secret =
                 Arc::new(Secret { revision: *revision, key: *key, sealed: sealed.clone(), changed_at: at });
@@ -90,10 +90,7 @@ pub(crate) fn handle(
                 keys.earlier.retain(|earlier, _| !secrets.is_dropped(*earlier, at));
             }
             if keys.earlier.len() >= EARLIER_KEYS_MAX {
-                return Err(Rejection::TooMany {
-                    what: "rotations in a day".to_owned(),
-                    count_max: EARLIER_KEYS_MAX as u64,
-                });
+                return Err(Rejection::too_many("rotations in a day", EARLIER_KEYS_MAX));
             }
             keys.earlier.extend(keys.current.replace(*key).map(|earlier| (earlier, None)));
             Some(SecretsEvent::KeysChanged(Arc::new(keys)))
@@ -130,10 +127,6 @@ pub(crate) fn check_sealed(
     }
     match sealed.len().saturating_sub(OVERHEAD_BYTES) {
         ..=SECRET_BYTES_MAX => Ok(()),
-        bytes => Err(Rejection::TooLarge {
-            what: format!("secret {name}"),
-            bytes: bytes as u64,
-            bytes_max: SECRET_BYTES_MAX as u64,
-        }),
+        bytes => Err(Rejection::too_large(&format!("secret {name}"), bytes, SECRET_BYTES_MAX)),
     }
 }

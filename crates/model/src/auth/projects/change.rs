@@ -125,7 +125,7 @@ impl Projects {
             ("projects", self.live.len() + 1, PROJECTS_MAX),
         ];
         if let Some((what, _, max)) = counts.into_iter().find(|(_, count, max)| count > max) {
-            return Err(Rejection::TooMany { what: what.to_owned(), count_max: max as u64 });
+            return Err(Rejection::too_many(what, max));
         }
         self.live.insert(name, project);
         Ok(())

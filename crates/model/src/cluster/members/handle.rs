@@ -7,7 +7,7 @@ use super::{
     MembersEvent, PresentMember, Raise, RemovedMember, Role,
 };
 use crate::{
-    auth::token::TokenId,
+    auth::{policy::invalid, token::TokenId},
     cluster::{labels, nodes, workers::WorkerTerms},
     ids::NodeId,
     machine::{
@@ -130,8 +130,7 @@ pub(crate) fn invite(state: &State, at: Timestamp, invite: &Invite, worker: Opti
     let known = state.members.invitations.values();
     let expired: Vec<_> = known.filter(|known| known.is_expired(at)).map(|known| known.id).collect();
     if state.members.invitations.len() - expired.len() >= INVITATIONS_MAX {
-        let what = "join tokens".to_owned();
-        return Err(Rejection::TooMany { what, count_max: INVITATIONS_MAX as u64 });
+        return Err(Rejection::too_many("join tokens", INVITATIONS_MAX));
     }
     let expires_at = at.after(Duration::from_secs(lifetime_secs));
     let invitation = Invitation { id, hash, expires_at, uses_left: uses, learner, replaces, worker };
@@ -288,8 +287,4 @@ fn find(members: &Members, node: NodeId) -> Result<&PresentMember, Rejection> {
 
 fn changed(node: NodeId, member: Member) -> Event {
     Event::Members(MembersEvent::Changed { node, member: Arc::new(member) })
-}
-
-fn invalid(what: &str, reason: &str) -> Rejection {
-    Rejection::InvalidAuth { what: what.to_owned(), reason: reason.to_owned() }
 }

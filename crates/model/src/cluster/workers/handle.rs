@@ -68,7 +68,7 @@ fn admit(state: &State, at: Timestamp, admit: &AdmitWorker) -> Decision {
     let invitation = state.members.admitting(admit.invitation, admit.hash, at)?;
     let terms = invitation.worker.as_ref().ok_or(Rejection::OtherKind)?;
     if state.workers.len() >= WORKERS_MAX {
-        return Err(Rejection::TooMany { what: "workers".to_owned(), count_max: WORKERS_MAX as u64 });
+        return Err(Rejection::too_many("workers", WORKERS_MAX));
     }
     let node = members::free_id(state)?;
     let worker = Worker {

@@ -161,8 +161,7 @@ impl HostReport {
         let (what, stream) = [("stdout", &report.stdout), ("stderr", &report.stderr)]
             .into_iter()
             .find(|(_, stream)| stream.stored_bytes() > bytes_max && is_full() && !stream.is_shortest())?;
-        let (bytes, bytes_max) = (stream.stored_bytes() as u64, bytes_max as u64);
-        Some(Rejection::TooLarge { what: what.to_owned(), bytes, bytes_max })
+        Some(Rejection::too_large(what, stream.stored_bytes(), bytes_max))
     }
 
     /// The command for a report of `from`. `draw` is a random number. Apply refuses the command if the work is

@@ -152,18 +152,10 @@ fn check_bounds(state: &State, put: &PutCompose) -> Result<(), Rejection> {
         return Err(ComposeRefusal::Invalid.into());
     }
     if bytes > COMPOSE_RECORD_BYTES_MAX {
-        let what = "the record of a compose stack".to_owned();
-        return Err(Rejection::TooLarge {
-            what,
-            bytes: bytes as u64,
-            bytes_max: COMPOSE_RECORD_BYTES_MAX as u64,
-        });
+        return Err(Rejection::too_large("the record of a compose stack", bytes, COMPOSE_RECORD_BYTES_MAX));
     }
     if state.compose.get(&put.project).is_none() && state.compose.0.len() >= COMPOSE_PROJECTS_MAX {
-        return Err(Rejection::TooMany {
-            what: "compose stacks".to_owned(),
-            count_max: COMPOSE_PROJECTS_MAX as u64,
-        });
+        return Err(Rejection::too_many("compose stacks", COMPOSE_PROJECTS_MAX));
     }
     Ok(())
 }

@@ -54,10 +54,8 @@ pub(super) fn attach(state: &State, key: &ActualKey, instance: InstanceKey, atta
         return Ok(vec![]);
     }
     let Attach { cell, tunnel_port, pool } = attach.clone();
-    let address = find_free(&state.lrps, key, &pool).ok_or_else(|| Rejection::TooMany {
-        what: "instances in cell.container_range".to_owned(),
-        count_max: pool.len() as u64,
-    })?;
+    let address = find_free(&state.lrps, key, &pool)
+        .ok_or_else(|| Rejection::too_many("instances in cell.container_range", pool.len()))?;
     Ok(vec![LrpEvent::Attached {
         key: key.clone(),
         attachment: Arc::new(Attachment { cell, tunnel_port, address }),

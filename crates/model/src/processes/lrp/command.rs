@@ -21,7 +21,7 @@ use super::{
 use crate::{
     ids::Incarnation,
     ingress::declared,
-    machine::{encoding::added, versions},
+    machine::{encoding::added, rejection::Rejection, versions},
 };
 
 /// The most placements and failures in one command, together.
@@ -196,6 +196,14 @@ pub struct PlacementFailure {
     pub error: Arc<str>,
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub cause: Option<Arc<PlacementError>>,
+}
+
+/// Rejects a command with more than [`PLACED_MAX`] placements and failures.
+pub(crate) fn check_placed_count(count: usize) -> Result<(), Rejection> {
+    if count > PLACED_MAX {
+        return Err(Rejection::too_many("placements and failures in one command", PLACED_MAX));
+    }
+    Ok(())
 }
 
 impl LrpCommand {

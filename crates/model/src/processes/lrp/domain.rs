@@ -90,7 +90,7 @@ pub(super) fn upsert(
 ) -> Result<Vec<LrpEvent>, Rejection> {
     check_size("the name of a domain", domain, DOMAIN_BYTES_MAX)?;
     if lrps.domains.get(domain).is_none() && lrps.domains.len() >= DOMAINS_MAX {
-        return Err(Rejection::TooMany { what: "domains".to_owned(), count_max: DOMAINS_MAX as u64 });
+        return Err(Rejection::too_many("domains", DOMAINS_MAX));
     }
     sometimes!("a domain is fresh for longer before it expires", lrps.domains.get(domain).is_some());
     let ttl = if mutant!("domain-fresh-for-minutes") { ttl.map(|ttl| ttl * 60) } else { ttl };

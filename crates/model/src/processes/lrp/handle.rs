@@ -118,10 +118,10 @@ fn desire(state: &State, at: Timestamp, desire: &Desire) -> LrpDecision {
 pub(super) fn add(state: &State, at: Timestamp, desire: &Desire) -> Result<LrpDraft, Rejection> {
     let Desire { guid, definition, changeable, draw } = desire;
     if state.lrps.desired.len() >= DESIRED_MAX {
-        return Err(too_many("desired LRPs", DESIRED_MAX as u64));
+        return Err(Rejection::too_many("desired LRPs", DESIRED_MAX));
     }
     if definition.everywhere.is_some() && state.lrps.indexes.system.len() >= SYSTEM_LRPS_MAX {
-        return Err(too_many("LRPs with everywhere", SYSTEM_LRPS_MAX as u64));
+        return Err(Rejection::too_many("LRPs with everywhere", SYSTEM_LRPS_MAX));
     }
     check_instances(state, guid, definition, 0, changeable.instances)?;
     check_definition(state, guid, definition, changeable.instances)?;
@@ -229,11 +229,11 @@ pub(super) fn check_instances(
         return if had == has { Ok(()) } else { Err(Rejection::SystemLrpScaled { guid: guid.clone() }) };
     }
     if has > INSTANCES_MAX {
-        return Err(too_many("instances of an LRP", u64::from(INSTANCES_MAX)));
+        return Err(Rejection::too_many("instances of an LRP", INSTANCES_MAX as usize));
     }
     let more = has.saturating_sub(had) as usize;
     if more > 0 && state.lrps.actual.len() + more > RECORDS_MAX {
-        return Err(too_many("instances in all", RECORDS_MAX as u64));
+        return Err(Rejection::too_many("instances in all", RECORDS_MAX));
     }
     Ok(())
 }
@@ -254,8 +254,4 @@ pub(crate) fn check_definition(
 fn check_single(guid: &ProcessGuid, definition: &Definition, instances: u32) -> Result<(), Rejection> {
     let is_shared = instances > 1 && definition.sandbox.has_volumes();
     if is_shared { Err(Rejection::OneInstanceOnly { guid: guid.clone() }) } else { Ok(()) }
-}
-
-fn too_many(what: &str, count_max: u64) -> Rejection {
-    Rejection::TooMany { what: what.to_owned(), count_max }
 }

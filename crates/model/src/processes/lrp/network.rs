@@ -246,8 +246,7 @@ pub(super) fn check_names(lrps: &Lrps, guid: &ProcessGuid, definition: &Definiti
             names.append(&mut host_names(&other.guid, &other.definition, network));
         }
         if names.len() > NAMES_MAX {
-            let what = format!("host names in network {network}");
-            return Err(Rejection::TooMany { what, count_max: NAMES_MAX as u64 });
+            return Err(Rejection::too_many(&format!("host names in network {network}"), NAMES_MAX));
         }
     }
     Ok(())

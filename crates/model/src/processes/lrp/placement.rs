@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{
     Lrps,
     actual::{ActualKey, ActualRecord, InstancePhase, Presence},
-    command::{AuctionResults, PLACED_MAX, Placement},
+    command::{AuctionResults, Placement, check_placed_count},
     convergence,
     draft::LrpDraft,
     handle::LrpDecision,
@@ -14,10 +14,7 @@ use super::{
 };
 use crate::{
     ids::Incarnation,
-    machine::{
-        rejection::{Rejection, check_size},
-        state::State,
-    },
+    machine::{rejection::check_size, state::State},
     placement::auction::{Constraints, plan::ERROR_BYTES_MAX},
     time::Timestamp,
 };
@@ -25,7 +22,7 @@ use crate::{
 /// Leaves out indices that have changed since the auction, and those that no longer fit. The next auction
 /// takes them.
 pub(super) fn place(state: &State, at: Timestamp, place: &AuctionResults) -> LrpDecision {
-    check_count(place.placements.len() + place.failures.len())?;
+    check_placed_count(place.placements.len() + place.failures.len())?;
     for failure in &place.failures {
         check_size("the error of a placement", &failure.error, ERROR_BYTES_MAX)?;
     }
@@ -72,7 +69,7 @@ fn make_way(draft: &mut LrpDraft, placement: &Placement, new: &ActualRecord) {
 
 /// Evacuates running instances to the cells that a [rebalance](crate::placement::auction::rebalance()) has chosen.
 pub(super) fn rebalance(state: &State, at: Timestamp, moves: &[Placement], draw: u128) -> LrpDecision {
-    check_count(moves.len())?;
+    check_placed_count(moves.len())?;
     let mut draft = LrpDraft::new(state, at);
     for Placement { key, tag, instance } in moves {
         let Some(actual) = draft.actual(key, Presence::Ordinary).filter(|actual| actual.tag == *tag) else {
@@ -103,16 +100,6 @@ impl Lrps {
             && self.record(key, Presence::Evacuating).is_none()
             && !self.indexes.updates.contains_key(&key.guid)
     }
-}
-
-fn check_count(count: usize) -> Result<(), Rejection> {
-    if count <= PLACED_MAX {
-        return Ok(());
-    }
-    Err(Rejection::TooMany {
-        what: "placements and failures in one command".to_owned(),
-        count_max: PLACED_MAX as u64,
-    })
 }
 
 /// The record of a waiting index, unless it has changed since the auction.

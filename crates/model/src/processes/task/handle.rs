@@ -16,7 +16,7 @@ use crate::{
     },
     placement::auction::Constraints,
     processes::{
-        lrp::{command::PLACED_MAX, guid::Guid},
+        lrp::{command::check_placed_count, guid::Guid},
         volumes,
     },
     time::Timestamp,
@@ -51,7 +51,7 @@ fn desire(state: &State, at: Timestamp, desire: &DesireTask) -> Decision {
         return Err(Rejection::TaskExists { guid: guid.clone() });
     }
     if state.tasks.len() >= TASKS_MAX {
-        return Err(Rejection::TooMany { what: "tasks".to_owned(), count_max: TASKS_MAX as u64 });
+        return Err(Rejection::too_many("tasks", TASKS_MAX));
     }
     state.secrets.require(&definition.secret_refs())?;
     volumes::require(state, definition.bindings().as_deref())?;
@@ -67,10 +67,7 @@ fn desire(state: &State, at: Timestamp, desire: &DesireTask) -> Decision {
 /// Leaves out tasks that have changed since the auction, and those that no longer fit. The next auction takes
 /// them.
 fn place(state: &State, at: Timestamp, place: &PlaceTasks) -> Decision {
-    if place.placements.len() + place.failures.len() > PLACED_MAX {
-        let what = "placements and failures in one command".to_owned();
-        return Err(Rejection::TooMany { what, count_max: PLACED_MAX as u64 });
-    }
+    check_placed_count(place.placements.len() + place.failures.len())?;
     let mut draft = TaskDraft::new(state, at);
     for placement in &place.placements {
         let Some(task) = draft.seen(&placement.guid, placement.updated_at) else { continue };

@@ -129,7 +129,7 @@ pub(super) fn create(state: &State, name: &VolumeName, node: NodeId) -> Result<V
         Some(old) if old.node == node => return Ok(old.made_permanent()),
         Some(old) => return Err(Rejection::VolumeExists { name: name.clone(), node: old.node }),
         None if state.volumes.by_name.len() >= VOLUMES_MAX => {
-            return Err(Rejection::TooMany { what: "volumes".to_owned(), count_max: VOLUMES_MAX as u64 });
+            return Err(Rejection::too_many("volumes", VOLUMES_MAX));
         }
         None => {}
     }
