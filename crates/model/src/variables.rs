@@ -12,7 +12,7 @@ use crate::{
         command::WriteCondition,
         event::Event,
         rejection::Rejection,
-        reply::CommandOutput,
+        reply::{CommandOutput, Decision},
         rows::{self, Key, KeyReader, LoadError, RowSink, Table},
         state::State,
     },
@@ -139,12 +139,7 @@ fn key(name: &VariableName) -> Key {
     Key::new(Table::Variable).fixed(name.as_str().as_bytes())
 }
 
-pub(crate) fn put(
-    state: &State,
-    name: &VariableName,
-    value: &Bytes,
-    condition: WriteCondition,
-) -> Result<(CommandOutput, Vec<Event>), Rejection> {
+pub(crate) fn put(state: &State, name: &VariableName, value: &Bytes, condition: WriteCondition) -> Decision {
     if value.len() > VALUE_BYTES_MAX {
         return Err(Rejection::too_large(
             &format!("the value of variable {name}"),
@@ -166,11 +161,7 @@ pub(crate) fn put(
 
 /// Decides on `DeleteVariable`. Without a condition, a variable that does not exist is
 /// [`Rejection::NoSuchVariable`]; with a condition on its revision it is a mismatch.
-pub(crate) fn delete(
-    state: &State,
-    name: &VariableName,
-    condition: WriteCondition,
-) -> Result<(CommandOutput, Vec<Event>), Rejection> {
+pub(crate) fn delete(state: &State, name: &VariableName, condition: WriteCondition) -> Decision {
     let current = state.variables.get(name).map(|variable| variable.revision);
     check(name, current, condition)?;
     if current.is_none() {

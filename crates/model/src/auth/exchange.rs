@@ -12,7 +12,10 @@ use super::{
     token::{SecretHash, TOKENS_MAX, Token, TokenId},
 };
 use crate::{
-    machine::{rejection::Rejection, reply::CommandOutput},
+    machine::{
+        rejection::Rejection,
+        reply::{CommandOutput, Decision},
+    },
     time::Timestamp,
 };
 
@@ -81,11 +84,7 @@ impl Exchange {
         })
     }
 
-    pub(super) fn decide(
-        &self,
-        auth: &Auth,
-        now: Timestamp,
-    ) -> Result<(CommandOutput, Vec<AuthEvent>), Rejection> {
+    pub(super) fn decide(&self, auth: &Auth, now: Timestamp) -> Decision<AuthEvent> {
         check_role("the caller's name", &self.caller)?;
         let token = self.token(auth, now).map_err(|reason| invalid("the sign-in", &reason))?;
         if auth.token(self.id).is_some() {

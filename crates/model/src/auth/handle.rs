@@ -10,7 +10,12 @@ use super::{
     token::{DROPPED_MAX, LIFETIME_SECS_MAX, TOKENS_MAX, Token, TokenId},
 };
 use crate::{
-    machine::{command::Command, rejection::Rejection, reply::CommandOutput, state::State},
+    machine::{
+        command::Command,
+        rejection::Rejection,
+        reply::{CommandOutput, Decision},
+        state::State,
+    },
     time::Timestamp,
 };
 
@@ -46,11 +51,7 @@ fn stays_admin(auth: &Auth, change: &PolicyChange, caller: &Caller) -> Result<()
     if is_locked_out && auth.has_lasting_admin(&changed, None) { Err(Rejection::LocksOut) } else { Ok(()) }
 }
 
-pub(crate) fn handle(
-    state: &State,
-    now: Timestamp,
-    command: &AuthCommand,
-) -> Result<(CommandOutput, Vec<AuthEvent>), Rejection> {
+pub(crate) fn handle(state: &State, now: Timestamp, command: &AuthCommand) -> Decision<AuthEvent> {
     let auth = &state.auth;
     match command {
         AuthCommand::ChangeProject(change) => {
@@ -72,11 +73,7 @@ pub(crate) fn handle(
     }
 }
 
-fn create_token(
-    auth: &Auth,
-    now: Timestamp,
-    create: &CreateToken,
-) -> Result<(CommandOutput, Vec<AuthEvent>), Rejection> {
+fn create_token(auth: &Auth, now: Timestamp, create: &CreateToken) -> Decision<AuthEvent> {
     check_role("the caller's name", &create.caller)?;
     let roles = checked_roles("roles of a token", &create.roles)?;
     projects::check_scopes(auth.policy(), &roles).map_err(|reason| invalid("the token", &reason))?;
@@ -107,7 +104,7 @@ fn create_token(
 
 /// Removes a token with its sessions. While authentication is required, an admin's token that never expires
 /// must remain.
-fn revoke_token(auth: &Auth, id: TokenId) -> Result<(CommandOutput, Vec<AuthEvent>), Rejection> {
+fn revoke_token(auth: &Auth, id: TokenId) -> Decision<AuthEvent> {
     if auth.token(id).is_none() {
         return Err(Rejection::NoSuchToken { id });
     }
@@ -117,7 +114,7 @@ fn revoke_token(auth: &Auth, id: TokenId) -> Result<(CommandOutput, Vec<AuthEven
     Ok((CommandOutput::Done, auth.removal_of(&[id].into())))
 }
 
-fn change_policy(auth: &Auth, change: &PolicyChange) -> Result<(CommandOutput, Vec<AuthEvent>), Rejection> {
+fn change_policy(auth: &Auth, change: &PolicyChange) -> Decision<AuthEvent> {
     let changed = change.of(auth.policy())?;
     if changed.required && !auth.has_lasting_admin(&changed, None) {
         return Err(Rejection::NoAdminLeft);

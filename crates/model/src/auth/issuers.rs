@@ -14,7 +14,12 @@ use super::{
     policy::{checked_roles, invalid},
 };
 use crate::{
-    machine::{encoding::added, rejection::Rejection, reply::CommandOutput, sha256},
+    machine::{
+        encoding::added,
+        rejection::Rejection,
+        reply::{CommandOutput, Decision},
+        sha256,
+    },
     secrets::SecretName,
 };
 
@@ -170,7 +175,7 @@ pub fn is_secure_url(url: &str) -> bool {
 }
 
 /// Replaces all issuers, and revokes the tokens of those that change.
-pub(super) fn set(auth: &Auth, issuers: &[Issuer]) -> Result<(CommandOutput, Vec<AuthEvent>), Rejection> {
+pub(super) fn set(auth: &Auth, issuers: &[Issuer]) -> Decision<AuthEvent> {
     if issuers.len() > ISSUERS_MAX {
         return Err(Rejection::too_many("issuers", ISSUERS_MAX));
     }

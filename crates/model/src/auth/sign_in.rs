@@ -14,7 +14,10 @@ use super::{
     token::{SecretHash, TOKENS_MAX, Token, TokenId},
 };
 use crate::{
-    machine::{rejection::Rejection, reply::CommandOutput},
+    machine::{
+        rejection::Rejection,
+        reply::{CommandOutput, Decision},
+    },
     time::Timestamp,
 };
 
@@ -60,11 +63,7 @@ impl SessionOrigin {
     }
 }
 
-pub(super) fn create_code(
-    auth: &Auth,
-    now: Timestamp,
-    create: &CreateCode,
-) -> Result<(CommandOutput, Vec<AuthEvent>), Rejection> {
+pub(super) fn create_code(auth: &Auth, now: Timestamp, create: &CreateCode) -> Decision<AuthEvent> {
     let by = auth.token(create.by).ok_or(NotAuthenticated::NoSuchToken)?;
     check_expiry(by, now)?;
     let origin = auth.origin(by.id);
@@ -87,11 +86,7 @@ pub(super) fn create_code(
     Ok((CommandOutput::TokenCreated { id: create.id }, replaced.into_iter().chain([created]).collect()))
 }
 
-pub(super) fn open_session(
-    auth: &Auth,
-    now: Timestamp,
-    open: &OpenSession,
-) -> Result<(CommandOutput, Vec<AuthEvent>), Rejection> {
+pub(super) fn open_session(auth: &Auth, now: Timestamp, open: &OpenSession) -> Decision<AuthEvent> {
     let code = auth.token(open.code).ok_or(NotAuthenticated::NoSuchToken)?;
     check_expiry(code, now)?;
     let origin = auth.origin(code.id).ok_or(NotAuthenticated::NoSuchToken)?;

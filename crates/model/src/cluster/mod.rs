@@ -21,7 +21,7 @@ use crate::{
     machine::{
         event::Event,
         rejection::Rejection,
-        reply::CommandOutput,
+        reply::{CommandOutput, Decision},
         rows::{Key, RowSink, Table},
         state::State,
         versions,
@@ -47,11 +47,7 @@ pub struct Cluster {
 ///
 /// Every cluster begins at the first version, whatever binary bootstraps it: the same log must always lead to
 /// the same State.
-pub(crate) fn found(
-    state: &State,
-    at: Timestamp,
-    id: ClusterId,
-) -> Result<(CommandOutput, Vec<Event>), Rejection> {
+pub(crate) fn found(state: &State, at: Timestamp, id: ClusterId) -> Decision {
     match state.cluster {
         None => {
             let version = if mutant!("founded-as-newest") { versions::NEWEST } else { versions::FIRST };

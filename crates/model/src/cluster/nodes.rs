@@ -193,35 +193,16 @@ fn newest_record(state: &State, incarnation: Incarnation) -> Result<Option<&Node
 
 pub(crate) fn evolve_lost(state: &mut State, incarnation: Incarnation, sink: &mut RowSink) {
     let at = state.allows(versions::V6).then(|| state.log_time());
-    change(state, incarnation.node, sink, |record| (record.lost, record.lost_at) = (true, at));
+    evolve(state, incarnation.node, sink, |record| (record.lost, record.lost_at) = (true, at));
 }
 
-pub(crate) fn evolve_leaving(state: &mut State, incarnation: Incarnation, sink: &mut RowSink) {
-    change(state, incarnation.node, sink, |record| record.leaving = true);
-}
-
-pub(crate) fn evolve_drained(state: &mut State, node: NodeId, draining: bool, sink: &mut RowSink) {
-    change(state, node, sink, |record| record.draining = draining);
-}
-
-pub(crate) fn evolve_budget(state: &mut State, node: NodeId, bytes_max: u64, sink: &mut RowSink) {
-    change(state, node, sink, |record| record.state_bytes_max = Some(bytes_max));
-}
-
-pub(crate) fn evolve_impaired(state: &mut State, node: NodeId, is_impaired: bool, sink: &mut RowSink) {
-    change(state, node, sink, |record| record.is_impaired = is_impaired);
-}
-
-pub(crate) fn evolve_guardian(
+/// Changes the record of a server or a worker.
+pub(crate) fn evolve(
     state: &mut State,
     node: NodeId,
-    now: Option<NodeGuardian>,
     sink: &mut RowSink,
+    change: impl FnOnce(&mut NodeRecord),
 ) {
-    change(state, node, sink, |record| record.guardian = now);
-}
-
-fn change(state: &mut State, node: NodeId, sink: &mut RowSink, change: impl FnOnce(&mut NodeRecord)) {
     let mut record = state.record(node).expect("only a known node changes").clone();
     change(&mut record);
     store(state, record, sink);

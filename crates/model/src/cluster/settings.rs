@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::machine::{
     event::Event,
     rejection::Rejection,
-    reply::CommandOutput,
+    reply::{CommandOutput, Decision},
     rows::{self, Key, LoadError, RowSink, Table},
     versions,
 };
@@ -374,7 +374,7 @@ fn invalid(name: &str, reason: String) -> Rejection {
 }
 
 /// Decides on `SetSetting`. A value that the setting has already changes nothing.
-pub(crate) fn set(settings: &Settings, setting: Setting) -> Result<(CommandOutput, Vec<Event>), Rejection> {
+pub(crate) fn set(settings: &Settings, setting: Setting) -> Decision {
     setting.definition().check(&setting.value())?;
     let changed = settings.current(setting) != setting;
     Ok((CommandOutput::Done, if changed { vec![Event::SettingChanged(setting)] } else { vec![] }))

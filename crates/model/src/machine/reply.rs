@@ -7,13 +7,16 @@ use crate::{
     auth::token::TokenId,
     cluster::members::InvitationId,
     ids::{NodeId, RequestId},
-    machine::rejection::Rejection,
+    machine::{event::Event, rejection::Rejection},
     requests::spec_store::SpecsId,
     time::Timestamp,
 };
 
 /// A response, or a refusal that changed nothing.
 pub type Reply = Result<CommandOutput, Rejection>;
+
+/// What the handler of a command returns: the output and the events to apply, or a rejection.
+pub(crate) type Decision<E = Event> = Result<(CommandOutput, Vec<E>), Rejection>;
 
 /// The result of a command. New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

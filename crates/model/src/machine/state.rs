@@ -374,13 +374,21 @@ impl State {
                 }
             }
             Event::NodeLost { incarnation } => nodes::evolve_lost(self, *incarnation, sink),
-            Event::NodeLeaving { incarnation } => nodes::evolve_leaving(self, *incarnation, sink),
-            Event::GuardianChanged { node, now } => nodes::evolve_guardian(self, *node, *now, sink),
-            Event::NodeImpaired { node, is_impaired } => {
-                nodes::evolve_impaired(self, *node, *is_impaired, sink);
+            Event::NodeLeaving { incarnation } => {
+                nodes::evolve(self, incarnation.node, sink, |record| record.leaving = true);
             }
-            Event::BudgetReported { node, bytes_max } => nodes::evolve_budget(self, *node, *bytes_max, sink),
-            Event::NodeDrained { node, draining } => nodes::evolve_drained(self, *node, *draining, sink),
+            Event::GuardianChanged { node, now } => {
+                nodes::evolve(self, *node, sink, |record| record.guardian = *now);
+            }
+            Event::NodeImpaired { node, is_impaired } => {
+                nodes::evolve(self, *node, sink, |record| record.is_impaired = *is_impaired);
+            }
+            Event::BudgetReported { node, bytes_max } => {
+                nodes::evolve(self, *node, sink, |record| record.state_bytes_max = Some(*bytes_max));
+            }
+            Event::NodeDrained { node, draining } => {
+                nodes::evolve(self, *node, sink, |record| record.draining = *draining);
+            }
             Event::WorkerChanged { node, now } => self.workers.evolve(*node, now.as_ref(), sink),
             Event::LabelsChanged { node, now } => self.labels.evolve(*node, now.as_ref(), sink),
             Event::SessionEnded { incarnation } => self.sessions.evolve_ended(*incarnation, sink),

@@ -14,7 +14,7 @@ use crate::{
         command::NewCluster,
         event::Event,
         rejection::{Rejection, check_size},
-        reply::CommandOutput,
+        reply::{CommandOutput, Decision},
         state::State,
         versions,
     },
@@ -33,8 +33,6 @@ const WORKER_USES_MAX: u32 = 100_000;
 const LIFETIME_SECS: RangeInclusive<u64> = 60..=365 * 24 * 3_600;
 /// Longer than any name of a host with its port.
 const ADDRESS_BYTES_MAX: usize = 300;
-
-type Decision = Result<(CommandOutput, Vec<Event>), Rejection>;
 
 pub(crate) fn handle(state: &State, at: Timestamp, command: &MembersCommand) -> Decision {
     match command {

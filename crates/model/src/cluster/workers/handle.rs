@@ -14,7 +14,7 @@ use crate::{
         command::NodeJoined,
         event::Event,
         rejection::{Rejection, check_size},
-        reply::CommandOutput,
+        reply::{CommandOutput, Decision},
         state::State,
     },
     processes::{lrp::restart, volumes},
@@ -27,8 +27,6 @@ pub const WORKERS_MAX: usize = 20_000;
 const FACTS_BYTES_MAX: usize = 16 * 1024;
 /// The most workers that one command forgets.
 const FORGOTTEN_MAX: usize = 256;
-
-type Decision = Result<(CommandOutput, Vec<Event>), Rejection>;
 
 pub(crate) fn handle(state: &State, at: Timestamp, command: &WorkersCommand) -> Decision {
     let events = match command {

@@ -120,12 +120,7 @@ where
         } else if let Command::Trigger(TriggerCommand::Fire(fire)) = command
             && response != CommandOutput::Done
         {
-            let author = Author {
-                name: format!("trigger {}", fire.trigger).into(),
-                credential: Credential::None,
-                acl: None,
-                project: None,
-            };
+            let author = Author { name: format!("trigger {}", fire.trigger).into(), ..Author::anonymous() };
             self.state.auth.record(at, &author, command, &names, &mut self.sink);
         }
         Ok(response)

@@ -23,13 +23,18 @@ use crate::{
         command::{Command, Entry},
         event::Event,
         rejection::Rejection,
-        reply::{CommandOutput, Reply},
+        reply::{CommandOutput, Decision, Reply},
         rows::{RowChange, RowSink},
         state::State,
         versions,
     },
     processes::{compose, lrp, task, volumes},
-    requests::{self, archive, placement::adoption, spec_store, triggers},
+    requests::{
+        archive,
+        event::WorkflowEvent,
+        placement::{adoption, offers, placing},
+        run, spec_store, triggers,
+    },
     secrets,
     time::Timestamp,
     variables,
@@ -63,8 +68,6 @@ pub fn apply_blank(state: &mut State, index: u64, term: u64) -> Vec<RowChange> {
     state.account(sink)
 }
 
-type Decision = Result<(CommandOutput, Vec<Event>), Rejection>;
-
 /// The dispatch table: reads State, decides, changes nothing. `at` is the log time of the entry.
 fn decide(state: &State, at: Timestamp, command: &Command) -> Decision {
     blobs::image_users::check(state, command)?;
@@ -74,37 +77,28 @@ fn decide(state: &State, at: Timestamp, command: &Command) -> Decision {
         Command::PutVariable { name, value, condition } => variables::put(state, name, value, *condition),
         Command::DeleteVariable { name, condition } => variables::delete(state, name, *condition),
         Command::SetSetting(setting) => settings::set(&state.settings, *setting),
-        Command::CreateRequest(create) => {
-            requests::run::handle::create_request(state, at, create).map(of_workflow)
-        }
-        Command::FinishTry(finish) => requests::run::handle::finish_try(state, at, finish).map(of_workflow),
-        Command::StartRetry(start) => requests::run::handle::start_retry(state, at, start).map(of_workflow),
-        Command::StopRequest(stop) => requests::run::stop::stop_request(state, at, stop).map(of_workflow),
+        Command::CreateRequest(create) => run::handle::create_request(state, at, create).map(of_workflow),
+        Command::FinishTry(finish) => run::handle::finish_try(state, at, finish).map(of_workflow),
+        Command::StartRetry(start) => run::handle::start_retry(state, at, start).map(of_workflow),
+        Command::StopRequest(stop) => run::stop::stop_request(state, at, stop).map(of_workflow),
         Command::NodeLost { incarnation, term } => done(nodes::lose(state, *incarnation, *term)),
-        Command::TakeOver => {
-            Ok(of_workflow((CommandOutput::Done, requests::run::handle::take_over(state, at))))
-        }
+        Command::TakeOver => Ok(of_workflow((CommandOutput::Done, run::handle::take_over(state, at)))),
         Command::DrainNode { node } => done(nodes::drain(state, *node, true)),
         Command::UndrainNode { node } => done(nodes::drain(state, *node, false)),
         Command::NodeLeaving { incarnation } => done(nodes::leave(state, *incarnation)),
-        Command::EndSuspended { request } => {
-            requests::run::handle::end_suspended(state, at, *request).map(of_workflow)
-        }
+        Command::EndSuspended { request } => run::handle::end_suspended(state, at, *request).map(of_workflow),
         Command::CreateWithTerms(create) => {
-            requests::run::handle::create_with_terms(state, at, create).map(of_workflow)
+            run::handle::create_with_terms(state, at, create).map(of_workflow)
         }
-        Command::Expire(expire) => requests::run::expiry::expire(state, at, expire).map(of_workflow),
-        Command::DecideApproval(decide) => {
-            requests::run::approval::decide(state, at, decide).map(of_workflow)
-        }
-        Command::PauseRequest(pause) => requests::run::pause::pause(state, at, pause).map(of_workflow),
-        Command::ResumeRequest(resume) => requests::run::pause::resume(state, at, resume).map(of_workflow),
+        Command::Expire(expire) => run::expiry::expire(state, at, expire).map(of_workflow),
+        Command::DecideApproval(decide) => run::approval::decide(state, at, decide).map(of_workflow),
+        Command::PauseRequest(pause) => run::pause::pause(state, at, pause).map(of_workflow),
+        Command::ResumeRequest(resume) => run::pause::resume(state, at, resume).map(of_workflow),
         Command::TrimEvents { below } => done(history::trim(state, *below)),
         Command::TrimRequests(trim) => done(archive::trim(state, trim)),
         Command::PushSpecs(push) => spec_store::push(state, at, push),
         Command::RevertSpecs(revert) => spec_store::revert(state, at, revert),
-        Command::Task(command) => task::handle(state, at, command)
-            .map(|events| (CommandOutput::Done, events.into_iter().map(Event::Task).collect())),
+        Command::Task(command) => done_as(Event::Task, task::handle(state, at, command)),
         Command::Lrp(command) => lrp::handle(state, at, command).map(|events| {
             let response = lrp::answer(state, command, &events);
             let tasks = lrp::restart::adopted_tasks(state, command).into_iter().map(Event::Task);
@@ -114,32 +108,21 @@ fn decide(state: &State, at: Timestamp, command: &Command) -> Decision {
             .map(|(response, events)| (response, events.into_iter().map(Event::Auth).collect())),
         Command::Members(command) => members::handle(state, at, command),
         Command::Workers(command) => workers::handle(state, at, command),
-        Command::PlaceParts(placements) => Ok(of_workflow((
-            CommandOutput::Done,
-            requests::placement::placing::place_parts(state, at, placements),
-        ))),
-        Command::FailUnmatched(fail) => {
-            requests::placement::placing::fail_unmatched(state, at, fail).map(of_workflow)
+        Command::PlaceParts(placements) => {
+            Ok(of_workflow((CommandOutput::Done, placing::place_parts(state, at, placements))))
         }
+        Command::FailUnmatched(fail) => placing::fail_unmatched(state, at, fail).map(of_workflow),
         Command::Adoption(command) => Ok((CommandOutput::Done, adoption::handle(state, at, *command))),
-        Command::AcceptTry(id) => requests::placement::offers::accept_try(state, at, id).map(of_workflow),
-        Command::StartChild(start) => requests::run::children::start_child(state, at, start).map(of_workflow),
-        Command::Secrets(command) => done(
-            secrets::handle(&state.secrets, at, command)
-                .map(|event| event.map(Event::Secrets).into_iter().collect()),
-        ),
-        Command::Certificates(command) => done(
-            certificates::handle(state, at, command)
-                .map(|events| events.into_iter().map(Event::Certificate).collect()),
-        ),
+        Command::AcceptTry(id) => offers::accept_try(state, at, id).map(of_workflow),
+        Command::StartChild(start) => run::children::start_child(state, at, start).map(of_workflow),
+        Command::Secrets(command) => done_as(Event::Secrets, secrets::handle(&state.secrets, at, command)),
+        Command::Certificates(command) => {
+            done_as(Event::Certificate, certificates::handle(state, at, command))
+        }
         Command::PutCompose(put) => done(compose::put(state, at, put)),
         Command::Trigger(command) => triggers::handle(state, at, command),
-        Command::Blobs(command) => done(
-            blobs::handle(state, at, command).map(|events| events.into_iter().map(Event::Blob).collect()),
-        ),
-        Command::Volume(command) => {
-            done(volumes::handle(state, command).map(|event| event.map(Event::Volume).into_iter().collect()))
-        }
+        Command::Blobs(command) => done_as(Event::Blob, blobs::handle(state, at, command)),
+        Command::Volume(command) => done_as(Event::Volume, volumes::handle(state, command)),
         Command::SetImpaired { incarnation, is_impaired } => {
             done(nodes::set_impaired(state, *incarnation, *is_impaired))
         }
@@ -154,9 +137,12 @@ fn done(events: Result<Vec<Event>, Rejection>) -> Decision {
     events.map(|events| (CommandOutput::Done, events))
 }
 
-fn of_workflow(
-    (response, events): (CommandOutput, Vec<requests::event::WorkflowEvent>),
-) -> (CommandOutput, Vec<Event>) {
+/// As [`done`], for a handler with its own type of events.
+fn done_as<E>(wrap: fn(E) -> Event, events: Result<impl IntoIterator<Item = E>, Rejection>) -> Decision {
+    done(events.map(|events| events.into_iter().map(wrap).collect()))
+}
+
+fn of_workflow((response, events): (CommandOutput, Vec<WorkflowEvent>)) -> (CommandOutput, Vec<Event>) {
     (response, events.into_iter().map(Event::Workflow).collect())
 }
 
@@ -175,8 +161,7 @@ fn consequences(state: &State, at: Timestamp, event: &Event) -> Vec<Event> {
 }
 
 fn for_requests(state: &State, at: Timestamp, event: &Event) -> Vec<Event> {
-    let follow =
-        |node| requests::run::handle::follow_node(state, at, node).into_iter().map(Event::Workflow).collect();
+    let follow = |node| run::handle::follow_node(state, at, node).into_iter().map(Event::Workflow).collect();
     match event {
         Event::NodeJoined(joined) => follow(joined.node()),
         Event::NodeLost { incarnation } | Event::NodeLeaving { incarnation } => follow(incarnation.node),
@@ -186,13 +171,10 @@ fn for_requests(state: &State, at: Timestamp, event: &Event) -> Vec<Event> {
         }
         Event::GuardianChanged { node, .. } => adoption::follow(state, at, *node),
         Event::Released { .. } => {
-            requests::run::handle::take_over(state, at).into_iter().map(Event::Workflow).collect()
+            run::handle::take_over(state, at).into_iter().map(Event::Workflow).collect()
         }
         Event::NodeDrained { node, draining: false } if !state.is_held() => {
-            requests::run::handle::continue_after_drain(state, at, *node)
-                .into_iter()
-                .map(Event::Workflow)
-                .collect()
+            run::handle::continue_after_drain(state, at, *node).into_iter().map(Event::Workflow).collect()
         }
         // The release of the cluster follows, and gives work to all nodes.
         Event::NodeDrained { draining: false, .. }

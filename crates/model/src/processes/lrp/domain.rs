@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 
 use imbl::{OrdMap, OrdSet};
 
-use super::{Lrps, event::LrpEvent};
+use super::{Lrps, event::LrpEvent, handle::LrpDecision};
 use crate::{
     machine::rejection::{Rejection, check_size},
     time::Timestamp,
@@ -82,12 +82,7 @@ impl Domains {
 }
 
 /// Without `ttl` the domain never expires.
-pub(super) fn upsert(
-    lrps: &Lrps,
-    at: Timestamp,
-    domain: &Arc<str>,
-    ttl: Option<Duration>,
-) -> Result<Vec<LrpEvent>, Rejection> {
+pub(super) fn upsert(lrps: &Lrps, at: Timestamp, domain: &Arc<str>, ttl: Option<Duration>) -> LrpDecision {
     check_size("the name of a domain", domain, DOMAIN_BYTES_MAX)?;
     if lrps.domains.get(domain).is_none() && lrps.domains.len() >= DOMAINS_MAX {
         return Err(Rejection::too_many("domains", DOMAINS_MAX));
