@@ -3,7 +3,7 @@
 //! A released default never changes, since replicas that disagree about it would diverge. A new default needs
 //! a new cluster version.
 
-use std::{fmt, num::IntErrorKind, ops::RangeInclusive, str::FromStr, time::Duration};
+use std::{num::IntErrorKind, ops::RangeInclusive, str::FromStr, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
@@ -22,21 +22,14 @@ const DAY: Duration = Duration::from_secs(24 * 3_600);
 pub const VOTERS_MAX: u32 = 7;
 
 /// The freshness of a read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
 pub enum ReadConsistency {
     /// Sees every write that was acknowledged before the read began.
+    #[display("linearizable")]
     Linearizable,
     /// Sees the state that the called node has applied, which may be old.
+    #[display("stale")]
     Stale,
-}
-
-impl fmt::Display for ReadConsistency {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Linearizable => "linearizable",
-            Self::Stale => "stale",
-        })
-    }
 }
 
 impl FromStr for ReadConsistency {
@@ -52,21 +45,14 @@ impl FromStr for ReadConsistency {
 }
 
 /// The callers that a node serves without encryption.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
 pub enum PlainHttp {
     /// Those on the same machine.
+    #[display("loopback")]
     Loopback,
     /// All, as before [`crate::machine::versions::MEMBERS`].
+    #[display("anywhere")]
     Anywhere,
-}
-
-impl fmt::Display for PlainHttp {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Loopback => "loopback",
-            Self::Anywhere => "anywhere",
-        })
-    }
 }
 
 impl FromStr for PlainHttp {

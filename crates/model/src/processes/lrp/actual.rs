@@ -161,18 +161,12 @@ pub struct NetInfo {
 }
 
 /// A port of the cell that leads into a container, for callers with the token.
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
 pub struct TunnelPort {
     pub port: u16,
     #[serde(rename = "ticket")]
+    #[debug(skip)] // Keeps the token out of logs.
     pub token: [u8; 16],
-}
-
-/// Keeps the token out of logs.
-impl std::fmt::Debug for TunnelPort {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("TunnelPort").field("port", &self.port).finish_non_exhaustive()
-    }
 }
 
 /// Maps a port of an instance to a port of its node.

@@ -1,10 +1,7 @@
 //! The faults of an LRP or a task, and the rules for their fields. Each rule is checked in one place, and has
 //! two wordings.
 
-use std::{
-    fmt::{self, Display},
-    ops::RangeInclusive,
-};
+use std::{fmt::Display, ops::RangeInclusive};
 
 use capstan_types::Routes;
 
@@ -39,7 +36,8 @@ pub(super) enum MessageStyle {
 }
 
 /// The faults of an LRP, a task or an update, in order.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, thiserror::Error)]
+#[error("{}", .messages.join(", "))]
 pub struct Faults {
     pub(super) messages: Vec<String>,
     pub(super) wording: MessageStyle,
@@ -210,14 +208,6 @@ impl Faults {
         }
     }
 }
-
-impl Display for Faults {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.messages.join(", "))
-    }
-}
-
-impl std::error::Error for Faults {}
 
 pub(super) fn quote(text: &str) -> String {
     if text.is_empty() { "missing".to_owned() } else { format!("\"{}\"", cut(text)) }
