@@ -47,12 +47,8 @@ impl Acl {
     }
 
     fn of_roles(roles: &[&str]) -> Self {
-        Self(
-            roles
-                .iter()
-                .map(|role| AclEntry { role: (*role).into(), admin: true, start: true, stop: true })
-                .collect(),
-        )
+        let entry = |role: &&str| AclEntry { role: (*role).into(), admin: true, start: true, stop: true };
+        Self(roles.iter().map(entry).collect())
     }
 
     /// The ACL that a spec declares.

@@ -65,20 +65,14 @@ pub fn all(state: &State) -> BTreeMap<ImageId, Vec<String>> {
         for image in
             versions.chain([&lrp.definition]).flat_map(|it| named_by(&it.rootfs, &it.sandbox)).flatten()
         {
-            add(
-                &image,
-                projects.owner(&ObjectKind::Lrp.named(lrp.guid.as_str())),
-                format!("lrp {}", lrp.guid),
-            );
+            let project = projects.owner(&ObjectKind::Lrp.named(lrp.guid.as_str()));
+            add(&image, project, format!("lrp {}", lrp.guid));
         }
     }
     for task in state.tasks.iter().filter(|task| task.completed().is_none()) {
         for image in named_by(&task.definition.rootfs, &task.definition.sandbox).iter().flatten() {
-            add(
-                image,
-                projects.owner(&ObjectKind::Task.named(task.guid.as_str())),
-                format!("task {}", task.guid),
-            );
+            let project = projects.owner(&ObjectKind::Task.named(task.guid.as_str()));
+            add(image, project, format!("task {}", task.guid));
         }
     }
     let mut by_hash = BTreeMap::<[u8; 32], Vec<&ImageId>>::new();
@@ -102,18 +96,15 @@ pub fn all(state: &State) -> BTreeMap<ImageId, Vec<String>> {
 
 /// Refuses new work whose image no cell could pull. An LRP may keep a lost image, because its cells may still have it.
 pub(crate) fn check(state: &State, command: &Command) -> Result<(), BlobError> {
-    let (named, before) = match command {
-        Command::Lrp(LrpCommand::Desire(it)) => {
-            (named_by(&it.definition.rootfs, &it.definition.sandbox), None)
-        }
-        Command::Task(TaskCommand::Desire(it)) => {
-            (named_by(&it.definition.rootfs, &it.definition.sandbox), None)
-        }
+    let (rootfs, sandbox, before) = match command {
+        Command::Lrp(LrpCommand::Desire(it)) => (&it.definition.rootfs, &it.definition.sandbox, None),
+        Command::Task(TaskCommand::Desire(it)) => (&it.definition.rootfs, &it.definition.sandbox, None),
         Command::Lrp(LrpCommand::Apply(it)) => {
-            (named_by(&it.definition.rootfs, &it.definition.sandbox), state.lrps.desired(it.guid.as_str()))
+            (&it.definition.rootfs, &it.definition.sandbox, state.lrps.desired(it.guid.as_str()))
         }
         _ => return Ok(()),
     };
+    let named = named_by(rootfs, sandbox);
     let kept = before.map(|it| named_by(&it.definition.rootfs, &it.definition.sandbox)).unwrap_or_default();
     for image in named.into_iter().filter(|image| state.allows(versions::V5) && !kept.contains(image)) {
         state.blobs.whole_image(&image?)?;

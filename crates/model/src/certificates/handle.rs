@@ -140,11 +140,8 @@ pub(crate) fn handle(
             Vec::from_iter(all.attempts(host, source).map(|before| {
                 let next_at = plan::retry_at(state, host, at, back_off(before.count), *retry_after);
                 let error = Some(error.clone());
-                with_attempts(
-                    state,
-                    host,
-                    Some(Attempts { is_open: false, next_at, error, ..before.clone() }),
-                )
+                let attempts = Attempts { is_open: false, next_at, error, ..before.clone() };
+                with_attempts(state, host, Some(attempts))
             }))
         }
         CertificateCommand::Store { host, source, expires_at, lifetime, pem } => {

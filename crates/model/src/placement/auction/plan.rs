@@ -169,6 +169,7 @@ impl Auction {
 
     /// Why no cell of the current pool takes the work.
     fn why_not(&self, work: &AuctionWork) -> NoCell {
+        let because = |message: String| self.no_cell(Other, &[], &message);
         let cells = || self.pools.zones().flat_map(|(_, nodes)| nodes).map(|(_, node)| &self.cells[node]);
         if cells().next().is_none() {
             return self.why_no_pool(&work.constraints.selector);
@@ -176,23 +177,15 @@ impl Auction {
         let cells =
             || cells().filter(|cell| !work.constraints.is_too_new_for(&self.state, cell.incarnation.node));
         if cells().next().is_none() {
-            return self.no_cell(Other, &[], &format!("{NO_CELL}: each {TOO_OLD}"));
+            return because(format!("{NO_CELL}: each {TOO_OLD}"));
         }
         let below_limit = || cells().filter(|cell| !self.is_at_limit(cell.incarnation.node, work));
         if let Some(limit) = work.constraints.per_cell.as_ref().filter(|_| below_limit().next().is_none()) {
-            return self.no_cell(
-                Other,
-                &[],
-                &format!("{NO_CELL}: each has the limit of per_cell, {}", limit.indexes_max),
-            );
+            return because(format!("{NO_CELL}: each has the limit of per_cell, {}", limit.indexes_max));
         }
         let mut with_room = below_limit().filter(|cell| cell.lacks(work.needs).next().is_none());
         if let Some(port) = with_room.find_map(|cell| work.constraints.taken_port(&cell.ports)) {
-            return self.no_cell(
-                Other,
-                &[],
-                &format!("no cell with room has port {} free", port.host_side()),
-            );
+            return because(format!("no cell with room has port {} free", port.host_side()));
         }
         // Diego's reason has the resources that all cells lack.
         let mut lacked = vec![Resource::Containers, Resource::Disk, Resource::Memory];

@@ -1,6 +1,9 @@
 //! Turns a plan into as few commands as their bounds allow.
 
-use super::{plan::AuctionResult, work::Item};
+use super::{
+    plan::{AuctionResult, NoCell},
+    work::Item,
+};
 use crate::{
     machine::command::Command,
     processes::{
@@ -14,49 +17,37 @@ use crate::{
 
 /// The commands for a plan, in its order. `draw` returns a random UUID for each new instance.
 pub fn commands(outcomes: Vec<AuctionResult>, mut draw: impl FnMut() -> u128) -> Vec<Command> {
-    let (mut lrps, mut tasks) = (vec![AuctionResults::default()], vec![PlaceTasks::default()]);
+    let (mut instances, mut tasks, mut commands) = (vec![], vec![], vec![]);
     for AuctionResult { item, result } in outcomes {
         match item {
-            Item::Instance { key, tag } => {
-                let is_full =
-                    |place: &AuctionResults| place.placements.len() + place.failures.len() == PLACED_MAX;
-                let place = room_in(&mut lrps, is_full);
-                match result {
-                    Ok(cell) => {
-                        let instance = InstanceKey { instance_guid: draw(), cell };
-                        place.placements.push(Placement { key, tag, instance });
-                    }
-                    Err(error) => place.failures.push(PlacementFailure {
-                        key,
-                        tag,
-                        error: error.message,
-                        cause: error.cause,
-                    }),
+            Item::Instance { key, tag } => instances.push((key, tag, result)),
+            Item::Task { guid, updated_at } => tasks.push((guid, updated_at, result)),
+        }
+    }
+    for batch in instances.chunks(PLACED_MAX) {
+        let (mut placements, mut failures) = (vec![], vec![]);
+        for (key, tag, result) in batch.iter().cloned() {
+            match result {
+                Ok(cell) => {
+                    let instance = InstanceKey { instance_guid: draw(), cell };
+                    placements.push(Placement { key, tag, instance });
                 }
-            }
-            Item::Task { guid, updated_at } => {
-                let is_full =
-                    |place: &PlaceTasks| place.placements.len() + place.failures.len() == PLACED_MAX;
-                let place = room_in(&mut tasks, is_full);
-                match result {
-                    Ok(cell) => place.placements.push(TaskPlacement { guid, updated_at, cell }),
-                    Err(error) => {
-                        place.failures.push(TaskPlacementFailure { guid, updated_at, error: error.message });
-                    }
+                Err(NoCell { message, cause }) => {
+                    failures.push(PlacementFailure { key, tag, error: message, cause });
                 }
             }
         }
+        commands.push(Command::Lrp(LrpCommand::Place(Box::new(AuctionResults { placements, failures }))));
     }
-    let lrps = lrps.into_iter().filter(|place| *place != AuctionResults::default());
-    let tasks = tasks.into_iter().filter(|place| *place != PlaceTasks::default());
-    let lrps = lrps.map(|place| Command::Lrp(LrpCommand::Place(Box::new(place))));
-    lrps.chain(tasks.map(|place| Command::Task(TaskCommand::Place(Box::new(place))))).collect()
-}
-
-/// The last of the commands, or a new one if that is full.
-fn room_in<T: Default>(commands: &mut Vec<T>, is_full: impl Fn(&T) -> bool) -> &mut T {
-    if commands.last().is_none_or(is_full) {
-        commands.push(T::default());
+    for batch in tasks.chunks(PLACED_MAX) {
+        let (mut placements, mut failures) = (vec![], vec![]);
+        for (guid, updated_at, result) in batch.iter().cloned() {
+            match result {
+                Ok(cell) => placements.push(TaskPlacement { guid, updated_at, cell }),
+                Err(error) => failures.push(TaskPlacementFailure { guid, updated_at, error: error.message }),
+            }
+        }
+        commands.push(Command::Task(TaskCommand::Place(Box::new(PlaceTasks { placements, failures }))));
     }
-    commands.last_mut().expect("one was there or was added")
+    commands
 }

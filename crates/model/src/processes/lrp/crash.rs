@@ -99,14 +99,10 @@ pub fn wait(count: u32) -> Option<Duration> {
 
 /// `None` if the record has not crashed, or crashed too often.
 pub fn restart_at(actual: &ActualRecord) -> Option<Timestamp> {
-    match actual.phase {
-        InstancePhase::Crashed => {
-            Restarts::of(actual).wait(actual.crash_count).map(|wait| actual.since.after(wait))
-        }
-        InstancePhase::Unclaimed { .. } | InstancePhase::Claimed { .. } | InstancePhase::Running { .. } => {
-            None
-        }
+    if actual.phase != InstancePhase::Crashed {
+        return None;
     }
+    Restarts::of(actual).wait(actual.crash_count).map(|wait| actual.since.after(wait))
 }
 
 #[cfg(test)]

@@ -47,13 +47,10 @@ fn decide(state: &State, at: Timestamp, command: &LrpCommand) -> LrpDecision {
         LrpCommand::Place(place) => placement::place(state, at, place),
         LrpCommand::Attach { key, instance, attach } => addresses::attach(state, key, *instance, attach),
         LrpCommand::Running { key, instance, net } => report::running(state, at, key, *instance, net),
-        LrpCommand::Crashed { key, instance, reason, draw, cause } => report::crashed(
-            state,
-            at,
-            report::EndedInstance { key, instance: *instance, draw: *draw },
-            reason,
-            *cause,
-        ),
+        LrpCommand::Crashed { key, instance, reason, draw, cause } => {
+            let end = report::EndedInstance { key, instance: *instance, draw: *draw };
+            report::crashed(state, at, end, reason, *cause)
+        }
         LrpCommand::Stopped { key, instance, draw } => {
             report::stopped(state, at, report::EndedInstance { key, instance: *instance, draw: *draw })
         }

@@ -42,10 +42,7 @@ pub(super) fn running(
     net: &Arc<NetInfo>,
 ) -> LrpDecision {
     let (presence, actual) = find(state, key, instance)?;
-    let is_known = match &actual.phase {
-        InstancePhase::Running { net: known, .. } => known == net,
-        InstancePhase::Claimed { .. } | InstancePhase::Unclaimed { .. } | InstancePhase::Crashed => false,
-    };
+    let is_known = matches!(&actual.phase, InstancePhase::Running { net: known, .. } if known == net);
     if presence == Presence::Evacuating || is_known || actual.stopping().is_some() {
         return Ok(vec![]);
     }

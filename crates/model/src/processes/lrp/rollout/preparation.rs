@@ -61,11 +61,9 @@ pub(in crate::processes::lrp) fn prepared(
         Change { draft: &mut draft, guid: &key.guid, rollout: (**rollout).clone(), term: state.term(), draw };
     if let Some(error) = error {
         let error: String = error.chars().take(2 * obstacle::REASON_CHARS_MAX).collect();
-        change.fail(
-            &format!("{key} keeps running, because its cell cannot prepare version {version}: {error}")
-                .into(),
-            None,
-        );
+        let reason =
+            format!("{key} keeps running, because its cell cannot prepare version {version}: {error}");
+        change.fail(&reason.into(), None);
     } else {
         sometimes!("a cell prepares an update before it stops the old instance");
         change.draft.record(LrpEvent::Prepared { key: key.clone(), version });
