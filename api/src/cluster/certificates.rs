@@ -147,7 +147,7 @@ fn read_config(body: &[u8]) -> Result<Config, InputError> {
     if (usable == 0 && !ca.is_empty()) || ca.contains("PRIVATE KEY") {
         return Err(refused("acme_ca must have certificates in PEM, and no key".to_owned()));
     }
-    Config::try_from(given).map_err(refused)
+    Config::try_from(given).map_err(|error| refused(error.to_string()))
 }
 
 /// The keys of managed secrets that no member has, as after the restore of a backup without keys.

@@ -74,7 +74,7 @@ fn check_spelling(policy: &AuthPolicy, roles: &[String]) -> Result<(), Rejection
          not, add --force"
     );
     // No flag permits that for a built-in role.
-    let reason = check_scopes(policy, &[role.as_str().into()]).err().unwrap_or(reason);
+    check_scopes(policy, &[role.as_str().into()])?;
     Err(Rejection::InvalidAuth { what: "the token".to_owned(), reason })
 }
 

@@ -89,7 +89,9 @@ async fn sign_in(api: &Context, sent: TokenExchange, caller: &mut Arc<str>) -> R
     let drawn = GeneratedToken::generate(&*api.parts.entropy);
     let exchange = Exchange::new(drawn.id, drawn.hash(), issuer, Arc::clone(caller), &claims);
     // Every customer of a hosted issuer gets this far, and must not cause a write.
-    exchange.token(&api.parts.cluster.view().state().auth, now).map_err(with_claims)?;
+    exchange
+        .token(&api.parts.cluster.view().state().auth, now)
+        .map_err(|error| with_claims(error.to_string()))?;
     api.rates.sign_ins.admits(caller, Instant::now()).then_some(()).ok_or(InputError::TooManySignIns)?;
     let created = create_token(api, AuthCommand::Exchange(Box::new(exchange)), drawn.id).await;
     let (expires_at, index) = created.map_err(|error| match error {

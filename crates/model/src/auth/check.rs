@@ -1,9 +1,14 @@
 //! Invariants of tokens, policy and audit.
 
 use super::{Auth, audit, policy::ROLES_MAX, token::TOKENS_MAX};
+use crate::machine::invariant::{Violation, violation};
 
 /// Returns the first invariant that does not hold.
-pub(crate) fn check(auth: &Auth) -> Result<(), String> {
+pub(crate) fn check(auth: &Auth) -> Result<(), Violation> {
+    check_all(auth).map_err(|found| violation("tokens and policy keep their bounds", found))
+}
+
+fn check_all(auth: &Auth) -> Result<(), String> {
     if auth.tokens_len() > TOKENS_MAX {
         return Err(format!("{} tokens", auth.tokens_len()));
     }

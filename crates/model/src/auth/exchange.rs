@@ -40,6 +40,19 @@ pub struct Exchange {
     pub claims: Claims,
 }
 
+/// Why an [`Exchange`] creates no token.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ExchangeError {
+    #[error("the issuer {0} has changed meanwhile: sign in again")]
+    IssuerChanged(Arc<str>),
+    #[error("no grant of {0} matches the claims")]
+    NoGrant(Arc<str>),
+    #[error("the grants of {0} give more than {ROLES_MAX} roles")]
+    TooManyRoles(Arc<str>),
+    #[error("an admin has given the name {0} to another token")]
+    NameTaken(Arc<str>),
+}
+
 impl Exchange {
     pub fn new(id: TokenId, hash: SecretHash, issuer: &Issuer, caller: Arc<str>, all: &Claims) -> Self {
         let mut claims = Claims::new();
@@ -52,25 +65,24 @@ impl Exchange {
     }
 
     /// The token that it creates now, or the reason why it is rejected.
-    pub fn token(&self, auth: &Auth, now: Timestamp) -> Result<Token, String> {
+    pub fn token(&self, auth: &Auth, now: Timestamp) -> Result<Token, ExchangeError> {
         let Self { id, hash, issuer: name, trust, caller, claims } = self;
         let issuer =
             auth.policy().issuers.iter().find(|issuer| issuer.name == *name && issuer.trust() == *trust);
-        let issuer =
-            issuer.ok_or_else(|| format!("the issuer {name} has changed meanwhile: sign in again"))?;
+        let issuer = issuer.ok_or_else(|| ExchangeError::IssuerChanged(Arc::clone(name)))?;
         let granted =
             issuer.grants.iter().filter(|grant| grant.matches(claims)).flat_map(|grant| &grant.roles);
         let granted = granted.filter(|role| !lacks_project(auth, role));
         let roles: Arc<[Arc<str>]> = granted.collect::<BTreeSet<_>>().into_iter().cloned().collect();
         if roles.is_empty() {
-            return Err(format!("no grant of {name} matches the claims"));
+            return Err(ExchangeError::NoGrant(Arc::clone(name)));
         }
         if roles.len() > ROLES_MAX {
-            return Err(format!("the grants of {name} give more than {ROLES_MAX} roles"));
+            return Err(ExchangeError::TooManyRoles(Arc::clone(name)));
         }
         let mut namesakes = auth.tokens().filter(|token| token.caller == *caller);
         if namesakes.any(|token| token.issuer.is_none() && auth.origin(token.id).is_none()) {
-            return Err(format!("an admin has given the name {caller} to another token"));
+            return Err(ExchangeError::NameTaken(Arc::clone(caller)));
         }
         Ok(Token {
             id: *id,
@@ -86,7 +98,7 @@ impl Exchange {
 
     pub(super) fn decide(&self, auth: &Auth, now: Timestamp) -> Decision<AuthEvent> {
         check_role("the caller's name", &self.caller)?;
-        let token = self.token(auth, now).map_err(|reason| invalid("the sign-in", &reason))?;
+        let token = self.token(auth, now).map_err(|error| invalid("the sign-in", &error.to_string()))?;
         if auth.token(self.id).is_some() {
             return Err(Rejection::TokenExists { id: self.id });
         }

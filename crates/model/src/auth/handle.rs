@@ -76,7 +76,7 @@ pub(crate) fn handle(state: &State, now: Timestamp, command: &AuthCommand) -> De
 fn create_token(auth: &Auth, now: Timestamp, create: &CreateToken) -> Decision<AuthEvent> {
     check_role("the caller's name", &create.caller)?;
     let roles = checked_roles("roles of a token", &create.roles)?;
-    projects::check_scopes(auth.policy(), &roles).map_err(|reason| invalid("the token", &reason))?;
+    projects::check_scopes(auth.policy(), &roles)?;
     if create.lifetime_secs.is_some_and(|secs| secs == 0 || secs > LIFETIME_SECS_MAX) {
         return Err(invalid(
             "the life of a token",

@@ -65,10 +65,21 @@ impl Config {
     }
 }
 
-impl TryFrom<IngressConfig> for Config {
-    type Error = String;
+/// Why a configuration of the ingress is invalid.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidConfig(String);
 
-    fn try_from(given: IngressConfig) -> Result<Self, String> {
+impl TryFrom<IngressConfig> for Config {
+    type Error = InvalidConfig;
+
+    fn try_from(given: IngressConfig) -> Result<Self, InvalidConfig> {
+        Self::validated(given).map_err(InvalidConfig)
+    }
+}
+
+impl Config {
+    fn validated(given: IngressConfig) -> Result<Self, String> {
         let internal_domains = domains("internal_domains", &given.internal_domains)?;
         let acme_domains = domains("acme_domains", &given.acme_domains)?;
         if let Some(both) = acme_domains.iter().find(|domain| internal_domains.contains(domain)) {

@@ -16,11 +16,12 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::handle::handle;
 pub use self::{
-    config::Config,
+    config::{Config, InvalidConfig},
     handle::{CertificateCommand, CertificateEvent, SealedValue},
 };
 use crate::{
     machine::{
+        invariant::{Violation, require},
         maps::set_or_remove,
         rows::{self, Key, KeyReader, LoadError, RowSink, Table},
     },
@@ -170,11 +171,13 @@ impl Certificates {
     }
 
     /// Compares the rows with the managed secrets.
-    pub(crate) fn check(&self, secrets: &Secrets) -> Result<(), String> {
+    pub(crate) fn check(&self, secrets: &Secrets) -> Result<(), Violation> {
         let issued = self.iter().filter(|(_, record)| record.issued.is_some());
         let wanted = issued.map(|(host, _)| host_secret(host)).chain(self.keys().map(|_| keys_secret()));
         let stored = || secrets.iter().map(|(name, _)| name.clone()).filter(SecretName::is_managed);
-        if wanted.eq(stored()) { Ok(()) } else { Err(format!("{:?}", Vec::from_iter(stored()))) }
+        require(wanted.eq(stored()), "each certificate has its secret", || {
+            format!("{:?}", Vec::from_iter(stored()))
+        })
     }
 }
 

@@ -52,18 +52,14 @@ fn check_content(state: &State) -> Result<(), Violation> {
     })?;
     requests::check(state)?;
     spec_store::check(state)?;
-    state.secrets.check().map_err(|found| violation("members keep the key of each secret", found))?;
-    state
-        .certificates
-        .check(&state.secrets)
-        .map_err(|found| violation("each certificate has its secret", found))?;
-    volumes::check(state).map_err(|found| violation("pinned work is on its cell", found))?;
-    task::check(&state.tasks).map_err(|found| violation("tasks agree with their indexes", found))?;
-    auth::check(&state.auth).map_err(|found| violation("tokens and policy keep their bounds", found))?;
-    members::check(state).map_err(|found| violation("members agree with their keys and nodes", found))?;
-    workers::check(state).map_err(|found| violation("machines have their own ids, keys and names", found))?;
+    state.secrets.check()?;
+    state.certificates.check(&state.secrets)?;
+    volumes::check(state)?;
+    task::check(&state.tasks)?;
+    auth::check(&state.auth)?;
+    members::check(state)?;
+    workers::check(state)?;
     lrp::check(state)
-        .map_err(|found| violation("records of LRPs agree with desired LRPs, indexes and cells", found))
 }
 
 fn check_sessions(state: &State) -> Result<(), Violation> {
@@ -116,10 +112,14 @@ fn check_checksum(state: &State) -> Result<(), Violation> {
     require(loaded == *state, "a State loaded from its rows equals it", || format!("index {}", state.index()))
 }
 
-fn require(holds: bool, invariant: &'static str, found: impl FnOnce() -> String) -> Result<(), Violation> {
+pub(crate) fn require(
+    holds: bool,
+    invariant: &'static str,
+    found: impl FnOnce() -> String,
+) -> Result<(), Violation> {
     if holds { Ok(()) } else { Err(violation(invariant, found())) }
 }
 
-fn violation(invariant: &'static str, found: String) -> Violation {
+pub(crate) fn violation(invariant: &'static str, found: String) -> Violation {
     Violation { invariant, found }
 }

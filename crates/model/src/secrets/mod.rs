@@ -20,7 +20,10 @@ pub use self::{
 };
 use crate::{
     ids::InvalidId,
-    machine::rows::{self, KeyReader, LoadError, RowSink, Table},
+    machine::{
+        invariant::{Violation, violation},
+        rows::{self, KeyReader, LoadError, RowSink, Table},
+    },
     requests::steps::Template,
     time::Timestamp,
 };
@@ -173,14 +176,16 @@ impl Secrets {
     }
 
     /// Returns a secret whose key members may drop.
-    pub(crate) fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), Violation> {
         let is_kept = |key| {
             self.keys
                 .as_ref()
                 .is_some_and(|keys| keys.current == Some(key) || keys.earlier.get(&key) == Some(&None))
         };
-        let lost = self.iter().find(|(_, secret)| !is_kept(secret.key));
-        lost.map_or(Ok(()), |(name, secret)| Err(format!("secret {name} has key {}", secret.key)))
+        let Some((name, secret)) = self.iter().find(|(_, secret)| !is_kept(secret.key)) else {
+            return Ok(());
+        };
+        Err(violation("members keep the key of each secret", format!("secret {name} has key {}", secret.key)))
     }
 }
 

@@ -3,23 +3,25 @@
 use std::{slice, sync::Arc};
 
 use crate::{
-    auth::{AuthPolicy, Operation, operation::only_monitor, roles_that_grant},
+    auth::{AuthPolicy, Operation, operation::only_monitor, policy::invalid, roles_that_grant},
+    machine::rejection::Rejection,
     requests::spec::{did_you_mean, nearest},
 };
 
 const READS_ALL: &str = "lets the token read the requests and logs of the whole cluster";
 
 /// Refuses `operator@shpo`, which as an ordinary role could read all requests. A cluster without projects takes any name.
-pub fn check_scopes(policy: &AuthPolicy, roles: &[Arc<str>]) -> Result<(), String> {
+pub fn check_scopes(policy: &AuthPolicy, roles: &[Arc<str>]) -> Result<(), Rejection> {
     let projects = &policy.projects;
     let mut scoped = roles.iter().filter_map(|role| role.rsplit_once('@')).filter(|_| !projects.is_empty());
-    match scoped.find(|(name, project)| is_built_in(name) && projects.get(project).is_none()) {
-        Some((name, project)) => Err(format!(
-            "the project of {name}@{project} does not exist: see capstan project ls{}",
-            did_you_mean(project, projects.iter().map(|(name, _)| &**name))
-        )),
-        None => Ok(()),
-    }
+    let Some((name, project)) =
+        scoped.find(|(name, project)| is_built_in(name) && projects.get(project).is_none())
+    else {
+        return Ok(());
+    };
+    let hint = did_you_mean(project, projects.iter().map(|(name, _)| &**name));
+    let reason = format!("the project of {name}@{project} does not exist: see capstan project ls{hint}");
+    Err(invalid("the token", &reason))
 }
 
 /// The project that `deploy@shop-stagign` misses by one typo. As an ordinary role, it has rights in all projects.

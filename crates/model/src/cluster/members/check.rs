@@ -6,10 +6,17 @@ use super::{
     Member,
     handle::{INVITATIONS_MAX, uses_max},
 };
-use crate::machine::state::State;
+use crate::machine::{
+    invariant::{Violation, violation},
+    state::State,
+};
 
 /// Returns the first invariant that does not hold.
-pub(crate) fn check(state: &State) -> Result<(), String> {
+pub(crate) fn check(state: &State) -> Result<(), Violation> {
+    check_all(state).map_err(|found| violation("members agree with their keys and nodes", found))
+}
+
+fn check_all(state: &State) -> Result<(), String> {
     let mut keys = BTreeMap::new();
     for (node, member) in &state.members.members {
         if let Some(other) = keys.insert(member.key(), *node) {

@@ -22,10 +22,20 @@ pub use self::{
     handle::{WORKERS_MAX, to_forget},
     live::{Worker, Workers},
 };
-use crate::{cluster::labels, machine::state::State};
+use crate::{
+    cluster::labels,
+    machine::{
+        invariant::{Violation, violation},
+        state::State,
+    },
+};
 
 /// Returns the first invariant of workers and labels that does not hold.
-pub(crate) fn check(state: &State) -> Result<(), String> {
+pub(crate) fn check(state: &State) -> Result<(), Violation> {
+    check_all(state).map_err(|found| violation("machines have their own ids, keys and names", found))
+}
+
+fn check_all(state: &State) -> Result<(), String> {
     for (node, worker) in state.workers.iter() {
         let is_server = state.nodes.contains_key(&node) || state.members.get(node).is_some();
         let is_drained = worker.record.as_ref().is_none_or(|record| record.draining);

@@ -81,20 +81,3 @@ fn find_free(lrps: &Lrps, key: &ActualKey, pool: &Range<u32>) -> Option<u32> {
         (first..pool.end).chain(pool.start..first).filter(is_plain).find(|address| !is_taken(*address));
     free.filter(|address| Ipv4Addr::from_bits(*address).is_private())
 }
-
-/// Only instances have addresses, and no two have the same.
-pub(super) fn check(lrps: &Lrps) -> Result<(), String> {
-    let mut seen = std::collections::BTreeSet::new();
-    for (key, group) in lrps.groups() {
-        for (_, actual) in group.records() {
-            let Some(attachment) = &actual.attachment else { continue };
-            if actual.instance().is_none() || !seen.insert(attachment.address) {
-                return Err(format!(
-                    "{key} must not have the address {}",
-                    Ipv4Addr::from_bits(attachment.address)
-                ));
-            }
-        }
-    }
-    Ok(())
-}

@@ -1,16 +1,31 @@
 //! Invariants of LRPs, cells and domains.
 
+use std::{collections::BTreeSet, net::Ipv4Addr};
+
 use super::{
     Lrps,
     actual::{ActualKey, ActualRecord, Group, InstancePhase, Presence},
-    addresses, crash,
+    crash,
+    guid::ProcessGuid,
     restart::Restart,
-    rollout,
+    rollout::{Rollout, RolloutStage},
 };
-use crate::{cluster::members::Member, ids::NodeId, machine::state::State};
+use crate::{
+    cluster::members::Member,
+    ids::NodeId,
+    machine::{
+        invariant::{Violation, violation},
+        state::State,
+    },
+};
 
 /// Returns the first invariant that does not hold.
-pub(crate) fn check(state: &State) -> Result<(), String> {
+pub(crate) fn check(state: &State) -> Result<(), Violation> {
+    check_all(state)
+        .map_err(|found| violation("records of LRPs agree with desired LRPs, indexes and cells", found))
+}
+
+fn check_all(state: &State) -> Result<(), String> {
     let lrps = &state.lrps;
     if lrps.indexes != lrps.rebuild_indexes() {
         return Err("the indexes do not follow from the records".into());
@@ -25,8 +40,8 @@ pub(crate) fn check(state: &State) -> Result<(), String> {
             return Err(format!("{}: {instances} of {} indices", desired.guid, desired.instances()));
         }
     }
-    rollout::check(lrps)?;
-    addresses::check(lrps)?;
+    check_rollouts(lrps)?;
+    check_addresses(lrps)?;
     for (key, group) in lrps.groups() {
         check_group(lrps, key, group).map_err(|reason| format!("{key}: {reason}"))?;
     }
@@ -102,9 +117,7 @@ fn check_group(lrps: &Lrps, key: &ActualKey, group: &Group) -> Result<(), String
         return Err(format!("the evacuating instance does not run: {evacuating:?}"));
     }
     match &group.instance {
-        Some(instance)
-            if instance.is_running() && !rollout::may_both_run(lrps, key, instance, evacuating) =>
-        {
+        Some(instance) if instance.is_running() && !may_both_run(lrps, key, instance, evacuating) => {
             Err("two instances run".into())
         }
         _ => Ok(()),
@@ -119,4 +132,69 @@ fn check_phase(actual: &ActualRecord) -> Result<(), String> {
         }
         _ => Ok(()),
     }
+}
+
+/// Only instances have addresses, and no two have the same.
+fn check_addresses(lrps: &Lrps) -> Result<(), String> {
+    let mut seen = BTreeSet::new();
+    for (key, group) in lrps.groups() {
+        for (_, actual) in group.records() {
+            let Some(attachment) = &actual.attachment else { continue };
+            if actual.instance().is_none() || !seen.insert(attachment.address) {
+                return Err(format!(
+                    "{key} must not have the address {}",
+                    Ipv4Addr::from_bits(attachment.address)
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Invariants of versions and updates.
+fn check_rollouts(lrps: &Lrps) -> Result<(), String> {
+    if let Some((guid, number)) = lrps.versions.keys().find(|(guid, _)| lrps.rollout(guid.as_str()).is_none())
+    {
+        return Err(format!("{guid} has a version {number} without an update"));
+    }
+    for (guid, rollout) in &lrps.rollouts {
+        check_rollout(lrps, guid, rollout).map_err(|reason| format!("{guid}: {reason}"))?;
+    }
+    Ok(())
+}
+
+fn check_rollout(lrps: &Lrps, guid: &ProcessGuid, rollout: &Rollout) -> Result<(), String> {
+    let Rollout { wanted, good, newest, stage, waits_since, .. } = rollout;
+    let desired = lrps.desired(guid.as_str()).ok_or("it is updated, but not desired")?;
+    let stored = |version: u32| lrps.versions.get(&(guid.clone(), version));
+    let present = stored(*wanted).ok_or_else(|| format!("version {wanted} is wanted, but not stored"))?;
+    if present.definition != desired.definition {
+        return Err(format!("its definition is not that of version {wanted}"));
+    }
+    if good.is_some_and(|good| stored(good).is_none()) {
+        return Err("its good version is not stored".to_owned());
+    }
+    if lrps.versions_of(guid).any(|(number, _)| number > *newest) {
+        return Err(format!("it has a version after {newest}"));
+    }
+    if waits_since.is_some() && *stage != RolloutStage::Canaries {
+        return Err("it waits for a promotion without canaries".to_owned());
+    }
+    for (key, group) in lrps.desired_groups(desired) {
+        for (_, actual) in group.records().filter(|(_, actual)| actual.stopping().is_none()) {
+            if stored(actual.version).is_none() {
+                return Err(format!("{key} has version {}, which is not stored", actual.version));
+            }
+            if *stage == RolloutStage::Complete && actual.version != *wanted {
+                return Err(format!("{key} has version {} after the update", actual.version));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Whether both copies of an index may be healthy: during an update, or while they stop.
+fn may_both_run(lrps: &Lrps, key: &ActualKey, new: &ActualRecord, old: &ActualRecord) -> bool {
+    let is_updated = lrps.rollout(key.guid.as_str()).is_some_and(|rollout| rollout.is_active());
+    new.version != old.version && (is_updated || new.stopping().is_some())
 }

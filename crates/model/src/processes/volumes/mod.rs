@@ -19,6 +19,7 @@ use crate::{
     ids::{NodeId, RequestId},
     machine::{
         encoding::added,
+        invariant::{Violation, violation},
         maps::diff,
         rejection::Rejection,
         rows::{self, Key, KeyReader, LoadError, RowSink, Table},
@@ -231,7 +232,11 @@ fn placed_users(state: &State, name: &VolumeName) -> Users {
 }
 
 /// Returns the first instance or task that is on another cell than its pin or its volumes, or mounts a held one.
-pub(crate) fn check(state: &State) -> Result<(), String> {
+pub(crate) fn check(state: &State) -> Result<(), Violation> {
+    check_all(state).map_err(|found| violation("pinned work is on its cell", found))
+}
+
+fn check_all(state: &State) -> Result<(), String> {
     let records =
         state.lrps.groups().flat_map(|(key, group)| group.records().map(move |(_, actual)| (key, actual)));
     let instances = records

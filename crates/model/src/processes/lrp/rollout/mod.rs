@@ -14,7 +14,6 @@
 
 mod active;
 mod change;
-mod check;
 mod handle;
 mod manifest;
 mod obstacle;
@@ -33,8 +32,11 @@ use serde::{Deserialize, Serialize};
 use super::{guid::ProcessGuid, version};
 use crate::{machine::encoding::added, time::Timestamp};
 
+pub(crate) use self::{
+    handle::{answer, earlier},
+    preparation::upcoming,
+};
 pub(super) use self::{
-    check::{check, may_both_run},
     handle::{apply, promote, restart_all, revert},
     manifest::duration,
     preparation::prepared,
@@ -43,10 +45,6 @@ pub(super) use self::{
         forget, has_safe_old_copy, is_replaced, keeps_old_copy, next_version, note_health, note_stop,
         restore_lost_copy, scaled, wants_old_copy,
     },
-};
-pub(crate) use self::{
-    handle::{answer, earlier},
-    preparation::upcoming,
 };
 pub use self::{
     manifest::{manifest, manifest_after},
