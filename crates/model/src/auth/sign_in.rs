@@ -93,8 +93,8 @@ pub(super) fn open_session(auth: &Auth, now: Timestamp, open: &OpenSession) -> D
     let ends_at = origin.opens_until.ok_or(NotAuthenticated::NoSuchToken)?;
     let session = SessionOrigin { opens_until: None, ..*origin };
     let opened = child(auth, code, open.id, open.hash, (now, ends_at), session)?;
-    let used = AuthEvent::TokenRemoved { id: code.id };
-    let events = if mutant!("code-works-again") { vec![opened] } else { vec![used, opened] };
+    let mut events = vec![AuthEvent::TokenRemoved { id: code.id }, opened];
+    mutant!("code-works-again", events.remove(0));
     Ok((CommandOutput::TokenCreated { id: open.id }, events))
 }
 

@@ -115,8 +115,9 @@ fn check_room(state: &State, id: BlobId) -> Result<(), Rejection> {
     if id.bytes > BLOB_BYTES_MAX {
         return too_large("a blob", id.bytes, BLOB_BYTES_MAX);
     }
-    let (bytes, quota) = (state.blobs.bytes() + id.bytes, state.settings.blob_quota_bytes());
-    if bytes > quota && !mutant!("blob-quota-ignored") {
+    let (bytes, mut quota) = (state.blobs.bytes() + id.bytes, state.settings.blob_quota_bytes());
+    mutant!("blob-quota-ignored", quota = u64::MAX);
+    if bytes > quota {
         sometimes!("the quota refuses a blob");
         return too_large("the blob store", bytes, quota);
     }
@@ -128,8 +129,10 @@ fn check_room(state: &State, id: BlobId) -> Result<(), Rejection> {
 
 /// The artifacts that no live request uses, and whose retention is over. An upload that failed has none.
 pub fn expired(state: &State, now: Timestamp) -> impl Iterator<Item = BlobId> {
-    let is_live =
-        move |request: &RequestId| state.requests.get(request).is_some() && !mutant!("used-blob-expires");
+    let is_live = move |request: &RequestId| {
+        mutant!("used-blob-expires", return false);
+        state.requests.get(request).is_some()
+    };
     let is_expired = move |blob: &Blob| {
         let retention = if blob.is_committed { state.settings.artifact_age_max() } else { Duration::ZERO };
         state.has_waited(blob.used_at, retention, now) && !blob.requests.iter().any(is_live)

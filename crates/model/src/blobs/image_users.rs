@@ -79,7 +79,8 @@ pub fn all(state: &State) -> BTreeMap<ImageId, Vec<String>> {
     for (id, _) in state.blobs.images() {
         by_hash.entry(id.sha256).or_default().push(id);
     }
-    for live in state.requests.iter().filter(|_| !mutant!("used-image-removed")) {
+    for live in state.requests.iter() {
+        mutant!("used-image-removed", break);
         for image in hashes_of(live).iter().filter_map(|hash| by_hash.get(hash)).flatten() {
             add(image, live.terms.project.as_deref(), format!("request {}", live.root()));
         }

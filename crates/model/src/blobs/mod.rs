@@ -117,8 +117,8 @@ impl Blobs {
 
     /// Whether the voters have yet to copy a blob of this server.
     pub fn need(&self, node: NodeId, voters: &BTreeSet<NodeId>) -> bool {
+        mutant!("server-leaves-with-blobs", return false);
         self.underreplicated(voters).any(|blob| blob.holders.contains(&node))
-            && !mutant!("server-leaves-with-blobs")
     }
 
     pub fn images(&self) -> impl Iterator<Item = (&ImageId, &StoredImage)> {
@@ -167,9 +167,8 @@ impl Blobs {
     pub(crate) fn follow_request(&mut self, event: &WorkflowEvent, sink: &mut RowSink) {
         match event {
             WorkflowEvent::RequestCreated { request, terms, .. } if terms.parent.is_none() => {
-                if let Some(retry_of) = &terms.retry_of
-                    && !crate::mutant!("retry-keeps-no-artifacts")
-                {
+                mutant!("retry-keeps-no-artifacts", return);
+                if let Some(retry_of) = &terms.retry_of {
                     self.change(self.of_request(retry_of.request), sink, |blob| {
                         blob.requests.insert(request.id);
                     });

@@ -26,8 +26,8 @@ const ATTEMPTS_KEPT: Duration = Duration::from_secs(3_600);
 
 /// `count` counts the attempts from 1.
 pub(super) fn back_off(count: u32) -> Duration {
-    let count = if mutant!("orders-do-not-back-off") { 1 } else { count as usize };
-    Duration::from_secs(BACK_OFF_SECONDS[count.clamp(1, BACK_OFF_SECONDS.len()) - 1])
+    mutant!("orders-do-not-back-off", return Duration::from_secs(BACK_OFF_SECONDS[0]));
+    Duration::from_secs(BACK_OFF_SECONDS[(count as usize).clamp(1, BACK_OFF_SECONDS.len()) - 1])
 }
 
 /// The time of the attempt after one at `at`. It waits for the back-off and for as long as the CA has `asked`. But if
@@ -39,11 +39,11 @@ pub(super) fn retry_at(
     wait: Duration,
     asked: Duration,
 ) -> Timestamp {
-    let asked = if mutant!("retry-after-ignored") { Duration::ZERO } else { asked.min(RETRY_AFTER_LONGEST) };
+    let mut asked = asked.min(RETRY_AFTER_LONGEST);
+    mutant!("retry-after-ignored", asked = Duration::ZERO);
+    mutant!("waits-beyond-expiry", return at.after(wait.max(asked)));
     let in_use = state.certificates.issued(host).filter(|_| state.allows(versions::V6));
-    let Some(&IssuedCertificate { expires_at, renew_at, .. }) =
-        in_use.filter(|_| !mutant!("waits-beyond-expiry"))
-    else {
+    let Some(&IssuedCertificate { expires_at, renew_at, .. }) = in_use else {
         return at.after(wait.max(asked));
     };
     let left = expires_at.since(at);

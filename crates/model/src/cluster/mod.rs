@@ -50,8 +50,8 @@ pub struct Cluster {
 pub(crate) fn found(state: &State, at: Timestamp, id: ClusterId) -> Decision {
     match state.cluster {
         None => {
-            let version = if mutant!("founded-as-newest") { versions::NEWEST } else { versions::FIRST };
-            let cluster = Cluster { id, version, founded_at: at };
+            let mut cluster = Cluster { id, version: versions::FIRST, founded_at: at };
+            mutant!("founded-as-newest", cluster.version = versions::NEWEST);
             Ok((CommandOutput::Done, vec![Event::ClusterFounded(cluster)]))
         }
         Some(cluster) if cluster.id == id => Ok((CommandOutput::Done, vec![])),

@@ -55,10 +55,11 @@ pub(crate) fn parts(state: &State, new: &NewCluster) -> &'static [ResetStage] {
 
 fn found(state: &State, at: Timestamp, new: &NewCluster) -> Vec<Event> {
     let founded = state.cluster.map(|old| {
-        let id = if mutant!("cluster-id-kept") { old.id } else { new.cluster };
+        let mut cluster = Cluster { id: new.cluster, version: old.version, founded_at: at };
+        mutant!("cluster-id-kept", cluster.id = old.id);
         // A held cluster that loses its majority stays held.
         let unreleased = state.unreleased.or(new.is_held.then_some(ClusterHold { since: at }));
-        Event::NewCluster { cluster: Cluster { id, version: old.version, founded_at: at }, unreleased }
+        Event::NewCluster { cluster, unreleased }
     });
     founded.into_iter().collect()
 }
@@ -140,8 +141,9 @@ pub(crate) fn evolve(
     cluster::evolve(&mut state.cluster, cluster, sink);
     sink.replace(&Key::new(Table::Unreleased), state.unreleased.as_ref(), unreleased.as_ref());
     state.unreleased = unreleased;
-    state.variables.skip_revisions(if mutant!("revisions-not-raised") { 0 } else { RAISED_BY });
     state.history.begin_anew();
+    mutant!("revisions-not-raised", return);
+    state.variables.skip_revisions(RAISED_BY);
 }
 
 pub(crate) fn evolve_released(state: &mut State, at: Timestamp, sink: &mut RowSink) {

@@ -109,7 +109,8 @@ fn admitted(state: &State, joined: &NodeJoined) -> Vec<Event> {
 
 /// Whether a node that joins now takes no work.
 fn drains_joining(state: &State, node: NodeId) -> bool {
-    state.is_held() && !mutant!("hold-ignored") || is_leaving_worker(state, node)
+    mutant!("hold-ignored", return is_leaving_worker(state, node));
+    state.is_held() || is_leaving_worker(state, node)
 }
 
 fn is_leaving_worker(state: &State, node: NodeId) -> bool {

@@ -207,8 +207,8 @@ impl Settings {
     }
 
     pub fn idempotency_window(&self) -> Duration {
-        let unit = if mutant!("idempotency-expired-early") { Duration::from_secs(1) } else { HOUR };
-        unit * self.idempotency_hours
+        mutant!("idempotency-expired-early", return Duration::from_secs(1) * self.idempotency_hours);
+        HOUR * self.idempotency_hours
     }
 
     pub fn variables_max(&self) -> u64 {

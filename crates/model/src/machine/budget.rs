@@ -214,7 +214,8 @@ pub(crate) fn admit(
     events: &[Event],
 ) -> Result<(), Rejection> {
     let Some(budget) = state.budget() else { return Ok(()) };
-    if usage.total() < budget.bytes || !grows(state, command, events) || mutant!("budget-ignored") {
+    mutant!("budget-ignored", return Ok(()));
+    if usage.total() < budget.bytes || !grows(state, command, events) {
         return Ok(());
     }
     sometimes!("a full state refuses a command");

@@ -101,7 +101,8 @@ impl Session {
     /// The reply to an executed command that is not settled. Nearly every command is newer than all before
     /// it. Only repeats and commands that arrive out of order need the search.
     fn find(&self, seq: u64) -> Option<&Reply> {
-        if mutant!("session-repeats-executed") || seq > self.newest {
+        mutant!("session-repeats-executed", return None);
+        if seq > self.newest {
             return None;
         }
         self.remembered().find(|(of, _)| *of == seq).map(|(_, reply)| reply)

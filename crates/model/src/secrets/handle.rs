@@ -121,7 +121,9 @@ pub(crate) fn check_sealed(
     key: KeyId,
     sealed: &[u8],
 ) -> Result<(), Rejection> {
-    if secrets.current_key() != Some(key) && !mutant!("sealed-with-dropped-key") {
+    let mut is_current = secrets.current_key() == Some(key);
+    mutant!("sealed-with-dropped-key", is_current = true);
+    if !is_current {
         sometimes!("a secret was sealed with a key that is no longer current");
         return Err(Rejection::SecretsChanged);
     }

@@ -74,8 +74,8 @@ impl Projects {
             return None;
         }
         role.rsplit_once('@').filter(|(_, name)| {
-            self.live.contains_key(*name)
-                || self.removed.contains(*name) && !crate::mutant!("removed-project-unscoped")
+            mutant!("removed-project-unscoped", return self.live.contains_key(*name));
+            self.live.contains_key(*name) || self.removed.contains(*name)
         })
     }
 

@@ -30,8 +30,8 @@ impl State {
     /// Whether a machine may take work with this selector. It must have all the labels. A reserved worker also
     /// needs a selector that names one of its own labels. `name` is not enough, because a worker chooses it.
     pub fn matches(&self, node: NodeId, selector: &Selector) -> bool {
-        let reserved =
-            self.labels.get(node).filter(|labels| labels.is_reserved && !mutant!("reserved-ignored"));
+        mutant!("reserved-ignored", return self.has_labels(node, selector));
+        let reserved = self.labels.get(node).filter(|labels| labels.is_reserved);
         reserved.is_none_or(|labels| selector.terms().any(|(key, _)| labels.values.contains_key(key)))
             && self.has_labels(node, selector)
     }

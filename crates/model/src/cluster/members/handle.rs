@@ -174,7 +174,8 @@ fn admit(state: &State, at: Timestamp, admit: &Admit) -> Decision {
         _ => {}
     }
     let invitation = state.members.admitting(admit.invitation, admit.hash, at)?;
-    let is_for_workers = invitation.worker.is_some() && !mutant!("worker-token-admits-member");
+    let mut is_for_workers = invitation.worker.is_some();
+    mutant!("worker-token-admits-member", is_for_workers = false);
     if is_for_workers || state.workers.by_key(admit.key).is_some() {
         return Err(Rejection::OtherKind);
     }
@@ -262,7 +263,8 @@ fn replace_authority(members: &Members, authority: &Authority) -> Decision {
 /// otherwise leave too few.
 fn check_seen(members: &Members, seen: Option<u64>) -> Result<(), Rejection> {
     let revision = members.revision();
-    if mutant!("members-not-compared") || seen.is_none_or(|seen| seen == revision) {
+    mutant!("members-not-compared", return Ok(()));
+    if seen.is_none_or(|seen| seen == revision) {
         return Ok(());
     }
     sometimes!("an operator changes members that have changed meanwhile");

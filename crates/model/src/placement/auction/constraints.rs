@@ -127,9 +127,8 @@ impl Constraints {
 
     /// Whether the pin and the selector allow a node that an auction has chosen.
     pub(crate) fn still_allow(&self, state: &State, node: NodeId) -> bool {
-        self.allow(node)
-            && !self.is_too_new_for(state, node)
-            && (self.has_labels(state, node) || mutant!("labels-not-rechecked"))
+        mutant!("labels-not-rechecked", return self.allow(node) && !self.is_too_new_for(state, node));
+        self.allow(node) && !self.is_too_new_for(state, node) && self.has_labels(state, node)
     }
 
     pub(super) fn has_labels(&self, state: &State, node: NodeId) -> bool {
@@ -151,7 +150,8 @@ impl Constraints {
 
     /// A port of the work that one of those on a cell rules out.
     pub(crate) fn taken_port<'a>(&self, on_cell: impl IntoIterator<Item = &'a Publish>) -> Option<Publish> {
-        if self.ports.is_empty() || mutant!("port-given-twice") {
+        mutant!("port-given-twice", return None);
+        if self.ports.is_empty() {
             return None;
         }
         on_cell

@@ -65,7 +65,8 @@ pub fn plan(state: &State, is_late: &dyn Fn(Incarnation) -> bool) -> Vec<PartPla
         .enumerate()
         .filter_map(|(at, (queue, _))| Some(Reverse((queue.waiters.peek()?.turn, at))));
     let mut firsts: BinaryHeap<_> = firsts.collect();
-    let may_overtake = state.allows(versions::V5) && !mutant!("lock-waits-for-first");
+    let mut may_overtake = state.allows(versions::V5);
+    mutant!("lock-waits-for-first", may_overtake = false);
     let mut placements = Vec::new();
     while let Some(Reverse(((_, request, job), at))) = firsts.pop() {
         let (WaitQueue { waiters, holders }, overtakes) = &mut queues[at];

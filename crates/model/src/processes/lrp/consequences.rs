@@ -41,9 +41,8 @@ pub(super) fn after(state: &State, at: Timestamp, events: Vec<LrpEvent>) -> Vec<
 pub(super) fn of_labels(state: &State, node: NodeId) -> Vec<LrpEvent> {
     let mut affected = AffectedPlaces::default();
     affected.note_cell(&state.lrps, node);
-    if !mutant!("relabelled-not-evacuated") {
-        affected.unmatched.insert(node);
-    }
+    affected.unmatched.insert(node);
+    mutant!("relabelled-not-evacuated", affected.unmatched.clear());
     affected.settle(state, LrpDraft::new(state, state.log_time()))
 }
 

@@ -121,9 +121,9 @@ fn leave(state: &State, record: &KeyedRecord<'_>) -> Option<ConvergenceStep> {
 pub fn outlasts_drain(state: &State, key: &ActualKey, actual: &ActualRecord) -> bool {
     let is_stopping =
         actual.instance().and_then(|it| state.record(it.cell.node)).is_some_and(|node| node.leaving);
-    actual.is_pinned()
-        || (is_stopping && instance::is_at_home(state, key, actual))
-        || (ingress::is_proxy(state, &key.guid) && !mutant!("drain-stops-proxy"))
+    let mut is_proxy = ingress::is_proxy(state, &key.guid);
+    mutant!("drain-stops-proxy", is_proxy = false);
+    actual.is_pinned() || (is_stopping && instance::is_at_home(state, key, actual)) || is_proxy
 }
 
 /// The instances of a cell that get another place when the cell is drained.
@@ -139,8 +139,8 @@ fn is_active(record: &KeyedRecord<'_>) -> bool {
     record.presence == Presence::Ordinary && record.actual.stopping().is_none()
 }
 
-fn to_restart(lrps: &Lrps, at: Timestamp) -> impl Iterator<Item = ConvergenceStep> {
-    let at = if mutant!("restart-before-its-time") { at.after(Duration::from_secs(20)) } else { at };
+fn to_restart(lrps: &Lrps, mut at: Timestamp) -> impl Iterator<Item = ConvergenceStep> {
+    mutant!("restart-before-its-time", at = at.after(Duration::from_secs(20)));
     let due = lrps.indexes.restarts.iter().take_while(move |(due, _)| *due <= at);
     due.map(|(_, key)| ConvergenceStep::Restart { key: key.clone() })
 }

@@ -88,7 +88,7 @@ pub(super) fn upsert(lrps: &Lrps, at: Timestamp, domain: &Arc<str>, ttl: Option<
         return Err(Rejection::too_many("domains", DOMAINS_MAX));
     }
     sometimes!("a domain is fresh for longer before it expires", lrps.domains.get(domain).is_some());
-    let ttl = if mutant!("domain-fresh-for-minutes") { ttl.map(|ttl| ttl * 60) } else { ttl };
-    let until = ttl.map(|ttl| at.after(ttl));
+    let mut until = ttl.map(|ttl| at.after(ttl));
+    mutant!("domain-fresh-for-minutes", until = ttl.map(|ttl| at.after(ttl * 60)));
     Ok(vec![LrpEvent::DomainFresh { domain: domain.clone(), until }])
 }

@@ -152,14 +152,14 @@ pub(super) fn scale(draft: &mut LrpDraft, guid: &ProcessGuid, had: u32, has: u32
     if draft.lrps.is_system(guid) {
         return;
     }
-    let first = if mutant!("first-missing-not-created") { had + 1 } else { had };
-    draft.create_missing(guid, first..has, draw);
+    let mut missing = had..has;
+    mutant!("first-missing-not-created", missing.start += 1);
+    draft.create_missing(guid, missing, draw);
     if had != has {
         rollout::scaled(draft, guid);
     }
-    if !mutant!("surplus-not-retired") {
-        retire_from(draft, ActualKey::new(guid, has));
-    }
+    mutant!("surplus-not-retired", return);
+    retire_from(draft, ActualKey::new(guid, has));
 }
 
 fn remove(state: &State, at: Timestamp, guid: &ProcessGuid, if_tag: Option<ModificationTag>) -> LrpDecision {

@@ -203,8 +203,8 @@ impl Lrps {
     /// counts while its cell is silent, because no other cell could take its place.
     pub(super) fn is_hosted(&self, actual: &ActualRecord) -> bool {
         let Some(InstanceKey { cell, .. }) = actual.instance() else { return false };
-        let stays =
-            actual.bindings.as_ref().is_some_and(|it| it.outlasts_silence()) && !mutant!("pinned-replaced");
+        mutant!("pinned-replaced", return self.is_present(cell));
+        let stays = actual.bindings.as_ref().is_some_and(|it| it.outlasts_silence());
         self.is_present(cell) || (stays && self.cell_of(cell).is_some())
     }
 

@@ -95,8 +95,8 @@ pub(super) fn away(state: &State, at: Timestamp, incarnation: Incarnation) -> Lr
         sometimes!("a silent cell announces a restart", state.lrps.cell_of(incarnation).is_some());
         return Ok(vec![]);
     };
-    let wait = if mutant!("kept-twice") { ANNOUNCES_WITHIN } else { RETURNS_WITHIN };
-    Ok(wait_for(cell, at.after(wait)))
+    mutant!("kept-twice", return Ok(wait_for(cell, at.after(ANNOUNCES_WITHIN))));
+    Ok(wait_for(cell, at.after(RETURNS_WITHIN)))
 }
 
 /// Follows the first heartbeat of a node's next incarnation. If several restarts follow one another, the node

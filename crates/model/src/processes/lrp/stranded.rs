@@ -47,8 +47,9 @@ impl Lrps {
     /// The stranded instances of an LRP, unless another one serves.
     pub fn last_resorts(&self, guid: &ProcessGuid) -> impl Iterator<Item = (&ActualKey, &Arc<ActualRecord>)> {
         let mut records = self.groups_of(guid).flat_map(|(_, group)| group.records());
-        let are_needed = self.stranded_of(guid).next().is_some()
-            && (!records.any(|(_, actual)| actual.is_serving()) || mutant!("stranded-always-listed"));
+        let mut are_needed =
+            self.stranded_of(guid).next().is_some() && !records.any(|(_, actual)| actual.is_serving());
+        mutant!("stranded-always-listed", are_needed = true);
         self.stranded_of(guid).take_while(move |_| are_needed)
     }
 
@@ -110,7 +111,8 @@ pub(super) fn after(
         actual.instance().is_some_and(|it| it.cell == me || kept.contains(&it.instance_guid))
     };
     for (key, actual) in take_all(state, &mut draft, me, still_runs) {
-        if still_runs(&actual) && !mutant!("stranded-not-restored") {
+        mutant!("stranded-not-restored", continue);
+        if still_runs(&actual) {
             restore(state, &mut draft, &cell, &key, &actual);
         }
     }

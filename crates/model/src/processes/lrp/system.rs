@@ -33,10 +33,11 @@ pub(super) fn follow(
         match (belongs(state, draft, &before, &key), draft.lrps.is_desired(&key)) {
             // A retired instance has to end before its index begins again.
             (true, false) if draft.actual(&key, Presence::Ordinary).is_none() => missing.push(key),
-            (false, true) if !mutant!("system-index-not-retired") => surplus.push(key),
+            (false, true) => surplus.push(key),
             _ => {}
         }
     }
+    mutant!("system-index-not-retired", surplus.clear());
     if missing.is_empty() && surplus.is_empty() {
         return;
     }

@@ -161,8 +161,9 @@ pub(super) fn check_idle(name: &VolumeName, volume: &Volume) -> Result<(), Rejec
 
 /// An unreachable cell may still run an instance that State has given up.
 pub(super) fn check_unmounted(state: &State, name: &VolumeName, volume: &Volume) -> Result<(), Rejection> {
-    let is_reachable = state.lrps.cell_on(volume.node).is_some_and(|cell| !cell.silent);
-    if !is_reachable && !state.is_gone(volume.node) && !crate::mutant!("volume-leaves-unreachable-cell") {
+    let mut is_reachable = state.lrps.cell_on(volume.node).is_some_and(|cell| !cell.silent);
+    mutant!("volume-leaves-unreachable-cell", is_reachable = true);
+    if !is_reachable && !state.is_gone(volume.node) {
         return Err(Rejection::VolumeUnreachable { name: name.clone(), node: volume.node });
     }
     if let Some(user) = first(&placed_users(state, name)) {

@@ -108,7 +108,8 @@ pub fn plan(
 ) -> Result<Option<MembershipChange>, MembershipObstacle> {
     let voters = match &raft.voters[..] {
         [voters] if state.members.are_known() => voters,
-        [_, _, ..] if !mutant!("joint-not-finished") => {
+        [_, _, ..] => {
+            mutant!("joint-not-finished", return Ok(None));
             sometimes!("a leader finishes the change of voters that another one began");
             return Ok(Some(MembershipChange::Finish));
         }

@@ -63,7 +63,8 @@ impl PlanInput<'_> {
         let silent = staying.into_iter().filter(|voter| self.is_silent(*voter));
         for voter in leaving.into_iter().chain(silent) {
             wanted.remove(&voter);
-            let drops = self.gives_up(voter) || mutant!("vote-dropped-for-silence");
+            let mut drops = self.gives_up(voter);
+            mutant!("vote-dropped-for-silence", drops = true);
             if let Some(heir) = self.take_best(free, wanted) {
                 wanted.insert(heir);
             } else if wanted.is_empty() || !drops {
@@ -150,8 +151,9 @@ impl PlanInput<'_> {
     /// Whether a node could lead if it had a vote; the error is the reason why not.
     fn check_able(&self, node: NodeId) -> Result<(), &'static str> {
         let seen = self.seen.get(&node).filter(|seen| seen.silence <= ANSWERS_WITHIN);
-        let seen = seen.ok_or("it does not respond")?;
-        if !seen.caught_up && !mutant!("promoted-while-behind") {
+        let mut seen = *seen.ok_or("it does not respond")?;
+        mutant!("promoted-while-behind", seen.caught_up = true);
+        if !seen.caught_up {
             return Err("it does not have the whole log yet");
         }
         if seen.sound { Ok(()) } else { Err("its clock or its disk is not in order") }

@@ -74,7 +74,8 @@ impl Change<'_> {
 
     /// The change that brings back the hosts of the good version, if that is `to`.
     fn take_good_hosts(&mut self, to: u32) -> Option<Update> {
-        let is_back = self.rollout.good == Some(to) && !mutant!("revert-keeps-new-hosts");
+        mutant!("revert-keeps-new-hosts", return None);
+        let is_back = self.rollout.good == Some(to);
         let hosts = self.rollout.good_hosts.take_if(|_| is_back)?;
         let mut routes = self.draft.lrps.desired(self.guid.as_str())?.changeable.routes.clone();
         routes.insert(HOSTS.into(), hosts);

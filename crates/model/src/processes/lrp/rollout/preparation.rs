@@ -28,7 +28,8 @@ pub(crate) fn upcoming(state: &State, key: &ActualKey, actual: &ActualRecord) ->
     let rollout = state.lrps.rollout(key.guid.as_str()).filter(|rollout| rollout.is_active())?;
     let wanted = rollout.wanted;
     let is_due = actual.is_serving() && ![rollout.good?, actual.version].contains(&wanted);
-    if !is_due || actual.prepared == Some(wanted) || mutant!("stopped-before-pull") {
+    mutant!("stopped-before-pull", return None);
+    if !is_due || actual.prepared == Some(wanted) {
         return None;
     }
     let (cell, next) =

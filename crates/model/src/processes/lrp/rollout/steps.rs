@@ -110,7 +110,8 @@ fn renew(draft: &mut LrpDraft, key: &ActualKey, version: u32, draw: u128) {
     if is_exclusive {
         note_stop(draft, &key.guid);
     }
-    if actual.is_running() && !mutant!("old-copy-ended-early") {
+    mutant!("old-copy-ended-early", return draft.renew(key, version));
+    if actual.is_running() {
         draft.remove(key, Presence::Evacuating);
         // A copy that a revert takes back does not have to prove its health again.
         let since = if draft.allows(versions::V4) { actual.since } else { draft.at };
