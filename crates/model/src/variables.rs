@@ -141,11 +141,8 @@ fn key(name: &VariableName) -> Key {
 
 pub(crate) fn put(state: &State, name: &VariableName, value: &Bytes, condition: WriteCondition) -> Decision {
     if value.len() > VALUE_BYTES_MAX {
-        return Err(Rejection::too_large(
-            &format!("the value of variable {name}"),
-            value.len(),
-            VALUE_BYTES_MAX,
-        ));
+        let what = format!("the value of variable {name}");
+        return Err(Rejection::too_large(&what, value.len(), VALUE_BYTES_MAX));
     }
     let current = state.variables.get(name).map(|variable| variable.revision);
     check(name, current, condition)?;
