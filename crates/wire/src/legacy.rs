@@ -1,9 +1,11 @@
-//! Reads facts out of the messages of Capstan 0.3.0, where a row, a response or a protocol has no field for them.
+//! Reads facts out of the messages of Capstan 0.3.0 and 0.4.0, where a row, a response or a protocol has no field for them.
 //!
 //! The strings here are frozen. Apply calls [`placement_error`], so another result would make replicas differ.
 
 pub mod copied;
 pub mod output;
+
+use crate::spin_cycle::JobLogEntry;
 
 use crate::cluster::{PlacementError, PlacementErrorKind, UpdateFailure};
 
@@ -49,6 +51,15 @@ pub fn audit_words(what: &str) -> impl Iterator<Item = (&str, bool)> {
 /// Whether this is the error of a try that was lost with its node.
 pub fn is_lost_try(error: &str) -> bool {
     error.starts_with("node ") && error.contains(" was lost while the job ran")
+}
+
+/// Whether the try of a group has ended as the try `inner` has, and has its error. It has only the beginning of a long one.
+pub fn quotes_try(group: &JobLogEntry, inner: &JobLogEntry) -> bool {
+    let is_quoted = match inner.error.char_indices().nth(100) {
+        Some((end, _)) => group.error.contains(&inner.error[..end]),
+        None => group.error.ends_with(&inner.error),
+    };
+    inner.state == group.state && is_quoted
 }
 
 /// Whether a response refuses plain HTTP. It is plain text, because the node has not read the request.

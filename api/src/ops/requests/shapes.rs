@@ -90,6 +90,7 @@ pub(crate) fn log(log: &JobLog) -> wire::JobLogEntry {
         stdout: log.stdout.text(),
         stderr: log.stderr.text(),
         truncated: log.stdout.kept().dropped > 0 || log.stderr.kept().dropped > 0,
+        cause: log.cause,
     }
 }
 

@@ -6,7 +6,7 @@ use capstan_client::{
     Client, ReadOptions,
     cluster::{JobOutputLine, OutlineItem},
     legacy,
-    spin_cycle::{JobLogEntry, State},
+    spin_cycle::{JobLogEntry, State, TryCause},
 };
 use capstan_model::requests::job::is_child;
 
@@ -197,7 +197,9 @@ pub(super) async fn show(
 
 /// Says if a try was lost with its node, and returns whether it did. No offset shows what such a try wrote last.
 pub(super) fn note_loss(log: &Log, entry: &JobLogEntry, console: &mut Console) -> Result<bool, Failure> {
-    let is_lost = log.needs_all() && legacy::is_lost_try(&entry.error);
+    let was_lost =
+        entry.cause.map_or_else(|| legacy::is_lost_try(&entry.error), |cause| cause == TryCause::NodeLost);
+    let is_lost = log.needs_all() && was_lost;
     if is_lost {
         console.note(&escape::line(&format!("[lines of {} may be missing: {}]", entry.name, entry.error)))?;
     }

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use capstan_client::{
     Client, ReadOptions,
     cluster::{OutlineItem, RequestOutline, WaitReason},
-    spin_cycle::{JobLogEntry, State, UtcTime},
+    legacy,
+    spin_cycle::{JobLogEntry, State, TryCause, UtcTime},
     words::service_output::{is_in_summary, is_labelled},
 };
 use capstan_model::requests::job::is_child;
@@ -68,15 +69,12 @@ impl Steps {
         if self.0.get(&entry.job_id).is_some_and(|step| step.is_skipped) {
             return Ok(console.line(format!("{name} SKIPPED"))?);
         }
-        let is_cause = |inner: &JobLogEntry| {
-            // A group has only the beginning of a long error.
-            let is_quoted = match inner.error.char_indices().nth(100) {
-                Some((end, _)) => entry.error.contains(&inner.error[..end]),
-                None => entry.error.ends_with(&inner.error),
-            };
-            !is_child(&inner.kind) && inner.state == entry.state && is_quoted
-        };
-        if entry.state == State::Complete || is_child(&entry.kind) && all.iter().any(is_cause) {
+        let is_quoted = |inner: &JobLogEntry| !is_child(&inner.kind) && legacy::quotes_try(entry, inner);
+        let repeats_inner = entry.cause.map_or_else(
+            || is_child(&entry.kind) && all.iter().any(is_quoted),
+            |cause| cause == TryCause::InnerStep,
+        );
+        if entry.state == State::Complete || repeats_inner {
             return Ok(());
         }
         let state = console.painted(shade_of(entry.state), entry.state.name());

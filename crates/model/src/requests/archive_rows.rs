@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use capstan_types::spin_cycle::TryCause;
 use serde::{Deserialize, Serialize};
 
 use super::{
     archive_indexes::{ArgTerm, IndexValues},
-    build::chain::JobPlace,
-    command::{RequestArg, TryEnd, TryReport},
+    command::{RequestArg, TryEnd},
+    event::EndedTry,
     job::{Job, JobState, Mark},
     output::Output,
     request::{LiveRequest, RequestState},
@@ -111,16 +112,13 @@ pub(crate) struct JobLogRow {
     pub(crate) stderr: Output,
     pub(crate) started_at: Timestamp,
     pub(crate) finished_at: Timestamp,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub(crate) cause: Option<TryCause>,
 }
 
 /// Writes the log of a try that ended.
-pub(super) fn write_try(
-    live: &LiveRequest,
-    job: JobPlace,
-    try_no: TryNo,
-    report: &TryReport,
-    sink: &mut RowSink,
-) {
+pub(super) fn write_try(live: &LiveRequest, ended: &EndedTry, sink: &mut RowSink) {
+    let &EndedTry { job, try_no, ref report, cause, .. } = ended;
     if report.end == TryEnd::Stopped && mutant!("stopped-try-not-logged") {
         return;
     }
@@ -141,6 +139,7 @@ pub(super) fn write_try(
         stderr: report.stderr.clone(),
         started_at: report.started_at,
         finished_at: report.finished_at,
+        cause,
     };
     sink.archive(&try_key(Table::JobLog, live.id(), spec.id, try_no), &row);
 }

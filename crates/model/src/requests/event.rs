@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use capstan_types::spin_cycle::TryCause;
+
 use super::{
     build::chain::{JobPlace, SequencePlace},
     command::{CreateRequest, TryReport},
@@ -188,6 +190,7 @@ pub struct EndedTry {
     /// As in the log of the try.
     pub report: TryReport,
     pub then: AfterTry,
+    pub cause: Option<TryCause>,
 }
 
 /// The consequence for a job whose try ended.

@@ -320,7 +320,7 @@ impl LiveRequests {
     }
 
     fn end_try(&mut self, ended: &EndedTry, sink: Option<&mut RowSink>) {
-        let EndedTry { request, job: place, try_no, report, then } = ended;
+        let EndedTry { request, job: place, try_no, report, then, .. } = ended;
         let output_bytes = report.stdout.stored_bytes() + report.stderr.stored_bytes();
         let live = self.get(request).expect("events are about live requests");
         let began = (live.job_at(*place).phase.since(), live.runs_on(*place));
@@ -355,7 +355,7 @@ impl LiveRequests {
         });
         let live = self.get(request).expect("events are about live requests");
         if let Some(sink) = sink {
-            archive_rows::write_try(live, *place, *try_no, report, sink);
+            archive_rows::write_try(live, ended, sink);
             tries::write(live, ended, began, sink);
         }
         if matches!(then, AfterTry::Complete) {

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::State;
 
-/// The record of one try of a job. Every field but `truncated` is always present.
+/// The record of one try of a job. Every field but `truncated` and `cause` is always present.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
@@ -38,4 +38,23 @@ pub struct JobLogEntry {
     /// Whether the beginning of a stream is missing; absent if not. The job's `output` under `/cluster/v1` has it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub truncated: bool,
+    /// Why the try failed, if the job itself is not the reason. Absent otherwise, and before cluster version 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<TryCause>,
+}
+
+/// A reason for the failure of a try that lies outside its job.
+// The archive stores this, so released names never change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum TryCause {
+    /// Its node was lost while it ran, so the end of its output may be missing.
+    NodeLost,
+    /// It is a group, a list or a `request` step, and repeats the error of a step inside it.
+    InnerStep,
+    /// A cause of a later release.
+    #[serde(other)]
+    Unknown,
 }

@@ -17,7 +17,7 @@ mod time;
 pub use chain::{Job, JobChain};
 pub use error::{FrameworkError, HandlerError};
 pub use filter::RequestFilter;
-pub use job_log::JobLogEntry;
+pub use job_log::{JobLogEntry, TryCause};
 pub use request::{ArgKind, CreateRequest, Request, RequestArg};
 pub use request_list::RequestListEntry;
 pub use running::{JobStatus, RunningStatus};

@@ -137,6 +137,7 @@ mod tests {
             state,
             exit: 3,
             error: "exit status 3".into(),
+            cause: None,
             stdout: Output::default(),
             stderr: Output::default(),
             started_at: Timestamp(started_at),

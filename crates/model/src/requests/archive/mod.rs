@@ -25,6 +25,7 @@ mod trim;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use capstan_types::spin_cycle::TryCause;
 use serde::de::DeserializeOwned;
 
 pub(crate) use self::trim::trim;
@@ -89,6 +90,7 @@ pub struct JobLog {
     pub started_at: Timestamp,
     /// By its owner's wall clock.
     pub finished_at: Timestamp,
+    pub cause: Option<TryCause>,
 }
 
 pub fn finished_request(rows: &dyn RowReader, id: RequestId) -> Result<Option<RequestDetail>, LoadError> {
@@ -206,6 +208,7 @@ fn job_log(request: RequestId, key: &[u8], value: &[u8]) -> Result<JobLog, LoadE
         state: row.state,
         exit: row.exit,
         error: row.error,
+        cause: row.cause,
         stdout: row.stdout,
         stderr: row.stderr,
         started_at: row.started_at,

@@ -126,7 +126,8 @@ impl RequestDraft<'_> {
             let JobPhase::Awaiting { since } = job.phase else { continue };
             let try_no = job.try_no;
             let report = TryReport::without_output(TryEnd::Stopped, why.into(), since, self.at);
-            let ended = EndedTry { request, job: *place, try_no, report, then: AfterTry::Stopped };
+            let ended =
+                EndedTry { request, job: *place, try_no, report, then: AfterTry::Stopped, cause: None };
             self.record(WorkflowEvent::TryEnded(Box::new(ended)));
         }
     }

@@ -236,6 +236,7 @@ impl RequestDraft<'_> {
             .parent
             .map(|parent| (parent, live.report(state, self.at, is_v5), live.is_rejected(is_v5)));
         let is_child = delegated.is_some();
+        let step_error = live.control.error.clone();
         let superseded_by = live.control.superseded_by.filter(|_| state == RequestState::Stopped);
         let error = (is_v5 && state == RequestState::Failed).then(|| live.error());
         let error = error.or_else(|| superseded_by.map(|newer| format!("superseded by {newer}").into()));
@@ -249,7 +250,7 @@ impl RequestDraft<'_> {
         if is_rejected {
             self.record(WorkflowEvent::ChildRejected { request, job });
         }
-        let cause = if is_rejected { Cause::Rejected } else { Cause::Child };
+        let cause = Cause::Child { is_rejected, repeats_error: step_error.as_ref() == Some(&report.error) };
         self.end_try(request, job, try_no, EndOfTry { report, cause });
         self.settle(request);
     }

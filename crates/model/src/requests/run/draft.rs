@@ -121,19 +121,27 @@ impl<'a> RequestDraft<'a> {
         let EndOfTry { mut report, cause } = ended;
         let live = self.request(request);
         retry::bound_data(self.machines, live, job, &mut report);
+        let stored_cause = cause.to_store(&report).filter(|_| self.machines.allows(versions::V6));
         let then = retry::after_try(live, job, &mut report, cause, self.at);
         let then = live.conclude_step(job, &mut report, then);
         let freed = live.runs_on(job).filter(|_| takes_slot(&live.chain().job(job).job_type));
         self.vacancies.extend(freed.map(|runner| (runner, true)));
         let error = (report.end != TryEnd::Complete)
             .then(|| if self.machines.allows(versions::V5) { report.reason() } else { report.error.clone() });
-        self.record(WorkflowEvent::TryEnded(Box::new(EndedTry { request, job, try_no, report, then })));
+        self.record(WorkflowEvent::TryEnded(Box::new(EndedTry {
+            request,
+            job,
+            try_no,
+            report,
+            then,
+            cause: stored_cause,
+        })));
         match then {
             AfterTry::Complete => {
                 self.queue_successors(request, job);
                 self.admit_expansions(request, job);
             }
-            AfterTry::Failed if cause == Cause::Rejected => self.close_parallels(request, job),
+            AfterTry::Failed if cause.is_rejection() => self.close_parallels(request, job),
             AfterTry::Failed => self.fail_sequence(request, job),
             AfterTry::RetryNow | AfterTry::Resumed | AfterTry::RunAgain => self.make_runnable(request, job),
             AfterTry::Stopped | AfterTry::RetryAt(_) => {}

@@ -2,6 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
+use capstan_types::spin_cycle::TryCause;
+
 use crate::{
     machine::state::State,
     requests::{
@@ -32,7 +34,28 @@ pub(crate) enum Cause {
     /// It was an approval, and was rejected.
     Rejected,
     /// Its child request ended.
-    Child,
+    Child {
+        /// Whether an approval of the child was rejected, which rules out a retry.
+        is_rejected: bool,
+        /// Whether the child failed with the error of one of its steps.
+        repeats_error: bool,
+    },
+}
+
+impl Cause {
+    /// The cause in the log of the try.
+    pub(super) fn to_store(self, report: &TryReport) -> Option<TryCause> {
+        match self {
+            // A host that reports its own lost lease has also sent the output.
+            Self::Lost if report.end == TryEnd::Failed => Some(TryCause::NodeLost),
+            Self::Child { repeats_error: true, .. } => Some(TryCause::InnerStep),
+            _ => None,
+        }
+    }
+
+    pub(super) fn is_rejection(self) -> bool {
+        matches!(self, Self::Rejected | Self::Child { is_rejected: true, .. })
+    }
 }
 
 /// Decides on the job, and corrects the report where a stop, a drain or a timeout decides instead.
@@ -43,12 +66,11 @@ pub(super) fn after_try(
     mut cause: Cause,
     at: Timestamp,
 ) -> AfterTry {
-    if mutant!("rejected-is-asked-again") && cause == Cause::Rejected {
-        cause = Cause::Reported;
-    }
+    mutant!("rejected-is-asked-again", cause = if cause.is_rejection() { Cause::Reported } else { cause });
     let stopped = live.progress.stopped_at.is_some();
     // A stop does not hide the failure of a child.
-    if cause == Cause::Rejected || cause == Cause::Child && stopped && report.end == TryEnd::Failed {
+    if cause.is_rejection() || matches!(cause, Cause::Child { .. }) && stopped && report.end == TryEnd::Failed
+    {
         return AfterTry::Failed;
     }
     if cause == Cause::Overdue {
