@@ -4,7 +4,7 @@ use capstan_model::auth::{
     Operation,
     audit::{AuditFilter, AuditRow},
 };
-use capstan_types::cluster::AuditRecord;
+use capstan_types::{cluster::AuditRecord, legacy};
 
 use crate::http::{error::InputError, query, times::utc};
 
@@ -26,7 +26,9 @@ fn operation(name: &str) -> Result<Operation, InputError> {
 }
 
 pub(crate) fn to_wire(record: AuditRow) -> AuditRecord {
+    let in_text = || legacy::audit_words(&record.what).find(|(_, is_id)| *is_id).map(|(id, _)| id.to_owned());
     AuditRecord {
+        request: record.request.map(|id| id.to_string()).or_else(in_text),
         number: record.number,
         index: record.index,
         at: utc(record.at),

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use crate::ids::RequestId;
 use serde::{Deserialize, Serialize};
 
 use super::{Auth, Author, Credential, Operation, subject, token::TokenId};
@@ -52,6 +53,8 @@ pub struct AuditRow {
     pub what: Arc<str>,
     /// The same with the names that the machines had before the change, if that differs.
     pub with_names: Option<Arc<str>>,
+    /// The request that the change is about; `None` before cluster version 6.
+    pub request: Option<RequestId>,
 }
 
 /// The row of a record. Its number and log index are stored beside it.
@@ -64,6 +67,8 @@ struct RecordRow {
     what: Arc<str>,
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     with_names: Option<Arc<str>>,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    request: Option<RequestId>,
 }
 
 /// The command that records a denied API call in the audit log.
@@ -127,6 +132,7 @@ impl Auth {
         author: &Author,
         command: &Command,
         names: &MachineNames,
+        request: Option<RequestId>,
         sink: &mut RowSink,
     ) {
         let (Some(operation), false) = (Operation::of(command), author.name.is_empty()) else { return };
@@ -137,14 +143,24 @@ impl Auth {
         let [what, shown] =
             [&MachineNames::default(), names].map(|names| Arc::<str>::from(cut(subject(command, names))));
         let with_names = (shown != what).then_some(shown);
-        let row =
-            RecordRow { at: now, caller: author.name.clone().into(), token, operation, what, with_names };
+        let row = RecordRow {
+            at: now,
+            caller: author.name.clone().into(),
+            token,
+            operation,
+            what,
+            with_names,
+            request,
+        };
         self.append(&row, sink);
     }
 
     pub(crate) fn record_denial(&mut self, at: Timestamp, denial: &RecordDenial, sink: &mut RowSink) {
         let RecordDenial { caller, token, operation, what } = denial.clone();
-        self.append(&RecordRow { at, caller, token, operation, what: what.into(), with_names: None }, sink);
+        self.append(
+            &RecordRow { at, caller, token, operation, what: what.into(), with_names: None, request: None },
+            sink,
+        );
     }
 
     fn append(&mut self, row: &RecordRow, sink: &mut RowSink) {
@@ -246,9 +262,9 @@ impl AuditFilter {
 
 fn read(key: &[u8], value: &[u8]) -> Result<AuditRow, LoadError> {
     let number = KeyReader::only_u64(key)?;
-    let (index, RecordRow { at, caller, token, operation, what, with_names }) =
+    let (index, RecordRow { at, caller, token, operation, what, with_names, request }) =
         rows::decode_archive(key, value)?;
-    Ok(AuditRow { number, index, at, caller, token, operation, what, with_names })
+    Ok(AuditRow { number, index, at, caller, token, operation, what, with_names, request })
 }
 
 fn record_key(number: u64) -> Key {

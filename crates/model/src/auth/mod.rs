@@ -44,5 +44,5 @@ pub use self::{
 pub(crate) use self::{
     check::check,
     handle::{admit, handle},
-    subject::subject,
+    subject::{request_of, subject},
 };

@@ -1,5 +1,7 @@
 //! Describes a command for the audit log.
 
+use crate::ids::RequestId;
+
 use super::AuthCommand;
 use crate::{
     auth::PolicyChange,
@@ -19,6 +21,20 @@ use crate::{
     requests::{command::CreateWithTerms, spec_store::SpecsId, triggers::TriggerCommand},
     secrets::SecretsCommand,
 };
+
+/// The request that the description of a command names.
+pub(crate) fn request_of(command: &Command) -> Option<RequestId> {
+    match command {
+        Command::CreateRequest(create) => Some(create.id),
+        Command::CreateWithTerms(with_terms) => Some(with_terms.create.id),
+        Command::DecideApproval(decide) => Some(decide.request),
+        Command::PauseRequest(pause) => Some(pause.request),
+        Command::ResumeRequest(resume) => Some(resume.request),
+        Command::StopRequest(stop) => Some(stop.request),
+        Command::Trigger(TriggerCommand::Fire(fire)) => fire.request.as_ref().ok().map(|it| it.create.id),
+        _ => None,
+    }
+}
 
 /// Empty if only the cluster itself proposes the command. The audit stores the text.
 pub(crate) fn subject(command: &Command, names: &MachineNames) -> String {

@@ -136,6 +136,9 @@ pub struct AuditRecord {
     pub operation: String,
     /// A description of the change.
     pub what: String,
+    /// The id of the request that the description names; absent if it names none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request: Option<String>,
 }
 
 /// One page of the audit log, newest record first.

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use crate::machine::versions;
+
 use super::{ApplyOutput, Decision, consequences, of_lrps, panics::Containment};
 use crate::{
-    auth::{AuthCommand, Author, Credential},
+    auth::{self, AuthCommand, Author, Credential},
     cluster::{self, new_cluster},
     history,
     ids::RequestId,
@@ -109,19 +111,13 @@ where
         // A removal frees the name of its machine.
         let names = self.state.names_to_store();
         self.take(events);
-        if let Some(author) = author {
-            self.state.auth.record(at, author, command, &names, &mut self.sink);
-        } else if let Command::Auth(AuthCommand::Exchange(exchange)) = command {
-            let (name, credential) = (exchange.caller.clone().into(), Credential::Token(exchange.id));
-            let author = Author { name, credential, ..Author::anonymous() };
-            self.state.auth.record(at, &author, command, &names, &mut self.sink);
-        } else if let Command::Auth(AuthCommand::RecordDenial(denial)) = command {
-            self.state.auth.record_denial(at, denial, &mut self.sink);
-        } else if let Command::Trigger(TriggerCommand::Fire(fire)) = command
-            && response != CommandOutput::Done
+        if let Command::Auth(AuthCommand::RecordDenial(denial)) = command
+            && author.is_none()
         {
-            let author = Author { name: format!("trigger {}", fire.trigger).into(), ..Author::anonymous() };
-            self.state.auth.record(at, &author, command, &names, &mut self.sink);
+            self.state.auth.record_denial(at, denial, &mut self.sink);
+        } else if let Some(author) = author.or(implied_author(command, &response).as_ref()) {
+            let request = auth::request_of(command).filter(|_| self.state.allows(versions::V6));
+            self.state.auth.record(at, author, command, &names, request, &mut self.sink);
         }
         Ok(response)
     }
@@ -171,5 +167,19 @@ where
     fn record(&mut self, event: Event) {
         history::record(self.state, &event, &mut self.sink);
         self.events.push(event);
+    }
+}
+
+/// The name in the audit log for a change that the cluster proposes itself: a sign-in, or the start by a trigger.
+fn implied_author(command: &Command, response: &CommandOutput) -> Option<Author> {
+    match command {
+        Command::Auth(AuthCommand::Exchange(exchange)) => {
+            let (name, credential) = (exchange.caller.clone().into(), Credential::Token(exchange.id));
+            Some(Author { name, credential, ..Author::anonymous() })
+        }
+        Command::Trigger(TriggerCommand::Fire(fire)) if *response != CommandOutput::Done => {
+            Some(Author { name: format!("trigger {}", fire.trigger).into(), ..Author::anonymous() })
+        }
+        _ => None,
     }
 }

@@ -119,7 +119,7 @@ fn row(record: &AuditRecord) -> Row {
     let markup = html! {
         li id=(id) {
             p {
-                b { (record.caller) } " " (linked(&record.what))
+                b { (record.caller) } " " (linked(record))
                 @if let Some(token) = &record.token { small.dim.wide { " · token " (token) } }
             }
             (at(record.at))
@@ -128,14 +128,11 @@ fn row(record: &AuditRecord) -> Row {
     Row::new(id, markup)
 }
 
-/// The description of a change, with links to the requests that it names.
-fn linked(what: &str) -> Markup {
-    html! {
-        @for (at, (word, is_request)) in capstan_types::legacy::audit_words(what).enumerate() {
-            @if at > 0 { " " }
-            @if is_request { a href={ "/ui/requests/" (word) } { (word) } } @else { (word) }
-        }
-    }
+/// The description of a change, with a link to the request that it names.
+fn linked(record: &AuditRecord) -> Markup {
+    let parts = record.request.as_deref().and_then(|id| Some((id, record.what.split_once(id)?)));
+    let Some((id, (before, after))) = parts else { return html! { (record.what) } };
+    html! { (before) a href={ "/ui/requests/" (id) } { (id) } (after) }
 }
 
 fn nothing(found: &Records) -> Markup {

@@ -71,6 +71,7 @@ fn records(newer: usize) -> Records {
         token: Some(TOKEN.to_owned()),
         operation: "auth:admin".to_owned(),
         what: what.to_owned(),
+        request: what.strip_prefix("paused request ").map(str::to_owned),
     };
     let paused = "paused request dc05ckj8di16o61bq710";
     let records = vec![record(8, "revoked token 11b84f4e30a1c3d2"), record(7, ODD), record(6, paused)];
