@@ -17,6 +17,10 @@ use crate::{Image, cluster::ImagePull, spin_cycle::UtcTime};
 /// The start of the line that a cell adds to the output when a process has exited, as those of Diego do.
 pub const EXIT_LINE: &str = "Exit status ";
 
+/// The start of the launcher's warnings about a host path, which `compose up` repeats. They have no event, because the
+/// launcher writes to the standard error of its container.
+pub const HOST_PATH_WARNING: &str = "warning: the host path";
+
 /// The next step when an instance finds no cell beside its old copy.
 pub const MORE_ROOM: &str = "set order: stop-first under update, which needs no extra room, or add a cell";
 /// The same for an instance without an old copy.

@@ -12,7 +12,7 @@ use std::{
 };
 
 use capstan_os::path_of;
-use capstan_types::TIME_ZONE_PATHS;
+use capstan_types::{TIME_ZONE_PATHS, words::HOST_PATH_WARNING};
 use rustix::{
     fs::{CWD, Mode, OFlags, ResolveFlags, StatVfsMountFlags, mkdirat, openat2, statvfs},
     io::Errno,
@@ -68,19 +68,19 @@ pub(super) fn warn(staged: &Path, path: &Path, user: (u32, u32), read_only: bool
     if SYSTEM_PATHS.split(' ').any(|system| path == Path::new(system)) {
         if is_denied() {
             report(format_args!(
-                "warning: the host path {shown} belongs to the machine; containers cannot {verb} it"
+                "{HOST_PATH_WARNING} {shown} belongs to the machine; containers cannot {verb} it"
             ));
         }
     } else if !read_only
         && statvfs(staged).is_ok_and(|mount| mount.f_flag.contains(StatVfsMountFlags::RDONLY))
     {
         report(format_args!(
-            "warning: the host path {shown} is read-only; next: add it to ReadWritePaths with systemctl edit capstan-guardian"
+            "{HOST_PATH_WARNING} {shown} is read-only; next: add it to ReadWritePaths with systemctl edit capstan-guardian"
         ));
     } else if is_foreign && is_denied() {
         let (uid, chown) = (on_machine("uid", user.0), chown_command(path, user));
         report(format_args!(
-            "warning: the host path {shown} has an owner outside the container, whose user cannot {verb} it; next: on the \
+            "{HOST_PATH_WARNING} {shown} has an owner outside the container, whose user cannot {verb} it; next: on the \
              cell, share it with `setfacl -R -m u:{uid}:{rights},d:u:{uid}:{rights} {shown}`, or hand it over with `{chown}`"
         ));
     }

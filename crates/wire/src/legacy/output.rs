@@ -16,7 +16,7 @@ pub fn event(text: &str) -> Option<OutputEvent> {
 
 /// The launcher's warning about a host path. The launcher shares the standard error of its container.
 pub fn host_path_warning(text: &str) -> Option<&str> {
-    text.find("warning: the host path").map(|start| &text[start..])
+    text.find(crate::words::HOST_PATH_WARNING).map(|start| &text[start..])
 }
 
 /// The path in the launcher's warning about a `VOLUME` of an image that has no volume.
