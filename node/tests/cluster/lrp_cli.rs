@@ -164,7 +164,7 @@ async fn explain_names_the_reason_if_an_lrp_does_not_run() {
     let explained = user.done(&["lrp", "explain", GUID]).await;
     let name = cluster.node(1).client().machine("3").await.unwrap().name;
     let expected = [
-        "some-app has 1 desired instance with a container and 1073741824 MiB of memory, from preloaded:host\n",
+        "some-app has 1 desired instance with 1073741824 MiB of memory, from preloaded:host\n",
         "\nindex 0 found no cell ",
         ": insufficient resources: memory; the next try follows when a cell joins or has more room, at the latest after 30 s\n",
         "\nOne more instance would find no cell: insufficient resources: memory.\n",

@@ -269,7 +269,7 @@ pub(crate) async fn join(shared: Arc<NodeCore>, request: JoinRequest) -> Result<
     let committed = handle.propose(Command::Members(admit), ProposeOptions::client()).await;
     let node = match committed?.reply {
         Ok(CommandOutput::Admitted { node }) => node,
-        Ok(_) => return Err(JoinRefusal::Lasting("the cluster has answered another command".to_owned())),
+        Ok(_) => return Err(JoinRefusal::Lasting("the cluster has replied to another command".to_owned())),
         Err(rejection) => return Err(JoinRefusal::Lasting(rejection.to_string())),
     };
     let unfounded = || JoinRefusal::Passing("the cluster is not bootstrapped yet".to_owned());

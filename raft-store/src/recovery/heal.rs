@@ -194,7 +194,7 @@ fn text(error: io::Error) -> String {
 }
 
 fn out_of_turn() -> String {
-    "it has answered another step".to_owned()
+    "it has responded to another step".to_owned()
 }
 
 /// This node, as other members see it while it fetches a snapshot. It refuses all their calls.

@@ -196,7 +196,7 @@ fn order(plan: &LrpPlan, rules: &Rules) -> String {
         ReplacementOrder::StartFirst => "each new copy starts beside the old one",
         ReplacementOrder::StopFirst => "each old copy ends first",
     };
-    format!("{indexes}, {pace} at a time; {way}{then}")
+    format!("{indexes} ({pace} at a time); {way}{then}")
 }
 
 async fn room(plan: &LrpPlan, client: &Client) -> String {

@@ -31,19 +31,16 @@ pub(super) fn desire(explanation: &LrpExplanation) -> String {
         return format!("{guid} is no longer desired; its last instances are stopping");
     };
     let room = match (desired.memory_mb, desired.disk_mb) {
-        (0, 0) => "a container".to_owned(),
-        (memory, 0) => format!("a container and {memory} MiB of memory"),
-        (0, disk) => format!("a container and {disk} MiB of disk"),
-        (memory, disk) => format!("a container, {memory} MiB of memory and {disk} MiB of disk"),
+        (0, 0) => String::new(),
+        (memory, 0) => format!(" with {memory} MiB of memory"),
+        (0, disk) => format!(" with {disk} MiB of disk"),
+        (memory, disk) => format!(" with {memory} MiB of memory and {disk} MiB of disk"),
     };
     let count = match desired.instances {
         1 => "1 desired instance".to_owned(),
-        count => format!("{count} desired instances, each"),
+        count => format!("{count} desired instances{}", if room.is_empty() { "" } else { ", each" }),
     };
-    format!(
-        "{guid} has {count} with {room}, from {}",
-        image(&desired.rootfs).as_ref().unwrap_or(&desired.rootfs)
-    )
+    format!("{guid} has {count}{room}, from {}", image(&desired.rootfs).as_ref().unwrap_or(&desired.rootfs))
 }
 
 /// The labels, the pin, the volumes and the fixed ports, which limit the choice of a cell.

@@ -167,7 +167,7 @@ async fn call(driver: &dyn Driver, health: &Health, scope: &Scope) -> ActionResu
     };
     match answered {
         Ok(checked) => checked.or_else(|error| unhealthy(scope, &error.to_string())),
-        Err(_) => unhealthy(scope, &format!("no answer within {} s", CALL_MAX.as_secs())),
+        Err(_) => unhealthy(scope, &format!("no response within {} s", CALL_MAX.as_secs())),
     }
 }
 

@@ -159,7 +159,7 @@ async fn explain_prints_a_sentence_for_each_instance() {
     let node = node(vec![ok("GET /cluster/v1/lrps/web/explain", body.to_string())]).await;
     let ran = run(&node, &["lrp", "explain", "web"]).await;
     let expected = "\
-web has 6 desired instances, each with a container and 128 MiB of memory, from preloaded:host
+web has 6 desired instances, each with 128 MiB of memory, from preloaded:host
 DNS cannot answer for web.shop: set routes.names to a name of at most 63 letters, digits, - and _
 index 0 runs on cell-1 in zone z1; it became healthy 3 min ago; it uses 41.00 MiB of memory, and \
 has used 12.3 s of CPU time

@@ -192,7 +192,7 @@ async fn a_plan_shows_the_members_that_differ_and_the_room() {
     let expected = "\
 web: version 8 would replace version 7
   rootfs     preloaded:a → preloaded:b
-  instances  indexes 1, 0, one at a time; each new copy starts beside the old one
+  instances  indexes 1, 0 (one at a time); each new copy starts beside the old one
   room       every copy finds a cell; 256 MiB more are needed during the update, on cell-2
   duration   at least 20.0 s
 ";

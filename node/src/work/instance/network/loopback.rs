@@ -50,7 +50,7 @@ fn ask(link: &OwnedFd, message: &[u8]) -> io::Result<()> {
         Some(error) => Err(io::Error::from_raw_os_error(-error)),
         None => Err(io::Error::new(
             io::ErrorKind::InvalidData,
-            "the answer of the kernel is not an acknowledgement",
+            "the response of the kernel is not an acknowledgement",
         )),
     }
 }

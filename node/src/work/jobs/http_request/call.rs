@@ -109,6 +109,6 @@ fn send(
 fn copy_body(response: Response<ureq::Body>) -> Result<(), String> {
     let mut body = response.into_body().into_reader().take(BODY_BYTES_MAX);
     let mut stdout = io::stdout().lock();
-    io::copy(&mut body, &mut stdout).map_err(|error| format!("cannot read the answer: {error}"))?;
-    stdout.flush().map_err(|error| format!("cannot write the answer: {error}"))
+    io::copy(&mut body, &mut stdout).map_err(|error| format!("cannot read the response: {error}"))?;
+    stdout.flush().map_err(|error| format!("cannot write the response: {error}"))
 }

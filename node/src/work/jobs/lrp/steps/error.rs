@@ -24,7 +24,7 @@ pub(crate) enum LrpJobError {
     NotRunning { guid: String, waited: FormattedDuration, rollout: Rollout, waiting: Vec<ActualLrp> },
     #[error("{guid}: timed out after {waited} with {} instances still stopping", .rollout.leaving)]
     NotStopped { guid: String, waited: FormattedDuration, rollout: Rollout },
-    #[error("no node answered before the time limit of {0}")]
+    #[error("no node responded before the time limit of {0}")]
     Unreachable(FormattedDuration),
     #[error("{0}; removed {1}")]
     Removed(Box<Self>, String),
