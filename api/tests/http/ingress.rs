@@ -244,6 +244,37 @@ async fn the_hosts_return_with_the_good_version() {
 }
 
 #[tokio::test]
+async fn a_revert_brings_back_only_options_that_were_in_effect() {
+    for (stored_under, expected) in
+        [(V5, json!(["bad.test"])), (V6, json!([{ "host": "good.test", "allow": ["::1"] }]))]
+    {
+        let (node, api) = start().await;
+        enable(&api).await;
+        let lrp = |path: &str, hosts: Value| {
+            json!({
+                "process_guid": "a", "domain": "x", "rootfs": "preloaded:cflinuxfs2", "instances": 1, "ports": [8080],
+                "routes": { "hosts": hosts }, "action": { "run": { "path": path, "user": "u" } },
+            })
+        };
+        if stored_under == V6 {
+            node.raise_to(V6).await;
+        }
+        let good = lrp("good", json!([{ "host": "good.test", "allow": ["::1"] }]));
+        call(&api, "POST", "/v1/desired_lrps", good, 201).await;
+        if stored_under == V5 {
+            node.raise_to(V6).await;
+        }
+        for (action, key) in [("announce", None), ("place", Some("a/0")), ("run", Some("a/0"))] {
+            step(&node.cluster, action, key, "").await.unwrap();
+        }
+        call(&api, "PUT", "/cluster/v1/lrps/a", lrp("bad", json!(["bad.test"])), 202).await;
+        call(&api, "POST", "/cluster/v1/lrps/a/revert", Value::Null, 202).await;
+        let reverted = call(&api, "GET", "/v1/desired_lrps/a", Value::Null, 200).await;
+        assert_eq!(reverted["routes"]["hosts"], expected, "stored under version {stored_under}");
+    }
+}
+
+#[tokio::test]
 async fn the_proxy_of_an_unreachable_cell_stays_and_is_reported() {
     let (node, api) = start().await;
     let get = async |path: &str| call(&api, "GET", path, Value::Null, 200).await;
