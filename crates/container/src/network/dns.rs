@@ -237,3 +237,21 @@ async fn write_message(stream: &mut TcpStream, message: &[u8]) -> io::Result<()>
     let length = u16::try_from(message.len()).map_err(io::Error::other)?;
     stream.write_all(&[&length.to_be_bytes(), message].concat()).await
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_query_that_no_server_takes_is_refused_and_a_response_is_ignored() {
+        let (own_servers, inside) = (Some(Vec::new()), NetworkNamespace::closed());
+        let resolver = Resolver { router: None, suffixes: Vec::new(), cluster: None, own_servers, inside };
+        let header = |flags: u8| [0, 7, flags, 0, 0, 1, 0, 0, 0, 0, 0, 0];
+        let (without_question, update, response) = (header(0), header(5 << 3), header(0x80));
+        for (query, code) in [(without_question, ResponseCode::FormErr), (update, ResponseCode::NotImp)] {
+            let refusal = resolver.respond(&query, false).await.unwrap();
+            assert_eq!(refusal[..4], [0, 7, 0x80 | query[2], code.low()]);
+        }
+        assert_eq!(resolver.respond(&response, false).await, None);
+    }
+}

@@ -55,6 +55,12 @@ impl NetworkNamespace {
         Ok(inside)
     }
 
+    /// A namespace in which all work fails.
+    #[cfg(test)]
+    pub(super) fn closed() -> Self {
+        Self { orders: mpsc::channel().0, address: Ipv4Addr::LOCALHOST, range: AddressRange::default() }
+    }
+
     /// Blocks until the work is done.
     pub(super) fn run<T: Send + 'static>(
         &self,
