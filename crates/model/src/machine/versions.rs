@@ -22,7 +22,8 @@ pub const UPDATES: u32 = 3;
 pub const V4: u32 = 4;
 /// Blobs, stored images, the ingress, certificates, projects, issuers, and steps that outlive a restart of their node.
 pub const V5: u32 = 5;
-/// The records of compose stacks, the sources of projects, and instances that stay with their own volumes.
+/// The records and releases of stacks, the sources of projects, options of routes, incidents, stranded instances, and
+/// instances that stay with their own volumes.
 pub const V6: u32 = 6;
 /// The newest version that this binary knows.
 pub const NEWEST: u32 = V6;
