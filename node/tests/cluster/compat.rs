@@ -29,7 +29,7 @@ use crate::harness::{
 };
 
 /// The cluster versions with stored data, each with the tables that it added. The first has all others.
-const VERSIONS: [(u32, &[Table]); 5] = [
+const VERSIONS: [(u32, &[Table]); 6] = [
     (1, &[]),
     (
         2,
@@ -60,11 +60,16 @@ const VERSIONS: [(u32, &[Table]); 5] = [
         ],
     ),
     (5, &[Table::Blob, Table::Image, Table::Ingress, Table::Certificate]),
+    (6, &[Table::Compose, Table::StrandedLrp, Table::Incident]),
 ];
 /// The tables of the next version, whose release stores its data.
-const UNRELEASED: &[Table] = &[Table::Compose, Table::StrandedLrp, Table::Incident];
+const UNRELEASED: &[Table] = &[];
 /// The directory of the worker, from version 4 on.
 pub(crate) const WORKER: &str = "worker";
+/// The path of the compose stack, from version 6 on.
+pub(crate) const STACK: &str = "/cluster/v1/compose/stack";
+/// The path of the trigger that follows the incident of the stranded instance, from version 6 on.
+pub(crate) const ALERT: &str = "/cluster/v1/triggers/alert/down";
 /// The admin token in the data of version 1. It is valid only there.
 pub(crate) const ROOT: &str =
     "4b92734f9b21496e.25ae7f27cacdcf7c64b0145a1e9a3105e2c8763a0b00c8d79cbdeb70b236f464";
@@ -123,6 +128,11 @@ async fn a_cluster_of_version_5_opens_answers_and_continues() {
     opens_answers_and_continues(5).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_of_version_6_opens_answers_and_continues() {
+    opens_answers_and_continues(6).await;
+}
+
 async fn opens_answers_and_continues(version: u32) {
     if !require_programs(&["xz"]) {
         return;
@@ -143,6 +153,10 @@ async fn opens_answers_and_continues(version: u32) {
 
     let caller = Caller::of(&directory, cluster.nodes[0].http);
     the_waiting_request_ends(&caller).await;
+    if version >= versions::V6 {
+        let listed = caller.get("/cluster/v1/endpoints/stranded").await;
+        assert_eq!(listed["endpoints"][0]["process_guid"], "stranded", "no stranded instance: {listed}");
+    }
     if version >= versions::V4 {
         the_worker_returns(&mut cluster, &caller).await;
         the_waiting_pipelines_end(&caller).await;
@@ -150,6 +164,12 @@ async fn opens_answers_and_continues(version: u32) {
     if version >= versions::V5 {
         // This step reads a stored artifact.
         assert_eq!(stdout_of(&approve(&caller, "mall-release").await, "ship"), "packed 7\n");
+    }
+    if version >= versions::V6 {
+        // This step prints the stored umask.
+        assert_eq!(stdout_of(&approve(&caller, "latest-wins").await, "ship"), "0007\n");
+        the_stack_rolls_back(&caller).await;
+        the_incident_ends(&caller).await;
     }
     cluster.end().await;
 }
@@ -176,6 +196,30 @@ async fn the_waiting_pipelines_end(caller: &Caller) {
         let log = approve(caller, "pipeline").await;
         assert_eq!(stdout_of(&log, "ship"), "shop:7 notes CORRECT-HORSE 11\n");
     }
+}
+
+/// Returns from the failed release to the first one, whose stored fingerprint finds the version of its LRP.
+async fn the_stack_rolls_back(caller: &Caller) {
+    let before = caller.get(STACK).await;
+    let rollback = json!({ "to": 1, "revision": before["record"]["revision"] });
+    caller.done("POST", &format!("{STACK}/rollback"), rollback).await;
+    let after = until("a rollback that has succeeded", async || {
+        let stack = caller.get(STACK).await;
+        (stack["record"]["releases"][2]["result"] == "succeeded").then_some(stack)
+    })
+    .await;
+    assert_eq!(after["running"], before["record"]["releases"][0]["services"]);
+}
+
+/// The worker has returned, so the stored incident ends and fires the stored trigger.
+async fn the_incident_ends(caller: &Caller) {
+    until("the alert about the end of an incident", async || {
+        let trigger = caller.get(ALERT).await;
+        let request = trigger["last"]["id"].as_str().filter(|_| trigger["last"]["state"] == "COMPLETE")?;
+        let log = caller.get(&format!("/api/v1/requests/{request}/log")).await;
+        (stdout_of(&log, "tell") == "RESOLVED\n").then_some(())
+    })
+    .await;
 }
 
 /// Approves the job that was waiting when the data was stored. The jobs after it get the stored job data.
@@ -226,6 +270,11 @@ async fn a_restored_cluster_of_version_4_opens_and_is_released() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_cluster_of_version_5_opens_and_is_released() {
     a_restored_cluster_is_released(5).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_cluster_of_version_6_opens_and_is_released() {
+    a_restored_cluster_is_released(6).await;
 }
 
 /// The stored node was restored from the stored backup, and stopped before its release.

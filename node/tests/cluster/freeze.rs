@@ -1,6 +1,6 @@
 //! Makes the stored data of the newest cluster version. `compat` opens it with every later build.
 //!
-//! Run this once, when the version is complete. It needs root, about three minutes, and the programs
+//! Run this once, when the version is complete. It needs root, about four minutes, and the programs
 //! `unshare`, `hostname`, `tar` and `xz`:
 //!
 //! ```text
@@ -12,6 +12,7 @@ mod machines;
 mod pipelines;
 mod projects;
 mod updates;
+mod version_6;
 
 use std::{
     fs,
@@ -35,7 +36,7 @@ const MACHINES: &str = "/cluster/v1/machines";
 const TRIGGERS: &str = "/cluster/v1/triggers";
 /// Reads of the whole cluster. Those of cells, instances and tasks are missing, because their responses change
 /// when the nodes start again.
-const READS: [&str; 28] = [
+const READS: [&str; 30] = [
     STATUS,
     SETTINGS,
     MACHINES,
@@ -47,6 +48,8 @@ const READS: [&str; 28] = [
     "/cluster/v1/auth/issuers",
     "/cluster/v1/projects",
     "/cluster/v1/images",
+    "/cluster/v1/compose",
+    compat::STACK,
     "/cluster/v1/ingress/config",
     "/cluster/v1/ingress/ca",
     "/cluster/v1/audit?limit=50",
@@ -120,11 +123,13 @@ async fn the_newest_version_is_frozen() {
     content::revert_specs(&admin).await;
     let pipelines = pipelines::waiting(&admin, &user).await;
     let of_project = projects::mall(&admin).await;
+    let superseding = version_6::fill(&admin).await;
     content::members(&admin).await;
-    machines::worker_stops(&mut cluster, worker).await;
+    let lost = version_6::worker_is_lost(&admin, cluster.worker(worker)).await;
+    machines::store_worker(&mut cluster, worker);
 
-    let requests =
-        [&[approved, failed, bound, complete, shared, of_project][..], &waiting, &pipelines].concat();
+    let single = [approved, failed, bound, complete, shared, of_project, lost];
+    let requests = [&single[..], &waiting, &pipelines, &superseding].concat();
     let answers = answers(&admin, &outputs, &requests).await;
     let backup = directory.join("restored/cluster.backup");
     fs::create_dir(directory.join("restored")).unwrap();
@@ -231,7 +236,8 @@ async fn answers(admin: &Caller, outputs: &str, requests: &[String]) -> Vec<Reco
     let mut paths: Vec<String> = READS.map(str::to_owned).into();
     paths.push(format!("/cluster/v1/events?before={newest}&limit=50"));
     paths.push(format!("/cluster/v1/events?before={newest}&limit=50&kind=lrp_update"));
-    let guids = updates::GUIDS.iter().chain(&machines::GUIDS).chain([&projects::GUID]);
+    let guids =
+        updates::GUIDS.iter().chain(&machines::GUIDS).chain([&projects::GUID]).chain(&version_6::GUIDS);
     paths.extend(guids.map(|guid| format!("/cluster/v1/lrps/{guid}/versions")));
     paths.push(format!("/api/v1/requests/{outputs}/log/{binary}"));
     paths.push(format!("/cluster/v1/requests/{outputs}/jobs/{binary}/output"));

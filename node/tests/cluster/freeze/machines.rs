@@ -22,11 +22,10 @@ pub(super) async fn worker_joins(cluster: &mut Cluster, id: u64) {
     cluster.join_worker(id, &token).await;
 }
 
-/// Stops the worker, and moves its data to the stored directory.
-pub(super) async fn worker_stops(cluster: &mut Cluster, id: u64) {
+/// Ends the processes of the killed worker, and moves its data to the stored directory.
+pub(super) fn store_worker(cluster: &mut Cluster, id: u64) {
     let stored = cluster.directory.path().join(WORKER);
     let worker = cluster.worker(id);
-    worker.stop().await;
     worker.stop_guardian();
     fs::create_dir(&stored).unwrap();
     fs::rename(&worker.data, stored.join("data")).unwrap();

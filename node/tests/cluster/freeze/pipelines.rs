@@ -50,7 +50,7 @@ pub(super) async fn waiting(admin: &Caller, user: &User) -> [String; 3] {
     [asks, queued, between(&later, "request ", " ").to_owned()]
 }
 
-async fn declared(admin: &Caller, trigger: &str) {
+pub(super) async fn declared(admin: &Caller, trigger: &str) {
     let path = format!("/cluster/v1/triggers/{trigger}");
     until("a trigger", async || admin.get(&path).await["kind"].is_string().then_some(())).await;
 }
