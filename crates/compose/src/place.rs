@@ -250,7 +250,9 @@ fn existing_volumes(project: &Project, survey: &Survey, findings: &Findings) -> 
             ),
             Some((VolumeState::Lost, cell)) => (
                 format!("was lost with {cell}"),
-                format!("capstan volume move {name} --cell CELL --empty, and restore its backup"),
+                format!(
+                    "capstan volume move {name} --cell CELL, if CELL has the data; otherwise add --empty, and restore a backup"
+                ),
             ),
             Some((_, cell)) => {
                 if project.home.as_ref().is_some_and(|(home, _)| home != cell) {

@@ -64,7 +64,7 @@ async fn advise_on_volumes(
         volumes.iter().filter(|it| it.state == VolumeState::Lost).map(|it| &*it.name).collect();
     let next = if !lost.is_empty() {
         format!(
-            "capstan volume move {} --cell CELL --empty, and restore a backup; leave out --empty if CELL has the data",
+            "capstan volume move {} --cell CELL, if CELL has the data; otherwise add --empty, and restore a backup",
             lost.join(" ")
         )
     } else if let Some(node) = volumes.first().and_then(|volume| parse_cell_id(&volume.cell))

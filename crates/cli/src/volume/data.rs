@@ -140,19 +140,22 @@ pub(super) async fn relocate(
     }
     let start = |kind| start(kind, Some(cell.clone()));
     for name in &names {
+        let volume = client.volume(name).await.map_err(about(name))?;
         if !copy && !empty {
             let moved = client.move_volume(name, &cell).await.map_err(about(name))?;
             show(&moved, "", output, console)?;
             warn_of_other_cells(&moved, client, console).await?;
             if moved.state == VolumeState::Used {
                 console.note(
-                    "no data was copied; nothing starts with the volume unless that cell has its directory\n\
-                     to take the data along, move the volume back, and then again with --copy",
+                    "no data was copied; nothing starts with the volume unless that cell has its directory",
                 )?;
+                if volume.state != VolumeState::Lost {
+                    console
+                        .note("to take the data along, move the volume back, and then again with --copy")?;
+                }
             }
             continue;
         }
-        let volume = client.volume(name).await.map_err(about(name))?;
         let (kind, local, result) = match copy {
             true if is_on(&volume, &cell) => {
                 show(&volume, " already", output, console)?;
@@ -166,6 +169,11 @@ pub(super) async fn relocate(
         };
         let moved = transfer::run(client, name, &start(kind), local, console).await?;
         show(&moved, result, output, console)?;
+        if empty {
+            console.note(&escape::line(&format!(
+                "if that node already had a directory of this volume, it is now .{name}.before-NUMBER beside the new one"
+            )))?;
+        }
         warn_of_other_cells(&moved, client, console).await?;
     }
     Ok(())

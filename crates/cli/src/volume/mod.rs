@@ -169,6 +169,7 @@ mod tests {
         let node = node(vec![
             ok("PUT /cluster/v1/volumes/data ", volume("new", &[], &[]).to_string()),
             ok("POST /cluster/v1/volumes/data/move ", volume("used", &[], &[]).to_string()),
+            ok("GET /cluster/v1/volumes/data ", volume("lost", &[], &[]).to_string()),
             ok("GET /cluster/v1/volumes ", listed.to_string()),
         ])
         .await;
@@ -178,6 +179,7 @@ mod tests {
         assert_eq!(ran.out, "NAME  NODE    STATE  USED BY\ndata  cell-2  used   db, task dump\n");
         let ran = run(&node, &["volume", "move", "data", "--cell", "cell-2"]).await;
         assert!(ran.err.starts_with("no data was copied") && ran.exit == Exit::Done, "{ran:?}");
+        assert!(!ran.err.contains("back"), "a lost volume has no node to return to: {ran:?}");
     }
 
     #[tokio::test]

@@ -218,7 +218,11 @@ impl Auction {
 
     /// Why the cell of a node does not take the work, as the rest of a sentence; `None` if it does.
     fn obstacle_on(&self, node: NodeId, work: &AuctionWork) -> Option<String> {
-        let Some(cell) = self.cells.get(&node) else { return Some("is down".to_owned()) };
+        let Some(cell) = self.cells.get(&node) else {
+            return Some(
+                if self.state.is_gone(node) { "was removed from the cluster" } else { "is down" }.to_owned(),
+            );
+        };
         Some(match (self.reason(cell, work), work.constraints.taken_port(&cell.ports)) {
             (Reason::Fits { .. } | Reason::Pinned, _) => return None,
             (Reason::Silent, _) => "is unreachable".to_owned(),
