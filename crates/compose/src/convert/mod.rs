@@ -356,7 +356,8 @@ impl Service {
         }
         if let Some(volume) = self.volumes().next().filter(|_| self.has_replicas() || self.pin == Pin::Any) {
             let text = format!("mounts the volume {volume}, so it has one instance, on the volume's cell");
-            return Err(at.error(text, "remove replicas and x-capstan.cell, or the volume"));
+            let next = if self.has_replicas() { "run one replica" } else { "remove x-capstan.cell" };
+            return Err(at.error(text, format!("{next}, or remove the volume")));
         }
         let ports = |service: &Self| -> Vec<Publish> {
             // Services with other pins may run on other cells.
