@@ -20,7 +20,7 @@ use crate::{
 #[debug("SpecsId({})", self)]
 pub struct SpecsId(pub [u8; 32]);
 
-/// The SHA-256 of a text.
+/// The SHA-256 of the content of a spec file. Versions of the specs share the files that have the same hash.
 #[derive(
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display, derive_more::Debug,
 )]
