@@ -19,7 +19,11 @@ use crate::{
 };
 use bytes::Bytes;
 use capstan_model::{buggify, failpoint, ids::NodeId};
-use futures::{FutureExt, Stream, StreamExt, future::BoxFuture, stream::BoxStream};
+use futures::{
+    FutureExt, Stream, StreamExt,
+    future::{BoxFuture, ready},
+    stream::BoxStream,
+};
 use openraft::{
     EmptyNode, RaftNetworkFactory, RaftNetworkV2,
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
@@ -223,13 +227,16 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
             let last = request.last_log_id();
             network.append(request).map(move |response| (last, response))
         });
-        let responses = responses.buffered(in_flight).scan(false, |ended, (last, response)| {
+        let (mut has_ended, mut acknowledged) = (false, None);
+        let responses = responses.buffered(in_flight).scan((), move |(), (last, response)| {
             let is_complete = matches!(&response, Ok(Ok(upto)) if *upto == last);
-            let item = (!*ended).then_some(response);
-            *ended = !is_complete;
-            futures::future::ready(item)
+            // The response to a mere commit index would wake Raft, and tell it nothing.
+            let is_news = !is_complete || acknowledged.replace(last) != Some(last);
+            let item = (!has_ended).then(|| is_news.then_some(response));
+            has_ended = !is_complete;
+            ready(item)
         });
-        Box::pin(futures::future::ready(Ok(responses.boxed())))
+        Box::pin(ready(Ok(responses.filter_map(ready).boxed())))
     }
 
     async fn vote(

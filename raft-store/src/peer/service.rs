@@ -254,8 +254,11 @@ impl NodeCore {
         if has_entries {
             return appending.await;
         }
-        if let Poll::Ready(response) = poll!(&mut appending) {
-            return response;
+        // An idle Raft responds while this task yields.
+        tokio::select! {
+            biased;
+            response = &mut appending => return response,
+            () = tokio::task::yield_now() => {}
         }
         // Raft handles messages in order. So once it responds, the append has restarted its election timeout.
         let follows = self.raft.with_raft_state(move |state| *state.vote_ref() == sender).await;
