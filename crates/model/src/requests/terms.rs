@@ -47,7 +47,7 @@ pub struct RequestPolicy {
     pub sequences: BTreeMap<SequencePlace, Backoff>,
     /// The finished request that it retries.
     pub retry_of: Option<RetryOf>,
-    /// Only in the steps format.
+    /// The steps that the request runs. `None` for a request in Spin Cycle's format.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub frame: Option<Arc<Frame>>,
     /// Only of a child request. Apply sets it.
