@@ -29,7 +29,9 @@ pub(crate) trait Message: Sized {
 }
 
 pub(crate) fn encode<M: Message>(message: M) -> Bytes {
-    postcard::to_stdvec(&M::Wire::from(message)).expect("messages are serialisable").into()
+    postcard::to_extend(&M::Wire::from(message), Vec::with_capacity(256))
+        .expect("messages are serialisable")
+        .into()
 }
 
 pub(crate) fn decode<M: Message>(bytes: &[u8]) -> io::Result<M> {

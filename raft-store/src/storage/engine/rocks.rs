@@ -30,6 +30,8 @@ use crate::timing::SYNC_MAX;
 const BLOCK_CACHE_BYTES: usize = 64 << 20;
 /// Writes that an engine collects in memory before it writes a file. Sizes from 4 to 64 MiB are equally fast.
 const WRITE_BUFFER_BYTES: usize = 16 << 20;
+/// The first size of a write batch: enough for an entry with one small command.
+const SMALL_BATCH_BYTES: usize = 1 << 10;
 /// Makes the kernel write back in steps of this size instead of everything at the next sync.
 const BYTES_PER_SYNC: u64 = 1 << 20;
 /// RocksDB merges the files of the log once there are this many. By then most of their entries are purged.
@@ -325,8 +327,10 @@ impl Engine for RocksEngine {
     }
 
     fn write(&self, batch: Batch) -> io::Result<()> {
-        let mut changes = WriteBatch::default();
-        for change in in_key_order(&batch.changes) {
+        let mut changes = WriteBatch::with_capacity_bytes(SMALL_BATCH_BYTES);
+        // A few rows are of different tables, so sorting them gains nothing.
+        let is_small = batch.changes.len() <= 16;
+        for change in if is_small { batch.changes.iter().collect() } else { in_key_order(&batch.changes) } {
             match change {
                 Change::Put(key, value) => changes.put(key, value),
                 Change::Delete(key) => changes.delete(key),

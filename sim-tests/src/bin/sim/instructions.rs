@@ -22,7 +22,7 @@ use crate::tables;
 /// clients, a job of a small request, and a job of a large one. They are those of an incremental build with
 /// the profile `dev` and `.cargo/optimised.toml`.
 const LAST: [(Work, u64); 4] = [
-    (Work::Writes, 1_207_000),
+    (Work::Writes, 1_058_000),
     (Work::ParallelWrites, 163_000),
     (Work::SmallRequests, 353_000),
     (Work::LargeRequest, 409_000),

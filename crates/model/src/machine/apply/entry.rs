@@ -47,10 +47,9 @@ where
         Self { state, events, sink, containment, changed_requests, index, decide }
     }
 
-    pub(super) fn entry(mut self, entry: &Entry) -> ApplyOutput {
+    /// `before` is a copy of the state, from which the changed rows follow.
+    pub(super) fn entry(mut self, entry: &Entry, before: &State) -> ApplyOutput {
         let (Entry::V1 { time, .. } | Entry::V2 { time, .. }) = entry;
-        let (tick, history, archive) = (self.state.tick(), self.state.history, self.state.archive);
-        let requests = self.state.requests.clone();
         self.state.index = self.index;
         // Leaders' clocks differ: log time does not move until a new leader's clock has caught up.
         self.state.log_time = self.state.log_time.max(*time);
@@ -71,11 +70,11 @@ where
                 vec![]
             }
         };
-        self.state.requests.write_changes(&requests, &self.changed_requests, &mut self.sink);
+        self.state.requests.write_changes(&before.requests, &self.changed_requests, &mut self.sink);
         self.state.sessions.close_entry(self.index, &mut self.sink);
-        history.replace_with(&self.state.history, &mut self.sink);
-        archive.replace_with(&self.state.archive, &mut self.sink);
-        tick.replace_with(&self.state.tick(), &mut self.sink);
+        before.history.replace_with(&self.state.history, &mut self.sink);
+        before.archive.replace_with(&self.state.archive, &mut self.sink);
+        before.tick().replace_with(&self.state.tick(), &mut self.sink);
         let rows = self.state.account(self.sink);
         ApplyOutput { replies, events: self.events, rows }
     }

@@ -39,10 +39,11 @@ where
         return ApplyOutput::default();
     }
     let before = state.clone();
-    let in_place = AssertUnwindSafe(|| Run::new(state, index, &decide, Containment::Entry).entry(entry));
+    let in_place =
+        AssertUnwindSafe(|| Run::new(state, index, &decide, Containment::Entry).entry(entry, &before));
     catch_unwind(in_place).unwrap_or_else(|_| {
-        *state = before;
-        Run::new(state, index, &decide, Containment::Command).entry(entry)
+        *state = before.clone();
+        Run::new(state, index, &decide, Containment::Command).entry(entry, &before)
     })
 }
 

@@ -49,7 +49,9 @@ pub(crate) struct Mark {
 impl RowSink {
     /// An empty sink for the entry at `index`.
     pub fn new(index: u64) -> Self {
-        let (bytes, changes, usage, old, new) = Default::default();
+        // Enough for an entry with one small command, which would otherwise grow each buffer several times.
+        let [bytes, old, new] = [512, 128, 128].map(Vec::with_capacity);
+        let (changes, usage) = (Vec::with_capacity(8), Default::default());
         Self { index, bytes, changes, checksum: 0, usage, ordinals: 0, old, new, drops_rows: false }
     }
 

@@ -84,6 +84,9 @@ impl Archive {
 
     /// Writes the row `now` over this one. There is no row before the first request has ended.
     pub(crate) fn replace_with(&self, now: &Self, sink: &mut RowSink) {
+        if self == now {
+            return;
+        }
         let row = |archive: &Self| (*archive != Self::default()).then_some(*archive);
         sink.replace(&Key::new(Table::Archive), row(self).as_ref(), row(now).as_ref());
     }
