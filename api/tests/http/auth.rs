@@ -460,6 +460,18 @@ async fn the_configured_name_and_password_open_only_v1() {
 }
 
 #[tokio::test]
+async fn an_audit_record_names_its_request_in_every_cluster_version() {
+    let guarded = Guarded::start(Access::default()).await;
+    for version in [capstan_model::machine::versions::V5, capstan_model::machine::versions::V6] {
+        guarded.node.raise_to(version).await;
+        let started = guarded.start_request("one", Some(&guarded.root.bearer())).await;
+        let audit = json_of(&guarded.as_root("GET", "/cluster/v1/audit?limit=1", "").await);
+        assert_eq!(audit["records"][0]["request"], json_of(&started)["id"], "{audit}");
+        assert!(audit["records"][0]["request"].is_string(), "{audit}");
+    }
+}
+
+#[tokio::test]
 async fn an_export_is_broken_off_when_its_token_is_revoked() {
     let guarded = Guarded::start(Access::default()).await;
     for _ in 0..120 {

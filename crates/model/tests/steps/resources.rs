@@ -12,7 +12,7 @@ use capstan_model::{
     machine::{
         command::{Command, NodeJoined},
         rejection::Rejection,
-        versions::{V4, V5},
+        versions::{V4, V5, V6},
     },
     processes::{
         lrp::isolation::Limit,
@@ -30,6 +30,7 @@ use capstan_model::{
         steps::{CONTAINER, RUN},
     },
 };
+use capstan_types::spin_cycle::TryCause;
 use serde_json::json;
 
 use crate::{
@@ -195,6 +196,23 @@ fn a_volume_pins_its_step_or_its_workspace_and_stays() {
         assert_eq!(world.apply(remove.clone()), Err(Rejection::VolumeInUse { name: name(), user }));
         complete(&mut world, "b");
         world.apply(remove).unwrap();
+    }
+}
+
+#[test]
+fn the_log_of_a_try_has_its_cause_from_version_6_on() {
+    for (version, expected) in
+        [(V5, [None, None]), (V6, [Some(TryCause::NodeLost), Some(TryCause::InnerStep)])]
+    {
+        let mut world = World::new();
+        world.raise(version);
+        world.join(2, 9);
+        start(&mut world, 1, "steps: {group: {steps: {a: x, b: x}}}");
+        world.restart(2);
+        world.prepare_tries();
+        let logs = archive::job_logs(&world.rows(), request(1)).unwrap();
+        let cause = |name: &str| logs.iter().find(|log| *log.name == *name).unwrap().cause;
+        assert_eq!([cause("a"), cause("group")], expected, "version {version}");
     }
 }
 
