@@ -140,8 +140,10 @@ pub(super) async fn relocate(
     }
     let start = |kind| start(kind, Some(cell.clone()));
     for name in &names {
-        let volume = client.volume(name).await.map_err(about(name))?;
+        let volume = client.volume(name).await;
         if !copy && !empty {
+            // The move itself needs no right to read.
+            let was_lost = volume.is_ok_and(|volume| volume.state == VolumeState::Lost);
             let moved = client.move_volume(name, &cell).await.map_err(about(name))?;
             show(&moved, "", output, console)?;
             warn_of_other_cells(&moved, client, console).await?;
@@ -149,13 +151,14 @@ pub(super) async fn relocate(
                 console.note(
                     "no data was copied; nothing starts with the volume unless that cell has its directory",
                 )?;
-                if volume.state != VolumeState::Lost {
+                if !was_lost {
                     console
                         .note("to take the data along, move the volume back, and then again with --copy")?;
                 }
             }
             continue;
         }
+        let volume = volume.map_err(about(name))?;
         let (kind, local, result) = match copy {
             true if is_on(&volume, &cell) => {
                 show(&volume, " already", output, console)?;

@@ -183,6 +183,17 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_caller_who_may_not_read_a_volume_can_move_it() {
+        let node = node(vec![
+            Reply { status: "403 Forbidden", ..ok("GET /cluster/v1/volumes/data ", String::new()) },
+            ok("POST /cluster/v1/volumes/data/move ", volume("used", &[], &[]).to_string()),
+        ])
+        .await;
+        let ran = run(&node, &["volume", "move", "data", "--cell", "cell-2"]).await;
+        assert!(ran.exit == Exit::Done && ran.err.contains("move the volume back"), "{ran:?}");
+    }
+
+    #[tokio::test]
     async fn only_an_unused_volume_is_deleted_and_only_with_consent() {
         let terminal = Terminal { input: true, err: true, ..Terminal::default() };
         let cases: [(&[&str], _, _, &[&str], _, _); 5] = [
