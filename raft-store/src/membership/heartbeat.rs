@@ -292,7 +292,8 @@ impl Heartbeats {
     }
 
     pub(crate) fn is_behind(&self, index: u64) -> bool {
-        self.lag(index) > self.timing.lag_max() && !capstan_model::mutant!("lag-ignored")
+        capstan_model::mutant!("lag-ignored", return false);
+        self.lag(index) > self.timing.lag_max()
     }
 
     /// Whether this follower, which has applied `index`, has stopped replicating. In an idle cluster it lacks

@@ -142,7 +142,8 @@ impl Leader {
             let term = vote.leader_id.term;
             // Until it has committed an entry of its own, a leader may not know all committed entries.
             let committed = state.local_committed().filter(|id| {
-                id.committed_leader_id().term == term || capstan_model::mutant!("read-before-first-commit")
+                capstan_model::mutant!("read-before-first-commit", return true);
+                id.committed_leader_id().term == term
             })?;
             (vote.committed && vote.leader_id.voted_for == me).then(|| Self {
                 vote: GivenVote { term, candidate: NodeId(me) },
@@ -157,7 +158,8 @@ impl Leader {
     fn is_choice(&self, vote: GivenVote) -> bool {
         let is_choice = vote == self.vote;
         sometimes!("a vote for another leader confirms no read", !is_choice);
-        is_choice || capstan_model::mutant!("any-vote-confirms-reads")
+        capstan_model::mutant!("any-vote-confirms-reads", return true);
+        is_choice
     }
 
     fn has_quorum(&self, this: NodeId, supporters: &[NodeId]) -> bool {

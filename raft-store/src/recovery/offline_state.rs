@@ -92,8 +92,8 @@ impl<'a> OfflineState<'a> {
     /// clock.
     pub(crate) fn begin_cluster(&mut self, new: NewCluster, now: Timestamp) -> io::Result<ClusterId> {
         let voters = BTreeSet::from([new.node.0]);
-        let raised_by = if mutant!("index-not-raised") { 1 } else { RAISED_BY };
-        let at = LogId::new(self.term().into(), self.state.index() + raised_by);
+        let mut at = LogId::new(self.term().into(), self.state.index() + RAISED_BY);
+        mutant!("index-not-raised", at.index = self.state.index() + 1);
         let entry = Entry::V2 { time: now, act: Act::NewCluster(Box::new(new)) };
         let applied = apply(&mut self.state, at.index(), &entry);
         let begun = applied.events.iter().find_map(|event| match event {

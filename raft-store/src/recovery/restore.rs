@@ -202,8 +202,8 @@ fn has_data(disk: &dyn Disk, log: &dyn Engine) -> io::Result<bool> {
     Ok(log.get(rows::VOTE_KEY)?.is_none() && identity_of(disk)?.is_some())
 }
 
-fn save_vote(log: &dyn Engine, term: u64, node: NodeId) -> io::Result<()> {
-    let term = if mutant!("vote-not-restored") { 0 } else { term };
+fn save_vote(log: &dyn Engine, mut term: u64, node: NodeId) -> io::Result<()> {
+    mutant!("vote-not-restored", term = 0);
     let vote = Vote { leader_id: RaftLeaderId::new(term, node.0), committed: false };
     let mut batch = Batch::default();
     batch.put(rows::VOTE_KEY, rows::encode_vote(&vote));

@@ -24,9 +24,8 @@ pub(crate) async fn run(shared: Arc<NodeCore>, transport: Arc<dyn Transport>, se
     for round in 0_u32.. {
         shared.peers.follow(shared.publisher.view().state());
         let lacks_member = || {
-            shared.leads()
-                && !shared.peers.was_called_by_all(shared.publisher.view().state())
-                && !mutant!("moved-members-not-sought")
+            mutant!("moved-members-not-sought", return false);
+            shared.leads() && !shared.peers.was_called_by_all(shared.publisher.view().state())
         };
         if !shared.is_led() || lacks_member() {
             // The first round may come before this node can make calls.

@@ -95,7 +95,8 @@ impl Manifest {
     /// Checks that a directory holds exactly these files.
     pub(crate) fn check_files(&self, disk: &dyn Disk, directory: &str) -> io::Result<()> {
         let found = list_files(disk, directory, &[])?;
-        if capstan_model::mutant!("snapshot-not-compared") || found == self.files {
+        capstan_model::mutant!("snapshot-not-compared", return Ok(()));
+        if found == self.files {
             return Ok(());
         }
         let different = found.iter().find(|file| !self.files.contains(file)).map(|file| &file.name);

@@ -73,7 +73,10 @@ impl Lrps {
 fn find_free(lrps: &Lrps, key: &ActualKey, pool: &Range<u32>) -> Option<u32> {
     let hash = xxh3_64_with_seed(key.guid.as_str().as_bytes(), key.index.into());
     let first = pool.start + hash.checked_rem(pool.len() as u64)? as u32;
-    let is_taken = |address: u32| lrps.has_address(address) && !mutant!("address-given-twice");
+    let is_taken = |address: u32| {
+        mutant!("address-given-twice", return false);
+        lrps.has_address(address)
+    };
     sometimes!("the usual address of an index is taken", is_taken(first));
     // Some programs take these for the address of a network, or for its broadcast.
     let is_plain = |address: &u32| !matches!(address % 256, 0 | 255);

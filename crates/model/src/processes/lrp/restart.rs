@@ -74,7 +74,9 @@ impl Lrps {
 
 /// The nodes for which the cluster waits, and the end of each wait.
 fn awaited(lrps: &Lrps) -> impl Iterator<Item = (NodeId, Timestamp)> {
-    lrps.indexes.awaited.iter().filter(|_| !mutant!("away-for-ever")).map(|(node, until)| (*node, *until))
+    let mut awaited = lrps.indexes.awaited.iter().map(|(node, until)| (*node, *until));
+    mutant!("away-for-ever", awaited.by_ref().for_each(drop));
+    awaited
 }
 
 /// The nodes that did not return in time.

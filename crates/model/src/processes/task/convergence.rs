@@ -43,7 +43,8 @@ pub enum TaskConvergenceStep {
 /// The steps that are due, at most one for a task.
 pub fn steps(state: &State, at: Timestamp) -> impl Iterator<Item = TaskConvergenceStep> {
     let tasks = &state.tasks;
-    let gone = tasks.ended_cells.iter().filter(|_| !mutant!("lost-tasks-kept"));
+    let mut gone = tasks.ended_cells.iter();
+    mutant!("lost-tasks-kept", gone.by_ref().for_each(drop));
     let lost = gone.flat_map(|cell| tasks.on_cell(*cell)).cloned().map(TaskConvergenceStep::Lost);
     let not_started =
         due(state, &tasks.indexes.pending, STARTED_WITHIN, at).map(TaskConvergenceStep::NotStarted);

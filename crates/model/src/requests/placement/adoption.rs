@@ -84,14 +84,9 @@ impl NodeRecord {
 impl LiveRequest {
     /// How long the try of a job may run after its host has ended, or has lost its lease.
     pub fn grace(&self, job: JobPlace) -> Duration {
-        let step = self.host(job).filter(|host| host.survives).and_then(|_| self.step(job));
+        let mut step = self.host(job).filter(|host| host.survives).and_then(|_| self.step(job));
+        mutant!("idempotent-ignores-grace", step.take_if(|step| step.idempotent));
         step.map_or(Duration::ZERO, |step| {
-            mutant!(
-                "idempotent-ignores-grace",
-                if step.idempotent {
-                    return Duration::ZERO;
-                }
-            );
             let default = if step.idempotent { Duration::ZERO } else { GRACE_DEFAULT };
             step.grace.as_deref().map_or(default, Wait::duration)
         })
