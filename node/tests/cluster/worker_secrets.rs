@@ -36,19 +36,20 @@ impl Search {
         files.flat_map(|file| self.in_bytes(&fs::read(file).unwrap_or_default())).collect()
     }
 
-    /// Searches all resident pages that the process can write, so also memory that it has freed.
-    fn in_memory(&self, pid: u32) -> BTreeSet<&str> {
+    /// Searches all resident pages that the process can write, so also memory that it has freed. `None` if the
+    /// process has ended, as the helpers of a finished `exec` do at any moment.
+    fn in_memory(&self, pid: u32) -> Option<BTreeSet<&str>> {
         const PAGE: u64 = 4096;
         /// The bits of `pagemap` for a page that is in memory or in swap.
         const USED: u64 = 3 << 62;
-        let [memory, pages] =
-            ["mem", "pagemap"].map(|name| File::open(format!("/proc/{pid}/{name}")).unwrap());
-        let (maps, mut used) = (fs::read_to_string(format!("/proc/{pid}/maps")).unwrap(), Vec::new());
+        let open = |name| File::open(format!("/proc/{pid}/{name}")).ok();
+        let (memory, pages) = (open("mem")?, open("pagemap")?);
+        let (maps, mut used) = (fs::read_to_string(format!("/proc/{pid}/maps")).ok()?, Vec::new());
         for line in maps.lines().filter(|line| line.contains(" rw")) {
             let mut ends = line.split([' ', '-']).map(|end| u64::from_str_radix(end, 16).unwrap() / PAGE);
             let (first, end) = (ends.next().unwrap(), ends.next().unwrap());
             let mut entries = vec![0; usize::try_from(end - first).unwrap() * 8];
-            pages.read_exact_at(&mut entries, first * 8).unwrap();
+            pages.read_exact_at(&mut entries, first * 8).ok()?;
             for (page, entry) in (first..end).zip(entries.as_chunks().0) {
                 let mut bytes = [0; PAGE as usize];
                 // The process may have unmapped the page meanwhile.
@@ -59,7 +60,7 @@ impl Search {
                 }
             }
         }
-        self.in_bytes(&used).into_iter().collect()
+        Some(self.in_bytes(&used).into_iter().collect())
     }
 }
 
@@ -131,9 +132,15 @@ async fn a_worker_has_no_secret_token_or_environment_of_other_work() {
     let worker = cluster.worker(4);
     let processes = processes_of(&worker.data);
     assert!(processes.contains(&worker.pid()) && processes.len() >= 4, "{processes:?}");
-    let in_memory: BTreeSet<&str> = processes.into_iter().flat_map(|pid| search.in_memory(pid)).collect();
+    let has_ended = |pid| !processes_of(&worker.data).contains(&pid);
+    let searched = processes.into_iter().filter_map(|pid| {
+        let found = search.in_memory(pid);
+        assert!(found.is_some() || has_ended(pid), "the memory of process {pid} cannot be read");
+        found
+    });
+    let in_memory: BTreeSet<&str> = searched.flatten().collect();
     assert_eq!(in_memory, own.into(), "the search finds its own work, and no other");
-    assert!(search.in_memory(worker.pid()).contains("planted-env-w4"));
+    assert!(search.in_memory(worker.pid()).unwrap().contains("planted-env-w4"));
     assert_eq!(search.in_files(&worker.data), ["planted-env-w4"].into(), "its instance has printed that");
     assert_eq!(search.in_bytes(worker.log().as_bytes()), [""; 0]);
     let (join_secret, _) = join_token.split_once('@').unwrap();
@@ -141,7 +148,7 @@ async fn a_worker_has_no_secret_token_or_environment_of_other_work() {
         |file| String::from_utf8_lossy(&fs::read(file).unwrap_or_default()).contains(join_secret);
     assert!(!files_below(&worker.data).into_iter().any(has_join_token));
 
-    let on_server = search.in_memory(cluster.node(1).pid());
+    let on_server = search.in_memory(cluster.node(1).pid()).unwrap();
     assert!(on_server.contains("planted-env-w5") && on_server.contains("planted-variable"), "{on_server:?}");
     cluster.end().await;
 }
