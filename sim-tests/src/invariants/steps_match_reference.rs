@@ -120,9 +120,12 @@ impl StepsMatchReference {
             WorkflowEvent::TryEnded(ended) => {
                 run.artifacts.extend(ended.report.artifact.as_deref());
                 let spec = self.claims.spec(ended.request, ended.job);
+                // The model records a step as failed that its node has stopped in order to shut down.
                 let is_reported = committed.commands.iter().any(|(command, reply)| {
                     let Command::FinishTry(finish) = command else { return false };
-                    reply.is_ok() && (finish.id.request, finish.id.job) == (ended.request, spec.id)
+                    reply.is_ok()
+                        && (finish.id.request, finish.id.job) == (ended.request, spec.id)
+                        && finish.report.end == ended.report.end
                 });
                 // Other invariants check that a lost or stopped try has a cause.
                 run.is_disturbed |= !matches!(ended.report.end, TryEnd::Complete | TryEnd::Failed)
