@@ -213,8 +213,12 @@ fn may_go(committed: &Committed, key: &ActualKey, gone: InstanceKey) -> bool {
         .any(|event| matches!(event, Event::Lrp(LrpEvent::StopAsked { key: of, .. }) if of == key));
     let has_other = runs_other(&committed.after)
         || runs_other(&committed.before) && (is_stopped || !committed.after.lrps.is_desired(key));
-    let is_cell_gone =
-        [&committed.before, &committed.after].iter().any(|state| !state.lrps.is_present(gone.cell));
+    // Its node may have announced a restart later in the same entry, which makes the cell present again.
+    let fell_silent = committed.events.iter().any(|event| {
+        matches!(event, Event::Lrp(LrpEvent::CellChanged(cell)) if cell.incarnation == gone.cell && cell.silent)
+    });
+    let is_cell_gone = fell_silent
+        || [&committed.before, &committed.after].iter().any(|state| !state.lrps.is_present(gone.cell));
     // The next instance on the same cell needs its data.
     let has_data = |actual: &ActualRecord| {
         actual.bindings.as_ref().is_some_and(|it| it.has_local_data() || !it.volumes.is_empty())
