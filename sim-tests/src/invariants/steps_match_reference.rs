@@ -2,7 +2,8 @@
 //! inputs, and ends in the same state. So do its retries.
 //!
 //! Takeovers, pauses, adoptions and the repeats of idempotent steps must change nothing. A request is excused only if it
-//! was stopped, or if a fault has cost it a try, its workspace or an artifact.
+//! was stopped, or if a fault has cost it a try, its workspace or an artifact. A retry is also excused if it fails
+//! because retention has removed its original.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -20,6 +21,7 @@ use capstan_model::{
     ids::RequestId,
     machine::{command::Command, state::State},
     requests::{
+        archive::ChildRetryError,
         command::TryEnd,
         event::{AfterTry, WorkflowEvent},
         placement::hosts::{Host, HostOf},
@@ -131,7 +133,8 @@ impl StepsMatchReference {
                 run.is_disturbed |= !matches!(ended.report.end, TryEnd::Complete | TryEnd::Failed)
                     || *spec.job_type == *RUN && !is_reported
                     || ended.report.exit > 1
-                    || is_outage(&ended.report.error);
+                    || is_outage(&ended.report.error)
+                    || *ended.report.error == ChildRetryError::OriginalRemoved.to_string();
             }
             WorkflowEvent::RequestStopped { .. }
             | WorkflowEvent::RequestClosing { .. }

@@ -301,9 +301,11 @@ impl World {
             }
             StepWork::Run(..) | StepWork::Job(..) => unreachable!("it has no child"),
         };
-        let retried = live.terms.retry_of.as_ref().filter(|_| job.tries_failed == 0);
-        let retry = retried
-            .and_then(|of| archive::retry_of_child(&self.rows(), (of.request, place), &built).unwrap());
+        let retry = match job.tries_failed {
+            0 => archive::retry_of_child(&self.rows(), (live, place), &built)
+                .map_err(|error| error.to_string())?,
+            _ => None,
+        };
         let mut propose = || {
             self.children += 1;
             let mut child = [1; 12];

@@ -8,6 +8,7 @@ use capstan_model::requests::{
     build::graph::{BuildError, BuiltRequest, CreateError},
     command::{CreateWithTerms, StartChild, TryId},
     json::JsonMap,
+    request::LiveRequest,
     steps::{StepTry, StepWork},
     view::RunningTry,
 };
@@ -129,12 +130,10 @@ impl Delegation<'_> {
     async fn child(self, mut built: BuiltRequest) -> Result<CreateWithTerms, Obstacle> {
         let (live, job) = (self.running.live, self.running.place);
         let mut retry = None;
-        if let Some(retried) =
-            live.terms.retry_of.as_ref().map(|of| of.request).filter(|_| self.running.job.tries_failed == 0)
-        {
-            let view = self.view.clone();
+        if live.terms.retry_of.is_some() && self.running.job.tries_failed == 0 {
+            let (view, live) = (self.view.clone(), LiveRequest::clone(live));
             let read = runtime::spawn_blocking(move || {
-                (archive::retry_of_child(&view, (retried, job), &built), built)
+                (archive::retry_of_child(&view, (&live, job), &built), built)
             });
             let found;
             (found, built) = read.await.map_err(|error| Obstacle::Passing(error.to_string()))?;

@@ -17,7 +17,8 @@ use crate::{
         },
         finished_key,
         job::JobState,
-        steps::Workspace,
+        request::LiveRequest,
+        steps::{FrameShape, Workspace},
         terms::{RequestPolicy, StepEnds},
         view::RequestDetail,
     },
@@ -58,35 +59,74 @@ pub struct EarlierChildren<'a> {
     found: BTreeMap<JobPlace, RequestId>,
     /// The next request to read.
     retried: Option<RequestId>,
+    /// Whether retention has removed a request that `get` looked for.
+    is_incomplete: bool,
 }
 
 impl<'a> EarlierChildren<'a> {
     pub fn of(rows: &'a dyn RowReader, retried: RequestId) -> Self {
-        Self { rows, found: BTreeMap::new(), retried: Some(retried) }
+        Self { rows, found: BTreeMap::new(), retried: Some(retried), is_incomplete: false }
     }
 
     pub fn get(&mut self, job: JobPlace) -> Result<Option<ArchivedRequest>, LoadError> {
         while let Some(retried) = self.retried.take_if(|_| !self.found.contains_key(&job)) {
-            let Some((detail, terms)) = finished_with_terms(self.rows, retried)? else { break };
+            let Some((detail, terms)) = finished_with_terms(self.rows, retried)? else {
+                self.is_incomplete = true;
+                break;
+            };
             // All steps of a workspace run again from their beginning.
-            if terms.frame.as_ref().is_some_and(|frame| frame.workspace != Workspace::None) {
+            if has_workspace(&terms) {
                 break;
             }
             let mut older = children(&detail, &newest_children(self.rows, retried, &terms)?);
             older.append(&mut self.found);
             (self.found, self.retried) = (older, terms.retry_of.as_ref().map(|of| of.request));
         }
-        self.found.get(&job).map_or(Ok(None), |child| finished_for_retry(self.rows, *child))
+        let Some(child) = self.found.get(&job) else { return Ok(None) };
+        let child = finished_for_retry(self.rows, *child)?;
+        self.is_incomplete |= child.is_none();
+        Ok(child)
     }
 }
 
-/// Continues the child that ran for a job of the retried request. `None` if `built` has to run from its beginning.
+/// The reason why a step of a retry cannot start.
+#[derive(Debug, thiserror::Error)]
+pub enum ChildRetryError {
+    /// Running the step from its beginning could repeat a deployment.
+    #[error(
+        "the original of this retry is no longer in the history, so its complete steps are unknown; start a new request"
+    )]
+    OriginalRemoved,
+    #[error(transparent)]
+    Load(#[from] LoadError),
+}
+
+/// Continues the child that ran for a job in the request that `live` retries. `None` if `built` has to run from its
+/// beginning.
 pub fn retry_of_child(
     rows: &dyn RowReader,
-    (retried, job): (RequestId, JobPlace),
+    (live, job): (&LiveRequest, JobPlace),
     built: &BuiltRequest,
-) -> Result<Option<RequestRetry>, LoadError> {
-    Ok(EarlierChildren::of(rows, retried).get(job)?.and_then(|earlier| earlier.retry_as(built)))
+) -> Result<Option<RequestRetry>, ChildRetryError> {
+    let Some(retry_of) = &live.terms.retry_of else { return Ok(None) };
+    let mut earlier = EarlierChildren::of(rows, retry_of.request);
+    let child = earlier.get(job)?;
+    if earlier.is_incomplete && may_keep_steps(live, job, built) {
+        return Err(ChildRetryError::OriginalRemoved);
+    }
+    Ok(child.and_then(|child| child.retry_as(built)))
+}
+
+/// Whether a job can have run before, and its child would keep what was complete then.
+fn may_keep_steps(live: &LiveRequest, job: JobPlace, built: &BuiltRequest) -> bool {
+    let chain = live.chain();
+    let mut parents = chain.places().filter(|parent| chain.job(*parent).successors.contains(&job));
+    let is_finally = built.terms.frame.as_ref().is_some_and(|frame| frame.shape == FrameShape::Finally);
+    !is_finally && !has_workspace(&live.terms) && parents.all(|parent| live.terms.keeps(parent))
+}
+
+fn has_workspace(terms: &RequestPolicy) -> bool {
+    terms.frame.as_ref().is_some_and(|frame| frame.workspace != Workspace::None)
 }
 
 /// The ends of the complete steps of a finished request, and of the steps in their groups.

@@ -33,7 +33,7 @@ pub use self::{
     artifacts::{Artifact, artifacts},
     by_id::{is_retried, requests_by_id},
     extras::{Extras, extras, finished_for_retry, terms},
-    family::{EarlierChildren, descendants, holder, retry_of_child},
+    family::{ChildRetryError, EarlierChildren, descendants, holder, retry_of_child},
     filter::Filter,
     find::{FIND_ROWS_MAX, FindResult, Page, find, requests},
     place::{ArchiveCursor, InvalidPlace},
