@@ -10,6 +10,7 @@ mod parts;
 mod previews;
 mod projects;
 mod resources;
+mod retention;
 mod runner;
 mod schedules;
 mod secrets;

@@ -59,13 +59,15 @@ pub struct EarlierChildren<'a> {
     found: BTreeMap<JobPlace, RequestId>,
     /// The next request to read.
     retried: Option<RequestId>,
-    /// Whether retention has removed a request that `get` looked for.
+    /// The terms of the last request that was read.
+    oldest: Option<Arc<RequestPolicy>>,
+    /// Whether retention has removed the next one.
     is_incomplete: bool,
 }
 
 impl<'a> EarlierChildren<'a> {
     pub fn of(rows: &'a dyn RowReader, retried: RequestId) -> Self {
-        Self { rows, found: BTreeMap::new(), retried: Some(retried), is_incomplete: false }
+        Self { rows, found: BTreeMap::new(), retried: Some(retried), oldest: None, is_incomplete: false }
     }
 
     pub fn get(&mut self, job: JobPlace) -> Result<Option<ArchivedRequest>, LoadError> {
@@ -81,11 +83,17 @@ impl<'a> EarlierChildren<'a> {
             let mut older = children(&detail, &newest_children(self.rows, retried, &terms)?);
             older.append(&mut self.found);
             (self.found, self.retried) = (older, terms.retry_of.as_ref().map(|of| of.request));
+            self.oldest = Some(terms);
         }
-        let Some(child) = self.found.get(&job) else { return Ok(None) };
-        let child = finished_for_retry(self.rows, *child)?;
-        self.is_incomplete |= child.is_none();
-        Ok(child)
+        self.found.get(&job).map_or(Ok(None), |child| finished_for_retry(self.rows, *child))
+    }
+
+    /// Whether a job for which `get` has found nothing can have had a child that retention has removed. A job has run
+    /// only if all jobs before it were complete, and then the next retry has kept those.
+    fn may_have_lost(&self, live: &LiveRequest, job: JobPlace) -> bool {
+        let (chain, next) = (live.chain(), self.oldest.as_ref().unwrap_or(&live.terms));
+        let mut parents = chain.places().filter(|parent| chain.job(*parent).successors.contains(&job));
+        self.found.contains_key(&job) || self.is_incomplete && parents.all(|parent| next.keeps(parent))
     }
 }
 
@@ -110,19 +118,23 @@ pub fn retry_of_child(
 ) -> Result<Option<RequestRetry>, ChildRetryError> {
     let Some(retry_of) = &live.terms.retry_of else { return Ok(None) };
     let mut earlier = EarlierChildren::of(rows, retry_of.request);
-    let child = earlier.get(job)?;
-    if earlier.is_incomplete && may_keep_steps(live, job, built) {
-        return Err(ChildRetryError::OriginalRemoved);
+    match earlier.get(job)? {
+        Some(child) => Ok(child.retry_as(built)),
+        None if may_keep_steps(live, built) && earlier.may_have_lost(live, job) => {
+            Err(ChildRetryError::OriginalRemoved)
+        }
+        None => Ok(None),
     }
-    Ok(child.and_then(|child| child.retry_as(built)))
 }
 
-/// Whether a job can have run before, and its child would keep what was complete then.
-fn may_keep_steps(live: &LiveRequest, job: JobPlace, built: &BuiltRequest) -> bool {
-    let chain = live.chain();
-    let mut parents = chain.places().filter(|parent| chain.job(*parent).successors.contains(&job));
-    let is_finally = built.terms.frame.as_ref().is_some_and(|frame| frame.shape == FrameShape::Finally);
-    !is_finally && !has_workspace(&live.terms) && parents.all(|parent| live.terms.keeps(parent))
+/// `finally` and the steps of a workspace run again in any case.
+fn may_keep_steps(parent: &LiveRequest, child: &BuiltRequest) -> bool {
+    !has_workspace(&parent.terms)
+        && match child.terms.frame.as_ref().map(|frame| &frame.shape) {
+            Some(FrameShape::Finally) => false,
+            Some(FrameShape::Guarded) => true,
+            _ => !has_workspace(&child.terms),
+        }
 }
 
 fn has_workspace(terms: &RequestPolicy) -> bool {

@@ -176,6 +176,10 @@ pub fn trim_requests_to(
         let mut trimmed = oldest.all(rows)?;
         if trimmed.has_terms {
             let children = family::keys(rows, oldest.id, room)?;
+            // A family waits for a command of its own if it does not fit here. A retry must not find half of it.
+            if children.len() + trimmed.rows() > room && !children.is_empty() && !trim.whole.is_empty() {
+                break;
+            }
             room -= children.len();
             trim.children.extend(children);
             if room == 0 {
