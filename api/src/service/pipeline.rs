@@ -3,8 +3,13 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::{Buf, Bytes};
-use capstan_model::{auth::Credential, buggify, cluster::labels::MachineNames, sometimes};
-use capstan_raft_store::handle::{ClusterHandle, Consistency, View};
+use capstan_model::{
+    auth::{Credential, NotAuthenticated},
+    buggify,
+    cluster::labels::MachineNames,
+    sometimes,
+};
+use capstan_raft_store::handle::{ClusterHandle, Consistency, ProposeError, View};
 use futures::Stream;
 use http::{
     HeaderValue,
@@ -173,17 +178,30 @@ impl Pipeline {
             return self.serve_found(found?, head, body).await;
         }
         let scoped = found.as_ref().map_or(ProjectAccess::Shared, |found| found.route.scoped);
-        let checked = self.check_caller(&self.cluster().view(), api_family, permission, scoped, head);
+        let check = |view: &View| self.check_caller(view, api_family, permission, scoped, head);
+        let (checked, checked_at) = {
+            let view = self.cluster().view();
+            (check(&view), view.index())
+        };
         let identity = match checked {
             // This node may not have applied a new token or role, so the newest state decides.
             Err(error) if error.may_be_out_of_date() && found.is_ok() => {
-                let newest = if found.as_ref().is_ok_and(|found| found.route.work == RouteWork::Local) {
+                let is_local = found.as_ref().is_ok_and(|found| found.route.work == RouteWork::Local);
+                let newest = if is_local {
                     read::newest_or_local(self.cluster()).await
                 } else {
                     self.cluster().read(Consistency::Linearizable).await?
                 };
                 sometimes!("a denied caller is checked against the newest state");
-                self.check_caller(&newest, api_family, permission, scoped, head)
+                match check(&newest) {
+                    // It may have an empty disk. A 401 would make the caller give up a good token.
+                    Err(ApiError::Input(InputError::NotAuthenticated(NotAuthenticated::NoSuchToken)))
+                        if is_local && !self.cluster().readiness().joined =>
+                    {
+                        Err(ProposeError::NotJoined.into())
+                    }
+                    checked => checked,
+                }
             }
             checked => checked,
         };
@@ -193,8 +211,15 @@ impl Pipeline {
             }
         })?;
         *caller = Some(Arc::clone(&identity.caller.name));
-        let head = RequestHead { by: Some(&identity), ..*head };
-        self.serve_found(found?, &head, body).await
+        let response = self.serve_found(found?, &RequestHead { by: Some(&identity), ..*head }, body).await;
+        // A read may have brought this node a revocation that was acknowledged before the call. Apply checks writes.
+        if head.method.is_safe() {
+            let view = self.cluster().view();
+            if view.index() != checked_at {
+                check(&view)?;
+            }
+        }
+        response
     }
 
     /// Identifies the caller and checks the permission against one view.
