@@ -73,7 +73,7 @@ impl NodeRecord {
 
 /// Decides on `NodeJoined`. A higher boot count ends the incarnation before it, and a repeat changes nothing.
 /// Other incarnations, another disk and removed nodes are refused.
-pub(crate) fn join(state: &State, joined: &NodeJoined) -> Result<Vec<Event>, Rejection> {
+pub fn join(state: &State, joined: &NodeJoined) -> Result<Vec<Event>, Rejection> {
     let node = joined.node();
     let is_revoked = state.workers.get(node).is_some_and(|worker| worker.is_revoked);
     if is_revoked || state.is_forgotten(node) || matches!(state.members.get(node), Some(Member::Removed(_))) {

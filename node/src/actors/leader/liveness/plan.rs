@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use capstan_model::{
+    cluster::nodes,
     ids::{Incarnation, NodeId},
     machine::{command::NodeJoined, state::State},
     requests::command::Expire,
@@ -66,19 +67,20 @@ pub(super) fn plan(silence: &HeartbeatView<'_>, state: &State, at: Timestamp) ->
         let known = state.nodes.get(&node.incarnation.node);
         known.is_some_and(|record| record.incarnation.boot >= node.incarnation.boot)
     };
-    let admitted = silence.seen.iter().filter(|node| !is_recorded(node)).map(|node| {
-        LivenessChange::Admit(NodeJoined {
-            incarnation: node.incarnation,
-            disk: node.disk,
-            peer_address: node.facts.peer_address.clone(),
-            http_address: node.facts.http_address.clone(),
-            slots: node.facts.slots,
-            job_types: node.facts.job_types.clone(),
-        })
-    });
+    let joined = |node: &SeenNode| NodeJoined {
+        incarnation: node.incarnation,
+        disk: node.disk,
+        peer_address: node.facts.peer_address.clone(),
+        http_address: node.facts.http_address.clone(),
+        slots: node.facts.slots,
+        job_types: node.facts.job_types.clone(),
+    };
+    // The last report of a node stays for the whole term, also if the node has been removed since.
+    let joining = silence.seen.iter().filter(|node| !is_recorded(node)).map(joined);
+    let joining: Vec<_> = joining.filter(|joined| nodes::join(state, joined).is_ok()).collect();
+    let admitted = joining.iter().cloned().map(LivenessChange::Admit);
     // If the next incarnation of a node reports, it replaces the earlier one, which is then not lost.
-    let is_replaced =
-        |node: &NodeId| silence.seen.iter().any(|seen| seen.incarnation.node == *node && !is_recorded(seen));
+    let is_replaced = |node: &NodeId| joining.iter().any(|joined| joined.incarnation.node == *node);
     let lost = state
         .nodes
         .iter()
@@ -218,6 +220,13 @@ mod tests {
             commit(&mut state, index, step.into_command(0));
         }
         state
+    }
+
+    #[test]
+    fn a_report_that_apply_would_refuse_admits_nobody_and_hides_no_loss() {
+        let reports = [seen(1, 1), seen(2, 1), SeenNode { disk: DiskId(9), ..seen(3, 2) }];
+        let steps = plan(&old_leader(&reports), &joined(), Timestamp::ZERO);
+        assert_eq!(steps, [LivenessChange::Lose(seen(3, 1).incarnation)]);
     }
 
     #[test]
