@@ -258,6 +258,18 @@ fn managed_secrets_are_out_of_reach_until_their_key_is_lost() {
 }
 
 #[test]
+fn a_late_command_drops_no_certificate_of_a_host_that_is_routed_again() {
+    let mut world = world();
+    world.raise(versions::V6);
+    issue(&mut world, SHOP);
+    issue(&mut world, WIKI);
+    let config = Some(config(json!({ "ui_host": WIKI })));
+    apply(&mut world, CertificateCommand::Configure { config, lost_keys: vec![] }).unwrap();
+    apply(&mut world, CertificateCommand::Forget { hosts: vec![SHOP.into(), WIKI.into()] }).unwrap();
+    assert_eq!([SHOP, WIKI].map(|host| world.state().certificates.issued(host).is_some()), [false, true]);
+}
+
+#[test]
 fn stored_bytes_of_certificates_are_as_shipped() {
     let mut world = world();
     issue(&mut world, SHOP);

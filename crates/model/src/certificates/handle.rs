@@ -1,6 +1,6 @@
 //! The commands about certificates, and the decisions on them.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -155,7 +155,11 @@ pub(crate) fn handle(
             let now = Some(Arc::new(HostRecord { issued, attempts: None }));
             vec![pem.put(state, at, host_secret(host))?, CertificateEvent::Host { host: host.clone(), now }]
         }
-        CertificateCommand::Forget { hosts } => hosts.iter().flat_map(|host| forget(state, host)).collect(),
+        CertificateCommand::Forget { hosts } => {
+            // A host may have got a route again since the leader chose it.
+            let routed = if state.allows(versions::V6) { plan::hosts(state) } else { BTreeSet::new() };
+            hosts.iter().filter(|host| !routed.contains(*host)).flat_map(|host| forget(state, host)).collect()
+        }
         CertificateCommand::Reschedule { host, expires_at, wait } => {
             let is_meant =
                 |issued: &&IssuedCertificate| issued.expires_at == *expires_at && issued.source.is_acme();
