@@ -201,11 +201,11 @@ fn differs(
     let name = |instance: &InstanceKey| format!("cell-{}", instance.cell.node);
     let cells: BTreeSet<String> = new().map(|(_, instance)| name(instance)).collect();
     let planned: BTreeSet<String> = plan.cells.iter().cloned().collect();
-    // If an index is removed while another one stops its old instance first, two instances end at once. The
-    // plan expects both to have ended, but the removed one may still take room on the planned cell.
+    // The plan expects a removed index to have ended before the next placement. It may still take room on the planned
+    // cell if another index stops its old instance at the same time, or if its stop is delayed for a whole step.
     let mut removed = before.iter().filter(|(index, _)| !after.contains_key(index));
-    let may_differ =
-        rules.order == ReplacementOrder::StopFirst && removed.any(|(_, it)| planned.contains(&name(it)));
+    let is_late = rules.order == ReplacementOrder::StopFirst || rules.stop_after_ms >= rules.healthy_for_ms;
+    let may_differ = is_late && removed.any(|(_, it)| planned.contains(&name(it)));
     let is_expected = cells == planned || may_differ;
     (is_sure && !before.is_empty() && !is_expected).then(|| format!("it used {cells:?}"))
 }
