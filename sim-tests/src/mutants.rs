@@ -188,14 +188,12 @@ const TABLE: &[Group] = &[
         ("retry-started-before-commit", "The process of a retry starts before the retry is committed."),
         ("retry-wait-zero", "A retry does not wait."),
         ("wait-does-not-grow", "All waits between the tries of a job are as long as the first."),
-        ("retries-renewed-by-loss", "A job that runs again after the loss of its node gets all its retries back."),
         ("retries-not-renewed", "In the next try of a sequence, its jobs have only the remaining retries of the last one."),
     ]),
     // Retried sequences
     (&[Area::Mixed, Area::Claims], &[
         ("sequence-retry-off-by-one", "A sequence has one try more than its spec allows."),
         ("inner-sequence-not-reset", "In the next try of a sequence, inner sequences have only the remaining retries of the last one."),
-        ("failing-sequence-starts", "Jobs of a sequence that is about to be reset still start."),
     ]),
     // Finished requests as rows
     (&[Area::Mixed, Area::Claims], &[
@@ -212,7 +210,6 @@ const TABLE: &[Group] = &[
     // An instance, from its start to its end
     (&[Area::Mixed, Area::Drains], &[
         ("backoff-off-by-one", "An instance restarts three times without a wait."),
-        ("backoff-not-doubled", "All waits after crashes are as long as the first."),
         ("crash-forgotten-by-any-run", "The count of crashes restarts after any run, however short."),
         ("restart-before-its-time", "An instance restarts 20 s too early."),
         ("stale-instance-accepted", "A report is accepted with any instance."),
@@ -235,7 +232,6 @@ const TABLE: &[Group] = &[
     (&[Area::Restarts], &[
         ("kept-not-announced", "The instances that a guardian has kept start again after the restart of their node."),
         ("kept-twice", "The cluster replaces instances while the guardian still keeps them for their node."),
-        ("away-for-ever", "The cluster waits without a limit for a node that restarts."),
         ("leaf-started-again", "A restarted node starts the steps of a kept instance again."),
     ]),
     // Services during outages
@@ -286,7 +282,6 @@ const TABLE: &[Group] = &[
     ]),
     // Timeouts of tries and requests
     (&[Area::Mixed, Area::Approvals, Area::Pauses], &[
-        ("time-without-owner-counts", "The time without an owner counts against the timeout of a request."),
         ("request-timeouts-not-noticed", "A request continues after its timeout."),
         ("overdue-try-may-complete", "A try can still complete after its timeout."),
         ("overdue-not-passed-on", "A timeout does not reach the running process."),
@@ -312,7 +307,6 @@ const TABLE: &[Group] = &[
     (&[Area::Mixed, Area::Approvals, Area::Pauses], &[
         ("kept-job-runs-again", "A retried request runs its complete jobs again."),
         ("kept-data-lost", "A retried request starts without its job data."),
-        ("kept-expansions-forgotten", "A retried request counts its expansions from zero."),
         ("retried-by-missed", "A finished request does not name its retries."),
     ]),
     // The request specs of the cluster
@@ -347,7 +341,6 @@ const TABLE: &[Group] = &[
         ("node-id-reused", "A new node gets the id of a removed one."),
         ("removed-key-admitted", "A removed node may join again with its old key."),
         ("token-used-twice", "A join token admits more nodes than it should."),
-        ("members-not-compared", "A change of members succeeds even if its condition names another revision."),
         ("vote-dropped-for-silence", "A silent node loses its vote even if no other node can take it."),
         ("joint-not-finished", "A change of voters stays half done if its leader fails."),
         ("removed-nodes-listed", "The status of the cluster still lists removed nodes."),
@@ -379,6 +372,13 @@ const TABLE: &[Group] = &[
     (&[Area::Scenarios], &[
         ("retry-keeps-no-artifacts", "The artifacts of a request expire while its retry is live."),
         ("failed-renewal-drops-certificate", "A host loses its certificate when a renewal fails."),
+        ("retries-renewed-by-loss", "A job that runs again after the loss of its node gets all its retries back."),
+        ("failing-sequence-starts", "Jobs of a sequence that is about to be reset still start."),
+        ("kept-expansions-forgotten", "A retried request counts its expansions from zero."),
+        ("time-without-owner-counts", "The time without an owner counts against the timeout of a request."),
+        ("backoff-not-doubled", "All waits after crashes are as long as the first."),
+        ("away-for-ever", "The cluster waits without a limit for a node that restarts."),
+        ("members-not-compared", "A change of members succeeds even if its condition names another revision."),
     ]),
     // Steps, and their child requests
     (&[Area::Steps], &[
