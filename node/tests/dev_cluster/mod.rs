@@ -1,9 +1,11 @@
 //! A cluster of `capstan dev` for tests.
 
 use std::{
+    io::{BufRead, BufReader},
     net::{Ipv4Addr, TcpListener},
     path::{Path, PathBuf},
     process::{Child, Stdio},
+    thread,
     time::{Duration, Instant},
 };
 
@@ -60,7 +62,7 @@ impl<'a> Dev<'a> {
         more: &[&str],
         variables: &[(&str, &str)],
     ) -> Self {
-        let process = harness::capstan()
+        let mut process = harness::capstan()
             .args(["dev", "--nodes", &nodes.to_string(), "--base-port", &free_base_port(nodes).to_string()])
             .arg("--data")
             .arg(directory.join("data"))
@@ -71,10 +73,12 @@ impl<'a> Dev<'a> {
             .envs([capstan_testing::isolation()])
             .envs(variables.iter().copied())
             .stdout(Stdio::null())
-            // The output of a failed test shows it.
-            .stderr(Stdio::inherit())
+            .stderr(Stdio::piped())
             .spawn()
             .unwrap();
+        // `cargo test` captures only what the test itself prints, and shows that if the test fails.
+        let log = BufReader::new(process.stderr.take().unwrap()).lines().map_while(Result::ok);
+        thread::spawn(move || log.for_each(|line| eprintln!("{line}")));
         Self { process, directory }
     }
 
