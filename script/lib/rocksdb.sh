@@ -68,7 +68,7 @@ build_rocksdb() (
   fi
   [[ -f $folder/librocksdb.a ]] && return 0
 
-  say "building RocksDB: about 3 minutes on two cores, once; later builds use $folder"
+  say "building RocksDB: about 5 minutes on two cores, once; later builds use $folder"
   rm -rf "$CACHE"/rocksdb/build.* # of killed builds; the lock proves that none is running
   local scratch
   scratch=$(mktemp -d "$CACHE/rocksdb/build.XXXXXX")
