@@ -34,6 +34,8 @@ impl Dice {
 pub struct Scenario {
     seed: u64,
     failure_percent: u32,
+    /// How many tries complete although they get SIGTERM.
+    finishing_percent: u32,
     /// Whether a behaviour depends only on the step, its values and its item.
     is_timeless: bool,
     pub pause: Range<Duration>,
@@ -83,6 +85,9 @@ impl Scenario {
         Self {
             seed: dice.0,
             failure_percent,
+            // The default timeout of `finally` stops tries of calm files too. Version 4 then counts a list as stopped
+            // even if all its items complete.
+            finishing_percent: if is_calm { 0 } else { 20 },
             is_timeless: false,
             pause: pause..pause + dice.time(400),
             stop,
@@ -95,6 +100,7 @@ impl Scenario {
         Self {
             seed,
             failure_percent: 15,
+            finishing_percent: 20,
             is_timeless: true,
             pause: NEVER..NEVER,
             stop: NEVER,
@@ -115,7 +121,7 @@ impl Scenario {
             takes: dice.time(secs_max),
             fails: dice.percent(self.failure_percent),
             lingers: dice.time(10),
-            finishes_anyway: dice.percent(20),
+            finishes_anyway: dice.percent(self.finishing_percent),
             output: (first..=first + dice.below(2)).collect(),
         }
     }
