@@ -21,8 +21,10 @@ pub(crate) struct Oracle {
 struct Project {
     marks: BTreeMap<Location, Vec<String>>,
     running: BTreeMap<String, View>,
-    /// The last `spec` of each service, also after `down`.
-    specs: BTreeMap<String, String>,
+    /// The paths and files that each service could write to when it last ran, unless `down` has deleted them since.
+    writable: BTreeMap<String, Vec<(&'static str, Location)>>,
+    /// Whether the last `up` was killed after its consent to replace data, so that a restart may finish its work.
+    has_open_consent: bool,
     /// The values that an `up` has brought.
     secrets: BTreeSet<String>,
 }
@@ -143,6 +145,7 @@ impl Project {
                 (licence.deploys, licence.hides, licence.replaces) =
                     (true, *yes || is_docker, *replace_data && !is_docker);
                 self.secrets.insert(checkout.secret.to_string());
+                self.has_open_consent = licence.replaces && call.killed_at.is_some();
                 if !licence.is_partial {
                     licence.current = selected;
                 }
@@ -157,7 +160,7 @@ impl Project {
                     self.marks.entry(location).or_default().push(line.clone());
                 }
             }
-            Verb::Restart => {}
+            Verb::Restart => licence.replaces = self.has_open_consent,
             Verb::Rollback => licence.deploys = true,
             Verb::Down { volumes } => {
                 licence.deploys = true;
@@ -165,6 +168,12 @@ impl Project {
                     Vec::from_iter(locations(service, &checkout.spec(service)).map(|(_, at, _)| at.source))
                 };
                 let deleted = Vec::from_iter(selected.iter().filter(|_| *volumes).flat_map(mounted));
+                for files in self.writable.values_mut() {
+                    // A new volume of the same name has nothing that the service has seen.
+                    files.retain(|(_, at)| {
+                        !matches!(at.source, Source::Named(_)) || !deleted.contains(&at.source)
+                    });
+                }
                 self.marks.retain(|at, _| match &at.source {
                     Source::Directory => true,
                     Source::Instance(service) => {
@@ -195,17 +204,16 @@ impl Project {
     /// A service loses sight of marks only with consent, or if it leaves them to another one.
     fn check_sight(&mut self, licence: &Licence) -> io::Result<()> {
         for (service, view) in &self.running {
-            let old = self.specs.insert(service.clone(), view.spec.clone()).unwrap_or_default();
-            for (path, location, writes) in locations(service, &old) {
+            let new =
+                locations(service, &view.spec).filter_map(|(path, at, writes)| writes.then_some((path, at)));
+            for (path, location) in self.writable.insert(service.clone(), new.collect()).unwrap_or_default() {
                 let sees = |(name, view): (&String, &View)| {
                     PATHS
                         .iter()
                         .chain(&["/a/sub/g", "/a/sub/sub/f"])
                         .any(|path| locate(name, &view.spec, path).is_some_and(|(at, _)| at == location))
                 };
-                if writes
-                    && self.marks.get(&location).is_some_and(|marks| !marks.is_empty())
-                    && !sees((service, view))
+                if self.marks.get(&location).is_some_and(|marks| !marks.is_empty()) && !sees((service, view))
                 {
                     let is_shared = matches!(location.source, Source::Named(_) | Source::Directory);
                     let is_left = is_shared
