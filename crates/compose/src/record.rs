@@ -24,7 +24,7 @@ use crate::{
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ExistingData {
     pub(crate) volumes: BTreeSet<String>,
-    /// Those that an LRP may write to.
+    /// Those that an LRP may write to, and those of recorded local directories, to which a `run` may have written.
     pub(crate) written: BTreeSet<String>,
     /// The stacks that list each volume, or mount it under a name that begins with theirs. Only a single one owns it.
     pub(crate) claims: BTreeMap<String, BTreeSet<String>>,
@@ -60,6 +60,7 @@ impl ExistingData {
             for (name, volume) in &record.volumes {
                 found.claims.entry(name.clone()).or_default().insert((*project).clone());
                 if volume.kind == VolumeKind::Directory && found.volumes.contains(name) {
+                    found.written.insert(name.clone());
                     found
                         .directories
                         .entry((*project).clone())

@@ -322,11 +322,15 @@ impl Engine for Cluster {
     }
 }
 
+/// Seeds with rare cases: a reader of what only a `run` wrote (765, 2152), a volume that another service creates again
+/// (880), and a restart after a killed `up --replace-data` (2733).
+const RARE_SEEDS: [u64; 4] = [765, 880, 2152, 2733];
+
 #[test]
 fn no_sequence_of_actions_loses_data() {
     let count = env::var("CAPSTAN_SEQUENCES").map_or(100, |count| count.parse().unwrap());
     let (mut found, mut failures) = (0, Vec::new());
-    for seed in 0..count {
+    for seed in (0..count).chain(RARE_SEEDS) {
         // The merge syncs each file.
         let dir = tempfile::tempdir_in("/dev/shm").unwrap();
         let mut cluster = Cluster { top: dir.path().join("volumes"), ..Cluster::default() };

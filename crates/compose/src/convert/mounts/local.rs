@@ -39,7 +39,7 @@ pub(crate) struct LocalVolumes {
 
 impl LocalVolumes {
     /// Those that a mount may use. Only a single instance can share one of the others. A deployed copy stays a copy
-    /// while no service uses that volume.
+    /// if that volume is a leftover of an old release, which nothing uses.
     pub(super) fn seen_by(&self, service: &Service, target: &str, loader: &Loader<'_>) -> DirVolumes {
         let is_copy = loader.existing.copies.contains(&(service.guid().to_owned(), target.to_owned()));
         let is_single =
