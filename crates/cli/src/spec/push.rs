@@ -31,6 +31,9 @@ pub struct Push {
     /// Directory with the job plugins, to check the args of their jobs; the command calls their `describe`
     #[arg(long, value_name = "DIR", env = "CAPSTAN_JOBS_DIRECTORY")]
     jobs: Option<PathBuf>,
+    /// Let an empty directory remove all specs of the cluster
+    #[arg(long)]
+    allow_empty: bool,
     #[command(flatten)]
     scope: InProject,
     #[command(flatten)]
@@ -51,6 +54,14 @@ pub(super) async fn run(
     )
     .in_project(push.scope.project.as_deref());
     let removes_all = read.is_empty() && passed_over.is_empty();
+    // A failed checkout in a CI job looks the same. For a project, scripts of 0.4.0 rely on this without the flag.
+    if removes_all && !push.allow_empty && push.scope.project.is_none() {
+        return Err(Failure::new(
+            Exit::Refused,
+            format!("{} is empty; nothing was pushed", push.directory.display()),
+            "name a directory with request specs, or add --allow-empty to remove all specs and their triggers",
+        ));
+    }
     if linted.sequences.is_empty() && linted.is_ok() && !removes_all {
         let message = format!("{} has no request specs", push.directory.display());
         return Err(Failure::new(Exit::Refused, message, "name a directory with request specs"));

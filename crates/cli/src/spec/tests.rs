@@ -274,6 +274,22 @@ async fn unchanged_specs_are_not_pushed() {
 }
 
 #[tokio::test]
+async fn an_empty_directory_removes_all_specs_only_with_its_flag() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().to_str().unwrap();
+    let current = ok("GET /cluster/v1/specs/current", content(1, V1, GOOD));
+    let node = node(vec![current, ok("PUT /cluster/v1/specs?allow_empty=true", pushed(V2))]).await;
+
+    let ran = run(&node, &["spec", "push", path, "--yes"]).await;
+    assert!(ran.err.contains("nothing was pushed") && ran.err.contains("--allow-empty"), "{}", ran.err);
+    assert_eq!(ran.exit, Exit::Refused);
+
+    let ran = run(&node, &["spec", "push", path, "--yes", "--allow-empty"]).await;
+    assert!(ran.out.ends_with("the specs are at version 222222222222\n"), "{}", ran.out);
+    assert_eq!(ran.exit, Exit::Done);
+}
+
+#[tokio::test]
 async fn specs_with_errors_are_not_pushed() {
     let directory = specs(BAD);
     let ran = run("127.0.0.1:1", &["spec", "push", directory.path().to_str().unwrap(), "--yes"]).await;
