@@ -96,9 +96,7 @@ pub(crate) async fn delete(
     let name = secret_name(path)?;
     let view = api.parts.cluster.read(Consistency::Linearizable).await?;
     let specs = api.specs_in_use(view.state()).await?.specs;
-    if let Some(users) = secrets::users(view.state(), &specs).remove(&name) {
-        return Err(InputError::SecretInUse { name: name.to_string(), users }.into());
-    }
+    secrets::check_unused(view.state(), &specs, &name)?;
     let index = commit(api, head, SecretsCommand::Delete { name }, headers::idempotency(head, b"")?).await?;
     Ok(at_index(response::empty(StatusCode::NO_CONTENT), index))
 }

@@ -266,6 +266,14 @@ async fn user_info_adds_only_missing_claims_of_the_same_subject() {
     assert_says(&sign_in(json!({}), json!({}), 403).await, "name_claim");
     sign_in(json!({}), dev, 201).await;
     assert_eq!(world.tokens(), ["ci:ann.b reader"]);
+
+    assert_eq!(
+        world.call("GET", "secrets", Value::Null, 200).await["secrets"][0]["used_by"],
+        json!(["issuer ci"])
+    );
+    assert_says(&world.call("DELETE", "secrets/id", Value::Null, 409).await, "issuer ci");
+    world.call("PUT", "auth/issuers", json!({ "ci": issuer() }), 200).await;
+    world.call("DELETE", "secrets/id", Value::Null, 204).await;
 }
 
 #[tokio::test]

@@ -508,7 +508,18 @@ pub(crate) fn unpack(version: u32, directory: &Path) {
 
 fn answers(version: u32) -> Vec<Recorded> {
     let text = fs::read(stored(version).join("answers.json")).unwrap();
-    serde_json::from_slice(&text).expect("a list of answers")
+    let mut answers: Vec<Recorded> = serde_json::from_slice(&text).expect("a list of answers");
+    if version == versions::V6 {
+        add_issuer_as_user(&mut answers);
+    }
+    answers
+}
+
+/// Corrects a wrong response of 0.5.0: its list of secrets omitted the issuer that uses one.
+fn add_issuer_as_user(answers: &mut [Recorded]) {
+    let list = answers.iter_mut().find(|recorded| recorded.path == "/cluster/v1/secrets").unwrap();
+    let users = list.body.as_mut().and_then(|body| body.pointer_mut("/secrets/1/used_by")?.as_array_mut());
+    users.unwrap().push(json!("issuer company"));
 }
 
 /// The directory with the data of a version.

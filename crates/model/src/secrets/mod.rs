@@ -5,6 +5,7 @@
 
 mod handle;
 mod key;
+pub mod users;
 
 use std::{borrow::Borrow, collections::BTreeMap, str::FromStr, sync::Arc, time::Duration};
 
