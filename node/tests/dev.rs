@@ -107,6 +107,22 @@ async fn without_restarts_a_killed_node_stays_down_and_a_signal_stops_the_rest()
     assert_eq!(processes_of(dev.directory), Vec::<i32>::new(), "it waits for its nodes");
 }
 
+/// The nodes stop at the same time, and pass the leadership on meanwhile. The order differs from stop to stop.
+#[tokio::test]
+async fn a_clean_stop_logs_no_error() {
+    for _ in 0..5 {
+        let directory = shared_tempdir();
+        let mut dev = Dev::start(directory.path(), 3, &[]);
+        put(&dev.ready(|_| true).await.nodes[0], "greeting", "hello").await;
+        dev.signal(Signal::SIGTERM);
+        let status = until("the supervisor's end", || dev.process.try_wait().unwrap()).await;
+        assert!(status.success(), "{status}");
+        let log: Vec<String> = dev.log.iter().collect();
+        assert_eq!(log.iter().filter(|line| line.ends_with(": stopped")).count(), 3);
+        assert_eq!(log.iter().find(|line| line.contains(" ERROR ")), None);
+    }
+}
+
 #[tokio::test]
 async fn data_survives_a_restart_of_the_cluster() {
     let directory = shared_tempdir();

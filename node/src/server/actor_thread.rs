@@ -42,6 +42,8 @@ impl ActorThread {
         thread::Builder::new().name("actors".to_owned()).spawn(move || {
             // Dropped when the thread ends, even by a panic. That signals the end.
             let _ends = ends;
+            // actix polls an actor once more when the set drops it, and one that has not run yet then starts its timers.
+            let _context = runtime.enter();
             let set = LocalSet::new();
             set.spawn_local(async move { while asked.recv().await.is_some() {} });
             runtime.block_on(set.run_until(stopped.run_until_cancelled(run())));
@@ -77,6 +79,10 @@ impl Drop for ActorThread {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use actix::{Actor, AsyncContext, Context};
+
     use super::*;
 
     #[tokio::test]
@@ -87,5 +93,25 @@ mod tests {
         drop(ends);
         actors.ended().await;
         actors.stop().await;
+    }
+
+    /// Reports that it has started a timer.
+    struct Sleeper(Option<oneshot::Sender<()>>);
+
+    impl Actor for Sleeper {
+        type Context = Context<Self>;
+
+        fn started(&mut self, context: &mut Context<Self>) {
+            context.run_later(Duration::MAX, |_, _| {});
+            self.0.take().unwrap().send(()).unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn an_actor_that_starts_while_the_thread_ends_does_not_panic() {
+        let (started, has_started) = oneshot::channel();
+        let mut actors = ActorThread::start(async || drop(Sleeper(Some(started)).start())).unwrap();
+        actors.ended().await;
+        assert_eq!(has_started.await, Ok(()));
     }
 }

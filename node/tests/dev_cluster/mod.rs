@@ -5,6 +5,7 @@ use std::{
     net::{Ipv4Addr, TcpListener},
     path::{Path, PathBuf},
     process::{Child, Stdio},
+    sync::mpsc,
     thread,
     time::{Duration, Instant},
 };
@@ -47,6 +48,8 @@ pub(crate) struct ReadyNode {
 pub(crate) struct Dev<'a> {
     pub(crate) process: Child,
     pub(crate) directory: &'a Path,
+    /// The lines of its log. They end when it has exited.
+    pub(crate) log: mpsc::Receiver<String>,
 }
 
 impl<'a> Dev<'a> {
@@ -77,9 +80,16 @@ impl<'a> Dev<'a> {
             .spawn()
             .unwrap();
         // `cargo test` captures only what the test itself prints, and shows that if the test fails.
-        let log = BufReader::new(process.stderr.take().unwrap()).lines().map_while(Result::ok);
-        thread::spawn(move || log.for_each(|line| eprintln!("{line}")));
-        Self { process, directory }
+        let lines = BufReader::new(process.stderr.take().unwrap()).lines().map_while(Result::ok);
+        let (sender, log) = mpsc::channel();
+        thread::spawn(move || {
+            for line in lines {
+                eprintln!("{line}");
+                // The test may have ended.
+                let _ = sender.send(line);
+            }
+        });
+        Self { process, directory, log }
     }
 
     pub(crate) fn ready_file(&self) -> Option<ReadyFile> {

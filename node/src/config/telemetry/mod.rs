@@ -1,5 +1,6 @@
 //! The log and the metrics of a process.
 
+mod raft_stop;
 mod recent_lines;
 
 use std::{fs, io, io::IsTerminal, panic, thread};
@@ -19,6 +20,8 @@ use tracing_subscriber::{
     util::SubscriberInitExt,
 };
 
+use self::raft_stop::RaftStopFilter;
+pub(crate) use self::raft_stop::expect_raft_stop;
 pub use self::recent_lines::RecentLines;
 use crate::config::{LogFormat, LogSettings};
 
@@ -60,7 +63,8 @@ fn log_of(settings: &LogSettings, lines: &RecentLines) -> Dispatch {
     let level_max = filter.max_level_hint().unwrap_or(LevelFilter::TRACE);
     let kept = lines.clone();
     let memory = fmt::layer().with_writer(move || kept.clone()).with_ansi(false).log_internal_errors(false);
-    let log = tracing_subscriber::registry().with(filter).with(memory.with_filter(for_support()));
+    let log = tracing_subscriber::registry().with(RaftStopFilter).with(filter);
+    let log = log.with(memory.with_filter(for_support()));
     let color = settings.color.unwrap_or_else(|| io::stderr().is_terminal());
     // An error about a closed standard error would go there too, and panic.
     let stderr = fmt::layer().with_writer(io::stderr).with_ansi(color).log_internal_errors(false);

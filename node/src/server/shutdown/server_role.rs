@@ -7,12 +7,15 @@ use futures::future::{Fuse, FusedFuture};
 use tokio::{sync::watch, task::JoinHandle, time::sleep};
 
 use super::stopping::Role;
-use crate::server::{
-    ExitReason,
-    error::ServerError,
-    health::Health,
-    open_node::{OpenNode, removal},
-    shutdown::{leave, lost},
+use crate::{
+    config::telemetry,
+    server::{
+        ExitReason,
+        error::ServerError,
+        health::Health,
+        open_node::{OpenNode, removal},
+        shutdown::{leave, lost},
+    },
 };
 
 /// Longer than the time for which the leader still sends its log to a removed node.
@@ -66,6 +69,7 @@ impl Role for Server {
     }
 
     async fn disconnect(&mut self) {
+        telemetry::expect_raft_stop();
         self.node.cluster.shutdown().await;
     }
 }

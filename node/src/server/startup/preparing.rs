@@ -21,7 +21,7 @@ use super::{
 use crate::{
     config::{
         Config, Secret, Start,
-        telemetry::{Metrics, RecentLines},
+        telemetry::{Metrics, RecentLines, expect_raft_stop},
     },
     net::{
         peer::{PeerNet, PeerNetOptions},
@@ -145,6 +145,7 @@ impl Preparation {
         let cell = begin.await;
         if cell.is_err() {
             // If Raft ended with the runtime, the node would report a failed disk instead of this error.
+            expect_raft_stop();
             node.cluster.shutdown().await;
         }
         let cell = cell?;
