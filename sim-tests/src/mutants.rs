@@ -493,9 +493,9 @@ const TABLE: &[Group] = &[
     ]),
 ];
 
-/// A hundred seeds usually miss these, because other code makes up for the code that they break. `README.md`
-/// gives the reasons. The daily choice leaves them out.
-const ELUSIVE: &[&str] = &[
+/// A simulation hardly ever shows these, because other code makes up for the code that they break. `README.md` gives
+/// the reasons. Instead, a test plants each and catches it with `assert_caught`.
+const MASKED: &[&str] = &[
     "dropped-entry-taken-for-refused",
     "reported-before-begun",
     "stale-term-accepted",
@@ -530,14 +530,16 @@ pub fn plant(mutant: Option<Mutant>) {
     capstan_model::mutants::plant(mutant.map(|mutant| mutant.name));
 }
 
-/// All bugs but the elusive ones.
-pub fn usual() -> impl Iterator<Item = Mutant> {
-    all().filter(|mutant| !ELUSIVE.contains(&mutant.name))
+impl Mutant {
+    /// Whether other code hides it from a simulation, so that a direct test has to catch it.
+    pub fn is_masked(&self) -> bool {
+        MASKED.contains(&self.name)
+    }
 }
 
-/// A daily choice of bugs, without the elusive ones. Any text serves as a date.
+/// A daily choice of bugs, without the masked ones. Any text serves as a date.
 pub fn of_the_day(date: &str, count: usize) -> Vec<Mutant> {
-    let all: Vec<Mutant> = usual().collect();
+    let all: Vec<Mutant> = all().filter(|mutant| !mutant.is_masked()).collect();
     let mut rng = SmallRng::seed_from_u64(xxh3_64(date.as_bytes()));
     let mut picked = index::sample(&mut rng, all.len(), count.min(all.len())).into_vec();
     picked.sort_unstable();
@@ -560,7 +562,7 @@ mod tests {
         assert!(drawn.len() > all().count() / 2, "different days draw different bugs");
         assert_eq!(
             of_the_day("2026-11-20", 1_000).len(),
-            all().count() - ELUSIVE.len(),
+            all().count() - MASKED.len(),
             "each is in the table"
         );
     }

@@ -15,3 +15,16 @@ pub fn plant(name: Option<&'static str>) {
 pub fn is_planted(name: &str) -> bool {
     PLANTED.get() == Some(name)
 }
+
+/// For a bug that no simulation can show: demands that a check holds, and that it fails with the bug.
+///
+/// # Panics
+/// The check fails without the bug, or holds with it.
+#[track_caller]
+pub fn assert_caught(name: &'static str, holds: impl Fn() -> bool) {
+    assert!(holds(), "the check fails without a planted bug");
+    plant(Some(name));
+    let is_missed = holds();
+    plant(None);
+    assert!(!is_missed, "the check misses the planted bug {name}");
+}

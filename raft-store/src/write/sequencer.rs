@@ -451,4 +451,11 @@ mod tests {
         assert_eq!(refused(batch(2, 1, &[1], &[1])), Err(ForwardError::DiskNearlyFull));
         let _progress = submit(&sequencer, batch(2, 1, &[1], &[]));
     }
+
+    #[test]
+    fn an_entry_whose_responder_was_dropped_may_have_been_appended() {
+        capstan_model::mutants::assert_caught("dropped-entry-taken-for-refused", || {
+            matches!(settle(Err("dropped".to_owned())), Err(ForwardError::Unknown { .. }))
+        });
+    }
 }

@@ -1,12 +1,12 @@
 //! Each planted bug has its place in the code.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs,
     path::{Path, PathBuf},
 };
 
-use capstan_sim_tests::mutants;
+use capstan_sim_tests::mutants::{self, Mutant};
 
 /// The crates with planted bugs, beside the simulator.
 const CRATES: [&str; 5] = ["crates/model", "raft-store", "api", "node", "crates/backup"];
@@ -22,17 +22,18 @@ fn sources(directory: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// The files that mention each bug.
-fn places() -> BTreeMap<String, Vec<PathBuf>> {
+/// The files that pass the name of each bug to this macro or function.
+fn places(call: &str) -> BTreeMap<String, Vec<PathBuf>> {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut files = Vec::new();
     sources(&here.join("src"), &mut files);
     CRATES.iter().for_each(|name| sources(&here.join("..").join(name).join("src"), &mut files));
+    sources(&here.join("../crates/model/tests"), &mut files);
     let mut places = BTreeMap::<_, Vec<_>>::new();
     for file in files {
         let text = fs::read_to_string(&file).expect("sources are text");
         let code: String = text.lines().map(str::trim_start).filter(|line| !line.starts_with("//")).collect();
-        for rest in code.split("mutant!(\"").skip(1) {
+        for rest in code.split(&format!("{call}(\"")).skip(1) {
             let name = rest.split('"').next().expect("a string has an end");
             places.entry(name.to_owned()).or_default().push(file.clone());
         }
@@ -42,13 +43,20 @@ fn places() -> BTreeMap<String, Vec<PathBuf>> {
 
 #[test]
 fn every_bug_has_one_place_and_every_place_a_bug() {
-    let places = places();
+    let places = places("mutant!");
     for mutant in mutants::all() {
         let found = places.get(mutant.name).map_or(&[][..], Vec::as_slice);
         assert_eq!(found.len(), 1, "{} is planted at {found:?}", mutant.name);
     }
     let unknown: Vec<_> = places.keys().filter(|name| mutants::find(name).is_err()).collect();
     assert_eq!(unknown, Vec::<&String>::new(), "these are planted and not in the table");
+}
+
+#[test]
+fn every_masked_bug_has_a_direct_test() {
+    let masked: BTreeSet<&str> = mutants::all().filter(Mutant::is_masked).map(|mutant| mutant.name).collect();
+    let tested = places("assert_caught");
+    assert_eq!(tested.keys().map(String::as_str).collect::<BTreeSet<_>>(), masked);
 }
 
 #[test]

@@ -17,6 +17,7 @@ use capstan_model::{
         rejection::Rejection,
         reply::{CommandOutput, Reply},
     },
+    mutants::assert_caught,
 };
 
 use crate::{
@@ -136,4 +137,15 @@ fn a_replaced_node_hands_its_work_over() {
     world.run(set_role(node.0, Role::Leaving, None)).unwrap();
     assert!(world.replica.state.nodes.get(&node).unwrap().draining);
     assert_eq!(plan(&world.replica.state, leader, &raft, &seen), Ok(None), "it still has work");
+}
+
+#[test]
+fn only_the_leader_of_the_present_term_declares_a_node_lost() {
+    assert_caught("stale-term-accepted", || {
+        let mut world = World::new();
+        let incarnation = common::incarnation(2, 1);
+        let mut lose =
+            |term| world.propose(1, None, Command::NodeLost { incarnation, term }).replies.remove(0).1;
+        lose(7) == Err(Rejection::OtherTerm { given: 7, now: 0 }) && lose(0).is_ok()
+    });
 }

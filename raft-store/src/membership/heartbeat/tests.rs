@@ -229,3 +229,14 @@ fn a_follower_is_stalled_without_appends_or_without_their_entries() {
     heartbeats.note_append();
     assert_eq!([9, 10].map(|index| heartbeats.is_stalled(index)), [true, false]);
 }
+
+#[test]
+fn a_node_reports_only_once_it_has_begun() {
+    capstan_model::mutants::assert_caught("reported-before-begun", || {
+        let (_, heartbeats) = heartbeats();
+        let may_report = || futures::FutureExt::now_or_never(heartbeats.begun()).is_some();
+        let is_early = may_report();
+        heartbeats.begin();
+        may_report() && !is_early
+    });
+}

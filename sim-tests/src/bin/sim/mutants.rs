@@ -19,7 +19,7 @@ pub(crate) struct Args {
     /// Lists the bugs, and hunts none
     #[arg(long)]
     list: bool,
-    /// Only the bugs with these names, separated by commas
+    /// Only the bugs with these names, separated by commas [default: all but the masked ones]
     #[arg(long, value_delimiter = ',', value_parser = mutants::find)]
     only: Vec<Mutant>,
     /// Only the bugs of these areas, separated by commas
@@ -92,7 +92,10 @@ impl Args {
         if let Some(date) = &self.of_the_day {
             return mutants::of_the_day(date, self.pick);
         }
-        let is_named = |mutant: &Mutant| self.only.is_empty() || self.only.contains(mutant);
+        let is_named = |mutant: &Mutant| {
+            let is_default = self.only.is_empty() && (self.list || !mutant.is_masked());
+            is_default || self.only.contains(mutant)
+        };
         let is_of_area = |mutant: &Mutant| {
             self.area.is_empty() || self.area.iter().any(|area| mutant.areas.contains(area))
         };

@@ -3,10 +3,11 @@
 //! deadlines.
 //!
 //! * [`mod@plan`]: chooses the proposals, a pure function; `workers`: those about workers; `brake`: when
-//!   there are none; `step`: their types.
+//!   there are none; `step`: their types; `reception`: since when silence counts.
 
 mod brake;
 mod plan;
+mod reception;
 mod step;
 mod workers;
 
@@ -19,7 +20,8 @@ use capstan_raft_store::{handle::ProposeOptions, timing::Timing};
 pub(crate) use self::plan::misses_server;
 pub use self::step::StepKey;
 use self::{
-    plan::{HeartbeatView, RECEIVING_MIN, plan},
+    plan::{HeartbeatView, plan},
+    reception::Reception,
     step::LivenessChange,
     workers::WorkerJudge,
 };
@@ -58,10 +60,7 @@ pub struct Liveness {
     tools: Tools,
     /// The beginning of this term, on the monotonic clock.
     began: Duration,
-    /// The last time at which reports may have been missed.
-    interrupted: Duration,
-    /// The time of the last poll.
-    looked: Duration,
+    reception: Reception,
     clock: LogClock,
     workers: WorkerJudge,
     proposed: BTreeSet<StepKey>,
@@ -72,7 +71,7 @@ impl Liveness {
         let now = tools.clock.monotonic();
         let clock = LogClock::new(now);
         let (workers, proposed) = (WorkerJudge::new(tools.workers.timing(), now), BTreeSet::new());
-        Self { term, began: now, interrupted: now, looked: now, clock, tools, workers, proposed }
+        Self { term, began: now, reception: Reception::new(now), clock, tools, workers, proposed }
     }
 
     fn reconcile(&mut self, ctx: &mut Context<Self>) {
@@ -83,13 +82,7 @@ impl Liveness {
         let cluster = self.tools.cluster.clone();
         let (seen, view) = (cluster.heartbeats(), cluster.view());
         let now = self.tools.clock.monotonic();
-        // Without a quorum this node acknowledges no report. While it hung, it has missed some.
-        let mut may_miss_reports = !cluster.has_quorum() || now.saturating_sub(self.looked) > RECEIVING_MIN;
-        capstan_model::mutant!("missed-reports-ignored", may_miss_reports = false);
-        if may_miss_reports {
-            self.interrupted = now;
-        }
-        self.looked = now;
+        let receiving_for = self.reception.poll(now, cluster.has_quorum());
         let mut lost_after = self.tools.owner_lost_after;
         capstan_model::mutant!("lost-too-soon", lost_after /= 2);
         let workers = self.tools.workers.clone();
@@ -97,7 +90,7 @@ impl Liveness {
             seen: &seen,
             has_heard_worker: &|incarnation| workers.has_heard(incarnation),
             leading_for: now.saturating_sub(self.began),
-            receiving_for: now.saturating_sub(self.interrupted),
+            receiving_for,
             lost_after,
             cell_silent_after: self.tools.cell_silent_after,
         };
