@@ -122,12 +122,10 @@ impl StepsMatchReference {
             WorkflowEvent::TryEnded(ended) => {
                 run.artifacts.extend(ended.report.artifact.as_deref());
                 let spec = self.claims.spec(ended.request, ended.job);
-                // The model records a step as failed that its node has stopped in order to shut down.
                 let is_reported = committed.commands.iter().any(|(command, reply)| {
                     let Command::FinishTry(finish) = command else { return false };
-                    reply.is_ok()
-                        && (finish.id.request, finish.id.job) == (ended.request, spec.id)
-                        && finish.report.end == ended.report.end
+                    let is_same_job = (finish.id.request, finish.id.job) == (ended.request, spec.id);
+                    reply.is_ok() && is_same_job && !is_shutdown(finish.report.end, ended.report.end)
                 });
                 // Other invariants check that a lost or stopped try has a cause.
                 run.is_disturbed |= !matches!(ended.report.end, TryEnd::Complete | TryEnd::Failed)
@@ -208,4 +206,9 @@ fn is_lost(host: &Host, state: &State) -> bool {
 /// Whether a step has failed because the blob store was unavailable for too long.
 fn is_outage(error: &str) -> bool {
     error.contains(&BlobError::Unavailable(String::new()).to_string())
+}
+
+/// A step that its node has stopped in order to shut down counts as failed. Any other end must be recorded as reported.
+fn is_shutdown(reported: TryEnd, recorded: TryEnd) -> bool {
+    matches!(reported, TryEnd::Stopped | TryEnd::KilledStopping) && recorded == TryEnd::Failed
 }
