@@ -52,6 +52,7 @@ mod old_programs_stop;
 mod on_sound_disks;
 mod orders_are_sparing;
 mod orders_are_timely;
+mod pauses_last;
 mod positions_in_order;
 pub(crate) mod ready_nodes_replicate;
 mod requests_end;
@@ -205,6 +206,7 @@ fn of_nodes() -> Vec<Box<dyn Invariant>> {
         Box::<nodes_return::NodesReturn>::default(),
         Box::<instances_match_desires::InstancesMatchDesires>::default(),
         Box::<healthy_instances_stay::HealthyInstancesStay>::default(),
+        Box::<pauses_last::PausesLast>::default(),
         Box::<crashed_instances_restart::CrashedInstancesRestart>::default(),
         Box::<last_copies_are_kept::LastCopiesAreKept>::default(),
         Box::<units_start_claimed::UnitsStartClaimed>::default(),

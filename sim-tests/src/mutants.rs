@@ -238,6 +238,7 @@ const TABLE: &[Group] = &[
     (&[Area::Scenarios], &[
         ("cell-never-heals", "A crashed instance stays down while its cell cannot reach a majority."),
         ("cell-heals-without-backoff", "A cell that cannot reach a majority restarts an instance without its backoff."),
+        ("pause-lost-with-trigger", "A trigger that a revert brings back is no longer paused."),
         ("flapping-not-folded", "A problem that comes and goes fires a trigger each time."),
         ("stranded-not-restored", "A returning node stops the instances that nothing has replaced."),
         ("stopped-before-pull", "An update stops an instance before its cell has the next image."),

@@ -1,7 +1,7 @@
 //! Clients that call webhooks, run, pause and resume triggers, and push changed schedules. Faults strike the
 //! leader around each due time.
 //!
-//! The invariants are `schedules_fire_once.rs` and `ends_fire_once.rs`.
+//! The invariants are `schedules_fire_once.rs`, `ends_fire_once.rs` and `pauses_last.rs`.
 
 use std::{collections::BTreeSet, time::Duration};
 

@@ -7,6 +7,7 @@ mod interpreter;
 mod large_outputs;
 mod locks;
 mod parts;
+mod pauses;
 mod previews;
 mod projects;
 mod resources;

@@ -329,7 +329,11 @@ impl State {
             }
             Table::Secret | Table::SecretKeys => self.secrets.load_row(table, key, value)?,
             Table::Ingress | Table::Certificate => self.certificates.load_row(table, key, value)?,
-            Table::Triggers | Table::Trigger | Table::PendingTrigger | Table::Incident => {
+            Table::Triggers
+            | Table::Trigger
+            | Table::PendingTrigger
+            | Table::Incident
+            | Table::RetainedPause => {
                 self.triggers.load_row(table, key, value)?;
             }
             Table::Image => self.blobs.load_image(key, value)?,

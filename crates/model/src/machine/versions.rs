@@ -25,8 +25,12 @@ pub const V5: u32 = 5;
 /// The records and releases of stacks, the sources of projects, options of routes, incidents, stranded instances, and
 /// instances that stay with their own volumes.
 pub const V6: u32 = 6;
+/// Pauses of triggers that a push has removed.
+pub const V7: u32 = 7;
 /// The newest version that this binary knows.
-pub const NEWEST: u32 = V6;
+pub const NEWEST: u32 = V7;
+/// The version of the last release. It never changes, nor does an earlier one.
+pub const RELEASED: u32 = V6;
 
 /// The time for which all nodes must have known a version before the leader raises the cluster to it. Until
 /// then each node can go back to its older binary.

@@ -137,6 +137,8 @@ pub enum Table {
     StrandedLrp = 0x43,
     /// By name: a problem of which triggers have told.
     Incident = 0x44,
+    /// By name: the pause of a trigger that a push has removed.
+    RetainedPause = 0x45,
     /// By request: a finished one.
     FinishedRequest = 0x80,
     /// By request: the chain of a finished one.
@@ -181,7 +183,7 @@ pub enum Table {
 pub const ARCHIVE_FROM: u8 = 0x80;
 
 impl Table {
-    const ALL: [Self; 74] = [
+    const ALL: [Self; 75] = [
         Self::Store,
         Self::Tick,
         Self::Cluster,
@@ -237,6 +239,7 @@ impl Table {
         Self::Compose,
         Self::StrandedLrp,
         Self::Incident,
+        Self::RetainedPause,
         Self::FinishedRequest,
         Self::FinishedChain,
         Self::FinishedJobs,

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use super::{IncidentReason, MissedRuns, PendingStart, Trigger, TriggerSource};
+use super::{IncidentReason, MissedRuns, PendingStart, RetainedPause, Trigger, TriggerSource};
 use crate::{
     ids::RequestId,
     machine::{encoding::added, versions},
@@ -106,6 +106,11 @@ pub enum TriggerEvent {
     Incident {
         name: Arc<str>,
         reason: Option<IncidentReason>,
+    },
+    /// `None` forgets the pause of a removed trigger.
+    PauseRetained {
+        name: Arc<str>,
+        retained: Option<RetainedPause>,
     },
     /// The new counts of all cascades.
     Counted(Arc<BTreeMap<u64, u32>>),

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
     Cause, DeclaredTrigger, Delivery, Fire, LastRun, MissedRuns, Overlap, TRIGGERS_MAX, Trigger,
-    TriggerCommand, TriggerEvent, TriggerOrigin, TriggerSource, WEBHOOK_CALLS_MAX, incidents,
+    TriggerCommand, TriggerEvent, TriggerOrigin, TriggerSource, WEBHOOK_CALLS_MAX, incidents, pauses,
 };
 use crate::{
     machine::{event::Event, rejection::Rejection, reply::CommandOutput, state::State, versions},
@@ -73,13 +73,15 @@ fn declare(state: &State, specs: SpecsId, declared: &[DeclaredTrigger]) -> Decis
     let orphans = orphans.map(|(number, _)| TriggerEvent::Served(number));
     let mut events: Vec<Event> =
         removed.chain(orphans).chain([TriggerEvent::Declared { specs }]).map(Event::Trigger).collect();
+    events.extend(pauses::retain(state, &names).into_iter().map(Event::Trigger));
     for DeclaredTrigger { name, when, next, is_of_cluster } in declared.iter().cloned() {
         let trigger = match triggers.get(&name) {
             Some(old) if old.when == when && old.is_of_cluster == is_of_cluster => continue,
             Some(old) if old.when == when => Trigger { is_of_cluster, ..(**old).clone() },
             Some(old) => Trigger { when, next, is_of_cluster, ..(**old).clone() },
             None => {
-                let (paused, last, missed, calls, deliveries) = Default::default();
+                let paused = pauses::of_new_trigger(state, &name);
+                let (last, missed, calls, deliveries) = Default::default();
                 Trigger { when, next, paused, last, missed, calls, deliveries, is_of_cluster }
             }
         };

@@ -7,7 +7,7 @@
 //! * `schedule`: the times of a cron expression. Apply never calls it.
 //! * `command`, `handle`: the commands and the decisions on them. `ends`: the causes of `after`.
 //! * `cascade`: bounds what one end leads to. `overlap`: the running request of a schedule. `webhook`: its calls.
-//! * `incidents`: the problems that have lasted.
+//! * `incidents`: the problems that have lasted. `pauses`: those of removed triggers.
 
 mod cascade;
 mod command;
@@ -15,6 +15,7 @@ mod ends;
 mod handle;
 mod incidents;
 mod overlap;
+mod pauses;
 mod schedule;
 mod webhook;
 
@@ -26,6 +27,7 @@ use serde::{Deserialize, Serialize};
 pub use self::{
     command::{Cause, DeclaredTrigger, Fire, TriggerCommand, TriggerEvent},
     incidents::{CLUSTER_PROBLEMS, INCIDENTS_MAX, IncidentReason, IncidentWatch, Problems},
+    pauses::RetainedPause,
     schedule::{Schedule, ScheduleError, rfc3339},
     webhook::Delivery,
 };
@@ -172,6 +174,7 @@ pub struct Triggers {
     pending: OrdMap<u64, Arc<PendingStart>>,
     /// The descriptions of the open incidents, by name.
     incidents: OrdMap<Arc<str>, IncidentReason>,
+    retained_pauses: OrdMap<Arc<str>, RetainedPause>,
     /// Schedules that may start, by due time; follows from the rows.
     by_time: OrdSet<(Timestamp, Arc<str>)>,
     /// Triggers with `after` that are not paused, by subject; follows from the rows.
@@ -180,7 +183,7 @@ pub struct Triggers {
 
 /// One row, absent until it differs from the default.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Head {
+pub(crate) struct Head {
     specs: Option<SpecsId>,
     /// The number of the next [`PendingStart`].
     next_pending: u64,
@@ -283,6 +286,11 @@ impl Triggers {
                 sink.replace(&incident_key(name), self.incidents.remove(name).as_ref(), reason.as_ref());
                 self.incidents.extend(reason.clone().map(|reason| (name.clone(), reason)));
             }
+            TriggerEvent::PauseRetained { name, retained } => {
+                let old = self.retained_pauses.remove(name);
+                sink.replace(&retained_pause_key(name), old.as_ref(), retained.as_ref());
+                self.retained_pauses.extend(retained.clone().map(|retained| (name.clone(), retained)));
+            }
             TriggerEvent::Counted(cascades) => self.head.cascades = cascades.clone(),
             TriggerEvent::Fired { .. } | TriggerEvent::Missed { .. } => {}
         }
@@ -310,6 +318,9 @@ impl Triggers {
             Table::Triggers => self.head = rows::decode(key, value)?,
             Table::Trigger => drop(self.set(&parts.text()?.into(), Some(rows::decode(key, value)?))),
             Table::Incident => drop(self.incidents.insert(parts.text()?.into(), rows::decode(key, value)?)),
+            Table::RetainedPause => {
+                self.retained_pauses.insert(parts.text()?.into(), rows::decode(key, value)?);
+            }
             _ => drop(self.pending.insert(parts.u64()?, rows::decode(key, value)?)),
         }
         parts.end()
@@ -321,6 +332,9 @@ impl Triggers {
         self.iter().for_each(|(name, trigger)| sink.replace(&trigger_key(name), None, Some(trigger)));
         self.pending().for_each(|(number, pending)| sink.replace(&pending_key(number), None, Some(pending)));
         self.incidents().for_each(|(name, reason)| sink.replace(&incident_key(name), None, Some(reason)));
+        for (name, retained) in &self.retained_pauses {
+            sink.replace(&retained_pause_key(name), None, Some(retained));
+        }
     }
 }
 
@@ -336,6 +350,10 @@ fn trigger_key(name: &str) -> Key {
 
 fn incident_key(name: &str) -> Key {
     Key::new(Table::Incident).text(name)
+}
+
+fn retained_pause_key(name: &str) -> Key {
+    Key::new(Table::RetainedPause).text(name)
 }
 
 fn pending_key(number: u64) -> Key {

@@ -1,0 +1,52 @@
+//! A pause outlasts the removal of its trigger, so that undoing a wrong push starts nothing that an operator had paused.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+
+use super::TriggerEvent;
+use crate::{
+    machine::{state::State, versions},
+    requests::{run::control::Pause, spec_store::SpecsId},
+};
+
+/// The row of a paused trigger that the current specs lack.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RetainedPause {
+    pause: Pause,
+    /// The last specs that had the trigger. The pause ends when the cluster drops them, which bounds these rows.
+    specs: SpecsId,
+}
+
+impl RetainedPause {
+    fn has_ended(&self, state: &State) -> bool {
+        state.specs.version(self.specs).is_none()
+    }
+}
+
+/// The pause with which a new trigger begins.
+pub(super) fn of_new_trigger(state: &State, name: &str) -> Option<Pause> {
+    mutant!("pause-lost-with-trigger", return None);
+    let retained = state.triggers.retained_pauses.get(name).filter(|retained| !retained.has_ended(state))?;
+    Some(retained.pause.clone())
+}
+
+/// The changes of the retained pauses when the triggers with these names replace the present ones.
+pub(super) fn retain(state: &State, declared: &BTreeSet<&Arc<str>>) -> Vec<TriggerEvent> {
+    let Some(specs) = state.triggers.specs().filter(|_| state.allows(versions::V7)) else {
+        return Vec::new();
+    };
+    let mut events = Vec::new();
+    for (name, retained) in &state.triggers.retained_pauses {
+        if declared.contains(name) || retained.has_ended(state) {
+            events.push(TriggerEvent::PauseRetained { name: name.clone(), retained: None });
+        }
+    }
+    for (name, removed) in state.triggers.iter().filter(|(name, _)| !declared.contains(name)) {
+        if let Some(pause) = removed.paused.clone() {
+            let retained = Some(RetainedPause { pause, specs });
+            events.push(TriggerEvent::PauseRetained { name: name.clone(), retained });
+        }
+    }
+    events
+}
