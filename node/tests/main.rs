@@ -14,6 +14,7 @@ mod config;
 mod layers;
 mod limits;
 mod peer_net;
+mod schema;
 mod smoke;
 
 mod installed {

@@ -1,14 +1,19 @@
 //! One short seed of each area, for the quick set. `script/test sim` runs more, and hunts for planted bugs.
 
+use capstan_model::machine::versions::RELEASED;
 use capstan_sim_tests::{
+    faults::Fault,
     plan::{Area, Plan},
     run::run,
+    versions_load::{NeverUpgraded, VersionsLoad},
 };
 
 macro_rules! seeds {
     ($($kind:ident: $area:ident $seed:literal,)*) => {
         /// Fails to compile if an area has no test.
         const _: fn(Area) = |($(Area::$area)|*)| {};
+
+        const SEEDS: &[u64] = &[$($seed),*];
 
         mod violates_nothing {
             use super::*;
@@ -53,6 +58,32 @@ seeds! {
     workers: Workers 7,
     blobs: Blobs 69,
     scenarios: Scenarios 46,
+}
+
+/// A row or a message that lacks its version gate fails here. Scenarios demand the behaviour of the newest version.
+#[test]
+fn a_cluster_of_the_last_release_stores_and_sends_nothing_newer() {
+    for seed in SEEDS.iter().filter(|seed| !matches!(Area::of(**seed), Area::Scenarios | Area::Versions)) {
+        run_with_last_release(*seed, NeverUpgraded::All);
+    }
+}
+
+#[test]
+fn workers_of_the_last_release_get_nothing_newer() {
+    let with_workers: Vec<u64> =
+        SEEDS.iter().copied().filter(|seed| Plan::from_seed(*seed).workers.machines > 0).collect();
+    assert!(!with_workers.is_empty());
+    for seed in with_workers.into_iter().filter(|seed| Area::of(*seed) != Area::Scenarios) {
+        run_with_last_release(seed, NeverUpgraded::Workers);
+    }
+}
+
+fn run_with_last_release(seed: u64, never_upgraded: NeverUpgraded) {
+    let mut plan = Plan::from_seed(seed);
+    plan.versions = VersionsLoad { old_version: RELEASED, never_upgraded, ..VersionsLoad::default() };
+    plan.schedule.retain(|planned| !matches!(planned.fault, Fault::Versions(_)));
+    let report = run(&plan);
+    assert!(report.violations.is_empty(), "{report}");
 }
 
 #[test]

@@ -12,6 +12,7 @@ mod delivery;
 mod hello;
 mod joining;
 mod latency;
+mod old_readers;
 mod pipes;
 mod post;
 mod rules;

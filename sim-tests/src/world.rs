@@ -26,7 +26,7 @@ use std::{
     },
 };
 
-use capstan_model::machine::{command, versions};
+use capstan_model::machine::command;
 use capstan_node::net::worker::connection::WorkerLink;
 use capstan_raft_store::{
     handle::ClusterHandle,
@@ -256,8 +256,17 @@ impl World {
 
     /// A machine with an empty disk, which belongs to no cluster yet.
     pub(crate) fn new_machine(&self) -> Arc<Machine> {
+        self.new_machine_knowing(self.ground.versions.last_of_servers())
+    }
+
+    /// The same with the binary of a worker.
+    pub(crate) fn new_worker_machine(&self) -> Arc<Machine> {
+        self.new_machine_knowing(self.ground.versions.of_workers())
+    }
+
+    fn new_machine_knowing(&self, newest: u32) -> Arc<Machine> {
         let address = self.machines.new_address();
-        Machine::new(&mut self.rng.borrow_mut(), self.machines.start, address, versions::NEWEST)
+        Machine::new(&mut self.rng.borrow_mut(), self.machines.start, address, newest)
     }
 
     /// Removes all data of a node that is down, and its key.

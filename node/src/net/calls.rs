@@ -128,6 +128,11 @@ where
         Self { request, reply, types: PhantomData }
     }
 
+    /// The numbers of the request and of the reply.
+    pub const fn numbers(&self) -> (u32, u32) {
+        (self.request, self.reply)
+    }
+
     pub fn request(&self, request: &Q) -> PeerRequest {
         PeerRequest::Application(Opaque { number: self.request, content: encode(request) })
     }

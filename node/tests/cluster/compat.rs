@@ -11,7 +11,11 @@ use std::{
     time::Duration,
 };
 
-use capstan_model::machine::{rows::Table, versions};
+use capstan_model::machine::{
+    rows::{self, Table},
+    schema::{Root, SCHEMA},
+    versions,
+};
 use capstan_raft_store::{
     data_files::{STATE, STATE_POINTER},
     engine::{Direction, Disk, EngineKind, RocksDisk},
@@ -466,7 +470,7 @@ fn compare(was: &Value, now: &Value, at: &str, may_grow: bool, found: &mut Vec<S
 }
 
 #[test]
-fn the_stored_directories_have_rows_in_every_table() {
+fn the_stored_directories_have_rows_in_every_table_and_the_schema_describes_them() {
     if !require_programs(&["xz"]) {
         return;
     }
@@ -485,6 +489,11 @@ fn the_stored_directories_have_rows_in_every_table() {
                     !state.scan(&[*table], &[*table, 0xff], 1, Direction::Forward).unwrap().is_empty()
                 };
                 filled.extend((0..=u8::MAX).filter(has_rows));
+                let mut check = |key: &[u8], value: &[u8]| {
+                    assert_is_of_version(key, value, version);
+                    Ok(true)
+                };
+                state.visit(&[Table::Tick as u8], &[u8::MAX], &mut check).unwrap();
             }
         }
         let tables = (0..=u8::MAX).filter_map(|first| Table::of(&[first]));
@@ -496,6 +505,20 @@ fn the_stored_directories_have_rows_in_every_table() {
              belongs into `VERSIONS`"
         );
     }
+}
+
+fn assert_is_of_version(key: &[u8], value: &[u8], version: u32) {
+    let table = Table::of(key).unwrap();
+    // The first releases wrote rows without content into these indexes.
+    let is_index = (Table::ByCreation..=Table::ByArg).contains(&table);
+    if is_index && rows::decode_archive_if_any::<()>(key, value) == Ok(None) {
+        return;
+    }
+    let requirement = SCHEMA.requirement(Root::Row(table), value);
+    assert!(
+        requirement.as_ref().is_ok_and(|it| it.version <= version),
+        "{table:?} of version {version}: {requirement:?}"
+    );
 }
 
 /// Unpacks the data directories of a version.

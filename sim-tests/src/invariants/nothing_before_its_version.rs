@@ -5,17 +5,15 @@ use std::collections::BTreeMap;
 
 use capstan_invariants::verdicts::judged;
 use capstan_model::{
-    auth::AuthCommand,
-    certificates::CertificateCommand,
     cluster::settings::Setting,
     machine::{
-        command::Command,
+        command::{DecodedCommand, StoredCommand},
+        encoding,
         event::Event,
         rows::{RowChange, Table},
-        versions::{FIRST, MEMBERS, UPDATES, V4, V5, V6},
+        schema::{Root, SCHEMA},
+        versions::FIRST,
     },
-    processes::{lrp::command::LrpCommand, volumes::VolumeCommand},
-    requests::triggers::TriggerCommand,
 };
 
 use super::Invariant;
@@ -31,34 +29,6 @@ const FIRST_SETTINGS: [(&str, &str); 8] = [
     ("idempotency_hours", "24"),
     ("variables_max", "1000000"),
     ("suspended_hours", "0"),
-];
-
-/// The tables that came with a later version. Programs that know only earlier ones would not write the same
-/// rows.
-const LATER_TABLES: &[(Table, u32)] = &[
-    (Table::TokenOrigin, MEMBERS),
-    (Table::Try, MEMBERS),
-    (Table::LrpVersion, UPDATES),
-    (Table::Rollout, UPDATES),
-    (Table::Restart, UPDATES),
-    (Table::Child, V4),
-    (Table::Secret, V4),
-    (Table::SecretKeys, V4),
-    (Table::Triggers, V4),
-    (Table::Trigger, V4),
-    (Table::PendingTrigger, V4),
-    (Table::Volume, V4),
-    (Table::Worker, V4),
-    (Table::HighestWorker, V4),
-    (Table::Labels, V4),
-    (Table::Host, V4),
-    (Table::Blob, V5),
-    (Table::Image, V5),
-    (Table::Ingress, V5),
-    (Table::Certificate, V5),
-    (Table::Compose, V6),
-    (Table::StrandedLrp, V6),
-    (Table::Incident, V6),
 ];
 
 /// A cluster begins at the first version. Its version changes only in an entry without commands, and no
@@ -91,11 +61,19 @@ impl NothingBeforeItsVersion {
         if after < before || after > before && !committed.commands.is_empty() {
             return Err(format!("version {before} becomes {after}"));
         }
-        if let Some((command, _)) = committed.commands.iter().find(|(command, _)| since(command) > before) {
-            return Err(format!("at version {before} there is {command:?}"));
+        for (sent, (command, _)) in committed.sent.iter().zip(&committed.commands) {
+            let stored = StoredCommand::from(DecodedCommand {
+                author: sent.author.clone(),
+                idempotency: sent.idempotency.clone(),
+                command: command.clone(),
+            });
+            check(Root::StoredCommand, &encoding::encode(&stored), before)
+                .map_err(|found| format!("{found}: {command:?}"))?;
         }
-        if let Some(row) = committed.rows.iter().find(|row| is_ahead(row, after)) {
-            return Err(format!("at version {after} there is {row:?}"));
+        for row in &committed.rows {
+            let RowChange::Put { key, value } = row else { continue };
+            let table = Table::of(key).ok_or_else(|| format!("{row:?} has no table"))?;
+            check(Root::Row(table), value, after).map_err(|found| format!("{found}: a row of {table:?}"))?;
         }
         let mut are_settings_due = is_founded || after > before;
         for event in &committed.events {
@@ -120,77 +98,24 @@ impl NothingBeforeItsVersion {
     }
 }
 
-/// Whether only later versions write this row.
-fn is_ahead(row: &RowChange, version: u32) -> bool {
-    let (key, value) = match row {
-        RowChange::Put { key, value } => (key, value.first()),
-        RowChange::Delete { key } => (key, None),
-    };
-    let is_of = |table: Table| key.first() == Some(&(table as u8));
-    // The second form of a record names the version of its LRP.
-    let is_second_form = is_of(Table::ActualLrp) && value == Some(&1);
-    let is_tagged = value == Some(&0x7f);
-    is_second_form && version < UPDATES
-        || is_tagged && version < V4
-        || LATER_TABLES.iter().any(|(table, since)| is_of(*table) && version < *since)
-}
-
-/// The version from which on a command is allowed. The product has its own list, so that a mistake in one of
-/// them shows.
-fn since(command: &Command) -> u32 {
-    match command {
-        Command::Members(_)
-        | Command::Release
-        | Command::Auth(AuthCommand::CreateCode(_) | AuthCommand::OpenSession(_)) => MEMBERS,
-        Command::PutCompose(_)
-        | Command::Lrp(LrpCommand::Healed { .. } | LrpCommand::Prepared { .. })
-        | Command::Trigger(TriggerCommand::NoteIncident { .. }) => V6,
-        Command::SetSetting(setting) if setting.name() == "instance_volume_minutes" => V6,
-        Command::SetSetting(setting)
-            if matches!(setting.name(), "artifact_days" | "blob_quota_mb" | "unused_image_minutes") =>
-        {
-            V5
+/// Fails unless the binaries of this version can read a value.
+fn check(root: Root, bytes: &[u8], version: u32) -> Result<(), String> {
+    match SCHEMA.requirement(root, bytes) {
+        Ok(requirement) if requirement.version > version => {
+            Err(format!("at version {version}, {requirement}"))
         }
-        Command::SetSetting(setting) if FIRST_SETTINGS.iter().all(|(name, _)| *name != setting.name()) => {
-            MEMBERS
-        }
-        Command::Lrp(
-            LrpCommand::Apply(_)
-            | LrpCommand::RestartAll(_)
-            | LrpCommand::Promote(_)
-            | LrpCommand::Revert { .. }
-            | LrpCommand::CellAway { .. }
-            | LrpCommand::AnnounceKept { .. },
-        ) => UPDATES,
-        Command::Auth(AuthCommand::SetIssuers(_) | AuthCommand::Exchange(_)) => V5,
-        Command::ReportBudget { .. } | Command::StartChild(_) | Command::Secrets(_) | Command::Trigger(_) => {
-            V4
-        }
-        Command::Certificates(command) => match &**command {
-            CertificateCommand::Reschedule { .. } => V6,
-            CertificateCommand::Fail { retry_after, .. } if !retry_after.is_zero() => V6,
-            _ => V5,
-        },
-        Command::Auth(AuthCommand::ChangeProject(_) | AuthCommand::RecordDenial(_)) => V5,
-        Command::Volume(VolumeCommand::BeginTransfer { .. } | VolumeCommand::AdvanceTransfer { .. }) => V5,
-        Command::Auth(AuthCommand::RecordExec(_)) | Command::Volume(_) => V4,
-        Command::PlaceParts(placements) if placements.iter().any(|placement| placement.overtakes) => V5,
-        Command::Workers(_) | Command::PlaceParts(_) | Command::FailUnmatched(_) => V4,
-        Command::Blobs(_) => V5,
-        Command::Lrp(LrpCommand::Rebalance { .. }) => V4,
-        Command::Lrp(LrpCommand::Attach { .. })
-        | Command::AcceptTry(_)
-        | Command::Adoption(_)
-        | Command::SetImpaired { .. } => V5,
-        _ => FIRST,
+        Ok(_) => Ok(()),
+        Err(mismatch) => Err(mismatch.to_string()),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use capstan_invariants::Sent;
     use capstan_model::{
         auth::{
+            AuthCommand,
             sign_in::CreateCode,
             token::{SecretHash, TokenId},
         },
@@ -198,8 +123,9 @@ mod tests {
             Cluster,
             members::{InvitationId, MembersCommand},
         },
-        ids::{ClusterId, Incarnation, NodeId},
-        machine::{reply::CommandOutput, state::State},
+        ids::{ClusterId, CommandId, Incarnation, NodeId},
+        machine::{command::Command, reply::CommandOutput, state::State},
+        processes::lrp::command::LrpCommand,
         time::Timestamp,
     };
 
@@ -226,11 +152,12 @@ mod tests {
         events: Vec<Event>,
         rows: Vec<RowChange>,
     ) -> bool {
+        let id = CommandId { incarnation: Incarnation { node: NodeId(1), boot: 1, nonce: 1 }, seq: 1 };
+        let sent = vec![Sent { id, idempotency: None, author: None }; commands.len()];
         let commands = commands.into_iter().map(|command| (command, Ok(CommandOutput::Done))).collect();
-        let (index, term, sent) = (1, 1, vec![]);
         let committed = Committed {
-            index,
-            term,
+            index: 1,
+            term: 1,
             sent,
             commands,
             events,
@@ -267,13 +194,17 @@ mod tests {
     }
 
     #[test]
-    fn a_row_waits_for_its_version() {
-        let writes = |version: u32, table: Table| {
-            let row = RowChange::Put { key: Bytes::copy_from_slice(&[table as u8, 1]), value: Bytes::new() };
+    fn a_row_waits_for_the_version_of_its_table_and_of_its_fields() {
+        let writes = |version: u32, table: Table, value: &[u8]| {
+            let key = Bytes::copy_from_slice(&[table as u8]);
+            let row = RowChange::Put { key, value: Bytes::copy_from_slice(value) };
             holds_with(version, version, vec![], vec![], vec![row])
         };
-        assert!(!writes(1, Table::Try) && !writes(1, Table::TokenOrigin));
-        assert!(writes(1, Table::JobLog) && writes(2, Table::Try) && writes(2, Table::TokenOrigin));
-        assert!(!writes(2, Table::Rollout) && writes(3, Table::Rollout));
+        let node = [0, 9];
+        assert!(!writes(3, Table::HighestWorker, &node) && writes(4, Table::HighestWorker, &node));
+        assert!(!writes(4, Table::HighestWorker, &[0, 9, 9]), "the schema has another type");
+        // {"V1": {"cascades": {}}}
+        let head = b"\x7f\x81\xa2V1\x81\xa8cascades\x80";
+        assert!(!writes(4, Table::Triggers, head) && writes(5, Table::Triggers, head));
     }
 }

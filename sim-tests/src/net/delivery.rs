@@ -11,6 +11,7 @@ use super::{
     Arrived, CLIENTS, HTTP_BYTES, Job, Net, NoResponse, Parcel, Services, Waiting, decode, encode,
     hello::Refusal,
     is_repeatable,
+    old_readers::{self, READABLE},
     post::NOTICED_WITHIN,
     rules::{Leg, Place, Way},
 };
@@ -109,18 +110,17 @@ impl Net {
             self.oracle.snapshot_step(to);
         }
         let mut request: PeerRequest = decode(&arrived.bytes);
+        let known = self.known_version(to);
         {
             let inner = &mut *self.lock();
-            // Once the cluster has the next version, old binaries are about to stop.
-            if is_new(&request)
-                && inner.endpoint(to).is_some_and(|to| to.newest < versions::MEMBERS)
-                && !self.oracle.committed_state().allows(versions::MEMBERS)
-            {
+            if let Err(found) = old_readers::check_request(&request, &arrived.bytes, known) {
                 // A message may have been queued before the hello showed that the node went back to its old
                 // program, which then closes the connection.
                 if !inner.baffled.insert((from_incarnation, incarnation_no)) {
-                    let found = format!("node {from} sent {request:?} to node {to} again");
-                    self.oracle.violated("an old program gets only messages that it can read", found);
+                    self.oracle.violated(
+                        READABLE,
+                        format!("node {from} sent {request:?} to node {to} again: {found}"),
+                    );
                 }
                 return inner.refuse(from, to, call);
             }
@@ -138,12 +138,18 @@ impl Net {
             let handled = services.peers.handle(NodeId(from), request);
             Box::pin(async move {
                 let reply = handled.await;
+                let bytes = encode(&reply);
+                if let Err(found) =
+                    old_readers::check_reply(&arrived.bytes, &reply, &bytes, net.known_version(from))
+                {
+                    net.oracle
+                        .violated(READABLE, format!("node {to} replied {reply:?} to node {from}: {found}"));
+                }
                 net.answer(to, incarnation_no, |inner| {
                     // A sender repeats only calls that were not refused.
                     if matches!(reply, PeerReply::Forwarded(Ok(_)) | PeerReply::Heartbeat(_)) {
                         inner.maybe_again(Parcel::Call(arrived));
                     }
-                    let bytes = encode(&reply);
                     let way = Way {
                         from: to,
                         to: from,
@@ -158,6 +164,12 @@ impl Net {
         });
         // A node that is stopping takes no more work.
         let _ = jobs.send(job);
+    }
+
+    /// The newest version whose messages a server may get. Once the cluster has a later one, its old binary is about to stop.
+    fn known_version(&self, node: Place) -> u32 {
+        let newest = self.lock().endpoint(node).map_or(versions::NEWEST, |endpoint| endpoint.newest);
+        if newest < versions::NEWEST { newest.max(self.oracle.committed_state().version()) } else { newest }
     }
 
     fn deliver_client_call(&self, call: u64, to: Place, incarnation_no: u64, request: Request<Bytes>) {
@@ -233,14 +245,6 @@ fn cut_short(request: &mut PeerRequest) {
         ) => bytes.truncate(bytes.len() / 2),
         _ => {}
     }
-}
-
-/// Whether programs of the first version do not know this message.
-fn is_new(request: &PeerRequest) -> bool {
-    matches!(
-        request,
-        PeerRequest::Ready(_) | PeerRequest::Members | PeerRequest::Lead(_) | PeerRequest::FetchSnapshot(_)
-    )
 }
 
 /// Whether a successful call changes something. Dry runs and previews do not.

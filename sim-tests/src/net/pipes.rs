@@ -14,7 +14,7 @@ use std::{
 };
 
 use bytes::{Buf, Bytes};
-use capstan_model::{cluster::members::KeyHash, sometimes};
+use capstan_model::{cluster::members::KeyHash, machine::schema::Root, sometimes};
 use capstan_node::net::{gateway::Stream, worker::connection::Dialer};
 use capstan_raft_store::{peer::Channel, ports::Clock};
 use futures::future::{BoxFuture, FutureExt};
@@ -26,6 +26,7 @@ use tokio::{
 
 use super::{
     Inner, Job, Net, Parcel,
+    old_readers::{READABLE, Tap},
     post::NOTICED_WITHIN,
     rules::{Leg, Place, Way},
 };
@@ -64,6 +65,8 @@ struct End {
     unread: VecDeque<Bytes>,
     reader: Option<Waker>,
     writer: Option<Waker>,
+    /// Checks what it writes, if the other end has an old binary.
+    tap: Option<Tap>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -99,6 +102,8 @@ pub(crate) struct SimDialer {
     pub(crate) net: Arc<Net>,
     pub(crate) worker: Place,
     pub(crate) key: KeyHash,
+    /// The newest cluster version that its binary knows.
+    pub(crate) newest: u32,
     pub(crate) clock: Arc<MachineClock>,
 }
 
@@ -138,7 +143,9 @@ impl SimDialer {
             let gateway = station.services.as_ref()?.gateway.clone();
             let room = 1 << inner.post.rng.random_range(8..17);
             inner.pipes.count += 1;
-            let ends = [self.worker, server].map(|place| End { place, room, ..End::default() });
+            let mut ends = [self.worker, server].map(|place| End { place, room, ..End::default() });
+            ends[WORKER].tap = Tap::new(Root::FromWorker, station.endpoint.newest);
+            ends[SERVER].tap = Tap::new(Root::ToWorker, self.newest);
             inner.pipes.open.insert(inner.pipes.count, ends);
             (inner.pipes.count, gateway, station.jobs.clone(), station.endpoint.key)
         };
@@ -339,7 +346,7 @@ impl AsyncRead for PipeEnd {
 impl AsyncWrite for PipeEnd {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let SimDialer { net, worker, clock, .. } = &self.dialer;
-        let count = {
+        let (count, checked) = {
             let inner = &mut *net.lock();
             let ends = inner.pipes.open.get_mut(&self.pipe);
             let Some(ends) = ends.filter(|ends| ends[self.side].state == EndState::Open) else {
@@ -356,6 +363,7 @@ impl AsyncWrite for PipeEnd {
                 return Poll::Pending;
             }
             let count = bytes.len().min(end.room).min(SEGMENT_BYTES_MAX);
+            let checked = end.tap.as_mut().map_or(Ok(()), |tap| tap.check(&bytes[..count]));
             if count > 0 {
                 inner.write_segment(
                     self.pipe,
@@ -364,8 +372,11 @@ impl AsyncWrite for PipeEnd {
                     clock.monotonic(),
                 );
             }
-            count
+            (count, checked)
         };
+        if let Err(found) = checked {
+            net.oracle.violated(READABLE, format!("on the connection of worker {worker}, {found}"));
+        }
         net.posted.notify_one();
         if self.side == SERVER {
             // All of them, so that no search misses what lies across two segments.

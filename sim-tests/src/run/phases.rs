@@ -30,7 +30,8 @@ use crate::{
     rollout_load::Rollouts,
     specs_load::SpecClients,
     trace::Trace,
-    versions_load, volume_load, worker_load,
+    versions_load::{self, NeverUpgraded},
+    volume_load, worker_load,
     workload::{self, Load, Workload},
     world::{Machines, World},
 };
@@ -180,7 +181,9 @@ impl Participants<'_> {
             undraining.unwrap_or_else(|| tokio::task::spawn_local(faults::keep_undrained(world.clone())));
         tokio::time::sleep(Duration::from_secs(2)).await;
         faults::await_repairs(world, self.elections()).await;
-        versions_load::settle(world, self.elections()).await;
+        if plan.versions.never_upgraded != NeverUpgraded::All {
+            versions_load::settle(world, self.elections()).await;
+        }
         if plan.members.is_on() {
             members_load::settle(world, self.elections()).await;
         }

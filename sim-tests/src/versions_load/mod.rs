@@ -52,6 +52,19 @@ pub struct VersionsLoad {
     /// for a day, which is longer than any run.
     #[serde(with = "humantime_serde")]
     pub due_after: Option<Duration>,
+    /// The machines that run the old binary until the end.
+    #[serde(default)]
+    pub never_upgraded: NeverUpgraded,
+}
+
+/// The machines that no operator upgrades.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NeverUpgraded {
+    #[default]
+    None,
+    Workers,
+    /// So the cluster keeps the old version.
+    All,
 }
 
 fn first() -> u32 {
@@ -61,7 +74,14 @@ fn first() -> u32 {
 /// All nodes have the newest program.
 impl Default for VersionsLoad {
     fn default() -> Self {
-        Self { old: 0, old_version: FIRST, operators: 0, think_max: Duration::ZERO, due_after: None }
+        Self {
+            old: 0,
+            old_version: FIRST,
+            operators: 0,
+            think_max: Duration::ZERO,
+            due_after: None,
+            never_upgraded: NeverUpgraded::None,
+        }
     }
 }
 
@@ -79,6 +99,7 @@ impl VersionsLoad {
             operators: 1,
             think_max: Duration::from_millis(1_000 << rng.random_range(0..3)),
             due_after: rng.random_bool(0.6).then(|| Duration::from_secs(rng.random_range(2..20))),
+            never_upgraded: NeverUpgraded::None,
         }
     }
 
@@ -88,7 +109,17 @@ impl VersionsLoad {
 
     /// The newest version that the first program of a node knows.
     pub(crate) fn first_program(&self, node: Place, nodes: u64) -> u32 {
-        if node + self.old > nodes { self.old_version } else { NEWEST }
+        if node + self.old > nodes { self.old_version } else { self.last_of_servers() }
+    }
+
+    /// The newest version that servers know at the end of the run.
+    pub(crate) fn last_of_servers(&self) -> u32 {
+        if self.never_upgraded == NeverUpgraded::All { self.old_version } else { NEWEST }
+    }
+
+    /// The newest version that workers know.
+    pub(crate) fn of_workers(&self) -> u32 {
+        if self.never_upgraded == NeverUpgraded::None { NEWEST } else { self.old_version }
     }
 
     /// The time for which a node counts a version as known when a program with this version first runs there.

@@ -280,7 +280,7 @@ impl NodeParts {
 
     /// A new cluster gets the newest version at once, except in runs that are about versions.
     fn choose_newest(&self, handle: &ClusterHandle) {
-        let is_old = handle.view().state().version() < versions::NEWEST;
+        let is_old = handle.view().state().version() < self.ground.versions.last_of_servers();
         if self.node == 1 && is_old && !self.ground.versions.is_on() {
             // If the disk has failed, the node stops by itself.
             let _ = handle.set_choice(UpgradeChoice::Now);

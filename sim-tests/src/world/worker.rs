@@ -85,7 +85,8 @@ impl Machines {
     pub(crate) fn dialer(&self, worker: Place) -> SimDialer {
         let machine = self.machine(worker);
         let (net, clock) = (Arc::clone(&self.net), Arc::clone(&machine.clock));
-        SimDialer { net, worker, key: machine.setup().endpoint.key, clock }
+        let endpoint = machine.setup().endpoint;
+        SimDialer { net, worker, key: endpoint.key, newest: endpoint.newest, clock }
     }
 
     fn new_link(

@@ -59,7 +59,7 @@ pub struct AuditRow {
 
 /// The row of a record. Its number and log index are stored beside it.
 #[derive(Serialize, Deserialize)]
-struct RecordRow {
+pub(crate) struct RecordRow {
     at: Timestamp,
     caller: Arc<str>,
     token: Option<TokenId>,

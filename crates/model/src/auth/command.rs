@@ -13,7 +13,7 @@ use super::{
     sign_in::{CreateCode, OpenSession},
     token::{SecretHash, TokenId},
 };
-use crate::{machine::versions, processes::lrp::actual::ActualKey};
+use crate::processes::lrp::actual::ActualKey;
 
 /// A command about authentication or authorisation. New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,29 +58,6 @@ impl AuthCommand {
             | Self::OpenSession(_)
             | Self::RecordExec(_) => false,
             Self::DropExpired => true,
-        }
-    }
-
-    /// See [`crate::machine::command::Command::since`].
-    pub(crate) fn since(&self) -> u32 {
-        match self {
-            Self::CreateToken(_) | Self::RevokeToken { .. } | Self::ChangePolicy(_) | Self::DropExpired => {
-                versions::FIRST
-            }
-            Self::ChangeProject(change)
-                if matches!(
-                    change.action,
-                    super::projects::ProjectAction::Update { sources: Some(_), .. }
-                ) =>
-            {
-                versions::V6
-            }
-            Self::SetIssuers(issuers) if issuers.iter().any(Issuer::needs_v6) => versions::V6,
-            Self::ChangeProject(_) | Self::RecordDenial(_) | Self::SetIssuers(_) | Self::Exchange(_) => {
-                versions::V5
-            }
-            Self::CreateCode(_) | Self::OpenSession(_) => versions::MEMBERS,
-            Self::RecordExec(_) => versions::V4,
         }
     }
 }

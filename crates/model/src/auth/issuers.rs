@@ -98,10 +98,6 @@ impl Issuer {
         sha256::of(format!("{}\n{}\n{}", self.url, self.audience, self.ca))
     }
 
-    pub(super) fn needs_v6(&self) -> bool {
-        self.client_secret.is_some() || self.name_claim.is_some()
-    }
-
     /// Whether a grant or `name_claim` reads this claim, or one of its fields.
     pub(super) fn reads(&self, claim: &str) -> bool {
         self.claims_read()

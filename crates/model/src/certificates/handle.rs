@@ -11,12 +11,7 @@ use super::{
     plan::{self, back_off},
 };
 use crate::{
-    machine::{
-        encoding::{self, added},
-        rejection::Rejection,
-        state::State,
-        versions,
-    },
+    machine::{encoding::added, rejection::Rejection, state::State, versions},
     secrets::{Key, KeyId, Secret, SecretName, SecretsEvent, check_sealed},
     time::Timestamp,
 };
@@ -55,13 +50,6 @@ pub enum CertificateCommand {
     Forget { hosts: Vec<String> },
     /// Moves the renewal of the certificate with this expiry, as the CA suggests. Since version 6.
     Reschedule { host: String, expires_at: Timestamp, wait: Duration },
-}
-
-impl CertificateCommand {
-    pub(crate) fn since(&self) -> u32 {
-        let is_new = matches!(self, Self::Reschedule { .. }) || encoding::has_added_field(self);
-        if is_new { versions::V6 } else { versions::V5 }
-    }
 }
 
 /// The value of a managed secret.

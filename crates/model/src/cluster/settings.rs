@@ -12,7 +12,6 @@ use crate::machine::{
     rejection::Rejection,
     reply::{CommandOutput, Decision},
     rows::{self, Key, LoadError, RowSink, Table},
-    versions,
 };
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -299,26 +298,6 @@ fn key(setting: Setting) -> Key {
 }
 
 impl Setting {
-    /// The cluster version from which on the setting may be changed.
-    pub fn since(&self) -> u32 {
-        match self {
-            Self::ArchiveDays(_)
-            | Self::ArchiveRequestsMax(_)
-            | Self::EventDays(_)
-            | Self::EventsMax(_)
-            | Self::ReadConsistency(_)
-            | Self::IdempotencyHours(_)
-            | Self::VariablesMax(_)
-            | Self::SuspendedHours(_) => versions::FIRST,
-            Self::Voters(_)
-            | Self::VoterSilentMinutes(_)
-            | Self::ForgetAfterHours(_)
-            | Self::PlainHttp(_) => versions::MEMBERS,
-            Self::ArtifactDays(_) | Self::BlobQuotaMb(_) | Self::UnusedImageMinutes(_) => versions::V5,
-            Self::InstanceVolumeMinutes(_) => versions::V6,
-        }
-    }
-
     pub fn definition(&self) -> &'static Definition {
         let definition = DEFINITIONS.iter().find(|definition| definition.name == self.name());
         definition.expect("every setting is defined")
@@ -369,6 +348,7 @@ pub(crate) fn set(settings: &Settings, setting: Setting) -> Decision {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::machine::{command::Command, versions};
 
     #[test]
     fn every_setting_reads_back_from_its_name_and_value() {
@@ -412,7 +392,10 @@ mod tests {
         // Nodes of the first release do not know these settings, and behave like this.
         let settings = Settings::default();
         assert_eq!(settings.plain_http(), PlainHttp::Anywhere);
-        let newer = settings.all().into_iter().filter(|setting| setting.since() > versions::FIRST);
+        let newer = settings
+            .all()
+            .into_iter()
+            .filter(|setting| Command::SetSetting(*setting).since() > versions::FIRST);
         let names: Vec<_> = newer.map(|setting| setting.name()).collect();
         assert_eq!(
             names,

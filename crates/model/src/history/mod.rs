@@ -59,7 +59,7 @@ pub struct History {
 
 /// The row of a public event; the log index is beside it.
 #[derive(Serialize, Deserialize)]
-struct EventRow {
+pub(crate) struct EventRow {
     ordinal: u32,
     at: Timestamp,
     event: StoredEvent,

@@ -18,9 +18,17 @@ use crate::{
         workers::WorkersCommand,
     },
     ids::{ClusterId, CommandId, DiskId, Incarnation, NodeId, RequestId, VariableName},
-    machine::{encoding, versions},
+    ingress::declared,
+    machine::{
+        encoding,
+        schema::{self, Root},
+        versions,
+    },
     processes::{
-        compose::PutCompose, lrp::command::LrpCommand, task::command::TaskCommand, volumes::VolumeCommand,
+        compose::PutCompose,
+        lrp::{action::Action, command::LrpCommand},
+        task::command::TaskCommand,
+        volumes::VolumeCommand,
     },
     requests::{
         archive::TrimRequests,
@@ -30,6 +38,7 @@ use crate::{
         },
         placement::adoption::AdoptionCommand,
         spec_store::{PushSpecs, RevertSpecs},
+        terms::RequestPolicy,
         triggers::TriggerCommand,
     },
     secrets::SecretsCommand,
@@ -407,66 +416,32 @@ impl Command {
     /// The cluster version from which on the command may be proposed. Programs of an earlier version cannot
     /// read it, and would refuse a command that others execute.
     pub fn since(&self) -> u32 {
-        let of_fields = if encoding::has_added_field(self) { versions::V4 } else { versions::FIRST };
-        self.variant_since().max(of_fields)
+        if mutant!("new-command-ungated") && matches!(self, Self::Members(_)) {
+            return versions::FIRST;
+        }
+        schema::since(Root::Command, self).max(self.values_since())
     }
 
-    fn variant_since(&self) -> u32 {
+    /// The version that gave a new meaning to a value of an older field. The schema knows only fields and variants.
+    fn values_since(&self) -> u32 {
+        let of_action =
+            |action: &Action| if action.is_image_command() { versions::V4 } else { versions::FIRST };
+        let of_policy = |policy: &RequestPolicy| {
+            let has_new_step = policy.frame.as_ref().is_some_and(|frame| frame.v5_key().is_some());
+            if has_new_step { versions::V5 } else { versions::FIRST }
+        };
         match self {
-            Self::PushSpecs(push) if push.project.is_some() || push.checked.is_some() => versions::V5,
-            Self::FinishTry(finish) if finish.report.artifact.is_some() => versions::V5,
-            Self::FoundCluster { .. }
-            | Self::NodeJoined(_)
-            | Self::PutVariable { .. }
-            | Self::DeleteVariable { .. }
-            | Self::CreateRequest(_)
-            | Self::FinishTry(_)
-            | Self::StartRetry(_)
-            | Self::StopRequest(_)
-            | Self::NodeLost { .. }
-            | Self::TakeOver
-            | Self::DrainNode { .. }
-            | Self::UndrainNode { .. }
-            | Self::NodeLeaving { .. }
-            | Self::EndSuspended { .. }
-            | Self::TrimEvents { .. }
-            | Self::TrimRequests(_)
-            | Self::Expire(_)
-            | Self::DecideApproval(_)
-            | Self::PauseRequest(_)
-            | Self::ResumeRequest(_)
-            | Self::PushSpecs(_)
-            | Self::RevertSpecs(_) => versions::FIRST,
-            Self::CreateWithTerms(create) if create.terms.needs_v6() => versions::V6,
-            Self::StartChild(start) if start.child.terms.needs_v6() => versions::V6,
-            Self::CreateWithTerms(create) if create.terms.needs_v5() => versions::V5,
-            Self::CreateWithTerms(_) => versions::FIRST,
-            Self::StartChild(start) if start.child.terms.needs_v5() => versions::V5,
-            Self::PlaceParts(placements) if placements.iter().any(|placement| placement.overtakes) => {
-                versions::V5
+            Self::Lrp(LrpCommand::Apply(apply))
+                if apply.changeable.routes.as_ref().is_some_and(declared::has_options) =>
+            {
+                versions::V6
             }
-            Self::SetSetting(setting) => setting.since(),
-            Self::Lrp(command) => command.since(),
-            Self::Task(command) => command.since(),
-            Self::Auth(command) => command.since(),
-            Self::Members(_) if mutant!("new-command-ungated") => versions::FIRST,
-            Self::Members(command) => command.since(),
-            Self::Blobs(_) => versions::V5,
-            Self::Volume(VolumeCommand::BeginTransfer { .. } | VolumeCommand::AdvanceTransfer { .. }) => {
-                versions::V5
-            }
-            Self::Release => versions::MEMBERS,
-            Self::Certificates(command) => command.since(),
-            Self::PutCompose(_) => versions::V6,
-            Self::Trigger(command) => command.since(),
-            Self::ReportBudget { .. }
-            | Self::StartChild(_)
-            | Self::PlaceParts(_)
-            | Self::FailUnmatched(_)
-            | Self::Secrets(_)
-            | Self::Workers(_)
-            | Self::Volume(_) => versions::V4,
-            Self::AcceptTry(_) | Self::Adoption(_) | Self::SetImpaired { .. } => versions::V5,
+            Self::Lrp(LrpCommand::Apply(apply)) => of_action(&apply.definition.action),
+            Self::Lrp(LrpCommand::Desire(desire)) => of_action(&desire.definition.action),
+            Self::Task(TaskCommand::Desire(desire)) => of_action(&desire.definition.action),
+            Self::CreateWithTerms(create) => of_policy(&create.terms),
+            Self::StartChild(start) => of_policy(&start.child.terms),
+            _ => versions::FIRST,
         }
     }
 }

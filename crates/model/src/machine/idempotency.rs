@@ -37,7 +37,7 @@ const BUDGET_SHARE: u64 = 4;
 const EXPIRED_PER_ENTRY_MAX: usize = 2_048;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct IdempotentReply {
+pub(super) struct IdempotentReply {
     /// Log time of the first call.
     at: Timestamp,
     /// Hash of its body.

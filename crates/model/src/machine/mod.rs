@@ -25,6 +25,7 @@ pub(crate) mod maps;
 pub mod rejection;
 pub mod reply;
 pub mod rows;
+pub mod schema;
 pub mod session;
 pub mod sha256;
 pub mod state;

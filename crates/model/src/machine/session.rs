@@ -53,11 +53,11 @@ pub struct Session {
 }
 
 /// A reply and the number of its command.
-type NumberedReply = (u64, Reply);
+pub(super) type NumberedReply = (u64, Reply);
 
 /// The row of a session. Its replies have rows of their own, one for each entry.
 #[derive(Serialize, Deserialize)]
-struct SessionRow {
+pub(super) struct SessionRow {
     incarnation: Incarnation,
     lowest: u64,
 }

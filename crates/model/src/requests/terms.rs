@@ -164,24 +164,6 @@ impl RequestPolicy {
         self.origin.as_ref().and_then(|origin| origin.due).or(self.not_before).unwrap_or(created_at)
     }
 
-    /// Whether it has a field of cluster version 6.
-    pub(crate) fn needs_v6(&self) -> bool {
-        self.limit.as_ref().is_some_and(|limit| limit.supersede.is_some())
-            || self.frame.as_ref().is_some_and(|frame| frame.v6_key().is_some())
-    }
-
-    /// Whether it has a field of cluster version 5.
-    pub(crate) fn needs_v5(&self) -> bool {
-        self.data_stays
-            || self.title.is_some()
-            || self.project.is_some()
-            || self.parts.iter().any(|part| part.needs.demand.is_some())
-            || self.frame.as_ref().is_some_and(|frame| {
-                !frame.private.is_empty() || frame.workspace_demand.is_some() || frame.v5_key().is_some()
-            })
-            || self.retry_of.as_ref().is_some_and(|retry_of| !retry_of.ends.is_empty())
-    }
-
     /// The stored size of a request with this chain.
     pub fn bytes_with(&self, chain: &ValidChain) -> u64 {
         (encoding::encode(self).len() + encoding::encode(chain).len()) as u64

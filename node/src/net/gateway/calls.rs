@@ -19,7 +19,7 @@ use crate::net::calls::PeerCall;
 /// [`capstan_model::machine::versions::V4`] on.
 pub const WORKER_HEARTBEATS: PeerCall<Batch, Result<Verdicts, String>> = PeerCall::new(22, 20);
 /// Asks the leader for the gateway of a worker.
-const FIND_WORKER: PeerCall<NodeId, Result<NodeId, String>> = PeerCall::new(23, 21);
+pub const FIND_WORKER: PeerCall<NodeId, Result<NodeId, String>> = PeerCall::new(23, 21);
 /// Passes another call to a worker of this gateway, with the time for which its caller waits.
 pub const CALL_WORKER: PeerCall<(NodeId, NumberedPayload, Duration), Result<NumberedPayload, CallError>> =
     PeerCall::new(24, 22);

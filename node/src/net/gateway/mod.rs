@@ -39,7 +39,7 @@ use capstan_types::cluster::WorkerHealth;
 use tokio::sync::{Semaphore, watch};
 
 pub use self::{
-    calls::{CALL_WORKER, CallError, WORKER_HEARTBEATS},
+    calls::{CALL_WORKER, CallError, FIND_WORKER, WORKER_HEARTBEATS},
     heartbeats::{Batch, Verdicts},
     roster::Roster,
     wire::Stream,

@@ -5,12 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{Authority, InvitationId, KeyHash, live::Role};
-use crate::{
-    auth::token::SecretHash,
-    cluster::settings::PlainHttp,
-    ids::NodeId,
-    machine::{encoding::added, versions},
-};
+use crate::{auth::token::SecretHash, cluster::settings::PlainHttp, ids::NodeId, machine::encoding::added};
 
 /// A command about cluster membership. New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,18 +54,6 @@ impl MembersCommand {
             | Self::SetRole { .. }
             | Self::Remove { .. }
             | Self::ReplaceAuthority(_) => false,
-        }
-    }
-
-    /// See [`crate::machine::command::Command::since`].
-    pub(crate) fn since(&self) -> u32 {
-        match self {
-            Self::Invite(_)
-            | Self::Withdraw { .. }
-            | Self::Admit(_)
-            | Self::SetRole { .. }
-            | Self::Remove { .. }
-            | Self::ReplaceAuthority(_) => versions::MEMBERS,
         }
     }
 }

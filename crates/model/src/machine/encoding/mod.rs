@@ -7,7 +7,7 @@
 
 mod reader;
 
-use postcard::ser_flavors::{Flavor, Size};
+use postcard::ser_flavors::Flavor;
 use serde::{Serialize, de::DeserializeOwned};
 
 /// Begins a tagged value. A positional one begins with the number of its form, which is small.
@@ -91,11 +91,6 @@ pub fn decode_whole<V: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<V, 
 
 pub(crate) fn is_tagged(bytes: &[u8]) -> bool {
     bytes.first() == Some(&TAGGED)
-}
-
-/// Whether an [`added`] field is set anywhere in the value.
-pub(crate) fn has_added_field<V: Serialize>(value: &V) -> bool {
-    postcard::serialize_with_flavor(value, Size::default()).is_err()
 }
 
 /// A field that a stored struct gained after its release. It is unset while it has its default value.
@@ -196,13 +191,12 @@ mod tests {
         let released = postcard::to_stdvec(&form(Released { value: "a".into() })).unwrap();
         assert_eq!(encode(&later(false, None)), released);
         assert_eq!(decode_whole(&released), Ok(later(false, None)));
-        assert!(!has_added_field(&later(false, None)));
     }
 
     #[test]
     fn a_later_field_does_not_change_tagged_bytes() {
         let bytes = encode(&next(Some(0)));
-        assert!(is_tagged(&bytes) && has_added_field(&next(Some(0))));
+        assert!(is_tagged(&bytes));
         assert_eq!(decode_whole(&bytes), Ok(later(false, Some(0))));
         assert_eq!(encode(&later(false, Some(0))), bytes);
     }

@@ -8,6 +8,7 @@
 
 mod key;
 mod sink;
+mod types;
 
 use std::ops::Range;
 
@@ -18,6 +19,7 @@ use serde::{
     de::{DeserializeOwned, IgnoredAny},
 };
 pub use sink::RowSink;
+pub use types::TypeVisitor;
 use xxhash_rust::xxh3;
 
 use crate::{ids::hex, machine::encoding};

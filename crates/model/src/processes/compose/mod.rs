@@ -37,7 +37,7 @@ pub struct ComposeRecords(OrdMap<Arc<str>, RecordRow>);
 
 /// The added field selects the tagged encoding, so that the record can gain fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct RecordRow {
+pub(crate) struct RecordRow {
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     record: Arc<ComposeRecord>,
 }

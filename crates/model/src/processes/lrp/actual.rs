@@ -81,7 +81,7 @@ fn first_version() -> u32 {
 
 /// The forms of a record on disk. A released one never changes.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum ActualRow<A> {
+pub(crate) enum ActualRow<A> {
     /// A record of the first version.
     V1(A),
     V2 {

@@ -20,8 +20,7 @@ use super::{
 };
 use crate::{
     ids::Incarnation,
-    ingress::declared,
-    machine::{encoding::added, rejection::Rejection, versions},
+    machine::{encoding::added, rejection::Rejection},
 };
 
 /// The most placements and failures in one command, together.
@@ -233,54 +232,6 @@ impl LrpCommand {
             | Self::Promote(_)
             | Self::Revert { .. }
             | Self::Rebalance { .. } => false,
-        }
-    }
-
-    /// See [`crate::machine::command::Command::since`].
-    pub(crate) fn since(&self) -> u32 {
-        match self {
-            Self::Healed { .. } | Self::Prepared { .. } => versions::V6,
-            Self::Apply(apply) if apply.request.is_some() => versions::V6,
-            Self::Apply(apply) if apply.changeable.routes.as_ref().is_some_and(declared::has_options) => {
-                versions::V6
-            }
-            Self::Attach { .. } | Self::Crashed { cause: Some(_), .. } => versions::V5,
-            Self::Place(place) if place.failures.iter().any(|failure| failure.cause.is_some()) => {
-                versions::V5
-            }
-            Self::Desire(desire) if desire.definition.sandbox.extras.is_some() => {
-                desire.definition.sandbox.since()
-            }
-            Self::Apply(apply) if apply.definition.sandbox.extras.is_some() => {
-                apply.definition.sandbox.since()
-            }
-            Self::Rebalance { .. } => versions::V4,
-            Self::Desire(desire) if desire.definition.action.is_image_command() => versions::V4,
-            Self::Apply(apply)
-                if apply.definition.action.is_image_command()
-                    || matches!(apply.health, Some(Health::Command { .. })) =>
-            {
-                versions::V4
-            }
-            Self::Desire(_)
-            | Self::Update(_)
-            | Self::Remove { .. }
-            | Self::Kill { .. }
-            | Self::UpsertDomain { .. }
-            | Self::AnnounceCell(_)
-            | Self::CellSilent { .. }
-            | Self::CellHeard { .. }
-            | Self::Place(_)
-            | Self::Running { .. }
-            | Self::Crashed { .. }
-            | Self::Stopped { .. }
-            | Self::Converge { .. } => versions::FIRST,
-            Self::Apply(_)
-            | Self::RestartAll(_)
-            | Self::Promote(_)
-            | Self::Revert { .. }
-            | Self::CellAway { .. }
-            | Self::AnnounceKept { .. } => versions::UPDATES,
         }
     }
 }

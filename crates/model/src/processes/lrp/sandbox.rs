@@ -16,7 +16,11 @@ use super::{
 use crate::{
     cluster::labels::Selector,
     ids::NodeId,
-    machine::{encoding::added, versions},
+    machine::{
+        encoding::added,
+        schema::{self, Root},
+        versions,
+    },
     processes::volumes::VolumeName,
 };
 
@@ -84,12 +88,10 @@ impl Sandbox {
 
     /// The version that the cluster and a worker need for its further fields.
     pub(crate) fn since(&self) -> u32 {
-        match &self.extras {
-            Some(extras) if extras.one_off.is_some() || extras.overlap => versions::V6,
-            Some(extras) if !extras.sockets.is_empty() || !extras.health_host.is_empty() => versions::V6,
-            Some(_) => versions::V5,
-            None => versions::FIRST,
+        if self.extras.is_none() {
+            return versions::FIRST;
         }
+        schema::since(Root::Sandbox, &Self { extras: self.extras.clone(), ..Self::default() })
     }
 
     pub fn to_extras(&self) -> Extras {

@@ -5,12 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{definition::TaskDefinition, live::TaskResult};
-use crate::{
-    ids::Incarnation,
-    machine::{encoding::added, versions},
-    processes::lrp::guid::Guid,
-    time::Timestamp,
-};
+use crate::{ids::Incarnation, machine::encoding::added, processes::lrp::guid::Guid, time::Timestamp};
 
 /// A command about tasks. New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,24 +89,6 @@ impl TaskCommand {
             | Self::Resolved { .. }
             | Self::Converge => true,
             Self::Desire(_) | Self::Cancel { .. } | Self::Delete { .. } => false,
-        }
-    }
-
-    /// See [`crate::machine::command::Command::since`].
-    pub(crate) fn since(&self) -> u32 {
-        match self {
-            Self::Desire(desire) if desire.definition.sandbox.extras.is_some() => {
-                desire.definition.sandbox.since()
-            }
-            Self::Desire(desire) if desire.definition.action.is_image_command() => versions::V4,
-            Self::Desire(_)
-            | Self::Cancel { .. }
-            | Self::Delete { .. }
-            | Self::Place(_)
-            | Self::Ended { .. }
-            | Self::Resolving { .. }
-            | Self::Resolved { .. }
-            | Self::Converge => versions::FIRST,
         }
     }
 }

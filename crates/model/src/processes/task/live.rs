@@ -64,7 +64,7 @@ pub struct TaskResult {
 
 /// The part of a task that is written again at each change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct TaskRow {
+pub(crate) struct TaskRow {
     pub(super) created_at: Timestamp,
     pub(super) updated_at: Timestamp,
     pub(super) phase: TaskPhase,

@@ -16,7 +16,7 @@ pub mod convergence;
 pub mod definition;
 pub mod validate;
 
-pub(crate) use self::{check::check, handle::handle};
+pub(crate) use self::{check::check, handle::handle, live::TaskRow};
 pub use self::{
     handle::RESULT_BYTES_MAX,
     live::{Task, TaskCompletion, TaskCounts, TaskEvent, TaskPhase, TaskResult, Tasks},

@@ -11,6 +11,6 @@ mod pacing;
 pub mod parallel;
 pub(crate) mod pause;
 pub(super) mod retry;
-pub(super) mod sequence;
+pub(crate) mod sequence;
 mod step_ends;
 pub(crate) mod stop;

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{IncidentReason, MissedRuns, PendingStart, RetainedPause, Trigger, TriggerSource};
 use crate::{
     ids::RequestId,
-    machine::{encoding::added, versions},
+    machine::encoding::added,
     requests::{command::CreateWithTerms, spec_store::SpecsId},
     time::Timestamp,
 };
@@ -133,15 +133,6 @@ impl TriggerCommand {
             Self::Declare { .. } | Self::NoteIncident { .. } => true,
             Self::Fire(fire) => matches!(fire.cause, Cause::Due { .. } | Cause::End(_)),
             Self::Pause { .. } | Self::Resume { .. } | Self::NoteDelivery { .. } => false,
-        }
-    }
-
-    pub(crate) fn since(&self) -> u32 {
-        match self {
-            Self::NoteIncident { .. } => versions::V6,
-            Self::Declare { triggers, .. } if triggers.iter().any(|it| it.is_of_cluster) => versions::V6,
-            Self::NoteDelivery { .. } => versions::V5,
-            _ => versions::V4,
         }
     }
 }
