@@ -1,5 +1,5 @@
 //! A program written for `capstan-client` 0.3.0, which must compile with every later version. It is never run.
-//! The module [`v0_4`] uses what 0.4.0 added. Each later release gets such a module.
+//! The modules [`v0_4`] and [`v0_5`] use what those releases added. Each later release gets such a module.
 //!
 //! **Never change the existing modules.** If they stop compiling, so do the programs of users. Change the client
 //! in another way:
@@ -20,6 +20,7 @@ pub mod calls;
 pub mod enums;
 pub mod methods;
 pub mod v0_4;
+pub mod v0_5;
 pub mod workloads;
 
 use capstan_client::CallError;
