@@ -12,6 +12,10 @@ ROCKSDB_GROUP=48
 # The optimisation level of the compiler. Level 1 takes two thirds of the time of level 2, which packages
 # have.
 ROCKSDB_OPTIMISED=${ROCKSDB_OPTIMISED:-1}
+# The sources of features that Capstan does not use, such as transactions. The linker drops their callers too, and would
+# name a missing function. Packages have all sources, because their instrumented build may keep those callers.
+ROCKSDB_UNUSED='^(tools/|test_util/transaction|utilities/(agg_merge|backup|blob_db|cache_dump|cassandra|env_mirror|fault_injection'
+ROCKSDB_UNUSED+='|option_change|persistent_cache|secondary_index|simulator_cache|sorted_run|transactions/[^s]))'
 # The flags that the build script of this version of librocksdb-sys uses on Linux, without its warnings. That script
 # would first compile bindgen, lz4 and zstd, which the workspace compiles again.
 ROCKSDB_FLAGS_OF=0.19.0+11.8.1
@@ -82,7 +86,9 @@ build_rocksdb() (
   flags=("${ROCKSDB_FLAGS[@]}" "-O$ROCKSDB_OPTIMISED" "-I$crate/rocksdb"{/include,,/third-party/gtest-1.8.1/fused-src}
     "-I$(crate_folder lz4-sys)/liblz4/lib" "-I$(crate_folder zstd-sys)/zstd/lib")
   # The crate has its own build_version.cc.
-  sed '/build_version/d; s/.*/#include "&"/' "$crate/rocksdb_lib_sources.txt" |
+  local omitted=build_version
+  ((ROCKSDB_OPTIMISED > 1)) || omitted+="|$ROCKSDB_UNUSED"
+  grep -vE "$omitted" "$crate/rocksdb_lib_sources.txt" | sed 's/.*/#include "&"/' |
     split --lines="$ROCKSDB_GROUP" --numeric-suffixes --additional-suffix=.cc - group-
   printf '%s\0' group-*.cc "$crate/build_version.cc" |
     xargs --null --max-args=1 --max-procs="$(compilers_max)" "${CXX:-c++}" "${flags[@]}" -c >&2 ||

@@ -45,19 +45,19 @@ impl Metric {
 
     /// The counter with these values of the labels, in the order of [`Self::labels`].
     pub fn as_counter(&self, values: &[&str]) -> Counter {
-        debug_assert_eq!(self.kind, MetricKind::Counter, "{}", self.name);
+        capstan_model::dev_assert!(self.kind == MetricKind::Counter, "{}", self.name);
         metrics::counter!(self.name, self.labelled(values))
     }
 
     /// The gauge with these values of the labels.
     pub fn as_gauge(&self, values: &[&str]) -> Gauge {
-        debug_assert_eq!(self.kind, MetricKind::Gauge, "{}", self.name);
+        capstan_model::dev_assert!(self.kind == MetricKind::Gauge, "{}", self.name);
         metrics::gauge!(self.name, self.labelled(values))
     }
 
     /// The histogram with these values of the labels.
     pub fn as_histogram(&self, values: &[&str]) -> Histogram {
-        debug_assert_eq!(self.kind, MetricKind::Histogram, "{}", self.name);
+        capstan_model::dev_assert!(self.kind == MetricKind::Histogram, "{}", self.name);
         metrics::histogram!(self.name, self.labelled(values))
     }
 
@@ -71,7 +71,7 @@ impl Metric {
     }
 
     fn labelled(&self, values: &[&str]) -> Vec<Label> {
-        debug_assert_eq!(self.labels.len(), values.len(), "{}", self.name);
+        capstan_model::dev_assert!(self.labels.len() == values.len(), "{}", self.name);
         self.labels.iter().zip(values).map(|(name, value)| Label::new(*name, (*value).to_owned())).collect()
     }
 }

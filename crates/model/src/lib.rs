@@ -18,6 +18,16 @@
 /// Whether this build has the hooks of the simulator, the macros below. Only the simulator can activate them.
 pub const HAS_SIMULATION_HOOKS: bool = cfg!(feature = "simulation");
 
+/// `debug_assert!`, but also in the builds of tests. They have the hooks of the simulator, and no debug assertions.
+#[macro_export]
+macro_rules! dev_assert {
+    ($($assertion:tt)+) => {
+        if cfg!(debug_assertions) || $crate::HAS_SIMULATION_HOOKS {
+            assert!($($assertion)+);
+        }
+    };
+}
+
 /// Whether this bug is planted, for the simulator to catch; `false` in every other build. Used by all crates. With a
 /// statement after the name, it runs that statement if the bug is planted, so that the rule itself stays readable.
 #[cfg(feature = "simulation")]

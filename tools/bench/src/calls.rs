@@ -58,7 +58,7 @@ impl Caller for NodeCaller {
             Kind::Write => self.http.succeed(Method::PUT, &path, self.workload.value()).await,
             Kind::Read => {
                 let value = self.http.succeed(Method::GET, &path, Bytes::new()).await;
-                value.inspect(|value| debug_assert_eq!(value.len(), workload::VALUE_BYTES))
+                value.inspect(|value| capstan_model::dev_assert!(value.len() == workload::VALUE_BYTES))
             }
         };
         response.map(drop)

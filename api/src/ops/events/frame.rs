@@ -14,7 +14,7 @@ pub(super) const HEARTBEAT: &[u8] = b": ping\n\n";
 
 impl EventFrame {
     pub(super) fn write(&self, id: EventId, out: &mut Vec<u8>) {
-        debug_assert!(!self.data.contains(&b'\n'), "a line end would end the data");
+        capstan_model::dev_assert!(!self.data.contains(&b'\n'), "a line end would end the data");
         out.extend_from_slice(format!("id: {id}\nevent: {}\ndata: ", self.name).as_bytes());
         out.extend_from_slice(&self.data);
         out.extend_from_slice(b"\n\n");

@@ -83,7 +83,7 @@ impl RowSink {
 
     /// The same for a table with several forms: `V` has a variant for each.
     pub(crate) fn replace_form<V: Serialize>(&mut self, key: &Key, old: Option<&V>, new: Option<&V>) {
-        debug_assert!(Table::of(key).is_some_and(Table::is_live), "a live row has a live key");
+        dev_assert!(Table::of(key).is_some_and(Table::is_live), "a live row has a live key");
         if let Some(old) = old {
             encode_into(&mut self.old, old);
         }
@@ -108,13 +108,13 @@ impl RowSink {
 
     /// Writes one archive row, under this entry's index.
     pub fn archive<V: Serialize>(&mut self, key: &Key, row: &V) {
-        debug_assert!(is_archive_key(key), "an archive row has an archive key");
+        dev_assert!(is_archive_key(key), "an archive row has an archive key");
         encode_into(&mut self.new, &ArchiveRow::V1 { index: self.index, row });
         self.put(key);
     }
 
     pub fn remove_archived(&mut self, key: &Key) {
-        debug_assert!(is_archive_key(key), "an archive row has an archive key");
+        dev_assert!(is_archive_key(key), "an archive row has an archive key");
         self.delete(key);
     }
 
