@@ -76,10 +76,11 @@ install_packages() {
   fi
 
   local install=(apt-get install --yes -qq --no-install-recommends --no-remove)
-  "${as_root[@]}" apt-get update -qq >&2 || say "apt-get update failed; using the old package lists"
+  with_apt_lock "${as_root[@]}" apt-get update -qq >&2 || say "apt-get update failed; using the old package lists"
   say "installing: $("${install[@]}" --simulate "$@" | awk '$1 == "Inst" { printf "%s ", $2 }')"
   # Debian starts the services of a new package, now and at each boot. The first two variables prevent the former.
-  if ! "${as_root[@]}" env SYSTEMD_OFFLINE=1 RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive "${install[@]}" "$@" >/dev/null; then
+  local variables=(SYSTEMD_OFFLINE=1 RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive)
+  if ! with_apt_lock "${as_root[@]}" env "${variables[@]}" "${install[@]}" "$@" >/dev/null; then
     say "could not install $*"
     return 1
   fi
@@ -88,6 +89,26 @@ install_packages() {
     "${as_root[@]}" systemctl --quiet disable "${units[@]}" >&2 || say "could not disable ${units[*]}"
     [[ ! -d /run/systemd/system ]] || "${as_root[@]}" systemctl stop "${units[@]}" >&2 || say "could not stop ${units[*]}"
   fi
+}
+
+# How long the scripts wait for apt. A machine that has just booted may install its updates first.
+APT_WAIT_MINUTES=30
+
+# Runs a command of apt, and repeats it while another program holds one of apt's locks. apt itself can wait only for
+# that of dpkg, and not for those of its lists and downloads.
+with_apt_lock() {
+  local deadline=$((SECONDS + 60 * APT_WAIT_MINUTES)) errors status has_said=false
+  while true; do
+    status=0
+    { errors=$(LC_ALL=C "$@" 2>&1 >&3) || status=$?; } 3>&1
+    if ((status == 0 || SECONDS >= deadline)) || [[ $errors != *"Could not get lock"* ]]; then
+      [[ -z $errors ]] || printf '%s\n' "$errors" >&2
+      return "$status"
+    fi
+    $has_said || say "waiting for another program that uses apt, for up to $APT_WAIT_MINUTES minutes: ${errors%%$'\n'*}"
+    has_said=true
+    sleep 2
+  done
 }
 
 # Returns whether bindgen will find both libclang and its headers.

@@ -12,7 +12,7 @@ ensure_container_packages() {
 fetch_busybox() (
   cd "$1" || exit
   local download=(apt-get download -qq -o APT::Sandbox::User=root busybox-static)
-  "${download[@]}" || { apt-get update -qq && "${download[@]}"; }
+  "${download[@]}" || { with_apt_lock apt-get update -qq && "${download[@]}"; }
   dpkg-deb --fsys-tarfile busybox-static_*.deb | tar --extract --to-stdout --wildcards '*/bin/busybox' >busybox
   chmod 755 busybox
   rm busybox-static_*.deb
