@@ -5,6 +5,8 @@
 source "$ROOT/script/lib/deps.sh"
 # shellcheck source=script/lib/deploy.sh
 source "$ROOT/script/lib/deploy.sh"
+# shellcheck source=script/lib/idle.sh
+source "$ROOT/script/lib/idle.sh"
 # shellcheck source=script/lib/lints.sh
 source "$ROOT/script/lib/lints.sh"
 # shellcheck source=script/lib/openapi.sh
@@ -22,6 +24,8 @@ IS_CI=
 INSTALLS_ALL=
 # The checks to run.
 CHECKS=()
+# Those of them that start at idle priority once the check `build` has passed. None of them has nodes that could time out.
+IDLE_CHECKS=()
 # A paragraph for the end of the output.
 CLOSING_NOTE=
 
@@ -75,7 +79,7 @@ run_checks() {
   # Tests and checks that cannot run add a line: their name, a tab, and the reason.
   SKIPPED_TESTS_FILE=$(mktemp)
   export SKIPPED_TESTS_FILE
-  trap 'rm -f "$output" "$SKIPPED_TESTS_FILE"' EXIT
+  trap 'stop_idle_jobs; rm -f "$output" "$SKIPPED_TESTS_FILE"' EXIT
 
   for CHECK in "${CHECKS[@]}"; do
     printf '\n==> %s\n' "$CHECK"
@@ -84,7 +88,7 @@ run_checks() {
     set +e
     (
       set -e
-      "check_$CHECK"
+      if [[ -v IDLE_JOBS[$CHECK] ]]; then await_idle_job "$CHECK"; else "check_$CHECK"; fi
     ) 2>&1 | tee -a "$output"
     status=${PIPESTATUS[0]}
     set -e
@@ -98,6 +102,7 @@ run_checks() {
       ((++passed))
     fi
     printf '==> %s %s %s\n' "$CHECK" "$result" "$(minutes $((SECONDS - started)))"
+    [[ $CHECK != build ]] || ((status != 0)) || start_idle_checks
   done
 
   sed --in-place 's/\x1b\[[0-9;]*m//g' "$output"
@@ -115,6 +120,14 @@ run_checks() {
   [[ $0 == */lint ]] || printf 'tests: %s; ' "$(count_tests "$output")"
   printf '%d of %d checks passed%s\n' "$passed" ${#CHECKS[@]} "${failed[*]:+; FAILED: ${failed[*]}}"
   ((${#failed[@]} == 0))
+}
+
+start_idle_checks() {
+  local check
+  for check in "${IDLE_CHECKS[@]}"; do
+    say "$check starts at idle priority; its output follows in its turn"
+    start_idle_job "$check" "$0" --ci "$check"
+  done
 }
 
 # Prints the slowest tests in the output $1 of nextest.

@@ -45,15 +45,20 @@ build_with_kept() {
   if [[ ! -f $kept/dependencies.tar ]]; then
     rm -rf "${kept%/*}"
     mkdir -p "$kept"
-    # The fingerprints come last, so that cargo trusts nothing of an interrupted restore. It compares exact times.
-    tar --create --format=posix --file "$kept/new.$$" --directory "${binary%/*}" \
-      --exclude='*capstan*' --exclude={suite,system,installed,seeds,simulations,sim,bench}'-*' build deps .fingerprint
+    pack_dependencies "${binary%/*}" >"$kept/new.$$"
     mv "$kept/new.$$" "$kept/dependencies.tar"
   fi
   if [[ -n $tree && $tree == "$(committed_tree)" ]]; then
     rm -f "$kept"/capstan-*
     copy_into_place "$binary" "$kept/capstan-$tree"
   fi
+}
+
+# Writes an archive of the compiled dependencies in the directory $1, such as target/debug.
+pack_dependencies() {
+  # The fingerprints come last, so that cargo trusts nothing of an interrupted restore. It compares exact times.
+  tar --create --format=posix --directory "$1" \
+    --exclude='*capstan*' --exclude={suite,system,installed,seeds,simulations,sim,bench}'-*' build deps .fingerprint
 }
 
 # Copies $1 to $2 by rename, so that an interrupted copy leaves nothing broken.

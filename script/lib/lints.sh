@@ -15,6 +15,11 @@ check_features() {
   ! grep simulation <<<"$release" || die "release builds have the feature simulation"
   ! grep -vFx "$all" <<<"$quick" ||
     die "--workspace compiles these crates again with more features; add those to sim-tests/seeds/Cargo.toml"
+
+  local member
+  for member in $(cargo_here tree --workspace --depth 0 --prefix none | awk 'NF { print $1 }'); do
+    grep -q "^$member.opt-level = " "$ROOT/Cargo.toml" || die "say in Cargo.toml whether the profile dev optimises $member"
+  done
 }
 
 # Prints each crate that cargo builds with these options, and its features.
@@ -56,7 +61,7 @@ check_deny() {
 
 check_advisories() {
   use_cargo_deny
-  (cd "$ROOT" && timeout 60 cargo-deny --log-level off fetch db) >/dev/null 2>&1 ||
+  (cd "$ROOT" && timeout 10m cargo-deny --log-level off fetch db) >/dev/null 2>&1 ||
     skip "cannot fetch the advisory database"
   deny_all advisories
 }
@@ -66,7 +71,7 @@ deny_all() {
   local manifest
   for manifest in "$ROOT/Cargo.toml" "$ROOT/tools/fuzz/fuzzer/Cargo.toml"; do
     echo "$manifest: $*"
-    cargo-deny --manifest-path "$manifest" --workspace --log-level error --config "$ROOT/deny.toml" check "$@"
+    cargo-deny --manifest-path "$manifest" --workspace --log-level error check --config "$ROOT/deny.toml" "$@"
   done
 }
 

@@ -53,7 +53,8 @@ ensure_oidc_provider() (
   provide "to test sign-in" node:nodejs npm && mkdir -p "$folder" && cd "$folder" || exit
   exec 9>"$folder.lock"
   flock 9
-  cp "$source"/{package.json,package-lock.json,oidc-provider.mjs} . || exit
+  # A test may be reading them.
+  install --compare --mode=644 "$source"/{package.json,package-lock.json,oidc-provider.mjs} . || exit
   ! cmp --silent package-lock.json installed || exit 0
   say "installing oidc-provider from npm in $folder, once"
   rm -f installed

@@ -18,7 +18,7 @@ NEUTRAL_FILES=100
 COMPOSE_SEQUENCES=40
 # The commits of the first and of the previous release. Their nodes must work beside those of today.
 FIRST_RELEASE=658323e
-PREVIOUS_RELEASE=e99a7ca2
+PREVIOUS_RELEASE=81e2d0dd
 # How often `budgets` kills the leader.
 FAILOVER_KILLS=100
 
@@ -27,6 +27,10 @@ TEST_PROGRAMS=(curl jq python3 pkill:procps xz:xz-utils ip:iproute2 redis-server
 # The parts of the binaries `system`, in the filter language of nextest.
 BROWSER_TESTS='test(/^(ui|browsers?)::/)'
 ONLINE_TESTS='test(/^(online::|manual::slow_)/)'
+FIRST_RELEASE_TESTS='test(/^cluster::upgrade::slow_nodes_of_the_first_release/)'
+
+# Options of cargo for the checks that can use the build of script/dev. With --ci they use the optimised one, as the others do.
+TEST_BUILD=()
 
 # Installs all that the checks of --ci need. If something is missing, it ends the script before the long build.
 prepare_ci() {
@@ -47,14 +51,25 @@ prepare_ci() {
   [[ -f $AXE ]] || die "--ci could not fetch axe-core with npm; $help"
 }
 
+# The images mostly need downloads and the disk, so they are built beside the crates.
+check_build() {
+  prepare_containers &
+  local images=$! build=(cargo_here test "${OPTIMISED[@]}" --workspace --no-run) status=0
+  # `--tests` omits the test binaries with `test = false`.
+  { "${build[@]}" --tests && "${build[@]}" --test '*'; } || status=$?
+  wait "$images"
+  ((status == 0))
+  build_previous_release
+}
+
 # Cargo runs one test binary after the other, so simulations and real nodes never compete.
 check_quick() {
-  cargo_here test --tests --no-fail-fast -- --quiet
+  cargo_here test "${TEST_BUILD[@]}" --tests --no-fail-fast -- --quiet
 }
 
 check_slow() {
   provide_test_programs || true
-  run_tests --run-ignored only
+  run_tests "${TEST_BUILD[@]}" --run-ignored only
 }
 
 check_sim() {
@@ -65,17 +80,25 @@ check_sim() {
 check_tools() {
   local tools
   tools=$(cargo_here tree --depth 0 --prefix none | awk 'NF { printf " - package(=%s)", $1 }')
-  run_tests --workspace --filterset "all()$tools"
+  run_tests "${TEST_BUILD[@]}" --workspace --filterset "all()$tools"
 }
 
 check_system() {
   prepare_containers
   ensure_glewlwyd || true
   ensure_oidc_provider || true
-  build_releases
+  build_previous_release
   CAPSTAN_SIM=$(build_for_tests sim "${OPTIMISED[@]}")
   export CAPSTAN_SIM
-  run_system_tests "not ($BROWSER_TESTS or $ONLINE_TESTS)"
+  run_system_tests "not ($BROWSER_TESTS or $ONLINE_TESTS or $FIRST_RELEASE_TESTS)"
+}
+
+check_oldest() {
+  has_releases || skip "needs the history of a clone"
+  provide_test_programs || true
+  CAPSTAN_OLD_PROGRAM=${CAPSTAN_OLD_PROGRAM:-$("$ROOT/script/old-program" "$FIRST_RELEASE")}
+  export CAPSTAN_OLD_PROGRAM
+  run_system_tests "$FIRST_RELEASE_TESTS"
 }
 
 check_ui() {
@@ -93,7 +116,7 @@ check_online() {
 check_installed() {
   require_namespaces
   prepare_containers
-  build_releases
+  build_previous_release
   cargo_here test "${OPTIMISED[@]}" --test installed -- "${ROWS-}"
 }
 
@@ -105,6 +128,8 @@ check_outages() {
 check_deploy() {
   check_container_context
   check_firewall
+  require "to test the scripts" apt-get:apt python3
+  "$ROOT/script/lib/apt-lock-test"
 }
 
 check_compose() {
@@ -173,16 +198,15 @@ has_releases() {
   git -C "$ROOT" rev-parse --verify --quiet "$FIRST_RELEASE^{commit}" &>/dev/null
 }
 
-# Without the binaries of the releases, their tests skip themselves.
-build_releases() {
+# Without this binary, its tests skip themselves.
+build_previous_release() {
   has_releases || return 0
-  CAPSTAN_OLD_PROGRAM=${CAPSTAN_OLD_PROGRAM:-$("$ROOT/script/old-program" "$FIRST_RELEASE")}
   CAPSTAN_PREVIOUS_PROGRAM=${CAPSTAN_PREVIOUS_PROGRAM:-$("$ROOT/script/old-program" "$PREVIOUS_RELEASE")}
-  export CAPSTAN_OLD_PROGRAM CAPSTAN_PREVIOUS_PROGRAM
+  export CAPSTAN_PREVIOUS_PROGRAM
 }
 
 check_doctests() {
-  cargo_here test --workspace --doc --no-fail-fast
+  cargo_here test "${TEST_BUILD[@]}" --workspace --doc --no-fail-fast
 }
 
 check_counts() {

@@ -1,21 +1,20 @@
 # shellcheck shell=bash
-# Rust programs that checks need. They are compiled into the cache. Source this file after common.sh.
+# Rust programs that checks need. They are installed into the cache. Source this file after common.sh and peers.sh.
 
-CARGO_DENY_VERSION=0.20.2
+CARGO_DENY_VERSION=0.19.0
 NEXTEST_VERSION=0.9.143
 
-# Puts this version of cargo-deny on PATH. Compiles it if neither PATH nor the cache has it, or skips the check.
+# Puts this version of cargo-deny on PATH. Installs it if neither PATH nor the cache has it, or skips the check.
 use_cargo_deny() {
   local folder=$CACHE/tools/cargo-deny-$CARGO_DENY_VERSION
-  if [[ "$(cargo-deny --version 2>/dev/null)" == "cargo-deny $CARGO_DENY_VERSION" ]]; then
-    return 0
-  fi
-  if [[ ! -x $folder/bin/cargo-deny ]]; then
-    [[ -n $INSTALLS_ALL ]] || skip "needs cargo-deny $CARGO_DENY_VERSION"
+  PATH=$folder/bin:$PATH
+  [[ "$(cargo-deny --version 2>/dev/null)" != "cargo-deny $CARGO_DENY_VERSION" ]] || return 0
+  [[ -n $INSTALLS_ALL ]] || skip "needs cargo-deny $CARGO_DENY_VERSION"
+  if ! use_conda_package "cargo-deny=$CARGO_DENY_VERSION"; then
     say "compiling cargo-deny $CARGO_DENY_VERSION: about 2 minutes on two cores, once"
     install_tool "$folder" cargo-deny "$CARGO_DENY_VERSION"
   fi
-  PATH=$folder/bin:$PATH
+  hash -r
 }
 
 # Puts cargo-nextest on PATH. Compiles it if neither PATH nor the cache has it.

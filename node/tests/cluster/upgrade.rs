@@ -25,8 +25,6 @@ use crate::{
 /// Large values make the leader take a snapshot every few hundred writes.
 const VALUE_BYTES: usize = 2_000;
 const WRITERS: usize = 8;
-/// The cluster version of the previous release.
-const PREVIOUS_VERSION: u32 = versions::V5;
 const JOBS: usize = 6;
 /// The first release needs these periods of its nodes, and later ones have longer defaults.
 const TIMING: &str = "snapshot_bytes = \"256KiB\"\nlease = \"5s\"\nowner_lost_after = \"8s\"";
@@ -43,7 +41,7 @@ fn old_program(variable: &str) -> Option<PathBuf> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn slow_nodes_are_upgraded_one_by_one_and_can_go_back_until_the_version_is_final() {
+async fn slow_nodes_of_the_first_release_are_upgraded_and_can_go_back_until_the_version_is_final() {
     let Some(old) = old_program("CAPSTAN_OLD_PROGRAM") else {
         return capstan_testing::skip("CAPSTAN_OLD_PROGRAM does not name the binary of the first release");
     };
@@ -87,7 +85,7 @@ async fn slow_nodes_are_upgraded_one_by_one_from_the_previous_release_and_back_w
     };
     let plan = Plan { guardians: true, program: Some(old.clone()), ..Plan::default() };
     let mut cluster = Cluster::start_as(plan).await;
-    cluster.every_status("its version", |status| status.version == Some(PREVIOUS_VERSION)).await;
+    cluster.every_status("its version", |status| status.version == Some(versions::RELEASED)).await;
     let writers = Writers::start(&cluster, WRITERS);
     let beats = Beats::start(&mut cluster, "1", JOBS).await;
     desire(&mut cluster, &serving(3)).await;
@@ -109,9 +107,9 @@ async fn slow_nodes_are_upgraded_one_by_one_from_the_previous_release_and_back_w
         }
     }
     // Until a change stores something new, there is nothing to finalize, and a rollback stays possible.
-    let has_new_version = versions::NEWEST > PREVIOUS_VERSION;
+    let has_new_version = versions::NEWEST > versions::RELEASED;
     if has_new_version {
-        finalize(&mut cluster, PREVIOUS_VERSION).await;
+        finalize(&mut cluster, versions::RELEASED).await;
     }
     beats.finish();
     assert_eq!(beats.complete(&mut cluster).await, 0, "a restarting node hands over its jobs");
