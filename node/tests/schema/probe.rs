@@ -15,7 +15,7 @@ use serde::de::{
 };
 
 /// What a type expects. Each step of a path is the number of a part, a field or a variant.
-pub(super) enum Expected {
+pub(super) enum Expectation {
     Scalar(Scalar),
     Option,
     List,
@@ -33,10 +33,10 @@ pub(super) enum Expected {
 }
 
 /// The function [`expected`] for one type.
-pub(super) type ProbeFn = fn(&[usize], bool) -> Option<Expected>;
+pub(super) type ProbeFn = fn(&[usize], bool) -> Option<Expectation>;
 
 /// What `T` expects at a path, in the tagged or in the positional encoding; `None` if it reads nothing there.
-pub(super) fn expected<T: DeserializeOwned>(path: &[usize], is_tagged: bool) -> Option<Expected> {
+pub(super) fn expected<T: DeserializeOwned>(path: &[usize], is_tagged: bool) -> Option<Expectation> {
     let found = Cell::new(None);
     drop(T::deserialize(Probe { path: Some(path), is_tagged, found: &found }));
     found.take()
@@ -47,12 +47,12 @@ struct Probe<'a> {
     /// The remaining steps; `None` beside the path.
     path: Option<&'a [usize]>,
     is_tagged: bool,
-    found: &'a Cell<Option<Expected>>,
+    found: &'a Cell<Option<Expectation>>,
 }
 
 impl<'a> Probe<'a> {
     /// Stops at the end of the path. Otherwise returns its next step, or `None` beside it.
-    fn step(self, expected: Expected) -> Result<Option<usize>, Error> {
+    fn step(self, expected: Expectation) -> Result<Option<usize>, Error> {
         if self.path.is_some_and(<[usize]>::is_empty) {
             self.found.set(Some(expected));
             return Err(Error::custom("the path ends here"));
@@ -74,7 +74,7 @@ impl<'a> Probe<'a> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        let step = self.step(Expected::Struct { name, fields })?;
+        let step = self.step(Expectation::Struct { name, fields })?;
         let numbers = step.map_or(0..fields.len(), |field| field..field + 1);
         visitor.visit_map(Fields { names: fields, parts: self.parts(numbers) })
     }
@@ -83,7 +83,7 @@ impl<'a> Probe<'a> {
 macro_rules! scalars {
     ($($deserialize:ident: $scalar:ident, $visit:ident($($sample:expr)?);)*) => {$(
         fn $deserialize<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-            self.step(Expected::Scalar(Scalar::$scalar))?;
+            self.step(Expectation::Scalar(Scalar::$scalar))?;
             visitor.$visit($($sample)?)
         }
     )*};
@@ -138,24 +138,28 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        match self.step(Expected::Option)? {
+        match self.step(Expectation::Option)? {
             Some(step) => visitor.visit_some(self.part(step)),
             None => visitor.visit_none(),
         }
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let len = self.step(Expected::List)?.map_or(0, |_| 1);
+        let len = self.step(Expectation::List)?.map_or(0, |_| 1);
         visitor.visit_seq(self.parts(0..len))
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let len = self.step(Expected::Map)?.map_or(0, |_| 2);
+        let len = self.step(Expectation::Map)?.map_or(0, |_| 2);
         visitor.visit_map(self.parts(0..len))
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, Error> {
-        self.step(if len == usize::MAX { Expected::Scalar(Scalar::Rest) } else { Expected::Tuple(len) })?;
+        self.step(if len == usize::MAX {
+            Expectation::Scalar(Scalar::Rest)
+        } else {
+            Expectation::Tuple(len)
+        })?;
         visitor.visit_seq(self.parts(0..len))
     }
 
@@ -187,7 +191,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         visitor: V,
     ) -> Result<V::Value, Error> {
         let name = type_name::<V::Value>().to_owned();
-        let number = self.step(Expected::Enum { name, variants })?.unwrap_or(0);
+        let number = self.step(Expectation::Enum { name, variants })?.unwrap_or(0);
         let name = variants.get(number).copied().unwrap_or_default();
         visitor.visit_enum(Variant { probe: self.part(number), number, name })
     }
@@ -257,7 +261,7 @@ impl<'de> VariantAccess<'de> for Variant<'_> {
     type Error = Error;
 
     fn unit_variant(self) -> Result<(), Error> {
-        self.probe.step(Expected::Scalar(Scalar::Unit)).map(drop)
+        self.probe.step(Expectation::Scalar(Scalar::Unit)).map(drop)
     }
 
     fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Error> {

@@ -8,7 +8,7 @@ use capstan_model::machine::{
 };
 use serde::de::DeserializeOwned;
 
-use super::probe::{self, Expected, ProbeFn};
+use super::probe::{self, Expectation, ProbeFn};
 
 /// A tuple of so many equal parts is written as an array.
 const ARRAY_LEN_MIN: usize = 4;
@@ -34,21 +34,21 @@ impl Tracer {
     fn shape(&mut self, probe: ProbeFn, path: &[usize]) -> Option<Shape> {
         let mut part = |number| self.shape(probe, &[path, &[number]].concat());
         Some(match probe(path, true)? {
-            Expected::Scalar(scalar) => Shape::Scalar(scalar),
-            Expected::Option => Shape::Option(Box::new(part(0)?)),
-            Expected::List => Shape::List(Box::new(part(0)?)),
-            Expected::Map => Shape::Map(Box::new(part(0)?), Box::new(part(1)?)),
-            Expected::Tuple(len) => {
+            Expectation::Scalar(scalar) => Shape::Scalar(scalar),
+            Expectation::Option => Shape::Option(Box::new(part(0)?)),
+            Expectation::List => Shape::List(Box::new(part(0)?)),
+            Expectation::Map => Shape::Map(Box::new(part(0)?), Box::new(part(1)?)),
+            Expectation::Tuple(len) => {
                 let items: Vec<Shape> = (0..len).map(part).collect::<Option<_>>()?;
                 let is_array = len >= ARRAY_LEN_MIN && items.iter().all(|item| *item == items[0]);
                 if is_array { Shape::Array(len, Box::new(items[0].clone())) } else { Shape::Tuple(items) }
             }
-            Expected::Struct { name, fields } => self.define(probe, path, name, false, owned(fields)),
-            Expected::Enum { name, variants: [] } => {
+            Expectation::Struct { name, fields } => self.define(probe, path, name, false, owned(fields)),
+            Expectation::Enum { name, variants: [] } => {
                 let numbers = (0..).take_while(|number| probe(&[path, &[*number]].concat(), true).is_some());
                 self.define(probe, path, name, true, numbers.map(|number| number.to_string()).collect())
             }
-            Expected::Enum { name, variants } => self.define(probe, path, name, true, owned(variants)),
+            Expectation::Enum { name, variants } => self.define(probe, path, name, true, owned(variants)),
         })
     }
 

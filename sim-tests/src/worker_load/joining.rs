@@ -61,7 +61,8 @@ async fn propose(world: &World, through: Place, command: Command) -> bool {
 
 /// Lets a new machine join, and starts it as a worker.
 async fn join(world: World, seed: u64) {
-    let (machine, mut rng) = (world.new_worker_machine(), SmallRng::seed_from_u64(seed));
+    let machine = world.new_worker_machine();
+    let mut rng = SmallRng::seed_from_u64(seed);
     let Endpoint { key, newest, .. } = machine.setup().endpoint;
     // Some machines have the same host name.
     let name: Arc<str> = format!("rack-{}", rng.random_range(0..12)).into();
