@@ -19,10 +19,11 @@ mod target;
 mod versions;
 mod workers;
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, fmt, sync::Arc, time::Duration};
 
 use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 use serde::{Deserialize, Serialize};
+use strum::EnumMessage;
 use tokio::{task::JoinSet, time::Instant};
 
 pub(crate) use self::{
@@ -52,6 +53,7 @@ pub use self::{
 use crate::{
     net::{Place, Rule},
     probes,
+    timeline::Line,
     trace::Trace,
     world::World,
 };
@@ -94,6 +96,23 @@ impl Fault {
             Self::Versions(fault) => fault.into(),
             Self::Worker(fault) => fault.into(),
             Self::Read(fault) => fault.into(),
+        }
+    }
+
+    /// The doc comment of its kind.
+    fn documentation(&self) -> Option<&'static str> {
+        match self {
+            Self::Network(fault) => fault.get_documentation(),
+            Self::Disk(fault) => fault.get_documentation(),
+            Self::Process(fault) => fault.get_documentation(),
+            Self::Clock(fault) => fault.get_documentation(),
+            Self::Operator(fault) => fault.get_documentation(),
+            Self::Guided(fault) => fault.get_documentation(),
+            Self::Staged(fault) => fault.get_documentation(),
+            Self::Members(fault) => fault.get_documentation(),
+            Self::Versions(fault) => fault.get_documentation(),
+            Self::Worker(fault) => fault.get_documentation(),
+            Self::Read(fault) => fault.get_documentation(),
         }
     }
 }
@@ -182,6 +201,15 @@ pub struct Planned {
     pub fault: Fault,
 }
 
+/// The fault as a plan has it, with its duration and its meaning.
+impl fmt::Display for Planned {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let fault = ron::to_string(&self.fault).expect("faults are serialisable");
+        let meaning: Vec<&str> = self.fault.documentation().unwrap_or_default().split_whitespace().collect();
+        write!(f, "{fault} for {:.1?}. {}", self.lasts, meaning.join(" "))
+    }
+}
+
 /// A fault under way.
 #[derive(Clone)]
 struct Strike {
@@ -212,6 +240,7 @@ pub(crate) fn begin(
 ) -> impl Future<Output = ()> + use<> {
     let shown = serde_json::to_string(&planned.fault).expect("faults are serialisable");
     trace.event(0, "fault", &[number], shown.as_bytes());
+    trace.tell(|| Line::context(format!("fault {number}: {planned}")));
     capstan_model::probes::reached(planned.fault.name());
     one(
         Strike { world: world.clone(), trace: Arc::clone(trace), number, lasts: planned.lasts },
@@ -313,6 +342,7 @@ impl Strike {
     /// Notes that the fault has come to this step at a node, in the trace and for the coverage.
     fn reaches(&self, node: Place, step: &'static str) {
         self.trace.event(0, "fault step", &[self.number, node], step.as_bytes());
+        self.trace.tell(|| Line::context(format!("fault {}, at node {node}: {step}", self.number)));
         capstan_model::probes::reached(step);
     }
 

@@ -35,6 +35,7 @@ mod tests {
             violations: Vec::<Violation>::new(),
             trace: TraceSummary { hash: 0, events: 0, hashes: vec![] },
             events: vec![],
+            timeline: Default::default(),
             tally: Tally { terms, ..Tally::default() },
             counts: Counts::new(),
             verdicts: Default::default(),

@@ -192,6 +192,14 @@ impl Instances {
 }
 
 impl Unit {
+    /// The name of its LRP or task.
+    pub(crate) fn guid(&self) -> &Guid {
+        match self {
+            Self::Instance { key, .. } => &key.guid,
+            Self::Task { guid, .. } => guid,
+        }
+    }
+
     pub(crate) fn id(&self) -> UnitId {
         match self {
             Self::Instance { instance, .. } => UnitId::Instance(instance.instance_guid),
@@ -203,8 +211,21 @@ impl Unit {
 impl std::fmt::Display for Unit {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Instance { key, instance } => write!(f, "{key} {:08x}", instance.instance_guid >> 96),
+            Self::Instance { key, instance } => {
+                write!(f, "instance {} of {key}", short_guid(instance.instance_guid))
+            }
             Self::Task { guid, .. } => write!(f, "task {guid}"),
         }
     }
+}
+
+impl std::fmt::Display for UnitProcess {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "the process `{:.40}` of {} on node {}", self.program, self.unit, self.node)
+    }
+}
+
+/// The beginning of the guid of an instance, as its UUID shows it.
+pub(crate) fn short_guid(instance_guid: u128) -> String {
+    format!("{:08x}", instance_guid >> 96)
 }

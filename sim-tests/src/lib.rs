@@ -62,6 +62,7 @@ pub mod specs_load;
 mod steps_load;
 pub mod sweep;
 pub mod tally;
+pub mod timeline;
 pub mod trace;
 mod trigger_load;
 pub mod versions_load;

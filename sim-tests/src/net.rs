@@ -57,7 +57,12 @@ use self::{
     transport::{Connections, NodeTransport},
     waiting::{Expected, PeerWaiting, Waiting},
 };
-use crate::{disk::Loss, oracle::Oracle, trace::Trace};
+use crate::{
+    disk::Loss,
+    oracle::Oracle,
+    timeline::{self, describe_rules},
+    trace::Trace,
+};
 
 /// The place of all clients.
 pub const CLIENTS: Place = 0;
@@ -282,6 +287,10 @@ impl Net {
 
     /// Begins a fault.
     pub fn begin(&self, fault: u64, rules: Vec<Rule>) {
+        self.trace.tell(|| {
+            let effect = describe_rules(&rules).unwrap_or_else(|| "all messages are affected".to_owned());
+            timeline::Line::context(format!("  network: {effect}"))
+        });
         let inner = &mut *self.lock();
         inner.break_all(&rules);
         inner.post.begin(fault, rules);
@@ -290,6 +299,7 @@ impl Net {
 
     /// Ends a fault.
     pub fn end(&self, fault: u64) {
+        self.trace.tell(|| timeline::Line::context(format!("fault {fault} no longer affects the network")));
         self.lock().post.end(fault);
         self.posted.notify_one();
     }

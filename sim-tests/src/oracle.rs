@@ -40,6 +40,7 @@ use crate::{
     processes::Process,
     requests::listing::Lifetimes,
     tally::{LogCounter, Tally},
+    timeline::Line,
     trace::Trace,
     volume_load::directories::DirectoryChange,
     world::RIGHT,
@@ -279,7 +280,7 @@ impl Oracle {
         let (ledger, founded) = Ledger::of_new_cluster(before, at, founding)?;
         let oracle = Self::with(trace, invariants::of_new_cluster(), ledger);
         for committed in old.iter().chain([&founded]) {
-            oracle.observe(&Observation::Committed(committed));
+            oracle.judge(&Observation::Committed(committed));
         }
         Ok(oracle)
     }
@@ -350,8 +351,23 @@ impl Oracle {
         self.observe(&Observation::Applied { node: worker.node.0, index, at_us: self.trace.now_us() });
     }
 
-    /// Gives an observation to all invariants.
+    /// Adds a line to the timeline, which every selection of it keeps.
+    pub(crate) fn tell(&self, text: String) {
+        self.trace.tell(|| Line::context(text));
+    }
+
+    /// Adds a line about the object with this name or id.
+    pub(crate) fn tell_about(&self, subject: &str, text: impl FnOnce() -> String) {
+        self.trace.tell(|| Line::about(&subject, text()));
+    }
+
+    /// Gives an observation to the timeline, and to all invariants.
     pub fn observe(&self, observation: &Observation<'_>) {
+        self.trace.narrate(observation);
+        self.judge(observation);
+    }
+
+    fn judge(&self, observation: &Observation<'_>) {
         let inner = &mut *self.lock();
         inner.memberships.heed(observation);
         match observation {

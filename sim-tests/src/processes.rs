@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    fmt,
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
@@ -43,6 +44,17 @@ pub struct Process {
 impl Process {
     pub(crate) fn tried(&self) -> Try {
         (self.key.request, self.key.job, self.key.try_no)
+    }
+}
+
+impl fmt::Display for Process {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let TryKey { request, job, try_no, epoch } = self.key;
+        write!(
+            f,
+            "the process of try {try_no} of job {job} in request {request} (node {}, epoch {epoch})",
+            self.node
+        )
     }
 }
 

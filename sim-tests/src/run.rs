@@ -40,6 +40,7 @@ use crate::{
     rollout_load::Rollouts,
     specs_load::{Directories, SpecClients},
     tally::Tally,
+    timeline::Timeline,
     trace::{Event, Trace, TraceSummary},
     workload::Workload,
     world::{Ground, World},
@@ -51,6 +52,8 @@ pub struct Options {
     pub trace: Option<PathBuf>,
     /// Whether the report has all events.
     pub keeps_events: bool,
+    /// Whether the report has a timeline.
+    pub keeps_timeline: bool,
     /// Whether the run ends at the first violation.
     pub ends_at_violation: bool,
 }
@@ -65,6 +68,8 @@ pub struct Report {
     pub trace: TraceSummary,
     /// The events, if the options ask for them.
     pub events: Vec<Event>,
+    /// Empty unless the options ask for it.
+    pub timeline: Timeline,
     pub tally: Tally,
     /// The number of times that each place was reached.
     pub counts: Counts,
@@ -176,7 +181,7 @@ where
 {
     let start = Instant::now();
     let trace = Trace::start(options.trace.as_deref(), options.keeps_events);
-    let trace = Arc::new(trace.expect("the trace file can be created"));
+    let trace = Arc::new(trace.expect("the trace file can be created").with_timeline(options.keeps_timeline));
     let mut rng = SmallRng::seed_from_u64(plan.seed ^ 0x5eed);
     let ground = Ground {
         nodes: plan.nodes,
@@ -238,12 +243,15 @@ where
 
     let history = workload.history();
     let unknown = history.iter().filter(|one| one.is_write() && one.outcome == Outcome::Unknown).count();
+    // The end of the world kills all nodes, which explains nothing.
+    let timeline = trace.take_timeline();
     world.end();
     Report {
         seed: plan.seed,
         violations: oracle.violations(),
         trace: trace.summary(),
         events: trace.take_events(),
+        timeline,
         tally: oracle.tally(),
         counts: Counts::new(),
         verdicts: VerdictCounts::new(),

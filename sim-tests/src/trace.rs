@@ -13,12 +13,25 @@ use serde::Serialize;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::{
+    oracle::Observation,
+    timeline::{Line, Narrator, Timeline},
+};
+
 /// The number of events between two stored hashes, which show where two runs differ.
 const HASH_EVERY: u64 = 1_000;
 
 pub struct Trace {
     start: Instant,
     inner: Mutex<Inner>,
+    /// Only if the run records a timeline.
+    story: Option<Mutex<Story>>,
+}
+
+#[derive(Default)]
+struct Story {
+    narrator: Narrator,
+    timeline: Timeline,
 }
 
 struct Inner {
@@ -77,7 +90,37 @@ impl Trace {
                 file,
                 kept: keeps_events.then(Vec::new),
             }),
+            story: None,
         })
+    }
+
+    /// Also records a timeline, if `is_wanted`.
+    pub(crate) fn with_timeline(self, is_wanted: bool) -> Self {
+        Self { story: is_wanted.then(Mutex::default), ..self }
+    }
+
+    /// Adds a line to the timeline, if the run records one. It is no event, so it does not change the hash.
+    pub(crate) fn tell(&self, line: impl FnOnce() -> Line) {
+        if let Some(mut story) = self.story() {
+            story.timeline.push(self.start.elapsed(), line());
+        }
+    }
+
+    /// The same for the lines about an observation.
+    pub(crate) fn narrate(&self, observation: &Observation<'_>) {
+        let Some(mut story) = self.story() else { return };
+        for line in story.narrator.lines(observation) {
+            story.timeline.push(self.start.elapsed(), line);
+        }
+    }
+
+    /// Returns the timeline so far.
+    pub(crate) fn take_timeline(&self) -> Timeline {
+        self.story().map(|mut story| std::mem::take(&mut story.timeline)).unwrap_or_default()
+    }
+
+    fn story(&self) -> Option<MutexGuard<'_, Story>> {
+        Some(self.story.as_ref()?.lock().expect("nothing panics while holding it"))
     }
 
     /// The virtual time at which it was started.

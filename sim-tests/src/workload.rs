@@ -224,6 +224,13 @@ impl Client {
         let told = format!("{} {:?} {outcome:?}", operation.key, operation.call);
         operation.outcome = outcome;
         self.workload.trace.event(0, "operation", &[self.id, index], told.as_bytes());
+        self.workload.oracle.tell_about(&operation.key, || {
+            let sent = Duration::from_micros(operation.invoked_us).as_secs_f64();
+            format!(
+                "client {} gets its response from index {index} to a call of {sent:.3} s: {told:.200}",
+                self.id
+            )
+        });
     }
 
     fn choose(&mut self) -> Call {

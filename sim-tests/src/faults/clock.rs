@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
-use strum::IntoStaticStr;
+use strum::{EnumMessage, IntoStaticStr};
 
 use super::{Draw, Fault, Kind, Strike, Target};
 use crate::world::RIGHT;
@@ -19,7 +19,7 @@ const ANY: (u32, u32) = (500, 2_000);
 /// node fit in.
 const RUNS_LONGER: Duration = Duration::from_secs(25);
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, IntoStaticStr)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, EnumMessage, IntoStaticStr)]
 #[strum(prefix = "fault: ", serialize_all = "kebab-case")]
 pub enum ClockFault {
     /// The wall clock of a node is wrong by this many milliseconds.

@@ -6,7 +6,7 @@ use capstan_model::sometimes;
 use capstan_raft_store::timing::SYNC_MAX;
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
-use strum::IntoStaticStr;
+use strum::{EnumMessage, IntoStaticStr};
 use tokio::time::Instant;
 
 use super::{Fault, Kind, Strike, Target};
@@ -24,7 +24,7 @@ use crate::{
 ///
 /// One kind of damage is left out, because a node cannot detect it: an old log and vote under a state that is
 /// not newer.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, IntoStaticStr)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, EnumMessage, IntoStaticStr)]
 #[strum(prefix = "fault: ", serialize_all = "kebab-case")]
 pub enum DiskFault {
     /// Every sync takes up to this many milliseconds.

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
-use strum::IntoStaticStr;
+use strum::{EnumMessage, IntoStaticStr};
 use tokio::{
     sync::{mpsc, oneshot},
     time::Instant,
@@ -31,7 +31,7 @@ const WAITS_LONGER: Duration = Duration::from_secs(10);
 /// At most this many nodes pass a failpoint before the fault strikes.
 const SPARED_MAX: u32 = 12;
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, IntoStaticStr)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, EnumMessage, IntoStaticStr)]
 #[strum(prefix = "fault: ", serialize_all = "kebab-case")]
 pub enum GuidedFault {
     /// All disks are slow. At the next acknowledged write all machines lose their power.
@@ -212,6 +212,7 @@ impl Strike {
         let machines = Arc::downgrade(&self.world.machines);
         let blow = Box::new(move |node| {
             let Some(machines) = machines.upgrade() else { return };
+            machines.oracle.tell(format!("a fault strikes node {node} at the failpoint `{}`", place.name()));
             match blow {
                 Blow::Kill => machines.begin_again(node, Loss::Process),
                 Blow::PowerLoss => machines.begin_again(node, Loss::Power),

@@ -7,7 +7,7 @@ use capstan_raft_store::peer::Channel;
 use futures::future::join;
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
-use strum::IntoStaticStr;
+use strum::{EnumMessage, IntoStaticStr};
 use tokio::time::timeout;
 
 use super::{Blow, Fault, Kind, Strike, Target, disk, network, operator, staged};
@@ -33,7 +33,7 @@ const WORK_AFTER: Duration = Duration::from_secs(2);
 /// the log gets new entries.
 const AHEAD_LONGER: Duration = Duration::from_secs(6);
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, IntoStaticStr)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, EnumMessage, IntoStaticStr)]
 #[strum(prefix = "fault: ", serialize_all = "kebab-case")]
 pub enum MembersFault {
     /// The leader is struck this many milliseconds after it has begun to change the voters. All disks are

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::SliceRandom};
 use serde::{Deserialize, Serialize};
-use strum::IntoStaticStr;
+use strum::{EnumMessage, IntoStaticStr};
 
 use super::{Fault, Kind, Strike, Target};
 use crate::net::{CLIENTS, Place, Rule, Stranger};
 
 /// A fault of the network. Probabilities are those of each message.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, IntoStaticStr)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, EnumMessage, IntoStaticStr)]
 #[strum(prefix = "fault: ", serialize_all = "kebab-case")]
 pub enum NetworkFault {
     /// A node is partitioned from the other nodes, but not from clients.

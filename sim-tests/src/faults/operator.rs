@@ -8,7 +8,7 @@ use http::{Request, header::CONTENT_TYPE};
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use strum::IntoStaticStr;
+use strum::{EnumMessage, IntoStaticStr};
 
 use super::{Draw, Fault, Kind, Strike, Target};
 use crate::{
@@ -20,7 +20,7 @@ use crate::{
 /// An operator waits this long for a response.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, IntoStaticStr)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, EnumMessage, IntoStaticStr)]
 #[strum(prefix = "fault: ", serialize_all = "kebab-case")]
 pub enum OperatorFault {
     /// A node gets SIGTERM: it hands over its work and ends. It starts again at the end of the fault.

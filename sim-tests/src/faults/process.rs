@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
-use strum::IntoStaticStr;
+use strum::{EnumMessage, IntoStaticStr};
 
 use super::{Fault, Kind, Strike, Target};
 use crate::{disk::Loss, net::Place, world::World};
@@ -15,7 +15,7 @@ const RESTARTED_AFTER: Duration = Duration::from_millis(100);
 const WALL_SET_AFTER: Duration = Duration::from_secs(3);
 
 /// A fault of a node's process, or of its machine.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, IntoStaticStr)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, EnumMessage, IntoStaticStr)]
 #[strum(prefix = "fault: ", serialize_all = "kebab-case")]
 pub enum ProcessFault {
     /// A process is killed, and starts again at the end.
@@ -24,7 +24,9 @@ pub enum ProcessFault {
     KillMany(Target, u64),
     /// A process is killed this many times, with this many milliseconds between, and starts again at once.
     CrashLoop(Target, u32, u64),
+    /// A machine loses its power, and starts again at the end.
     PowerLoss(Target),
+    /// All servers lose their power, and start again at the end.
     TotalPowerLoss,
     /// The process of a node hangs.
     Pause(Target),

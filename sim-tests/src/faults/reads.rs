@@ -9,7 +9,7 @@ use futures::future::{join, join_all};
 use http::Request;
 use rand::RngExt as _;
 use serde::{Deserialize, Serialize};
-use strum::IntoStaticStr;
+use strum::{EnumMessage, IntoStaticStr};
 use tokio::time::sleep;
 
 use super::{Fault, Kind, Strike, Target, disk};
@@ -29,7 +29,7 @@ const WRITE_INTERVAL: Duration = Duration::from_millis(130);
 /// Within this time an entry reaches the followers, but not their slow disks.
 const REPLICATED_WITHIN: Duration = Duration::from_millis(20);
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, IntoStaticStr)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, EnumMessage, IntoStaticStr)]
 #[strum(prefix = "fault: ", serialize_all = "kebab-case")]
 pub enum ReadFault {
     /// The leader acknowledges a write, but no follower learns of its commit. Syncs take up to this many

@@ -7,7 +7,7 @@ use capstan_node::actors::leader::liveness;
 use capstan_raft_store::peer::Channel;
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
-use strum::IntoStaticStr;
+use strum::{EnumMessage, IntoStaticStr};
 use tokio::sync::oneshot;
 
 use super::{Blow, Draw, Failpoint, Fault, Kind, Strike, Target, disk, operator};
@@ -34,7 +34,7 @@ const MOMENTS: u32 = 10;
 /// A node that is unreachable for this much longer than the limit has been declared lost.
 const LOST_WITHIN: Duration = Duration::from_secs(3);
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, IntoStaticStr)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, EnumMessage, IntoStaticStr)]
 #[strum(prefix = "fault: ", serialize_all = "kebab-case")]
 pub enum StagedFault {
     /// The leader is partitioned from the other nodes, but not from clients. It is struck when it truncates the

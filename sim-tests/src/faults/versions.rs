@@ -5,7 +5,7 @@ use std::time::Duration;
 use capstan_model::machine::versions::{self, UpgradeChoice};
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
-use strum::IntoStaticStr;
+use strum::{EnumMessage, IntoStaticStr};
 
 use super::{Fault, Kind, Strike, Target};
 use crate::{disk::Loss, versions_load};
@@ -15,7 +15,7 @@ const DOWN: Duration = Duration::from_millis(250);
 /// Within this time a leader raises the version, once all nodes know it and an operator wants it.
 const RAISED_WITHIN_MS: u64 = 2_500;
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, IntoStaticStr)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, EnumMessage, IntoStaticStr)]
 #[strum(prefix = "fault: ", serialize_all = "kebab-case")]
 pub enum VersionsFault {
     /// An operator wants the next version now. This many milliseconds later a node goes back to the old

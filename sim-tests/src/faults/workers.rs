@@ -9,7 +9,7 @@ use capstan_node::net::worker::connection::WorkerLink;
 use capstan_raft_store::{peer::Channel, timing::WorkerTiming};
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
-use strum::IntoStaticStr;
+use strum::{EnumMessage, IntoStaticStr};
 use tokio::time::timeout;
 
 use super::{
@@ -28,7 +28,7 @@ const RECONNECTIONS: usize = 4;
 const RECONNECTS_EVERY: Duration = Duration::from_secs(1);
 
 /// Each number chooses a worker, counted round.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, IntoStaticStr)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, EnumMessage, IntoStaticStr)]
 #[strum(prefix = "fault: ", serialize_all = "kebab-case")]
 pub enum WorkerFault {
     /// The gateway of a worker is killed. The worker then reaches no server for one and a half times the heartbeat

@@ -46,7 +46,7 @@ impl Invariant for ApprovalsAreDecided {
             Observation::ProcessStarted { process } => {
                 let key = process.key;
                 let is_approval = self.approvals.contains(&(key.request, key.job));
-                if is_approval { Err(format!("{process:?} runs for an approval")) } else { Ok(()) }
+                if is_approval { Err(format!("{process} runs for an approval")) } else { Ok(()) }
             }
             _ => Ok(()),
         }

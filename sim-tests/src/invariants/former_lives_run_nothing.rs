@@ -37,7 +37,7 @@ impl Invariant for FormerLivesRunNothing {
                     self.running.insert(name(process), (*process).clone());
                 }
                 if self.over.contains(&process.incarnation) {
-                    return Err(format!("{process:?} starts after its incarnation was over"));
+                    return Err(format!("{process} starts after its incarnation was over"));
                 }
             }
             Observation::ProcessEnded { process, .. } => {

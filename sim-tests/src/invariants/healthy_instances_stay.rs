@@ -51,7 +51,7 @@ impl Invariant for HealthyInstancesStay {
                 if *by != EndedBy::Cell {
                     self.unwell.insert(id);
                 } else if self.unreachable.contains_key(&id) && !excused(self.unwell.contains(&id)) {
-                    return Err(format!("{process:?} was ended by its cell, and nothing has replaced it"));
+                    return Err(format!("{process} was ended by its cell, and nothing has replaced it"));
                 }
             }
             _ => {}

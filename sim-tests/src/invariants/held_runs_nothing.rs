@@ -31,8 +31,8 @@ impl Invariant for HeldRunsNothing {
                     None => Ok(()),
                 }
             }
-            Observation::ProcessStarted { process } if self.is_held => Err(format!("{process:?} starts")),
-            Observation::UnitStarted { process } if self.is_held => Err(format!("{process:?} starts")),
+            Observation::ProcessStarted { process } if self.is_held => Err(format!("{process} starts")),
+            Observation::UnitStarted { process } if self.is_held => Err(format!("{process} starts")),
             _ => Ok(()),
         }
     }

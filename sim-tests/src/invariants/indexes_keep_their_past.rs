@@ -49,7 +49,7 @@ impl Invariant for IndexesKeepTheirPast {
                 Ok(())
             }
             Observation::UnitStarted { process } if self.done.contains(&process.unit.id()) => {
-                Err(format!("{process:?} runs a second time"))
+                Err(format!("{process} runs a second time"))
             }
             _ => Ok(()),
         }

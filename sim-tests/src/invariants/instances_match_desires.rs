@@ -48,7 +48,7 @@ pub(crate) fn difference(state: &State, units: &[UnitProcess]) -> Option<String>
                     here.push(*instance);
                 }
             }
-            Unit::Task { .. } => return Some(format!("a task is still done: {process:?}")),
+            Unit::Task { .. } => return Some(format!("a task is still done: {process}")),
         }
     }
     let waiting =

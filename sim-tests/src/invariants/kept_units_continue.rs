@@ -63,7 +63,7 @@ impl KeptUnitsContinue {
                 // The same entry may have stopped or replaced it.
                 if is_awaited && after.is_some_and(|cell| cell != me) {
                     let index = committed.index;
-                    return Err(format!("at {index} {me} returns, and {process:?} stays with {after:?}"));
+                    return Err(format!("at {index} {me} returns, and {process} stays with {after:?}"));
                 }
             }
         }

@@ -67,7 +67,7 @@ impl Invariant for LastCopiesAreKept {
                 Unit::Instance { instance, .. }
                     if self.wanted.contains(&instance.instance_guid) && !excused(self.may_fail(instance)) =>
                 {
-                    Err(format!("{process:?} was ended by its cell, and is wanted"))
+                    Err(format!("{process} was ended by its cell, and is wanted"))
                 }
                 _ => Ok(()),
             },

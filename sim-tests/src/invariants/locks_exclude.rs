@@ -45,7 +45,7 @@ impl Invariant for LocksExclude {
                 let all: Vec<_> =
                     holders.filter(|(_, holder)| !excused(self.lease_faults.affect(holder))).collect();
                 if all.len() > max as usize {
-                    return Err(format!("{process:?} starts, and these run: {all:?}"));
+                    return Err(format!("{process} starts, and these run: {all:?}"));
                 }
             }
             Observation::ProcessEnded { process, .. } => drop(self.running.remove(&process.key)),

@@ -20,7 +20,11 @@ impl Invariant for NodesReturn {
         let mut records = serving.iter().filter_map(|node| state.record(NodeId(*node)));
         judged();
         match records.find(|record| !record.is_available()) {
-            Some(record) => Err(format!("{record:?}")),
+            Some(record) if record.lost => Err(format!("node {} is still lost", record.incarnation.node)),
+            Some(record) if record.draining => {
+                Err(format!("node {} is still drained", record.incarnation.node))
+            }
+            Some(record) => Err(format!("node {} is still shutting down", record.incarnation.node)),
             None => Ok(()),
         }
     }

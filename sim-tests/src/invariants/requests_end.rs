@@ -17,13 +17,15 @@ impl Invariant for RequestsEnd {
         let Observation::Settled { state, processes, .. } = observation else { return Ok(()) };
         judged();
         if let Some(live) = state.requests.iter().next() {
-            let (count, progress) = (state.requests.len(), &live.progress);
-            let jobs: Vec<_> =
-                live.jobs().map(|(spec, job)| (&*spec.name, job.phase, job.try_no.0)).collect();
-            return Err(format!("{count} requests have not, the first: {progress:?}, {jobs:?}"));
+            let active = live.jobs().filter(|(_, job)| job.phase.is_active());
+            let active: Vec<_> = active
+                .map(|(spec, job)| format!("try {} of {} is {:?}", job.try_no, spec.name, job.phase))
+                .collect();
+            let (id, name) = (live.id(), live.state().name());
+            return Err(format!("request {id} is still {name}; its active jobs: {}", active.join(", ")));
         }
         match processes.first() {
-            Some(process) => Err(format!("{} processes run, the first: {process:?}", processes.len())),
+            Some(process) => Err(format!("{} processes run, the first: {process}", processes.len())),
             None => Ok(()),
         }
     }

@@ -140,7 +140,7 @@ impl SecretsStaySecret {
             let since = &values[values.partition_point(|(index, _)| *index <= claimed).saturating_sub(1)..];
             judged();
             if since.iter().all(|(_, value)| value.as_deref() != Some(given.as_bytes())) {
-                return Err(format!("{process:?} has a wrong {variable}; it was claimed at index {claimed}"));
+                return Err(format!("{process} has a wrong {variable}; it was claimed at index {claimed}"));
             }
         }
         Ok(())

@@ -57,5 +57,5 @@ impl StepsGetWhatWasSent {
 fn compare(process: &Process, variable: &str, found: &str) -> Result<(), String> {
     let Some(sent) = process.given.env.get(variable) else { return Ok(()) };
     judged();
-    if sent == found { Ok(()) } else { Err(format!("{variable} is {sent}, but {process:?} has {found}")) }
+    if sent == found { Ok(()) } else { Err(format!("{variable} is {sent}, but {process} has {found}")) }
 }

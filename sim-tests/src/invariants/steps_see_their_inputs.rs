@@ -90,7 +90,7 @@ impl StepsSeeTheirInputs {
             sometimes!("a step reads the outputs of several items", expected.len() > 1);
             judged();
             if seen != expected {
-                return Err(format!("{process:?} should see {expected:?} of step {}", input[0]));
+                return Err(format!("{process} should see {expected:?} of step {}", input[0]));
             }
         }
         for (step, seen) in &process.given.inputs {
@@ -99,7 +99,7 @@ impl StepsSeeTheirInputs {
             sometimes!("a step gets the artifacts of several items", tries.len() > 1);
             judged();
             if !tries.iter().map(|(tried, _)| artifact_of(tried)).eq(seen.iter().cloned()) {
-                return Err(format!("{process:?} should get the artifacts of {tries:?} of step {step}"));
+                return Err(format!("{process} should get the artifacts of {tries:?} of step {step}"));
             }
         }
         Ok(())

@@ -48,7 +48,7 @@ impl Invariant for StepsSurvive {
             Observation::ProcessEnded { process, .. } => {
                 let has_grace = self.running.remove(&process.tried()).is_some();
                 if has_grace && process.is_stopped && !self.may_stop(process) {
-                    return Err(format!("{process:?} was stopped without a reason"));
+                    return Err(format!("{process} was stopped without a reason"));
                 }
             }
             Observation::Committed(committed) => {
@@ -112,7 +112,7 @@ impl StepsSurvive {
                     self.running.get(&self.claims.name(ended.request, ended.job, ended.try_no))
                     && !excused(self.lease_faults.affect(process))
                 {
-                    return Err(format!("index {} ends the try of {process:?}, which runs", committed.index));
+                    return Err(format!("index {} ends the try of {process}, which runs", committed.index));
                 }
             }
             _ => {}

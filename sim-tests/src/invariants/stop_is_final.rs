@@ -72,7 +72,7 @@ impl Invariant for StopIsFinal {
                 // A process that hung in the middle of a start completes it afterwards.
                 let just_resumed = self.resumed_us.get(&process.node) == Some(&process.started_us);
                 if before >= *stop && !just_resumed {
-                    return Err(format!("{process:?} started where the stop at {stop} was known"));
+                    return Err(format!("{process} started where the stop at {stop} was known"));
                 }
             }
             _ => {}

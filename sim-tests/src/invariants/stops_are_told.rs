@@ -161,7 +161,7 @@ impl StopsAreTold {
         let within = if process.heeds { HEEDED_WITHIN } else { KILLED_WITHIN };
         judged();
         if went_on > within {
-            return Err(format!("{process:?} ran on for {went_on:?} after the stop"));
+            return Err(format!("{process} ran on for {went_on:?} after the stop"));
         }
         Ok(())
     }

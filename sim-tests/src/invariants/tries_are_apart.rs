@@ -32,7 +32,7 @@ impl Invariant for TriesAreApart {
                 if is_bound(process)
                     && let Some(other) = others.find(|other| is_bound(other))
                 {
-                    return Err(format!("{process:?} starts while {other:?} runs"));
+                    return Err(format!("{process} starts while {other} runs"));
                 }
                 self.running.insert(process.key, (*process).clone());
                 Ok(())

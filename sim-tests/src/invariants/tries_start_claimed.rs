@@ -54,10 +54,10 @@ impl Invariant for TriesStartClaimed {
                 });
                 judged();
                 if !is_claimed {
-                    return Err(format!("{process:?} started at index {applied}, with {claim:?}"));
+                    return Err(format!("{process} started at index {applied}, with {claim:?}"));
                 }
                 if !self.started.insert(key) {
-                    return Err(format!("{process:?} was started before"));
+                    return Err(format!("{process} was started before"));
                 }
             }
             _ => {}

@@ -125,12 +125,12 @@ impl UnitsStartClaimed {
             self.started.retain(|(of, _)| *of != unit);
         }
         if !process.is_check && !self.started.insert((unit.clone(), process.program.to_string())) {
-            return Err(format!("{process:?} was started before"));
+            return Err(format!("{process} was started before"));
         }
         for port in &process.ports {
             let holder = self.ports.entry((process.node, *port)).or_insert((unit.clone(), 0));
             if holder.0 != unit {
-                return Err(format!("{process:?} starts on a port of {:?}", holder.0));
+                return Err(format!("{process} starts on a port of {:?}", holder.0));
             }
             holder.1 += 1;
         }
@@ -149,7 +149,7 @@ impl UnitsStartClaimed {
         if given.iter().any(is_it) {
             return Ok(());
         }
-        Err(format!("{process:?} belongs to a node at index {applied}, and was given out as {given:?}"))
+        Err(format!("{process} belongs to a node at index {applied}, and was given out as {given:?}"))
     }
 
     fn give_ports_back(&mut self, process: &UnitProcess) {

@@ -71,7 +71,7 @@ impl VolumesHaveOneWriter {
         for name in &uses.volumes {
             let volume = self.volumes.get(name.as_str());
             if volume.is_none_or(|volume| volume.node.0 != process.node) {
-                return Err(format!("{process:?} starts, and its volume is {volume:?}"));
+                return Err(format!("{process} starts, and its volume is {volume:?}"));
             }
         }
         let collides = |other: &&UnitProcess| {
@@ -90,7 +90,7 @@ impl VolumesHaveOneWriter {
         };
         judged();
         if let Some(other) = self.running.values().find(collides) {
-            return Err(format!("{process:?} starts beside {other:?}"));
+            return Err(format!("{process} starts beside {other}"));
         }
         self.running.insert(process.number, process.clone());
         Ok(())

@@ -50,7 +50,7 @@ impl Invariant for VolumesKeepTheirData {
                 if let Some(name) =
                     names.find(|name| !self.directories.contains(&(process.node, name.to_string())))
                 {
-                    return Err(format!("{process:?} starts without the directory of {name}"));
+                    return Err(format!("{process} starts without the directory of {name}"));
                 }
             }
             Observation::Settled { state, .. } => {

@@ -49,11 +49,11 @@ impl Invariant for WorkspacesStay {
                     (Workspace::None | Workspace::IfAlive(_), None) => return Ok(()),
                     (Workspace::Own, Some(path)) => (request, path),
                     (Workspace::Of(holder) | Workspace::IfAlive(holder), Some(path)) => (holder, path),
-                    _ => return Err(format!("{process:?} should run in {workspace:?}")),
+                    _ => return Err(format!("{process} should run in {workspace:?}")),
                 };
                 let first = self.paths.entry(holder).or_insert_with(|| path.clone());
                 judged();
-                if first == path { Ok(()) } else { Err(format!("{process:?} should run in {first}")) }
+                if first == path { Ok(()) } else { Err(format!("{process} should run in {first}")) }
             }
             _ => Ok(()),
         }

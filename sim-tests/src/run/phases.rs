@@ -172,10 +172,12 @@ impl Participants<'_> {
         if plan.heal == Heal::CoreFirst {
             let core = faults::heal_core(world, &mut rng);
             trace.event(0, "core healed", &core, &[]);
+            world.machines.oracle.tell(format!("the faults end for the nodes {core:?}"));
             undraining = Some(tokio::task::spawn_local(faults::keep_undrained(world.clone())));
             self.demand_progress(&core, 4 * self.elections(), CORE_CHECKER, rng.random()).await;
         }
         trace.event(0, "healed", &[], &[]);
+        world.machines.oracle.tell("all faults end".to_owned());
         faults::heal(world);
         let undraining =
             undraining.unwrap_or_else(|| tokio::task::spawn_local(faults::keep_undrained(world.clone())));

@@ -105,14 +105,13 @@ pub(crate) async fn run(name: &str, world: World, trace: Arc<Trace>, seed: u64) 
 impl Cluster {
     async fn check(&self, file: &str, case: &Case, delay: Duration, seed: u64) {
         sleep(delay).await;
-        let mut client = Client::new(self, format!("p{:03}", case.line), seed);
+        let name = format!("p{:03}", case.line);
+        let mut client = Client::new(self, name.clone(), seed);
         for (line, statement) in &case.statements {
             probes::judged("a scenario goes as the manual says");
             if let Err(error) = client.execute(statement).await {
-                self.world
-                    .machines
-                    .oracle
-                    .violated(&case.promise, format!("{file}.txt:{line}: {statement}\n  {error:#}"));
+                let found = format!("{file}.txt:{line}, where $n is {name}: {statement}\n  {error:#}");
+                self.world.machines.oracle.violated(&case.promise, found);
                 break;
             }
         }

@@ -23,6 +23,9 @@ pub(crate) struct Args {
     /// Writes the plan to this file, which you can edit and run with --schedule
     #[arg(long, value_name = "FILE")]
     save: Option<PathBuf>,
+    /// Prints the whole timeline: faults, leaders, commands, processes and storage
+    #[arg(long)]
+    timeline: bool,
     /// Writes every event to this file, one line of JSON each
     #[arg(long, value_name = "FILE")]
     trace: Option<PathBuf>,
@@ -56,12 +59,15 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     if let Some(file) = &args.save {
         plan.write(file)?;
     }
-    let settings = Plan { schedule: Vec::new(), ..plan.clone() }.to_text();
-    println!("{settings}\n{} faults\n{}", plan.schedule.len(), report::schedule(&plan));
-    let report = run::run_as(&plan, &Options { trace: args.trace.clone(), ..Options::default() });
-    println!("{report}");
+    println!("{}", report::summary(&plan));
+    let options = Options { trace: args.trace.clone(), keeps_timeline: args.timeline, ..Options::default() };
+    let report = run::run_as(&plan, &options);
+    print!("{}", report.timeline);
     let is_same = !args.check_determinism || is_repeated(&plan);
-    let Some(first) = report.violations.first() else { return Ok(is_same) };
+    let Some(first) = report.violations.first() else {
+        println!("{report}");
+        return Ok(is_same);
+    };
     let mutant = args.mutant.map(|mutant| mutant.name);
     let replay = match &args.schedule {
         Some(file) => report::replay_of(file, mutant),
@@ -69,8 +75,10 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     };
     if args.shrink {
         shrink_and_save(&plan, &first.invariant, args.shrink_for, mutant)?;
+    } else if args.timeline {
+        println!("\n{}\n{replay}", report::violation(first));
     } else {
-        println!("\n{}", report::failure(&plan, &replay));
+        println!("{}", report::failure(&plan, &replay));
     }
     Ok(false)
 }
@@ -97,6 +105,7 @@ pub(crate) fn shrink_and_save(
     progress.finish_and_clear();
     let Some(shrunk) = shrunk else {
         println!("not shrunk: the plan violates another invariant first");
+        println!("{}", report::failure(plan, &report::replay_of_seed(plan.seed, mutant)));
         return Ok(());
     };
     let file = PathBuf::from(format!("sim-failure-{}.ron", plan.seed));

@@ -1,21 +1,18 @@
 //! The command `sweep`: many seeds.
 
-use std::{fs, path::PathBuf, time::Duration};
+use std::{collections::BTreeMap, fs, path::PathBuf, time::Duration};
 
 use anyhow::Context;
 use capstan_sim_tests::{
     coverage::JUDGED_FROM,
+    oracle::Violation,
     plan::{Area, Plan, ROUND},
     report,
-    run::Report,
     sweep::{Summary, Sweep, sweep},
 };
 use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::{one, tables};
-
-/// Reports this many failures in full.
-const FAILURES_TOLD: usize = 3;
 
 #[derive(clap::Args)]
 pub(crate) struct Args {
@@ -24,9 +21,12 @@ pub(crate) struct Args {
     /// The most real time for shrinking the first failure
     #[arg(long, value_parser = humantime::parse_duration, default_value = "60s")]
     shrink_for: Duration,
-    /// Prints the whole coverage, not only the gaps
+    /// Prints how often each fault and each rare place was reached
     #[arg(long)]
     coverage: bool,
+    /// Prints the cases that each invariant has judged, and the totals of all runs
+    #[arg(long)]
+    counts: bool,
 }
 
 /// The seeds to run, and how.
@@ -69,38 +69,40 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     let seeds = &args.seeds;
     anyhow::ensure!(seeds.count > 0, "a sweep needs a --count of at least 1");
     let progress = progress(seeds.count as u64);
-    let mut failed: Vec<(u64, String)> = Vec::new();
+    let mut failed = BTreeMap::new();
     let summary = sweep(&seeds.sweep(), |report| {
         progress.inc(1);
         if let Some(first) = report.violations.first() {
-            progress.suspend(|| tell(report, failed.len()));
-            failed.push((report.seed, first.invariant.clone()));
+            failed.insert(report.seed, first.clone());
             progress.set_message(format!("{} failed", failed.len()));
         }
     });
     progress.finish_and_clear();
-    if let Some((seed, invariant)) = failed.first().filter(|_| !args.shrink_for.is_zero()) {
-        one::shrink_and_save(&Plan::from_seed(*seed), invariant, args.shrink_for, None)?;
-    }
-    println!("{}", tables::verdicts(&summary));
-    let is_covered = tell_coverage(&summary, args);
-    println!("{}", tables::sweep(&summary));
     seeds.write_json(&summary)?;
-    if !summary.failed.is_empty() {
-        println!("failed: {:?}", summary.failed);
+    if args.counts {
+        println!("{}\n{}", tables::verdicts(&summary), tables::sweep(&summary));
     }
-    Ok(summary.failed.is_empty() && is_covered)
+    let is_covered = tell_coverage(&summary, args);
+    tell_failures(&failed, args.shrink_for)?;
+    let gaps = if is_covered { "" } else { "; the coverage has the gaps above" };
+    println!("{} seeds, {} failed{gaps}", summary.seeds, failed.len());
+    Ok(failed.is_empty() && is_covered)
 }
 
-fn tell(report: &Report, told: usize) {
-    if told < FAILURES_TOLD {
-        println!(
-            "{}",
-            report::failure(&Plan::from_seed(report.seed), &report::replay_of_seed(report.seed, None))
-        );
-    } else if let Some(first) = report.violations.first() {
-        println!("seed {}: violated: {}\n  {:.500}", report.seed, first.invariant, first.found);
+/// Prints the timeline of the first failure, and the violation of each other one.
+fn tell_failures(failed: &BTreeMap<u64, Violation>, shrink_for: Duration) -> anyhow::Result<()> {
+    let Some((seed, first)) = failed.first_key_value() else { return Ok(()) };
+    let plan = Plan::from_seed(*seed);
+    if shrink_for.is_zero() {
+        println!("{}", report::failure(&plan, &report::replay_of_seed(*seed, None)));
+    } else {
+        one::shrink_and_save(&plan, &first.invariant, shrink_for, None)?;
     }
+    for (seed, violation) in failed.iter().skip(1) {
+        println!("\n{}\n{}", report::violation(violation), report::replay_of_seed(*seed, None));
+    }
+    println!();
+    Ok(())
 }
 
 /// Prints the coverage, or only its gaps. Returns whether a sweep of this size may have these gaps.
@@ -119,7 +121,7 @@ fn tell_coverage(summary: &Summary, args: &Args) -> bool {
     for name in &unexpected {
         println!("reached, but missing in the list in coverage.rs: {name}");
     }
-    if !is_judged && !missed.is_empty() {
+    if args.coverage && !is_judged && !missed.is_empty() {
         println!(
             "{} places were not reached, which fails a sweep of {JUDGED_FROM} seeds of all areas",
             missed.len()
