@@ -162,6 +162,8 @@ const OF_PIPELINES: &[&str] = &[
     "a schedule is too late",
     "a schedule skips a start",
     "a webhook is delivered twice",
+    "an incident begins",
+    "an incident ends",
     "the request of a trigger fires another one",
 ];
 

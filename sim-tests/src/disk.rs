@@ -134,6 +134,11 @@ impl SimDisk {
         self.speed_changed.notify_waiters();
     }
 
+    /// Whether it is fast, has room, and takes changes.
+    pub(crate) fn is_healthy(&self) -> bool {
+        self.lock().failures.is_healthy()
+    }
+
     /// Whether anything has failed in the current incarnation of the node.
     pub fn has_failed(&self) -> bool {
         self.lock().failures.has_failed()

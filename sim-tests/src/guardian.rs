@@ -37,7 +37,11 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-pub(crate) use self::{driver::SimDrivers, executor::SimExecutor, images::SimContainers};
+pub(crate) use self::{
+    driver::SimDrivers,
+    executor::SimExecutor,
+    images::{MISSING_IMAGE, SimContainers},
+};
 use self::{
     executor::Reports,
     jobs::Child,

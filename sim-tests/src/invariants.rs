@@ -17,6 +17,7 @@ mod committed_is_kept;
 pub(crate) mod convergence_leaves_nothing;
 mod crashed_instances_restart;
 mod cursors_are_honoured;
+mod deadlines;
 mod election_safety;
 mod ends_are_true;
 mod ends_fire_once;
@@ -29,6 +30,7 @@ mod free_of_bugs;
 mod healthy_instances_stay;
 mod held_runs_nothing;
 mod impaired_are_avoided;
+mod incidents_follow_problems;
 mod indexes_keep_their_past;
 pub(crate) mod instances_match_desires;
 mod jobs_find_images;
@@ -43,6 +45,7 @@ mod logs_survive;
 mod lost_nodes_have_no_lease;
 pub(crate) mod memberships;
 mod new_clusters_keep_data;
+mod new_voters_respond;
 mod newest_apply_wins;
 mod newest_request_wins;
 mod no_event_is_missed;
@@ -62,6 +65,7 @@ mod secrets_stay_secret;
 mod sites_stay_online;
 mod sound_disks_read_true;
 mod sound_state;
+mod stalls;
 mod steps_get_their_resources;
 mod steps_get_what_was_sent;
 mod steps_match_reference;
@@ -122,7 +126,7 @@ impl Invariant for OfLog {
 
 /// The invariants that hold whatever clients send.
 pub(crate) fn of_any_run() -> Vec<Box<dyn Invariant>> {
-    of_nodes().into_iter().chain(of_log()).collect()
+    of_nodes().into_iter().chain(deadlines::all()).chain(of_log()).collect()
 }
 
 /// Those that rely on the names and arguments that the random loads use. Scenarios use others.
@@ -222,6 +226,8 @@ fn of_nodes() -> Vec<Box<dyn Invariant>> {
         Box::<what_is_kept_stays::WhatIsKeptStays>::default(),
         Box::<votes_move_by_rule::VotesMoveByRule>::default(),
         Box::<voters_have_caught_up::VotersHaveCaughtUp>::default(),
+        Box::<new_voters_respond::NewVotersRespond>::default(),
+        Box::<incidents_follow_problems::IncidentsFollowProblems>::default(),
         Box::<kept_units_continue::KeptUnitsContinue>::default(),
         Box::<convergence_leaves_nothing::ConvergenceLeavesNothing>::default(),
         Box::<newest_apply_wins::NewestApplyWins>::default(),

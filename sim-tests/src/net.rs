@@ -59,13 +59,16 @@ use self::{
 };
 use crate::{
     disk::Loss,
-    oracle::Oracle,
+    oracle::{Observation, Oracle},
     timeline::{self, describe_rules},
     trace::Trace,
 };
 
 /// The place of all clients.
 pub const CLIENTS: Place = 0;
+
+/// For each node, the time since the start of the run at which one of its messages last reached a server.
+pub type LastHeard = BTreeMap<Place, Duration>;
 
 /// Work from outside, which the node starts as its own task.
 pub type Job = Box<dyn FnOnce() -> BoxFuture<'static, ()> + Send>;
@@ -123,6 +126,8 @@ struct Inner {
     introduced: BTreeSet<(u64, u64)>,
     /// Pairs of incarnations of which the second got a message that its old binary cannot read.
     baffled: BTreeSet<(u64, u64)>,
+    /// When a call or bytes of each node last reached a server.
+    heard: LastHeard,
     next_call: u64,
     /// Added to calls of clients that have no credentials.
     authorization: Option<HeaderValue>,
@@ -191,6 +196,7 @@ impl Net {
             distrusted: BTreeSet::new(),
             introduced: BTreeSet::new(),
             baffled: BTreeSet::new(),
+            heard: LastHeard::new(),
             next_call: 0,
             authorization: None,
         };
@@ -291,6 +297,7 @@ impl Net {
             let effect = describe_rules(&rules).unwrap_or_else(|| "all messages are affected".to_owned());
             timeline::Line::context(format!("  network: {effect}"))
         });
+        self.oracle.observe(&Observation::NetworkChanged);
         let inner = &mut *self.lock();
         inner.break_all(&rules);
         inner.post.begin(fault, rules);
@@ -300,14 +307,25 @@ impl Net {
     /// Ends a fault.
     pub fn end(&self, fault: u64) {
         self.trace.tell(|| timeline::Line::context(format!("fault {fault} no longer affects the network")));
+        self.oracle.observe(&Observation::NetworkChanged);
         self.lock().post.end(fault);
         self.posted.notify_one();
     }
 
     /// Ends all faults.
     pub fn heal(&self) {
+        self.oracle.observe(&Observation::NetworkChanged);
         self.lock().post.end_all();
         self.posted.notify_one();
+    }
+
+    /// Whether no fault affects the messages between two nodes.
+    pub(crate) fn is_clear(&self, one: Place, other: Place) -> bool {
+        self.lock().post.rules.is_clear(one, other)
+    }
+
+    pub(crate) fn heard(&self) -> LastHeard {
+        self.lock().heard.clone()
     }
 
     /// From now on adds these credentials to calls of clients, unless a call has others or is [`Anonymous`].

@@ -35,7 +35,7 @@ use crate::{
     invariants::{self, Invariant, memberships::Memberships},
     ledger::{Broken, Committed, Ledger},
     lrps::Called,
-    net::Place,
+    net::{LastHeard, Place},
     probes,
     processes::Process,
     requests::listing::Lifetimes,
@@ -43,7 +43,7 @@ use crate::{
     timeline::Line,
     trace::Trace,
     volume_load::directories::DirectoryChange,
-    world::RIGHT,
+    world::{Conditions, RIGHT},
 };
 
 /// All disks, also those of nodes that are down or gone.
@@ -116,6 +116,16 @@ pub enum Observation<'a> {
     Leased { incarnation: Incarnation, until: Duration, clock: Arc<dyn Clock> },
     /// The server at the other end of a worker's only connection has crashed.
     GatewayLost { worker: Place, silent_after: Duration },
+    /// A fault of the network begins, changes or ends.
+    NetworkChanged,
+    /// Half a second has passed.
+    Polled {
+        /// The time since the start of the run.
+        at: Duration,
+        heard: &'a LastHeard,
+        /// `None` while a fault hinders the leader or its majority.
+        calm: Option<&'a Conditions>,
+    },
     /// A node hangs.
     Paused { node: u64 },
     /// A node continues after it hung.

@@ -1,7 +1,8 @@
 //! Clients that call webhooks, run, pause and resume triggers, and push changed schedules. Faults strike the
 //! leader around each due time.
 //!
-//! The invariants are `schedules_fire_once.rs`, `ends_fire_once.rs` and `pauses_last.rs`.
+//! The invariants are `schedules_fire_once.rs`, `ends_fire_once.rs`, `incidents_follow_problems.rs` and
+//! `pauses_last.rs`.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -57,6 +58,7 @@ triggers:
   failed: {after: request/again, state: [FAIL, STOPPED], args: CAUSE}
   lost: {after: 'node/*', args: CAUSE}
   missed: {after: 'trigger/*', args: CAUSE}
+  problem: {after: 'problem/*', args: CAUSE}
 steps:
   only: {run: [moody, '200', '1']}
 ";

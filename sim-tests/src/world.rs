@@ -5,6 +5,7 @@
 //! effect, as after a real kill.
 
 mod clock;
+mod conditions;
 mod damage;
 mod guardians;
 mod host;
@@ -40,6 +41,7 @@ use tokio::{
     time::Instant,
 };
 
+pub use self::conditions::Conditions;
 use self::host::Host;
 pub(crate) use self::{
     clock::{EPOCH_NS, MachineClock, RIGHT, SimEntropy},

@@ -6,7 +6,7 @@ use capstan_raft_store::engine::Space;
 use rand::{RngExt, rngs::SmallRng};
 use tokio::time::Instant;
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DiskSpeed {
     /// The shortest and the longest time of one sync of an engine.
     pub sync: (Duration, Duration),
@@ -64,6 +64,11 @@ impl Failures {
         self.room = None;
         self.is_read_only = false;
         self.changes_left = None;
+    }
+
+    pub(super) fn is_healthy(&self) -> bool {
+        let is_limited = self.room.is_some() || self.is_read_only || self.changes_left.is_some();
+        self.speed == DiskSpeed::default() && !is_limited && !self.has_failed()
     }
 
     pub(super) fn has_failed(&self) -> bool {

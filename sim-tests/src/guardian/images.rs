@@ -12,6 +12,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// Longer than a cell needs to become silent, so that faults strike during pulls.
 const PULL_MS_MAX: u64 = 4_000;
+/// No pull of this image succeeds.
+pub(crate) const MISSING_IMAGE: &str = "docker:///missing";
 
 /// Lets a node run jobs with an image.
 pub(crate) struct SimContainers;
@@ -60,17 +62,17 @@ pub(super) fn built(key: TryKey) -> (ImageId, ImageFiles) {
     (ImageId { name: "built".into(), sha256: sha256::of(manifest.expect("it is in memory")) }, files)
 }
 
-/// `docker:///slow` takes some seconds. So does `docker:///flaky`, which then fails for every second instance.
-/// All other images are present.
+/// `docker:///slow` takes some seconds. So does `docker:///flaky`, which then fails for every second instance, and
+/// [`MISSING_IMAGE`], which always does. All other images are present.
 pub(super) async fn pull(rootfs: &str, guid: u128) -> Result<(), DriverError> {
-    let is_flaky = match rootfs {
+    let draw = xxh3_64(&guid.to_be_bytes());
+    let fails = match rootfs {
         "docker:///slow" => false,
-        "docker:///flaky" => true,
+        "docker:///flaky" => draw.is_multiple_of(2),
+        MISSING_IMAGE => true,
         _ => return Ok(()),
     };
-    let draw = xxh3_64(&guid.to_be_bytes());
     tokio::time::sleep(Duration::from_millis(draw / 2 % PULL_MS_MAX)).await;
-    let fails = is_flaky && draw.is_multiple_of(2);
     sometimes!("a pull fails", fails);
     if fails { Err(DriverError::Process("manifest unknown".to_owned())) } else { Ok(()) }
 }

@@ -105,7 +105,7 @@ fn away_until(state: &State, node: NodeId) -> Option<Timestamp> {
 }
 
 /// The only copy of each index that has to leave a drained cell, with the guid of the instance.
-fn on_drained(state: &State) -> impl Iterator<Item = (&ActualKey, u128)> {
+pub(super) fn on_drained(state: &State) -> impl Iterator<Item = (&ActualKey, u128)> {
     let drained = state.lrps.cells().filter(|(_, cell)| cell.evacuating && !cell.silent);
     let records = drained.flat_map(move |(_, cell)| {
         let is_system = |record: &KeyedRecord<'_>| state.lrps.is_system(&record.key.guid);

@@ -124,7 +124,8 @@ impl CrashedInstancesRestart {
     }
 }
 
-fn has_one_process(state: &State, key: &ActualKey, actual: &ActualRecord) -> bool {
+/// Whether an instance is healthy exactly as long as its only process runs.
+pub(super) fn has_one_process(state: &State, key: &ActualKey, actual: &ActualRecord) -> bool {
     state.lrps.program(&key.guid, actual.version).is_some_and(|program| {
         let definition = &program.definition;
         let is_plain = program.health.is_none() && definition.monitor.is_none() && definition.setup.is_none();

@@ -73,6 +73,9 @@ impl EndsFireOnce {
             Event::NodeLost { incarnation } if !self.leaving.contains(incarnation) => {
                 self.ended(("node", &incarnation.node.to_string()), "LOST", "", &[]);
             }
+            Event::Trigger(TriggerEvent::Incident { name, reason }) => {
+                self.ended(("problem", name), if reason.is_some() { "OPEN" } else { "RESOLVED" }, "", &[]);
+            }
             Event::Trigger(TriggerEvent::Missed { name, earlier, .. }) => {
                 self.ended(("trigger", name), "MISSED", "", earlier);
             }

@@ -20,6 +20,7 @@ use capstan_model::{
 
 use super::Invariant;
 use crate::{
+    guardian::MISSING_IMAGE,
     instances::{EndedBy, UnitId},
     ledger::Committed,
     oracle::Observation,
@@ -107,8 +108,9 @@ impl HealthyInstancesStay {
         let needs_pull = next.rootfs.starts_with("docker:") && next.bindings()?.volumes == old.volumes();
         let can_pull = before.lrps.cell_of(instance.cell)?.rootfs.runs_images()
             && before.allows_on(instance.cell.node, V6);
-        (is_untried && needs_pull && can_pull)
-            .then(|| self.prepared.contains(&(instance.instance_guid, rollout.wanted)))
+        // A cell may wrongly report a pull as successful.
+        let is_reported = self.prepared.contains(&(instance.instance_guid, rollout.wanted));
+        (is_untried && needs_pull && can_pull).then(|| is_reported && *next.rootfs != *MISSING_IMAGE)
     }
 }
 

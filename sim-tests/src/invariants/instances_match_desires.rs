@@ -95,7 +95,7 @@ pub(crate) fn difference(state: &State, units: &[UnitProcess]) -> Option<String>
 }
 
 /// Whether a cell has room for this index. Adds up the resources itself.
-fn has_room(state: &State, key: &ActualKey) -> bool {
+pub(super) fn has_room(state: &State, key: &ActualKey) -> bool {
     let Some(actual) = state.lrps.group(key).and_then(|group| group.instance.as_ref()) else { return false };
     let Some(program) = state.lrps.program(&key.guid, actual.version) else { return false };
     state.lrps.cells().filter(|(_, cell)| !cell.silent && !cell.evacuating).any(|(_, cell)| {

@@ -5,13 +5,9 @@ use std::{
     time::Duration,
 };
 
-use capstan_invariants::verdicts::excused;
+use capstan_invariants::{FirstCopies, verdicts::excused};
 use capstan_model::{
-    ids::CommandId,
-    machine::{
-        command::{Command, IdempotencyScope},
-        event::Event,
-    },
+    machine::{command::Command, event::Event},
     processes::{
         lrp::{command::LrpCommand, desired::DesiredRecord, event::LrpEvent},
         task::{TaskEvent, command::TaskCommand},
@@ -21,7 +17,7 @@ use capstan_model::{
 
 use super::Invariant;
 use crate::{
-    ledger::{Committed, Sent},
+    ledger::Committed,
     lrps::{Asked, Called, Outcome},
     oracle::Observation,
 };
@@ -38,9 +34,7 @@ pub(crate) struct WishesAreDoneOnce {
     undone: BTreeSet<String>,
     /// The successful commands of owners, by index.
     granted: BTreeMap<u64, Vec<Command>>,
-    /// The ids and the idempotency keys of these commands.
-    ids: BTreeSet<CommandId>,
-    keys: BTreeSet<IdempotencyScope>,
+    first_copies: FirstCopies,
     first_stamp: Option<Timestamp>,
     /// Set once so much log time has passed that keys may be forgotten. From then on a repeated call may have
     /// a second effect.
@@ -94,7 +88,7 @@ impl WishesAreDoneOnce {
         for (sent, (command, reply)) in committed.sent.iter().zip(&committed.commands) {
             if reply.is_ok() && is_owners(command) {
                 // A repeat gets the first reply and changes nothing, but another command of its entry may.
-                if self.is_first_copy(sent) {
+                if self.first_copies.insert(sent) {
                     keeps_condition(committed, command)?;
                 }
                 of_owners.push(command.clone());
@@ -104,13 +98,6 @@ impl WishesAreDoneOnce {
             self.granted.insert(committed.index, of_owners);
         }
         Ok(())
-    }
-
-    /// Remembers a command. Returns whether its id and its key are new.
-    fn is_first_copy(&mut self, sent: &Sent) -> bool {
-        let has_new_id = self.ids.insert(sent.id);
-        let has_new_key = sent.idempotency.as_ref().is_none_or(|key| self.keys.insert(key.scope.clone()));
-        has_new_id && has_new_key
     }
 
     fn judge(&mut self, called: &Called) -> Result<(), String> {

@@ -94,6 +94,7 @@ impl Net {
         let Some((services, jobs)) = self.addressee(from, to, incarnation_no) else {
             return self.lock().post.lose(&Parcel::Call(arrived));
         };
+        self.lock().heard.insert(from, self.trace.started_at().elapsed());
         if let Err(refusal) = self.introduce(&arrived) {
             let inner = &mut *self.lock();
             match refusal {

@@ -196,6 +196,7 @@ impl Net {
                 self.trace.event(end.place, "bytes", &[from, segment.pipe, segment.number], &bytes);
                 end.receive(segment.number, bytes);
                 if segment.from == WORKER {
+                    inner.heard.insert(from, self.trace.started_at().elapsed());
                     let heard = inner.pipes.heard.entry(from).or_default();
                     *heard = segment.reading.max(*heard);
                 }

@@ -126,6 +126,11 @@ impl Rules {
         self.all().any(|rule| *rule == Rule::Cut(from, to))
     }
 
+    /// Whether no rule affects the messages between two places, in either direction.
+    pub(super) fn is_clear(&self, one: Place, other: Place) -> bool {
+        !self.all().any(|rule| rule.affects(one, other))
+    }
+
     /// Whether a rule holds this message.
     pub(super) fn is_holding(&self, way: &Way) -> bool {
         self.all().any(|rule| rule.is_holding(way))
@@ -219,6 +224,28 @@ impl Rules {
 }
 
 impl Rule {
+    fn affects(&self, one: Place, other: Place) -> bool {
+        match *self {
+            Self::Cut(from, to)
+            | Self::CutChannel(from, to, _)
+            | Self::Clog(from, to)
+            | Self::Mtu(from, to, _)
+            | Self::Lag(from, to, _)
+            | Self::Misroute(from, to, _) => (from, to) == (one, other) || (to, from) == (one, other),
+            Self::HalfOpen(node) | Self::PortClosed(node) => node == one || node == other,
+            Self::Loss(_)
+            | Self::AnswerLoss(_)
+            | Self::Duplicate(_)
+            | Self::Replay(_)
+            | Self::Delay(_)
+            | Self::Late { .. }
+            | Self::Break(_)
+            | Self::Truncate(_)
+            | Self::Damage(_)
+            | Self::Bandwidth(_) => true,
+        }
+    }
+
     fn is_holding(&self, way: &Way) -> bool {
         match self {
             Self::Clog(from, to) => (*from, *to) == (way.from, way.to),

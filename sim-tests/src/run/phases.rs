@@ -106,6 +106,7 @@ impl Participants<'_> {
         F: Future<Output = ()>,
     {
         let Self { plan, world, trace, workload, requests, lrps, specs, auth, readers, .. } = self;
+        let polling = tokio::task::spawn_local(world.clone().poll_conditions());
         // Random numbers for the newer clients, so that they do not change the choices of others.
         let mut own = SmallRng::seed_from_u64(plan.seed ^ 0x10ad);
         if plan.auth.clients > 0 || plan.scenario.is_some() {
@@ -229,6 +230,7 @@ impl Participants<'_> {
         rest::await_rest(world).await;
         doctor::examine(world).await;
         cleaning.abort();
+        polling.abort();
         if plan.scenario.is_none() {
             judge(world, workload, requests);
             self.rollouts.judge();

@@ -4,6 +4,10 @@
 use rand::{RngExt, rngs::SmallRng, seq::IndexedRandom};
 use serde_json::{Value, json};
 
+use crate::guardian::MISSING_IMAGE;
+
+const IMAGES: [&str; 5] =
+    ["docker:///present", "docker:///slow", "docker:///slow", "docker:///flaky", MISSING_IMAGE];
 /// Few, so that LRPs compete for them.
 const PORTS: [&str; 3] = ["80:80", "127.0.0.1:80:80", "53:53/udp"];
 
@@ -32,7 +36,7 @@ pub(super) fn lrp(rng: &mut SmallRng, guid: &str, kind: Kind, volume: &str, cell
     }
     let has_image = kind == Kind::LikeDocker || rng.random_bool(0.4);
     if has_image {
-        manifest["rootfs"] = json!(["docker:///present", "docker:///slow", "docker:///flaky"].choose(rng));
+        manifest["rootfs"] = json!(IMAGES.choose(rng));
         manifest["container"] = json!({ "entrypoint": [program] });
         manifest["network"] = json!({ "name": "shop" });
     } else {

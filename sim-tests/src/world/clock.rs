@@ -67,6 +67,10 @@ impl MachineClock {
         (inner.read, inner.since, inner.rate) = (inner.monotonic(), Instant::now(), rate);
     }
 
+    pub(super) fn has_right_rate(&self) -> bool {
+        self.lock().rate == RIGHT
+    }
+
     /// The time at which the monotonic clock will show `reading`, at its current rate; `None` if it stands
     /// still.
     pub(crate) fn when(&self, reading: Duration) -> Option<Instant> {

@@ -78,6 +78,11 @@ impl Host {
         self.wake();
     }
 
+    /// Whether it is neither paused nor slow.
+    pub(super) fn is_responsive(&self) -> bool {
+        !self.is_paused.get() && self.late_max.get().is_zero()
+    }
+
     pub(super) fn set_paused(&self, is_paused: bool) {
         self.is_paused.set(is_paused);
         self.wake();

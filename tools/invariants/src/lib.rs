@@ -13,6 +13,7 @@ mod ends_are_recorded_once;
 mod ends_follow_jobs;
 mod epochs_fence;
 mod expansions_are_bounded;
+mod first_copies;
 mod hosts_are_kept;
 mod instances_are_spread;
 mod kept_work_continues;
@@ -30,11 +31,13 @@ mod retries_are_used;
 mod sequences_retry;
 mod silent_cells;
 pub mod steps;
+mod stops_are_final;
 mod system_lrps_follow_cells;
 mod timeouts_are_kept;
 mod trimmed_leave_nothing;
 mod unavailable_get_nothing;
 pub mod verdicts;
+mod workers_are_forgotten_by_rule;
 
 use capstan_model::{
     auth::Author,
@@ -58,7 +61,10 @@ use capstan_model::{
     requests::event::WorkflowEvent,
 };
 
-pub use self::labels_are_kept::{has_data_on, may_run};
+pub use self::{
+    first_copies::FirstCopies,
+    labels_are_kept::{has_data_on, may_run},
+};
 
 pub trait Invariant: Send {
     /// The rule, as a sentence.
@@ -100,6 +106,8 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<hosts_are_kept::HostsAreKept>::default(),
         Box::<pinned_stay::PinnedStay>::default(),
         Box::<kept_work_continues::KeptWorkContinues>::default(),
+        Box::<stops_are_final::StopsAreFinal>::default(),
+        Box::<workers_are_forgotten_by_rule::WorkersAreForgottenByRule>::default(),
     ]
 }
 

@@ -1,0 +1,126 @@
+//! The deadlines of `docs/operations/timing.md`, `workers.md` and `operating.md`.
+
+use std::time::Duration;
+
+use capstan_model::{
+    cluster::{
+        members::{PresentMember, Role},
+        nodes::NodeRecord,
+        workers::Worker,
+    },
+    ids::{Incarnation, NodeId},
+    machine::state::State,
+    requests::placement::adoption::Adoption,
+};
+
+use super::{AT_ONCE, Duty};
+use crate::world::Conditions;
+
+/// The instances of a server move after this many heartbeats, and after this time at the earliest.
+const MISSED_HEARTBEATS: u32 = 6;
+const SILENT_AFTER_MIN: Duration = Duration::from_secs(3);
+/// A learner gets a vote only after it has reported for this time.
+const STEADY_MIN: Duration = Duration::from_secs(10);
+
+pub(super) fn duties(now: &Conditions) -> Vec<Duty> {
+    let mut duties = Vec::new();
+    for record in now.state.records() {
+        duties.extend(of_silent_node(now, record));
+    }
+    duties.extend(now.healthy.iter().filter_map(|incarnation| of_healthy_node(&now.state, *incarnation)));
+    duties.extend(now.state.workers.iter().filter_map(|(node, worker)| of_worker(now, node, worker)));
+    duties.extend(of_silent_voter(now));
+    duties.extend(of_volumes(now));
+    duties
+}
+
+fn of_silent_node(now: &Conditions, record: &NodeRecord) -> Vec<Duty> {
+    let node = record.incarnation.node;
+    let (is_worker, workers) = (now.state.is_worker(node), now.timing.workers());
+    let Some(since) = now.silent.get(&node.0) else { return Vec::new() };
+    if record.lost || is_worker && now.may_brake() {
+        return Vec::new();
+    }
+    let (silent_after, lost_after) = if is_worker {
+        // The brake of an earlier outage may still hold while workers return.
+        let braked = workers.unreachable_after();
+        (2 * workers.silent_after() + braked, workers.lost_after + braked)
+    } else {
+        (SILENT_AFTER_MIN.max(MISSED_HEARTBEATS * now.timing.node_heartbeat), now.timing.owner_lost_after)
+    };
+    let silence = format!("node {node} has sent nothing since {since:.1?}");
+    let mut duties = vec![Duty::new(lost_after, format!("{silence}, and is not declared lost"))];
+    if now.state.lrps.cell_of(record.incarnation).is_some_and(|cell| !cell.silent) {
+        duties.push(Duty::new(silent_after, format!("{silence}, and its cell counts as reachable")));
+    }
+    duties
+}
+
+fn of_healthy_node(state: &State, incarnation: Incarnation) -> Option<Duty> {
+    let node = incarnation.node;
+    let is_revoked = state.workers.get(node).is_some_and(|worker| worker.is_revoked);
+    if !state.is_known(node) || is_revoked {
+        return None;
+    }
+    let record = state.record(node).filter(|record| record.incarnation == incarnation);
+    let lack = match (record, state.lrps.cell_of(incarnation)) {
+        (None, _) => "is not admitted",
+        (Some(record), _) if record.leaving || record.lost => return None,
+        (Some(record), _) if record.awaits_adoption() => "has not adopted the work of its guardian",
+        (_, None) => "has no cell",
+        (_, Some(cell)) if cell.silent => "its cell counts as unreachable",
+        _ => return None,
+    };
+    Some(Duty::new(AT_ONCE, format!("node {node} is connected, but {lack}")))
+}
+
+fn of_worker(now: &Conditions, node: NodeId, worker: &Worker) -> Option<Duty> {
+    let state = &now.state;
+    if worker.record.as_ref().is_some_and(|record| has_work(state, record.incarnation)) {
+        return None;
+    }
+    if worker.is_leaving {
+        return Some(Duty::new(
+            AT_ONCE,
+            format!("node {node} was removed and has no work, but is still listed"),
+        ));
+    }
+    let due = worker.absent_since?.after(state.settings.forget_after()?);
+    let has_volumes = state.volumes.kept_on(node).next().is_some();
+    let is_due = worker.record.is_some() && !has_volumes && due <= now.wall?;
+    is_due.then(|| {
+        Duty::new(AT_ONCE, format!("node {node} was lost for forget_after_hours, but is still listed"))
+    })
+}
+
+fn has_work(state: &State, worker: Incarnation) -> bool {
+    let has_steps = state.requests.is_host(worker) || state.workspaces_of(worker).next().is_some();
+    let mut cells = state.lrps.cell_on(worker.node).map(|cell| cell.incarnation).into_iter().chain([worker]);
+    let has_units = cells.any(|cell| state.used(cell).containers > 0);
+    has_steps || has_units || state.adoption(worker) == Some(Adoption::Required)
+}
+
+/// The vote of an unreachable voter moves if a learner can take it. A node with a wrong clock cannot.
+fn of_silent_voter(now: &Conditions) -> Option<Duty> {
+    let ([voters], Some(_)) = (now.voters.as_slice(), now.wall) else { return None };
+    let state = &now.state;
+    let (voter, since) = now.silent.iter().find(|(node, _)| voters.contains(*node))?;
+    let is_replaced = |node: NodeId| state.members.present().any(|(_, heir)| heir.replaces == Some(node));
+    let can_vote = |(node, member): &(NodeId, &PresentMember)| {
+        let is_available =
+            now.is_node_working(*node) && state.record(*node).is_some_and(NodeRecord::is_available);
+        !voters.contains(&node.0) && member.role == Role::Any && is_available && !is_replaced(*node)
+    };
+    let (learner, _) = state.members.present().find(can_vote)?;
+    let condition =
+        format!("node {voter} has sent nothing since {since:.1?}, and node {learner} lacks its vote");
+    Some(Duty::new(state.settings.voter_silence_max() + STEADY_MIN, condition))
+}
+
+fn of_volumes(now: &Conditions) -> impl Iterator<Item = Duty> {
+    let removed = now.state.volumes.iter().filter(|(_, volume)| volume.is_removing);
+    let reachable = removed.filter(|(_, volume)| now.is_node_working(volume.node));
+    reachable.map(|(name, volume)| {
+        Duty::new(AT_ONCE, format!("the volume {name} was removed, but node {} still has it", volume.node))
+    })
+}

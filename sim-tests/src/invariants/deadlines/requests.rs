@@ -1,0 +1,114 @@
+//! The deadlines of `docs/guides/retries.md`, `running-steps.md` and `docs/reference/job-scheduling.md`.
+
+use std::time::Duration;
+
+use capstan_model::{
+    cluster::nodes::NodeRecord,
+    ids::Incarnation,
+    placement::auction::parts,
+    requests::{
+        build::chain::JobPlace,
+        command::PartPlacement,
+        job::{JobPhase, takes_slot},
+        placement::adoption::DetachedWork,
+        request::{LiveRequest, RequestState},
+    },
+    time::Timestamp,
+};
+
+use super::{AT_ONCE, Duty, instances::PULLED_WITHIN};
+use crate::{processes::Process, world::Conditions};
+
+/// The leader looks for hosts at least this often.
+const PLACED_WITHIN: Duration = Duration::from_secs(5);
+/// The time from SIGTERM to SIGKILL.
+const KILLED_WITHIN: Duration = Duration::from_secs(10);
+
+pub(super) fn duties(now: &Conditions) -> Vec<Duty> {
+    let (state, mut duties) = (&now.state, Vec::new());
+    for live in state.requests.iter() {
+        let request = live.id();
+        duties.extend(of_request(now, live).map(|it| Duty::new(AT_ONCE, format!("request {request} {it}"))));
+        for place in live.chain().places() {
+            let Some((within, condition)) = of_job(now, live, place) else { continue };
+            let (spec, try_no) = (live.chain().job(place), live.job_at(place).try_no);
+            let job = format!("try {try_no} of {} (job {}) in request {request}", spec.name, spec.id);
+            duties.push(Duty::new(within, format!("{job} {condition}")));
+        }
+    }
+    for DetachedWork { host, grace } in state.detached() {
+        // Clocks may drift by a tenth in both directions.
+        let within = (grace + now.timing.kill) * 11 / 9;
+        let condition =
+            format!("start {} of node {} has ended, and its steps still wait", host.boot, host.node);
+        duties.push(Duty::new(within, condition));
+    }
+    if state.requests.has_waiting_parts() {
+        for PartPlacement { request, job, .. } in parts::plan(state, &|host| !now.is_working(host)) {
+            let condition =
+                format!("job {job} in request {request} has no host, although a node has room for it");
+            duties.push(Duty::new(PLACED_WITHIN, condition));
+        }
+    }
+    duties
+}
+
+fn of_request(now: &Conditions, live: &LiveRequest) -> Option<&'static str> {
+    let (state, progress) = (&now.state, &live.progress);
+    let has_passed = |time: Option<Timestamp>| time.is_some_and(|time| time <= now.log_time);
+    let has_ended =
+        |owner: Incarnation| state.record(owner.node).is_none_or(|it| it.lost || it.incarnation != owner);
+    let suspended_until =
+        progress.suspended_at.zip(state.suspended_max(now.log_time)).map(|(at, max)| at.after(max));
+    if progress.owner.is_some_and(has_ended) {
+        Some("belongs to a node that has ended")
+    } else if live.state() == RequestState::Suspended && has_able_server(now, live) {
+        Some("is suspended, although a server could run it")
+    } else if has_passed(suspended_until) {
+        Some("has been suspended for suspended_hours, and does not end")
+    } else if has_passed(live.starts_at()) {
+        Some("has reached its start time, and does not start")
+    } else if has_passed(live.deadline()) {
+        Some("has exceeded its timeout, and is not stopped")
+    } else {
+        None
+    }
+}
+
+fn has_able_server(now: &Conditions, live: &LiveRequest) -> bool {
+    let is_able =
+        |server: &NodeRecord| server.is_available() && live.owner_types().iter().all(|it| server.offers(it));
+    now.state.nodes.values().any(|server| is_able(server))
+}
+
+fn of_job(now: &Conditions, live: &LiveRequest, place: JobPlace) -> Option<(Duration, &'static str)> {
+    let (spec, job) = (live.chain().job(place), live.job_at(place));
+    let has_working_host = live.runs_on(place).is_some_and(|host| now.is_working(host));
+    let is_own =
+        |it: &Process| (it.key.request, it.key.job, it.key.try_no) == (live.id(), spec.id, job.try_no);
+    let has_timed_out = live.try_deadline(place).is_some_and(|deadline| deadline <= now.log_time);
+    match job.phase {
+        JobPhase::RetryWait { until } if until <= now.log_time && may_start_jobs(now, live) => {
+            Some((AT_ONCE, "has had its backoff, and is not retried"))
+        }
+        JobPhase::Awaiting { .. } if has_timed_out => {
+            Some((AT_ONCE, "has exceeded its timeout, and still waits"))
+        }
+        _ if !has_working_host => None,
+        JobPhase::Running { .. } if has_timed_out => {
+            Some((AT_ONCE, "has exceeded its timeout, and is not stopped"))
+        }
+        JobPhase::Running { .. } if takes_slot(&spec.job_type) && !now.processes.iter().any(is_own) => {
+            Some((PULLED_WITHIN, "counts as running, but has no process"))
+        }
+        JobPhase::Overdue { .. } => Some((KILLED_WITHIN, "has timed out, and does not end")),
+        _ => None,
+    }
+}
+
+fn may_start_jobs(now: &Conditions, live: &LiveRequest) -> bool {
+    let owner = live.progress.owner.filter(|owner| now.is_working(*owner));
+    let is_available =
+        owner.and_then(|owner| now.state.record(owner.node)).is_some_and(NodeRecord::is_available);
+    is_available && live.control.paused.is_none()
+}

@@ -1,0 +1,58 @@
+//! The deadlines of `docs/guides/updates.md`.
+
+use std::time::Duration;
+
+use capstan_model::processes::lrp::{
+    actual::{ActualKey, Group},
+    desired::DesiredRecord,
+    rollout::{Rollout, RolloutStage},
+};
+
+use super::{AT_ONCE, Duty};
+use crate::world::Conditions;
+
+pub(super) fn duties(now: &Conditions) -> Vec<Duty> {
+    let (lrps, mut duties) = (&now.state.lrps, Vec::new());
+    for desired in lrps.all_desired() {
+        let rollout = lrps.rollout(desired.guid.as_str()).map(|rollout| &**rollout);
+        match rollout {
+            Some(rollout) if rollout.is_active() => duties.extend(of_update(now, desired, rollout)),
+            Some(rollout) if rollout.stage == RolloutStage::Halted => {}
+            _ => duties.extend(lrps.groups_of(&desired.guid).filter_map(|(key, group)| of_copy(key, group))),
+        }
+    }
+    duties
+}
+
+fn of_update(now: &Conditions, desired: &DesiredRecord, rollout: &Rollout) -> Option<Duty> {
+    let (guid, version, rules) = (&desired.guid, rollout.wanted, rollout.rules);
+    if let Some(since) = rollout.waits_since {
+        let is_due = since.after(rules.promote_after()?) <= now.log_time;
+        let condition =
+            || format!("version {version} of {guid} has waited for promote_after, and is not promoted");
+        return is_due.then(|| Duty::new(AT_ONCE, condition()));
+    }
+    // An update has a time limit only if it can return to a good version.
+    rollout.good.filter(|good| *good != version)?;
+    // It waits for the nodes of its instances.
+    let mut records = now.state.lrps.groups_of(guid).flat_map(|(_, group)| group.records());
+    if records.any(|(_, actual)| actual.instance().is_some_and(|it| !now.is_working(it.cell))) {
+        return None;
+    }
+    // A pull and the end of an old copy each reset the limit, and so does a change of the LRP.
+    let stop = Duration::from_millis(rules.stop_after_ms + rules.stop_within_ms);
+    let within = 2 * rules.within() + stop + rules.healthy_for();
+    let (healthy, revision) = (rollout.healthy_max, desired.tag.index);
+    let condition = format!(
+        "the update of {guid} (revision {revision}) to version {version} stays at {healthy} healthy instances, and does not fail"
+    );
+    Some(Duty::new(within, condition))
+}
+
+/// Outside an update, the copy on a drained node stops once its replacement is healthy.
+fn of_copy(key: &ActualKey, group: &Group) -> Option<Duty> {
+    let is_replaced =
+        group.instance.as_ref()?.is_serving() && group.evacuating.as_ref()?.stopping().is_none();
+    is_replaced
+        .then(|| Duty::new(AT_ONCE, format!("{key} has a healthy replacement, but its old copy stays")))
+}
