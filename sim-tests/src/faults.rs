@@ -3,10 +3,12 @@
 //! Each kind of thing that breaks has a file, with its faults, how to generate them and how to carry them out. A
 //! fault chooses its target when it strikes, because the leader is not known earlier.
 
+mod aimed;
 mod clock;
 mod disk;
 mod failpoint;
 mod guided;
+mod layers;
 mod members;
 mod moments;
 mod network;
@@ -26,15 +28,8 @@ use serde::{Deserialize, Serialize};
 use strum::EnumMessage;
 use tokio::{task::JoinSet, time::Instant};
 
-pub(crate) use self::{
-    clock::ALLOWED_RATES,
-    disk::await_repairs,
-    failpoint::OF_PIPELINES,
-    guided::OnPurpose,
-    moments::Moment,
-    operator::{keep_undrained, set_drained},
-};
 pub use self::{
+    aimed::AimedFault,
     clock::ClockFault,
     disk::DiskFault,
     failpoint::Failpoint,
@@ -49,6 +44,15 @@ pub use self::{
     target::Target,
     versions::VersionsFault,
     workers::WorkerFault,
+};
+pub(crate) use self::{
+    clock::ALLOWED_RATES,
+    disk::await_repairs,
+    failpoint::OF_PIPELINES,
+    guided::OnPurpose,
+    layers::{aimed_faults, faults_of_scenario},
+    moments::Moment,
+    operator::{keep_undrained, set_drained, set_setting},
 };
 use crate::{
     net::{Place, Rule},
@@ -79,6 +83,8 @@ pub enum Fault {
     Worker(WorkerFault),
     /// A fault while nodes confirm reads.
     Read(ReadFault),
+    /// A fault that follows a rare event.
+    Aimed(AimedFault),
 }
 
 impl Fault {
@@ -96,6 +102,7 @@ impl Fault {
             Self::Versions(fault) => fault.into(),
             Self::Worker(fault) => fault.into(),
             Self::Read(fault) => fault.into(),
+            Self::Aimed(fault) => fault.into(),
         }
     }
 
@@ -113,6 +120,7 @@ impl Fault {
             Self::Versions(fault) => fault.get_documentation(),
             Self::Worker(fault) => fault.get_documentation(),
             Self::Read(fault) => fault.get_documentation(),
+            Self::Aimed(fault) => fault.get_documentation(),
         }
     }
 }
@@ -147,6 +155,10 @@ pub(crate) fn names() -> impl Iterator<Item = &'static str> {
         members::LONG_KINDS,
         members::GROWTH_KINDS,
         members::MOVE_KINDS,
+        members::DEMOTION_KINDS,
+        operator::SETTING_KINDS,
+        clock::LEAP_KINDS,
+        aimed::KINDS,
         versions::KINDS,
         reads::KINDS,
     ];
@@ -218,6 +230,8 @@ struct Strike {
     /// Its number in the schedule, from 1 on.
     number: u64,
     lasts: Duration,
+    /// The node that has reached the rare place at which the fault aims.
+    visitor: Option<Place>,
 }
 
 /// Carries out a schedule. Dropped, it begins and ends no more faults.
@@ -243,7 +257,13 @@ pub(crate) fn begin(
     trace.tell(|| Line::context(format!("fault {number}: {planned}")));
     capstan_model::probes::reached(planned.fault.name());
     one(
-        Strike { world: world.clone(), trace: Arc::clone(trace), number, lasts: planned.lasts },
+        Strike {
+            world: world.clone(),
+            trace: Arc::clone(trace),
+            number,
+            lasts: planned.lasts,
+            visitor: None,
+        },
         planned.fault,
     )
 }
@@ -261,6 +281,7 @@ async fn one(strike: Strike, fault: Fault) {
         Fault::Versions(fault) => fault.carry_out(strike).await,
         Fault::Worker(fault) => fault.carry_out(strike).await,
         Fault::Read(fault) => fault.carry_out(strike).await,
+        Fault::Aimed(fault) => fault.carry_out(strike).await,
     }
 }
 
@@ -336,7 +357,7 @@ fn end_all(world: &World) {
 
 impl Strike {
     fn resolve(&self, target: Target) -> Place {
-        target.resolve(&self.world)
+        self.visitor.filter(|_| target == Target::Visitor).unwrap_or_else(|| target.resolve(&self.world))
     }
 
     /// Notes that the fault has come to this step at a node, in the trace and for the coverage.

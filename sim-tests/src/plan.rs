@@ -1,11 +1,13 @@
 //! Plans: everything that decides a run. A plan is generated from the seed before the start, and can be saved as
 //! a file.
 
+mod aimed;
 mod area;
 mod blobs;
 mod durations;
 mod narrow;
 mod pipelines;
+mod scenarios;
 mod swarm;
 mod volumes;
 mod workers;
@@ -114,7 +116,8 @@ pub struct Plan {
     /// The load of the clients that read long output.
     #[serde(default)]
     pub logs: LogLoad,
-    /// The name of a file in `scenarios/`, which runs before the healing.
+    /// The name of a file in `scenarios/`, which runs before the healing. If the plan has faults, its
+    /// expectations do not count.
     #[serde(default)]
     pub scenario: Option<String>,
     /// The seed of the random specs.
@@ -161,6 +164,10 @@ impl Plan {
             || self.workers.removes
             || self.scenario.is_some();
         self.schedule.is_empty() && self.heal == Heal::All && self.buggify == Buggify::Off && !is_changing
+    }
+
+    pub(crate) fn has_faulty_scenario(&self) -> bool {
+        self.scenario.is_some() && !self.schedule.is_empty()
     }
 
     /// Its text in a file.

@@ -4,13 +4,17 @@
 //! In a run, a quarter of the `buggify!` places are active. Each of these takes the rarer path with its own
 //! probability. Everything follows from one seed.
 
-use std::{cell::RefCell, collections::BTreeMap};
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use capstan_invariants::verdicts::Verdicts;
 use capstan_model::probes::{self, FaultHook, Probe};
 use capstan_raft_store::runtime;
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::net::Place;
@@ -65,7 +69,20 @@ pub(crate) struct Ambush {
     pub(crate) blow: Box<dyn FnOnce(Place)>,
 }
 
+/// A node has reached a place that `sometimes!` marks.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Visit {
+    pub(crate) place: &'static str,
+    pub(crate) node: Place,
+    /// Whether no node of the run has reached the place before.
+    pub(crate) is_first: bool,
+}
+
 thread_local! {
+    /// The places that nodes have reached in the run on this thread.
+    static VISITED: RefCell<BTreeSet<&'static str>> = const { RefCell::new(BTreeSet::new()) };
+    /// The faults that wait for visits.
+    static WATCHERS: RefCell<Vec<UnboundedSender<Visit>>> = const { RefCell::new(Vec::new()) };
     /// The waiting faults of the run on this thread, by number.
     static AMBUSHES: RefCell<BTreeMap<u64, Ambush>> = const { RefCell::new(BTreeMap::new()) };
     /// The counts of the run on this thread.
@@ -80,6 +97,25 @@ pub(crate) fn times(name: &str) -> u64 {
 
 fn count(name: &'static str) {
     COUNTS.with_borrow_mut(|counts| *counts.entry(name).or_default() += 1);
+}
+
+/// Reports all later visits, until the receiver is dropped.
+pub(crate) fn watch_visits() -> UnboundedReceiver<Visit> {
+    let (sender, visits) = mpsc::unbounded_channel();
+    WATCHERS.with_borrow_mut(|watchers| watchers.push(sender));
+    visits
+}
+
+fn announce_visit(place: &'static str) {
+    let Some(node) = current_node() else { return };
+    let is_first = VISITED.with_borrow_mut(|visited| visited.insert(place));
+    let visit = Visit { place, node, is_first };
+    WATCHERS.with_borrow_mut(|watchers| watchers.retain(|watcher| watcher.send(visit).is_ok()));
+}
+
+/// The simulator itself also runs code of the product, outside all nodes.
+fn current_node() -> Option<Place> {
+    Some(runtime::current()).filter(|node| *node != 0)
 }
 
 pub(crate) fn add_verdicts(invariant: &'static str, counted: Verdicts) {
@@ -118,8 +154,7 @@ fn sprung(name: &'static str) -> Option<(Place, Ambush)> {
         if ambushes.is_empty() {
             return None;
         }
-        // The simulator itself also runs code of the product, outside all nodes.
-        let node = Some(runtime::current()).filter(|node| *node != 0)?;
+        let node = current_node()?;
         let waits = |ambush: &Ambush| ambush.name == name && ambush.node.is_none_or(|it| it == node);
         let (fault, ambush) = ambushes.iter_mut().find(|(_, ambush)| waits(ambush))?;
         if ambush.spares > 0 {
@@ -139,6 +174,8 @@ impl Counting {
     pub(crate) fn start(buggify: Buggify) -> Self {
         COUNTS.take();
         VERDICTS.take();
+        VISITED.take();
+        WATCHERS.take();
         probes::install(Some(Box::new(RunProbe { buggify, places: BTreeMap::new() })));
         lift_all();
         Self
@@ -161,6 +198,7 @@ struct RunProbe {
 impl Probe for RunProbe {
     fn reached(&mut self, name: &'static str) {
         count(name);
+        announce_visit(name);
     }
 
     fn disturbs(&mut self, name: &'static str) -> bool {

@@ -28,6 +28,8 @@ pub enum ClockFault {
     Drift(Target, u32),
     /// The monotonic clock of a machine runs at this rate, in thousandths. Leases need not hold.
     WildDrift(Target, u32),
+    /// The wall clocks of all machines are ahead by this many milliseconds until the healing, as if that time had passed.
+    Leap(i64),
 }
 
 pub(super) const KINDS: &[Kind] = &[
@@ -39,6 +41,10 @@ pub(super) const KINDS: &[Kind] = &[
     Kind::new(|draw| Fault::Clock(ClockFault::Drift(draw.target(), rate(draw, ALLOWED_RATES)))),
     Kind::new(|draw| Fault::Clock(ClockFault::WildDrift(draw.target(), rate(draw, ANY)))),
 ];
+
+/// From a minute to a month, so that the settings with hours and days take effect.
+pub(super) const LEAP_KINDS: &[Kind] =
+    &[Kind::new(|draw| Fault::Clock(ClockFault::Leap(draw.log_uniform(6e4, 3e9) as i64)))];
 
 fn rate(draw: &mut Draw, (least, most): (u32, u32)) -> u32 {
     draw.rng.random_range(least..=most)
@@ -53,6 +59,11 @@ impl ClockFault {
                 machines.set_clock(node, ms);
                 tokio::time::sleep(strike.lasts).await;
                 machines.set_clock(node, 0);
+            }
+            Self::Leap(ms) => {
+                for node in machines.all() {
+                    machines.set_clock(node, ms);
+                }
             }
             Self::Drift(target, rate) | Self::WildDrift(target, rate) => strike.drift(target, rate).await,
         }

@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use capstan_model::ids::NodeId;
+use capstan_model::{
+    cluster::members::{MembersCommand, Role},
+    ids::NodeId,
+    machine::command::Command,
+};
 use capstan_raft_store::peer::Channel;
 use futures::future::join;
 use rand::RngExt;
@@ -12,6 +16,7 @@ use tokio::time::timeout;
 
 use super::{Blow, Fault, Kind, Strike, Target, disk, network, operator, staged};
 use crate::{
+    console,
     disk::{DiskSpeed, Loss},
     members_load,
     net::{Place, Rule},
@@ -25,6 +30,8 @@ const DOWN: Duration = Duration::from_millis(250);
 const SYNC_MS: u64 = 400;
 /// The pause between two looks for a learner.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// After this time no leader can regard a partitioned node as responding.
+const OUTAGE_STEP: Duration = Duration::from_secs(9);
 /// A cluster of one node gets this many learners before any of them votes.
 const FIRST_LEARNERS: usize = 2;
 /// The log gets new entries this long after a learner has received its last one.
@@ -62,6 +69,9 @@ pub enum MembersFault {
     /// which is unreachable for this many milliseconds. By then the bootstrap node leads again, and still has to look
     /// for it.
     AllMoveBeforeVotes(u64),
+    /// One of three voters is partitioned, and an operator asks another one to give up its vote. With `true`, the
+    /// leader is then killed, so that the next one has had no report of the partitioned voter.
+    DemotionBesideOutage(bool),
 }
 
 pub(super) const KINDS: &[Kind] = &[
@@ -91,6 +101,9 @@ pub(super) const GROWTH_KINDS: &[Kind] = &[Kind::new(|draw| {
 
 pub(super) const MOVE_KINDS: &[Kind] =
     &[Kind::new(|draw| members(MembersFault::AllMoveBeforeVotes(draw.rng.random_range(2_000..5_000))))];
+
+pub(super) const DEMOTION_KINDS: &[Kind] =
+    &[Kind::new(|draw| members(MembersFault::DemotionBesideOutage(draw.rng.random())))];
 
 fn members(fault: MembersFault) -> Fault {
     Fault::Members(fault)
@@ -148,6 +161,7 @@ impl MembersFault {
                 let node = strike.resolve(target);
                 strike.during(strike.isolate(node), Duration::from_millis(ms)).await;
             }
+            Self::DemotionBesideOutage(kills_leader) => strike.demote_beside_outage(kills_leader).await,
             Self::Growth(behind_ms, ahead_ms) => {
                 strike.delay_first_votes(Duration::from_millis(behind_ms)).await;
                 strike.mislead_founder(ahead_ms).await;
@@ -193,6 +207,34 @@ impl Strike {
             machines.machine(*node).set_up(|setup| setup.seeds = seeds);
             self.world.boot_later(*node, DOWN);
         }
+    }
+
+    async fn demote_beside_outage(&self, kills_leader: bool) {
+        let (machines, leader) = (&self.world.machines, self.resolve(Target::Leader));
+        let voters = machines.oracle.voters();
+        let followers: Vec<Place> = voters.into_iter().flatten().filter(|node| *node != leader).collect();
+        let [absent, demoted] = followers[..] else { return };
+        machines.net.begin(self.number, self.isolate(absent));
+        tokio::time::sleep(OUTAGE_STEP).await;
+        self.change_role(demoted, Role::Any, Role::Learner).await;
+        if kills_leader {
+            machines.strike(leader, Loss::Process);
+            self.world.boot_later(leader, DOWN);
+        }
+        tokio::time::sleep(OUTAGE_STEP).await;
+        self.change_role(demoted, Role::Learner, Role::Any).await;
+        machines.net.end(self.number);
+    }
+
+    /// Does nothing if the member has another role than `from`, or if there is no leader.
+    async fn change_role(&self, node: Place, from: Role, to: Role) {
+        let (machines, node) = (&self.world.machines, NodeId(node));
+        let members = machines.oracle.committed_state().members;
+        let has_role = members.present().any(|(id, member)| id == node && member.role == from);
+        let Some(leader) = machines.leader().filter(|_| has_role) else { return };
+        let command =
+            MembersCommand::SetRole { node, role: to, seen: Some(members.revision()), lose_volumes: false };
+        console::propose(&self.world, leader, Command::Members(command)).await;
     }
 
     /// A node receives no entries and no snapshots. Its own reports get responses.

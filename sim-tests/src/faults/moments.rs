@@ -97,7 +97,9 @@ impl Moment {
             }
             Self::Pause => (&[retrying, killed_runner, killed], 5_000),
             Self::Clock => (&[leads_alone, may_lead, wall_off], 7_000),
-            Self::Members => (&[of_members, of_members, of_members, killed, deposed], 7_000),
+            Self::Members => {
+                (&[of_members, of_members, of_members, of_members, demoted, of_reads, killed, deposed], 7_000)
+            }
             Self::Silence => (&[silent_voter], 400_000),
             Self::Growth => (&[growth, growth, moved], 400_000),
             Self::Versions => (&[of_versions, of_versions, killed, powerless], 6_000),
@@ -324,6 +326,10 @@ fn of_reads(draw: &mut Draw) -> Fault {
 
 fn of_members(draw: &mut Draw) -> Fault {
     one_of_kind(draw, members::KINDS)
+}
+
+fn demoted(draw: &mut Draw) -> Fault {
+    one_of_kind(draw, members::DEMOTION_KINDS)
 }
 
 fn silent_voter(draw: &mut Draw) -> Fault {

@@ -1,9 +1,15 @@
-//! Operators that drain or stop nodes at awkward moments.
+//! Operators that drain or stop nodes, or change settings, at awkward moments.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use capstan_model::cluster::members::{Member, Role};
+use capstan_model::{
+    cluster::{
+        members::{Member, Role},
+        settings::{Bounds, DEFINITIONS, Definition, Setting},
+    },
+    machine::command::Command,
+};
 use http::{Request, header::CONTENT_TYPE};
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
@@ -12,6 +18,7 @@ use strum::{EnumMessage, IntoStaticStr};
 
 use super::{Draw, Fault, Kind, Strike, Target};
 use crate::{
+    console,
     net::Place,
     restart_load::{self, Mishap, Restart},
     world::World,
@@ -32,6 +39,8 @@ pub enum OperatorFault {
     /// A node gets SIGUSR1, and is down for this many milliseconds. If its guardian is a service, that keeps
     /// the instances meanwhile.
     Restart(Target, u64, Mishap),
+    /// The setting of the cluster with this name gets this value, and keeps it.
+    Set(String, String),
 }
 
 pub(super) const KINDS: &[Kind] = &[
@@ -40,6 +49,18 @@ pub(super) const KINDS: &[Kind] = &[
     Kind::new(long_drain),
     Kind::new(restart),
 ];
+
+/// Most clients expect the defaults, so only scenarios and plans about one setting have this kind.
+pub(super) const SETTING_KINDS: &[Kind] = &[Kind::new(|draw| set(draw, &DEFINITIONS[0]))];
+
+/// Only the smallest numbers take effect within a run.
+pub(super) fn set(draw: &mut Draw, definition: &Definition) -> Fault {
+    let value = match &definition.bounds {
+        Bounds::Numbers(range) => (range.start() + draw.rng.random_range(0..3)).min(*range.end()).to_string(),
+        Bounds::Words(words) => words[draw.rng.random_range(0..words.len())].to_owned(),
+    };
+    Fault::Operator(OperatorFault::Set(definition.name.to_owned(), value))
+}
 
 /// A drain that lasts for several steps of an update.
 pub(super) fn long_drain(draw: &mut Draw) -> Fault {
@@ -71,6 +92,12 @@ impl OperatorFault {
             }
             Self::Drain(target) => drain(&strike, target, strike.lasts).await,
             Self::LongDrain(target, ms) => drain(&strike, target, Duration::from_millis(ms)).await,
+            Self::Set(name, value) => match Setting::parse(&name, &value) {
+                Ok(setting) => set_setting(&strike.world, setting).await,
+                Err(rejection) => {
+                    strike.world.machines.oracle.violated("a plan is valid", rejection.to_string())
+                }
+            },
             // This task outlives the fault too.
             Self::Restart(target, down_ms, mishap) => {
                 let (node, down) = (strike.resolve(target), Duration::from_millis(down_ms));
@@ -121,6 +148,16 @@ pub(super) async fn give_work(world: &World) {
     for _ in world.machines.net.nodes() {
         let body = json!({ "type": "once", "args": { "cmd": "work", "args": "6000 0" } });
         ask_someone(world, "/api/v1/requests", &Bytes::from(body.to_string())).await;
+    }
+}
+
+/// Proposes a setting to the leader until the cluster has it.
+pub(crate) async fn set_setting(world: &World, setting: Setting) {
+    while !world.machines.oracle.committed_state().settings.all().contains(&setting) {
+        if let Some(leader) = world.machines.leader() {
+            console::propose(world, leader, Command::SetSetting(setting)).await;
+        }
+        tokio::time::sleep(Duration::from_millis(200)).await;
     }
 }
 

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use strum::{EnumMessage, IntoStaticStr};
 use tokio::time::sleep;
 
-use super::{Fault, Kind, Strike, Target, disk};
+use super::{Fault, Kind, Strike, Target, disk, network::apart};
 use crate::{
     calls::index_of,
     disk::DiskSpeed,
@@ -40,11 +40,15 @@ pub enum ReadFault {
     /// The messages of the leader to a follower take up to this many milliseconds longer. So writes are acknowledged
     /// while the follower waits for a read index.
     ReadsAtLaggingFollower(u64, u64),
+    /// The leader and the learners are partitioned from the other voters, who elect another leader. Clients read on the
+    /// side of the old one.
+    ReadsBesideLearners,
 }
 
 pub(super) const KINDS: &[Kind] = &[
     Kind::new(|draw| Fault::Read(ReadFault::ReadsBeforeFirstCommit(draw.rng.random_range(60..200)))),
     Kind::new(|_| Fault::Read(ReadFault::ReadsAtDeposedLeader)),
+    Kind::new(|_| Fault::Read(ReadFault::ReadsBesideLearners)),
     Kind::new(|draw| {
         let (follower, lag_ms) = (draw.rng.random_range(0..draw.nodes), draw.rng.random_range(150..400));
         Fault::Read(ReadFault::ReadsAtLaggingFollower(follower, lag_ms))
@@ -71,12 +75,22 @@ impl ReadFault {
                 let cut =
                     |(from, to)| [Channel::Raft, Channel::Heartbeat].map(|it| Rule::CutChannel(from, to, it));
                 net.begin(strike.number, ways.flat_map(cut).collect());
-                strike.write_and_read_often(strike.resolve(Target::Follower(0)), leader).await;
+                strike.write_and_read_often(strike.resolve(Target::Follower(0)), &[leader]).await;
             }
             Self::ReadsAtLaggingFollower(which, lag_ms) => {
                 let follower = strike.resolve(Target::Follower(which));
                 net.begin(strike.number, vec![Rule::Lag(leader, follower, Duration::from_millis(lag_ms))]);
-                strike.write_and_read_often(leader, follower).await;
+                strike.write_and_read_often(leader, &[follower]).await;
+            }
+            Self::ReadsBesideLearners => {
+                let voters = strike.world.machines.oracle.voters();
+                let votes = |node: &Place| voters.iter().any(|set| set.contains(node));
+                let (majority, mut minority): (Vec<Place>, Vec<Place>) =
+                    followers.into_iter().partition(votes);
+                let Some(writer) = majority.first().copied() else { return };
+                minority.push(leader);
+                net.begin(strike.number, apart(&minority, &majority));
+                strike.write_and_read_often(writer, &minority).await;
             }
         }
         net.end(strike.number);
@@ -84,10 +98,10 @@ impl ReadFault {
 }
 
 impl Strike {
-    async fn write_and_read_often(&self, writer: Place, reader: Place) {
+    async fn write_and_read_often(&self, writer: Place, readers: &[Place]) {
         let later = async |number| {
             sleep(WRITE_INTERVAL * number).await;
-            self.write_and_read(writer, &[reader]).await;
+            self.write_and_read(writer, readers).await;
         };
         join_all((0..WRITES).map(later)).await;
     }

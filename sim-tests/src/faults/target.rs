@@ -13,6 +13,8 @@ pub enum Target {
     Node(Place),
     /// A worker, counted round; a server until one has joined.
     Worker(u64),
+    /// The node that has reached the rare place at which the fault aims; the leader in any other fault.
+    Visitor,
 }
 
 impl Target {
@@ -22,7 +24,7 @@ impl Target {
         let leader = world.machines.leader().filter(|leader| nodes.contains(leader));
         let leader = leader.unwrap_or_else(|| *nth(&nodes, 0).expect("a world has nodes"));
         match self {
-            Self::Leader => leader,
+            Self::Leader | Self::Visitor => leader,
             // A shrunk plan may have fewer nodes than the schedule was generated for.
             Self::Node(node) => *nth(&nodes, node - 1).expect("a world has nodes"),
             Self::Worker(which) => {

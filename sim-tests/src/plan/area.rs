@@ -4,14 +4,14 @@ use std::iter;
 
 use clap::ValueEnum;
 
-use super::{Plan, blobs, narrow, pipelines, swarm, volumes, workers};
+use super::{Plan, aimed, blobs, narrow, pipelines, scenarios, swarm, volumes, workers};
 use crate::{faults::Moment, pipelines::Kind, scenario};
 
 /// Any run of this many consecutive seeds has all areas. It is a prime, so that the seeds of one area have all
 /// the small remainders by which plans choose their variants.
-pub const ROUND: u64 = 67;
+pub const ROUND: u64 = 89;
 /// Consecutive seeds are this far apart in a round, so that a short sweep has many areas.
-const STRIDE: u64 = 26;
+const STRIDE: u64 = 34;
 
 /// What the clients and the faults of a plan concentrate on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, strum::Display)]
@@ -31,7 +31,7 @@ pub enum Area {
     Snapshots,
     /// Nodes fail just before a flush
     Flushes,
-    /// Nodes confirm reads during elections and delays
+    /// Nodes confirm reads during elections and delays, also beside learners
     Reads,
     /// Nodes are drained while LRPs change
     Drains,
@@ -73,6 +73,8 @@ pub enum Area {
     Blobs,
     /// The files in scenarios/, which demand the exact results and times of the manual
     Scenarios,
+    /// The calls of those files under random faults and settings, judged only by the invariants
+    FaultyScenarios,
 }
 
 impl Area {
@@ -84,13 +86,13 @@ impl Area {
     /// Its number of seeds in each round.
     pub(crate) fn share(self) -> usize {
         match self {
-            Self::Scenarios => scenario::NAMES.len(),
+            Self::Scenarios | Self::FaultyScenarios => scenario::NAMES.len(),
             Self::Mixed => 10,
             Self::Steps => 5,
-            Self::Volumes | Self::Workers | Self::Blobs => 3,
+            Self::Members | Self::Volumes | Self::Workers | Self::Blobs => 3,
             Self::Leases
+            | Self::Reads
             | Self::Drains
-            | Self::Members
             | Self::Backups
             | Self::Restarts
             | Self::Updates
@@ -102,17 +104,19 @@ impl Area {
     /// Generates a plan of this area, also from a seed of another one.
     pub fn plan(self, seed: u64) -> Plan {
         let about = |moment| narrow::draw(seed, moment);
-        let with_pipelines = |focus| workers::add(pipelines::draw(seed, focus));
+        let with_pipelines = |focus| aimed::add(workers::add(pipelines::draw(seed, focus)));
+        let scenario = scenario::NAMES[position(seed) % scenario::NAMES.len()];
         match self {
-            Self::Mixed => workers::add(swarm::draw(seed)),
+            Self::Mixed => aimed::add(workers::add(swarm::draw(seed))),
             Self::Claims => about(Moment::Claim),
             Self::Leases => about(Moment::Lease),
             Self::Approvals => about(Moment::Decision),
-            Self::Takeovers => about(Moment::Takeover),
+            Self::Takeovers => aimed::add(about(Moment::Takeover)),
             Self::Snapshots => about(Moment::Snapshot),
             Self::Flushes => about(if seed.is_multiple_of(2) { Moment::Truncation } else { Moment::Install }),
+            Self::Reads if position(seed).is_multiple_of(2) => narrow::with_learners(about(Moment::Read)),
             Self::Reads => about(Moment::Read),
-            Self::Drains => about(Moment::Drain),
+            Self::Drains => aimed::add(about(Moment::Drain)),
             Self::Pauses => about(Moment::Pause),
             Self::Clocks => about(Moment::Clock),
             Self::Budget => narrow::with_little_memory(about(Moment::Snapshot)),
@@ -122,19 +126,17 @@ impl Area {
             Self::Growth => about(Moment::Growth),
             Self::Versions => about(Moment::Versions),
             Self::Backups => about(Moment::Backups),
-            Self::Restarts => about(Moment::Restarts),
-            Self::Updates => about(Moment::Updates),
+            Self::Restarts => aimed::add(about(Moment::Restarts)),
+            Self::Updates => aimed::add(about(Moment::Updates)),
             Self::Steps => with_pipelines(Kind::Steps),
             Self::Locks => with_pipelines(Kind::Locks),
             Self::Secrets => with_pipelines(Kind::Secrets),
             Self::Triggers => with_pipelines(Kind::Triggers),
-            Self::Volumes => workers::add(volumes::draw(seed)),
-            Self::Workers => workers::draw(seed),
+            Self::Volumes => aimed::add(workers::add(volumes::draw(seed))),
+            Self::Workers => aimed::add(workers::draw(seed)),
             Self::Blobs => blobs::draw(seed),
-            Self::Scenarios => narrow::with_scenario(
-                about(Moment::Read),
-                scenario::NAMES[position(seed) % scenario::NAMES.len()],
-            ),
+            Self::Scenarios => scenarios::exact(seed, scenario),
+            Self::FaultyScenarios => scenarios::faulty(seed, scenario),
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::{
     blob_load::BlobLoad,
     budget_load::BudgetLoad,
     events::TailLoad,
-    faults::{Moment, Swarm},
+    faults::{Fault, Moment, OperatorFault, Planned, ReadFault, Swarm},
     log_load::LogLoad,
     lrps::{self, CellLoad, LrpLoad},
     members_load::{LEARNER_ODDS, MembersLoad},
@@ -131,26 +131,15 @@ pub(super) fn with_tokens(plan: Plan) -> Plan {
     }
 }
 
-/// Three servers and three workers, as the packages install them, with no clients but those of a scenario.
-/// At the end one of its backups becomes a new cluster.
-pub(super) fn with_scenario(plan: Plan, name: &str) -> Plan {
-    let cells = CellLoad { zones: 2, memory_mb: 1_000, disk_mb: 1_000, containers: 60 };
-    Plan {
-        scenario: Some(name.to_owned()),
-        backups: BackupLoad { clients: 1, think_max: Duration::from_secs(30), is_one_recovered: false },
-        safety: Duration::ZERO,
-        schedule: Vec::new(),
-        buggify: Buggify::Off,
-        heal: Heal::All,
-        timing: Timing::default(),
-        load: Load { clients: 0, ..plan.load },
-        requests: RequestLoad { clients: 0, slots: 16, ..plan.requests },
-        lrps: LrpLoad { cells, ..LrpLoad::default() },
-        restarts: RestartLoad { services: u64::MAX, ..RestartLoad::default() },
-        volumes: VolumeLoad { are_images_uneven: true, ..VolumeLoad::default() },
-        workers: WorkerLoad { machines: 3, ..WorkerLoad::default() },
-        ..plan
+/// Two of five servers are learners, and every second fault is about them.
+pub(super) fn with_learners(mut plan: Plan) -> Plan {
+    for planned in plan.schedule.iter_mut().skip(1).step_by(2) {
+        planned.fault = Fault::Read(ReadFault::ReadsBesideLearners);
     }
+    let fault = Fault::Operator(OperatorFault::Set("voters".to_owned(), "3".to_owned()));
+    plan.schedule.insert(0, Planned { at: Duration::ZERO, lasts: plan.safety, fault });
+    // The voters may still change when the simulator heals the cluster.
+    Plan { nodes: 5, heal: Heal::All, ..plan }
 }
 
 /// Short leases, so that a run has time to lose several nodes.

@@ -153,6 +153,13 @@ impl Participants<'_> {
         }
         let joining = worker_load::join_all(world.clone(), plan.workers.machines, plan.seed ^ WORKERS);
         let joining = tokio::task::spawn_local(joining);
+        let mut scenario_cluster = None;
+        if plan.scenario.is_some() {
+            let has_faults = plan.has_faulty_scenario();
+            scenario_cluster = Some(
+                scenario::Cluster::set_up(world.clone(), Arc::clone(trace), plan.seed, has_faults).await,
+            );
+        }
         let nemesis = tokio::task::spawn_local(faults::carry_out(
             world.clone(),
             Arc::clone(trace),
@@ -161,8 +168,8 @@ impl Participants<'_> {
         let operators = self.operate(own.random());
         let story = scenario(world.clone(), workload.clone());
         tokio::join!(tokio::time::sleep(plan.safety), story);
-        if let Some(name) = &plan.scenario {
-            scenario::run(name, world.clone(), Arc::clone(trace), plan.seed).await;
+        if let Some((cluster, name)) = scenario_cluster.zip(plan.scenario.as_ref()) {
+            cluster.run(name).await;
         }
         nemesis.abort();
         drop(operators);
@@ -182,12 +189,16 @@ impl Participants<'_> {
         faults::heal(world);
         let undraining =
             undraining.unwrap_or_else(|| tokio::task::spawn_local(faults::keep_undrained(world.clone())));
+        let mut cleaning_up = JoinSet::new();
+        if plan.has_faulty_scenario() {
+            cleaning_up.spawn_local(scenario::clean_up(world.clone()));
+        }
         tokio::time::sleep(Duration::from_secs(2)).await;
         faults::await_repairs(world, self.elections()).await;
         if plan.versions.never_upgraded != NeverUpgraded::All {
             versions_load::settle(world, self.elections()).await;
         }
-        if plan.members.is_on() {
+        if plan.members.is_on() || plan.has_faulty_scenario() {
             members_load::settle(world, self.elections()).await;
         }
         if plan.budget.kib.is_some() {
@@ -231,6 +242,7 @@ impl Participants<'_> {
         doctor::examine(world).await;
         cleaning.abort();
         polling.abort();
+        drop(cleaning_up);
         if plan.scenario.is_none() {
             judge(world, workload, requests);
             self.rollouts.judge();

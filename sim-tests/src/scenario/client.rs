@@ -9,7 +9,7 @@ use capstan_model::{cluster::members::JoinToken, ids::RequestId};
 use capstan_node::net::worker::admission::Application;
 use capstan_raft_store::ports::Clock;
 use capstan_testing::provider;
-use http::{HeaderMap, HeaderName, Method, Request, StatusCode, header};
+use http::{HeaderMap, HeaderName, Method, Request, Response, StatusCode, header};
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::{
     Cluster, MACHINES, http_call,
     pattern::{self, Variables},
-    script::first_word,
+    script::{Case, first_word},
 };
 use crate::{
     faults::{self, Planned},
@@ -31,6 +31,10 @@ const POLL_EVERY: Duration = Duration::from_millis(250);
 const STARTED_WITHIN: Duration = Duration::from_secs(3);
 /// `after` allows this much less and more than its time.
 const TOLERANCE: Duration = Duration::from_millis(1_200);
+/// The most repeats of a call under random faults.
+const REPEATS_MAX: u32 = 3;
+/// The faults of a scenario get numbers above this one, and those of its plan below.
+const FAULTS_FROM: u64 = 1_000;
 /// The variables that each response sets, and their headers.
 const FROM_HEADERS: [(&str, &str); 3] =
     [("etag", "etag"), ("next", "x-capstan-next"), ("index", "x-capstan-index")];
@@ -48,8 +52,9 @@ pub(super) struct Client<'a> {
 }
 
 impl<'a> Client<'a> {
-    pub(super) fn new(cluster: &'a Cluster, name: String, seed: u64) -> Self {
-        let (mut variables, rng) = (cluster.variables.borrow().clone(), SmallRng::seed_from_u64(seed));
+    pub(super) fn new(cluster: &'a Cluster, case: &Case) -> Self {
+        let rng = SmallRng::seed_from_u64(cluster.rng.borrow_mut().random());
+        let (name, mut variables) = (case.name(), cluster.variables.borrow().clone());
         variables.insert("n".to_owned(), name.clone());
         variables.insert("issuer".to_owned(), provider::URL.to_owned());
         Self { cluster, name, rng, variables, headers: HeaderMap::new(), server: None, matched: 0 }
@@ -187,9 +192,7 @@ impl<'a> Client<'a> {
             request.headers_mut().remove(header::AUTHORIZATION);
             request.extensions_mut().insert(Anonymous);
         }
-        let server = self.server.unwrap_or_else(|| self.rng.random_range(1..=2));
-        let (head, body) =
-            http_call::call(&self.cluster.world.machines.net, server, request).await?.into_parts();
+        let (head, body) = self.send(request).await?.into_parts();
         for (variable, name) in FROM_HEADERS {
             if let Some(value) = head.headers.get(name) {
                 self.variables.insert(variable.to_owned(), value.to_str()?.to_owned());
@@ -212,6 +215,22 @@ impl<'a> Client<'a> {
         Ok(())
     }
 
+    /// Under random faults, it tries other servers while the call has certainly had no effect, or has no response.
+    async fn send(&mut self, request: Request<Bytes>) -> anyhow::Result<Response<Value>> {
+        let net = &self.cluster.world.machines.net;
+        let server = self.server.unwrap_or_else(|| self.rng.random_range(1..=2));
+        let mut response = http_call::call(net, server, request.clone()).await;
+        let repeats = if self.cluster.has_faults { REPEATS_MAX } else { 0 };
+        for _ in 0..repeats {
+            if response.as_ref().is_ok_and(|it| it.status() != StatusCode::SERVICE_UNAVAILABLE) {
+                break;
+            }
+            sleep(POLL_EVERY).await;
+            response = http_call::call(net, net.any(&mut self.rng), request.clone()).await;
+        }
+        response
+    }
+
     /// Adds or replaces one spec.
     async fn push(&mut self, name: &str, text: &str, expected: &str) -> anyhow::Result<()> {
         let mut specs = self.cluster.specs.lock().await;
@@ -225,8 +244,9 @@ impl<'a> Client<'a> {
                 None => (header::IF_NONE_MATCH, "*".to_owned()),
             };
         self.headers.insert(&condition, version.parse()?);
-        self.call("PUT", "specs", &json!({ "files": files }), expected).await?;
+        let result = self.call("PUT", "specs", &json!({ "files": files }), expected).await;
         self.headers.remove(condition);
+        result?;
         if !expected.starts_with(['4', '5']) {
             *specs = pushed;
         }
@@ -268,7 +288,7 @@ impl<'a> Client<'a> {
             .fold(fault.to_owned(), |text, (name, target)| text.replace(name, target));
         let planned = Planned { at: Duration::ZERO, lasts, fault: ron::from_str(&fault)? };
         let Cluster { world, trace, faults, .. } = self.cluster;
-        let number = faults.borrow().len() as u64 + 1;
+        let number = FAULTS_FROM + faults.borrow().len() as u64 + 1;
         faults.borrow_mut().spawn_local(faults::begin(world, trace, number, planned));
         Ok(())
     }

@@ -2,13 +2,14 @@
 //! their syntax.
 //!
 //! Invariants allow every outcome that some fault could explain. A scenario injects only its own faults, so it can
-//! demand exact values and times.
+//! demand exact values and times. `under_faults.rs` makes the same calls without these demands.
 
 mod client;
 mod http_call;
 mod pattern;
 mod process_log;
 mod script;
+mod under_faults;
 
 use std::{
     cell::RefCell,
@@ -20,14 +21,15 @@ use std::{
 };
 
 use futures::future::join_all;
-use rand::{RngExt, SeedableRng, rngs::SmallRng};
+use rand::{SeedableRng, rngs::SmallRng};
 use tokio::{sync::Mutex, task::JoinSet, time::sleep};
 
+pub(crate) use self::under_faults::{clean_up, time_under_faults};
 use self::{client::Client, pattern::Variables, process_log::ProcessLog, script::Case};
 use crate::{probes, trace::Trace, world::World};
 
-/// The files in `scenarios/`. Each has one seed in every round.
-pub(crate) const NAMES: [&str; 14] = [
+/// The files in `scenarios/`. Each has two seeds in every round, one of them with random faults.
+pub(crate) const NAMES: [&str; 17] = [
     "steps",
     "requests",
     "sequences",
@@ -42,6 +44,9 @@ pub(crate) const NAMES: [&str; 14] = [
     "data",
     "drains",
     "failures",
+    "incidents",
+    "members",
+    "hours",
 ];
 /// The names of the machines, in the order of their ids.
 const MACHINES: [&str; 6] = ["s1", "s2", "s3", "w1", "w2", "w3"];
@@ -51,9 +56,12 @@ const SETUP: &str = include_str!("setup.txt");
 const STAGGER: Duration = Duration::from_millis(120);
 
 /// What the cases of a scenario share.
-struct Cluster {
+pub(crate) struct Cluster {
     world: World,
     trace: Arc<Trace>,
+    /// Whether the plan has random faults.
+    has_faults: bool,
+    rng: RefCell<SmallRng>,
     processes: ProcessLog,
     /// The pushed specs by path. A push replaces all of them.
     specs: Mutex<BTreeMap<String, String>>,
@@ -67,50 +75,56 @@ pub(crate) fn path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("scenarios/{name}.txt"))
 }
 
-/// Runs the parts of a scenario in order, and the cases of each part at the same time.
-pub(crate) async fn run(name: &str, world: World, trace: Arc<Trace>, seed: u64) {
-    let text = fs::read_to_string(path(name)).expect("the plan names a scenario that exists");
-    let cluster = Cluster {
-        world,
-        trace,
-        processes: ProcessLog::default(),
-        specs: Mutex::default(),
-        faults: RefCell::default(),
-        variables: RefCell::default(),
-    };
-    cluster.world.machines.oracle.add(cluster.processes.observer());
-    let mut rng = SmallRng::seed_from_u64(seed);
-    for (name, text) in [("setup", SETUP), (name, &text)] {
-        let parts = match script::parse(text) {
-            Ok(parts) => parts,
-            Err(error) => {
-                return cluster
-                    .world
-                    .machines
-                    .oracle
-                    .violated("a scenario is valid", format!("{name}.txt: {error}"));
-            }
-        };
-        for part in parts {
-            join_all(
-                part.iter()
-                    .zip(0..)
-                    .map(|(case, number)| cluster.check(name, case, STAGGER * number, rng.random())),
-            )
-            .await;
-        }
-    }
+/// The cases of each part of a file.
+fn read(name: &str) -> anyhow::Result<Vec<Vec<Case>>> {
+    script::parse(&fs::read_to_string(path(name))?)
 }
 
 impl Cluster {
-    async fn check(&self, file: &str, case: &Case, delay: Duration, seed: u64) {
+    /// Waits for all machines, and gives them their names and labels. No fault may strike meanwhile.
+    pub(crate) async fn set_up(world: World, trace: Arc<Trace>, seed: u64, has_faults: bool) -> Self {
+        let cluster = Self {
+            world,
+            trace,
+            has_faults,
+            rng: RefCell::new(SmallRng::seed_from_u64(seed)),
+            processes: ProcessLog::default(),
+            specs: Mutex::default(),
+            faults: RefCell::default(),
+            variables: RefCell::default(),
+        };
+        cluster.world.machines.oracle.add(cluster.processes.observer());
+        let setup = if has_faults { [SETUP, under_faults::SETUP].concat() } else { SETUP.to_owned() };
+        cluster.check_parts("setup", &script::parse(&setup).expect("the setup is valid")).await;
+        cluster
+    }
+
+    pub(crate) async fn run(self, name: &str) {
+        match read(name) {
+            Ok(parts) if self.has_faults => self.play_parts(&parts).await,
+            Ok(parts) => self.check_parts(name, &parts).await,
+            Err(error) => {
+                self.world.machines.oracle.violated("a scenario is valid", format!("{name}.txt: {error}"))
+            }
+        }
+    }
+
+    /// Runs the parts in order, and the cases of each part at the same time.
+    async fn check_parts(&self, file: &str, parts: &[Vec<Case>]) {
+        for part in parts {
+            join_all(part.iter().zip(0..).map(|(case, number)| self.check(file, case, STAGGER * number)))
+                .await;
+        }
+    }
+
+    async fn check(&self, file: &str, case: &Case, delay: Duration) {
         sleep(delay).await;
-        let name = format!("p{:03}", case.line);
-        let mut client = Client::new(self, name.clone(), seed);
+        let mut client = Client::new(self, case);
         for (line, statement) in &case.statements {
             probes::judged("a scenario goes as the manual says");
             if let Err(error) = client.execute(statement).await {
-                let found = format!("{file}.txt:{line}, where $n is {name}: {statement}\n  {error:#}");
+                let found =
+                    format!("{file}.txt:{line}, where $n is {}: {statement}\n  {error:#}", case.name());
                 self.world.machines.oracle.violated(&case.promise, found);
                 break;
             }

@@ -29,6 +29,13 @@ pub(super) struct Case {
     pub(super) statements: Vec<(usize, String)>,
 }
 
+impl Case {
+    /// The value of `$n`.
+    pub(super) fn name(&self) -> String {
+        format!("p{:03}", self.line)
+    }
+}
+
 /// Returns the cases of each part.
 pub(super) fn parse(text: &str) -> anyhow::Result<Vec<Vec<Case>>> {
     let (mut parts, mut cases) = (Vec::new(), Vec::<Case>::new());
