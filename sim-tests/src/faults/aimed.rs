@@ -84,10 +84,10 @@ impl AimedFault {
                 strike.at_rare_place(skips, Duration::from_millis(delay_ms), &then).await;
             }
             Self::KillsInRareStates(seed) => {
-                strike.call_in_rare_states(seed, Method::DELETE, rare_indexes).await
+                strike.call_in_rare_states(seed, Method::DELETE, rare_indexes).await;
             }
             Self::StopsInRareStates(seed) => {
-                strike.call_in_rare_states(seed, Method::PUT, rare_requests).await
+                strike.call_in_rare_states(seed, Method::PUT, rare_requests).await;
             }
         }
     }

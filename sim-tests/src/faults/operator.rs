@@ -95,7 +95,7 @@ impl OperatorFault {
             Self::Set(name, value) => match Setting::parse(&name, &value) {
                 Ok(setting) => set_setting(&strike.world, setting).await,
                 Err(rejection) => {
-                    strike.world.machines.oracle.violated("a plan is valid", rejection.to_string())
+                    strike.world.machines.oracle.violated("a plan is valid", rejection.to_string());
                 }
             },
             // This task outlives the fault too.

@@ -104,7 +104,7 @@ impl Cluster {
             Ok(parts) if self.has_faults => self.play_parts(&parts).await,
             Ok(parts) => self.check_parts(name, &parts).await,
             Err(error) => {
-                self.world.machines.oracle.violated("a scenario is valid", format!("{name}.txt: {error}"))
+                self.world.machines.oracle.violated("a scenario is valid", format!("{name}.txt: {error}"));
             }
         }
     }

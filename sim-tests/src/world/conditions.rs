@@ -11,7 +11,7 @@ use capstan_model::{
     time::Timestamp,
 };
 use capstan_node::net::link::Link;
-use capstan_raft_store::{ports::Clock, timing::Timing, witness::Voters};
+use capstan_raft_store::{handle::ClusterHandle, ports::Clock, timing::Timing, witness::Voters};
 
 use super::World;
 use crate::{
@@ -86,7 +86,7 @@ impl World {
     fn conditions(&self, heard: &LastHeard) -> Option<Conditions> {
         let machines = &self.machines;
         let leader = machines.leader()?;
-        let handle = machines.handle(leader).filter(|handle| handle.has_quorum())?;
+        let handle = machines.handle(leader).filter(ClusterHandle::has_quorum)?;
         let (state, voters) = (machines.oracle.committed_state(), machines.oracle.voters());
         let healthy = self.healthy_incarnations(leader);
         let is_healthy = |node: &Place| healthy.iter().any(|it| it.node.0 == *node);
