@@ -18,7 +18,7 @@ use anyhow::Context;
 use capstan_raft_store::timing::Timing;
 use serde::{Deserialize, Serialize};
 
-pub use self::area::{Area, ROUND, seeds};
+pub use self::area::{Area, AreaSeed, ROUND, seeds};
 use crate::{
     auth_load::AuthLoad,
     backup_load::BackupLoad,
@@ -142,7 +142,7 @@ pub enum Heal {
 
 impl Plan {
     pub fn from_seed(seed: u64) -> Self {
-        Area::of(seed).plan(seed)
+        AreaSeed::of(seed).plan()
     }
 
     /// Reads a plan. The error names the file and the place.

@@ -6,7 +6,7 @@ use owo_colors::{OwoColorize, Stream, Style};
 
 use crate::{
     oracle::Violation,
-    plan::Plan,
+    plan::{AreaSeed, Plan},
     run::{Options, run_as},
 };
 
@@ -58,8 +58,8 @@ pub fn replay_of(file: &Path, mutant: Option<&str>) -> String {
 }
 
 /// The command that repeats a seed.
-pub fn replay_of_seed(seed: u64, mutant: Option<&str>) -> String {
-    format!("reproduce: script/sim --seed {seed}{}", with_mutant(mutant))
+pub fn replay_of_seed(seed: AreaSeed, mutant: Option<&str>) -> String {
+    format!("reproduce: script/sim {seed}{}", with_mutant(mutant))
 }
 
 fn with_mutant(mutant: Option<&str>) -> String {

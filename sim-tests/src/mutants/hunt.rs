@@ -17,7 +17,7 @@ use serde::Serialize;
 
 use super::{Mutant, plant};
 use crate::{
-    plan::{self, Plan},
+    plan::{self, AreaSeed},
     run::{Options, run_as},
 };
 
@@ -35,6 +35,8 @@ pub struct Hunt {
     pub until_caught: usize,
     /// The number of bugs hunted at a time.
     pub jobs: usize,
+    /// For some bugs, by name, a seed to try before all others.
+    pub favourites: BTreeMap<String, AreaSeed>,
 }
 
 /// The result of the hunt for one bug.
@@ -47,13 +49,14 @@ pub struct Hunted {
     pub seconds: f64,
     pub catches: Vec<Catch>,
     /// The seeds that also fail without the bug.
-    pub failing: Vec<u64>,
+    pub failing: Vec<AreaSeed>,
 }
 
 /// A seed that fails with a bug, and passes without it.
 #[derive(Debug, Clone, Serialize)]
 pub struct Catch {
-    pub seed: u64,
+    #[serde(flatten)]
+    pub seed: AreaSeed,
     /// The number of seeds that ran up to this one.
     pub tried: usize,
     /// The first one that it violates.
@@ -107,11 +110,13 @@ enum Step {
 fn hunt_one(hunt: &Hunt, mutant: Mutant, controls: &Controls, tell: impl Fn(u64)) -> Hunted {
     let start = Instant::now();
     let (mut tried, mut catches, mut failing) = (0, Vec::new(), Vec::new());
-    for seed in plan::seeds(mutant.areas, hunt.from).take(hunt.count) {
+    let favourite = hunt.favourites.get(mutant.name).copied();
+    let others = plan::seeds(mutant.areas, hunt.from).map(AreaSeed::of);
+    for seed in favourite.into_iter().chain(others).take(hunt.count) {
         if catches.len() >= hunt.until_caught.max(1) {
             break;
         }
-        tell(seed);
+        tell(seed.seed);
         tried += 1;
         match violated(Some(mutant), seed) {
             Some(_) if controls.violated(seed).is_some() => failing.push(seed),
@@ -124,14 +129,14 @@ fn hunt_one(hunt: &Hunt, mutant: Mutant, controls: &Controls, tell: impl Fn(u64)
 
 /// The first property that a seed violates, if any. The run has its own thread, which is abandoned if it
 /// hangs.
-pub fn violated(mutant: Option<Mutant>, seed: u64) -> Option<String> {
+pub fn violated(mutant: Option<Mutant>, seed: AreaSeed) -> Option<String> {
     let (sender, done) = mpsc::channel();
     let (announce, announced) = mpsc::channel();
     thread::spawn(move || {
         drop(announce.send(fs::canonicalize("/proc/thread-self/schedstat").unwrap_or_default()));
         plant(mutant);
         let options = Options { ends_at_violation: true, ..Options::default() };
-        let first = run_as(&Plan::from_seed(seed), &options).violations.into_iter().next();
+        let first = run_as(&seed.plan(), &options).violations.into_iter().next();
         // The receiver may have given up.
         drop(sender.send(first.map(|violation| violation.invariant)));
     });
@@ -154,11 +159,11 @@ fn waited_for_cpu(schedstat: &Path) -> Option<Duration> {
 
 /// The results of seeds without any planted bug. Each runs only once.
 #[derive(Default)]
-pub struct Controls(Mutex<BTreeMap<u64, Arc<OnceLock<Option<String>>>>>);
+pub struct Controls(Mutex<BTreeMap<AreaSeed, Arc<OnceLock<Option<String>>>>>);
 
 impl Controls {
     /// The first property that the seed violates, if any.
-    pub fn violated(&self, seed: u64) -> Option<String> {
+    pub fn violated(&self, seed: AreaSeed) -> Option<String> {
         let result =
             Arc::clone(self.0.lock().expect("nothing panics while holding it").entry(seed).or_default());
         result.get_or_init(|| violated(None, seed)).clone()
@@ -171,13 +176,13 @@ mod tests {
     use crate::mutants;
 
     #[test]
-
     fn a_hunt_ends_when_enough_seeds_have_caught_the_bug() {
         let mutants: Vec<Mutant> = ["any-parent-suffices", "membership-not-stored"]
             .into_iter()
             .map(|name| mutants::find(name).expect("it is in the table"))
             .collect();
-        let hunted = hunt(&Hunt { from: 1, count: 30, until_caught: 2, jobs: 2 }, &mutants, |_| {});
+        let limits = Hunt { from: 1, count: 30, until_caught: 2, jobs: 2, favourites: BTreeMap::new() };
+        let hunted = hunt(&limits, &mutants, |_| {});
         assert_eq!(
             hunted.iter().map(|one| one.name).collect::<Vec<_>>(),
             mutants.iter().map(|m| m.name).collect::<Vec<_>>()

@@ -1,8 +1,9 @@
 //! The kinds of plans. Each seed belongs to one area, so a seed alone identifies a run.
 
-use std::iter;
+use std::{fmt, iter};
 
 use clap::ValueEnum;
+use serde::{Deserialize, Serialize};
 
 use super::{Plan, aimed, blobs, narrow, pipelines, scenarios, swarm, volumes, workers};
 use crate::{faults::Moment, pipelines::Kind, scenario};
@@ -14,7 +15,9 @@ pub const ROUND: u64 = 89;
 const STRIDE: u64 = 34;
 
 /// What the clients and the faults of a plan concentrate on.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, strum::Display)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum, strum::Display,
+)]
 #[strum(serialize_all = "kebab-case")]
 pub enum Area {
     /// Random faults, beside random clients of variables, requests, LRPs, events, specs, tokens and pages
@@ -138,6 +141,35 @@ impl Area {
             Self::Scenarios => scenarios::exact(seed, scenario),
             Self::FaultyScenarios => scenarios::faulty(seed, scenario),
         }
+    }
+}
+
+/// A seed with its area. Unlike the seed alone, it still has the same plan after a new area has changed the round.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct AreaSeed {
+    pub area: Area,
+    pub seed: u64,
+}
+
+impl AreaSeed {
+    /// The seed in its own area.
+    pub fn of(seed: u64) -> Self {
+        Self { area: Area::of(seed), seed }
+    }
+
+    pub fn plan(self) -> Plan {
+        self.area.plan(self.seed)
+    }
+}
+
+/// The options of `sim` that run it.
+impl fmt::Display for AreaSeed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "--seed {}", self.seed)?;
+        if self.area != Area::of(self.seed) {
+            write!(f, " --area {}", self.area)?;
+        }
+        Ok(())
     }
 }
 

@@ -5,7 +5,7 @@ use capstan_sim_tests::{
         self, Mutant, catches,
         hunt::{Controls, violated},
     },
-    plan::{Area, Plan, ROUND, seeds},
+    plan::{self, Area, AreaSeed, ROUND},
     run::run,
 };
 
@@ -64,25 +64,38 @@ fn all_other_areas() {
     for (name, times, seeds_max) in RATES {
         let mutant = mutants::find(name).expect("it is in the table");
         let catches =
-            |seed: &u64| violated(Some(mutant), *seed).is_some() && controls.violated(*seed).is_none();
-        let caught = seeds(mutant.areas, 1).take(seeds_max).filter(catches).take(times).count();
+            |seed: &AreaSeed| violated(Some(mutant), *seed).is_some() && controls.violated(*seed).is_none();
+        let caught = seeds(mutant.areas).take(seeds_max).filter(catches).take(times).count();
         assert_eq!(caught, times, "{name} is caught by so many of {seeds_max} seeds");
     }
 }
 
 #[test]
 fn scenarios() {
-    for seed in seeds(&[Area::Scenarios], 1).take_while(|seed| *seed <= ROUND) {
-        let report = run(&Plan::from_seed(seed));
+    check_round(Area::Scenarios);
+}
+
+#[test]
+fn scenarios_under_faults() {
+    check_round(Area::FaultyScenarios);
+}
+
+fn check_round(area: Area) {
+    for seed in seeds(&[area]).take_while(|seed| seed.seed <= ROUND) {
+        let report = run(&seed.plan());
         assert!(report.violations.is_empty(), "{report}");
     }
+}
+
+fn seeds(areas: &[Area]) -> impl Iterator<Item = AreaSeed> + use<> {
+    plan::seeds(areas, 1).map(AreaSeed::of)
 }
 
 /// Runs the first seeds of some areas, and then their bugs. Many bugs are caught by these same seeds.
 fn check_areas(areas: &[Area], count: usize) {
     let controls = Controls::default();
-    for seed in seeds(areas, 1).take(count) {
-        assert_eq!(controls.violated(seed), None, "seed {seed}");
+    for seed in seeds(areas).take(count) {
+        assert_eq!(controls.violated(seed), None, "script/sim {seed}");
     }
     check_catches(&controls, |area| areas.contains(&area));
 }
@@ -93,21 +106,21 @@ fn check_catches(controls: &Controls, is_chosen: impl Fn(Area) -> bool) {
         let mutant = mutants::find(&name).expect("it is in the table");
         if is_chosen(mutant.areas[0]) {
             let seed = catching_seed(mutant, recorded, &invariant);
-            assert_eq!(controls.violated(seed), None, "seed {seed} also fails without {name}");
+            assert_eq!(controls.violated(seed), None, "script/sim {seed} also fails without {name}");
             checked += 1;
         }
     }
     assert!(checked > 0, "no bug of these areas is recorded");
 }
 
-fn catching_seed(mutant: Mutant, recorded: u64, invariant: &str) -> u64 {
+fn catching_seed(mutant: Mutant, recorded: AreaSeed, invariant: &str) -> AreaSeed {
     let (name, catches) =
-        (mutant.name, |seed: &u64| violated(Some(mutant), *seed).as_deref() == Some(invariant));
+        (mutant.name, |seed: &AreaSeed| violated(Some(mutant), *seed).as_deref() == Some(invariant));
     if catches(&recorded) {
         return recorded;
     }
-    let seed = seeds(mutant.areas, 1).take(SUBSTITUTES_MAX).find(catches);
+    let seed = seeds(mutant.areas).take(SUBSTITUTES_MAX).find(catches);
     let seed = seed.unwrap_or_else(|| panic!("with {name}, no seed violates: {invariant}"));
-    println!("{name} needs seed {seed} now; put that into catches.ron to save the search");
+    println!("{name} needs {seed} now; script/sim mutants --refresh saves the search");
     seed
 }

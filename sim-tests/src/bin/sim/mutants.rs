@@ -1,6 +1,10 @@
 //! The command `mutants`: planted bugs.
 
-use std::{collections::BTreeSet, fs, path::PathBuf};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    path::PathBuf,
+};
 
 use anyhow::Context;
 use capstan_sim_tests::{
@@ -8,7 +12,7 @@ use capstan_sim_tests::{
         self, Mutant, catches,
         hunt::{Hunt, Hunted, News, hunt},
     },
-    plan::Area,
+    plan::{Area, AreaSeed},
 };
 use indicatif::{ProgressBar, ProgressStyle};
 
@@ -49,10 +53,15 @@ pub(crate) struct Args {
     /// Writes the first catch of each bug to catches.ron, so that the tests repeat it
     #[arg(long)]
     record: bool,
+    /// Hunts the bugs in catches.ron until their first catch, beginning with the recorded seed, and records the result
+    #[arg(long, conflicts_with_all = ["until_caught", "of_the_day"])]
+    refresh: bool,
 }
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
-    let chosen = args.chosen();
+    let limits = args.limits()?;
+    let mut chosen = args.chosen();
+    chosen.retain(|mutant| !args.refresh || limits.favourites.contains_key(mutant.name));
     anyhow::ensure!(!chosen.is_empty(), "no bug has one of these names and one of these areas");
     if args.list {
         println!("{}", list(&chosen));
@@ -61,10 +70,9 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     let progress = ProgressBar::new(chosen.len() as u64);
     let style = ProgressStyle::with_template("{bar:30} {pos} of {len} bugs, {elapsed}, {msg}");
     progress.set_style(style.expect("the template is legal"));
-    let Args { from, count, until_caught, jobs, .. } = *args;
     let width = chosen.iter().map(|mutant| mutant.name.len()).max().unwrap_or(0);
     println!("{}", line(width, ["bug", "caught", "seed", "seconds", "caught by"]));
-    let hunted = hunt(&Hunt { from, count, until_caught, jobs }, &chosen, |news| match news {
+    let hunted = hunt(&limits, &chosen, |news| match news {
         News::Tries { mutant, seed } => progress.set_message(format!("{}: seed {seed}", mutant.name)),
         News::Done(hunted) => {
             progress.inc(1);
@@ -77,17 +85,27 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
         let json = serde_json::to_vec_pretty(&serde_json::json!({ "mutants": hunted })).context("encode")?;
         fs::write(path, json).with_context(|| format!("write {}", path.display()))?;
     }
-    if args.record {
+    if args.record || args.refresh {
         catches::record(&hunted)?;
     }
     let failing: BTreeSet<_> = hunted.iter().flat_map(|one| &one.failing).collect();
     for seed in &failing {
-        println!("seed {seed} also fails without a planted bug: run script/sim --seed {seed}");
+        println!("this also fails without a planted bug: script/sim {seed}");
     }
     Ok(failing.is_empty() && hunted.iter().all(|one| !one.catches.is_empty()))
 }
 
 impl Args {
+    fn limits(&self) -> anyhow::Result<Hunt> {
+        let Self { from, count, until_caught, jobs, .. } = *self;
+        if !self.refresh {
+            return Ok(Hunt { from, count, until_caught, jobs, favourites: BTreeMap::new() });
+        }
+        let favourites: BTreeMap<String, AreaSeed> =
+            catches::read()?.into_iter().map(|(name, (seed, _))| (name, seed)).collect();
+        Ok(Hunt { from, count, until_caught: 1, jobs, favourites })
+    }
+
     fn chosen(&self) -> Vec<Mutant> {
         if let Some(date) = &self.of_the_day {
             return mutants::of_the_day(date, self.pick);
@@ -119,7 +137,7 @@ fn row(width: usize, hunted: &Hunted) -> String {
         [
             hunted.name,
             &format!("{} of {}", hunted.catches.len(), hunted.tried),
-            &first.map_or("-".to_owned(), |first| first.seed.to_string()),
+            &first.map_or("-".to_owned(), |first| first.seed.seed.to_string()),
             &format!("{:.1}", hunted.seconds),
             first.map_or("not caught", |first| &first.invariant),
         ],

@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use capstan_sim_tests::{
     determinism,
     mutants::{self, Mutant},
-    plan::Plan,
+    plan::{Area, AreaSeed, Plan},
     report,
     run::{self, Options},
     shrink::shrink,
@@ -17,8 +17,11 @@ pub(crate) struct Args {
     /// The seed of the run
     #[arg(long, default_value_t = 1)]
     seed: u64,
+    /// Generates a plan of this area from the seed [default: the seed's own area]
+    #[arg(long)]
+    area: Option<Area>,
     /// Runs the plan in this file instead
-    #[arg(long, value_name = "FILE", conflicts_with = "seed")]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["seed", "area"])]
     schedule: Option<PathBuf>,
     /// Writes the plan to this file, which you can edit and run with --schedule
     #[arg(long, value_name = "FILE")]
@@ -48,9 +51,10 @@ pub(crate) struct Args {
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     mutants::plant(args.mutant);
+    let seed = AreaSeed { area: args.area.unwrap_or(Area::of(args.seed)), seed: args.seed };
     let plan = match &args.schedule {
         Some(file) => Plan::read(file)?,
-        None => Plan::from_seed(args.seed),
+        None => seed.plan(),
     };
     if args.print_hash {
         println!("{:016x}", run::run(&plan).trace.hash);
@@ -71,10 +75,10 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     let mutant = args.mutant.map(|mutant| mutant.name);
     let replay = match &args.schedule {
         Some(file) => report::replay_of(file, mutant),
-        None => report::replay_of_seed(args.seed, mutant),
+        None => report::replay_of_seed(seed, mutant),
     };
     if args.shrink {
-        shrink_and_save(&plan, &first.invariant, args.shrink_for, mutant)?;
+        shrink_and_save(&plan, &replay, &first.invariant, args.shrink_for, mutant)?;
     } else if args.timeline {
         println!("\n{}\n{replay}", report::violation(first));
     } else {
@@ -86,6 +90,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
 /// Finds the smallest plan that fails in the same way, saves it, and reports it.
 pub(crate) fn shrink_and_save(
     plan: &Plan,
+    replay: &str,
     invariant: &str,
     budget: Duration,
     mutant: Option<&str>,
@@ -105,7 +110,7 @@ pub(crate) fn shrink_and_save(
     progress.finish_and_clear();
     let Some(shrunk) = shrunk else {
         println!("not shrunk: the plan violates another invariant first");
-        println!("{}", report::failure(plan, &report::replay_of_seed(plan.seed, mutant)));
+        println!("{}", report::failure(plan, replay));
         return Ok(());
     };
     let file = PathBuf::from(format!("sim-failure-{}.ron", plan.seed));

@@ -6,7 +6,7 @@ use anyhow::Context;
 use capstan_sim_tests::{
     coverage::JUDGED_FROM,
     oracle::Violation,
-    plan::{Area, Plan, ROUND},
+    plan::{Area, AreaSeed, Plan, ROUND},
     report,
     sweep::{Summary, Sweep, sweep},
 };
@@ -93,13 +93,14 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
 fn tell_failures(failed: &BTreeMap<u64, Violation>, shrink_for: Duration) -> anyhow::Result<()> {
     let Some((seed, first)) = failed.first_key_value() else { return Ok(()) };
     let plan = Plan::from_seed(*seed);
+    let replay = report::replay_of_seed(AreaSeed::of(*seed), None);
     if shrink_for.is_zero() {
-        println!("{}", report::failure(&plan, &report::replay_of_seed(*seed, None)));
+        println!("{}", report::failure(&plan, &replay));
     } else {
-        one::shrink_and_save(&plan, &first.invariant, shrink_for, None)?;
+        one::shrink_and_save(&plan, &replay, &first.invariant, shrink_for, None)?;
     }
     for (seed, violation) in failed.iter().skip(1) {
-        println!("\n{}\n{}", report::violation(violation), report::replay_of_seed(*seed, None));
+        println!("\n{}\n{}", report::violation(violation), report::replay_of_seed(AreaSeed::of(*seed), None));
     }
     println!();
     Ok(())
