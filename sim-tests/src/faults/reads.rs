@@ -115,8 +115,10 @@ impl Strike {
             index_of(&response).filter(|_| response.status().is_success() || response.status() == 404)
         };
         let Some(written) = index_at(writer, Request::put(VARIABLE)).await else { return };
+        // A plan may have changed the default.
+        let linearizable = format!("{VARIABLE}?consistency=linearizable");
         let read = async |node: &Place| {
-            let Some(index) = index_at(*node, Request::get(VARIABLE)).await else { return };
+            let Some(index) = index_at(*node, Request::get(&linearizable)).await else { return };
             probes::judged(NAME);
             if index < written {
                 machines

@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// Longer than a cell needs to become silent, so that faults strike during pulls.
 const PULL_MS_MAX: u64 = 4_000;
-/// No pull of this image succeeds.
+/// No pull of this image succeeds, whatever its digest.
 pub(crate) const MISSING_IMAGE: &str = "docker:///missing";
 
 /// Lets a node run jobs with an image.
@@ -69,7 +69,7 @@ pub(super) async fn pull(rootfs: &str, guid: u128) -> Result<(), DriverError> {
     let fails = match rootfs {
         "docker:///slow" => false,
         "docker:///flaky" => draw.is_multiple_of(2),
-        MISSING_IMAGE => true,
+        _ if rootfs.starts_with(MISSING_IMAGE) => true,
         _ => return Ok(()),
     };
     tokio::time::sleep(Duration::from_millis(draw / 2 % PULL_MS_MAX)).await;

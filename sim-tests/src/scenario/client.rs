@@ -222,7 +222,9 @@ impl<'a> Client<'a> {
         let mut response = http_call::call(net, server, request.clone()).await;
         let repeats = if self.cluster.has_faults { REPEATS_MAX } else { 0 };
         for _ in 0..repeats {
-            if response.as_ref().is_ok_and(|it| it.status() != StatusCode::SERVICE_UNAVAILABLE) {
+            let is_refusal =
+                |status| [StatusCode::SERVICE_UNAVAILABLE, StatusCode::TOO_MANY_REQUESTS].contains(&status);
+            if response.as_ref().is_ok_and(|it| !is_refusal(it.status())) {
                 break;
             }
             sleep(POLL_EVERY).await;

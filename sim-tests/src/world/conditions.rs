@@ -74,21 +74,23 @@ impl World {
     /// Reports the conditions to the oracle, until this future is dropped.
     pub(crate) async fn poll_conditions(self) {
         loop {
+            let earlier_index = self.machines.oracle.committed_state().index();
             tokio::time::sleep(POLL_INTERVAL).await;
             let heard = self.machines.net.heard();
-            let calm = self.conditions(&heard);
+            let calm = self.conditions(&heard, earlier_index);
             let at = self.machines.start.elapsed();
             self.machines.oracle.observe(&Observation::Polled { at, heard: &heard, calm: calm.as_ref() });
         }
     }
 
-    /// `None` unless the cluster is calm. Versions before 6 have other rules.
-    fn conditions(&self, heard: &LastHeard) -> Option<Conditions> {
+    /// `None` unless the cluster is calm. Versions before 6 have other rules. `earlier_index` was committed at the last
+    /// poll. A server that lacks it still catches up, which other checks judge.
+    fn conditions(&self, heard: &LastHeard, earlier_index: u64) -> Option<Conditions> {
         let machines = &self.machines;
         let leader = machines.leader()?;
         let handle = machines.handle(leader).filter(ClusterHandle::has_quorum)?;
         let (state, voters) = (machines.oracle.committed_state(), machines.oracle.voters());
-        let healthy = self.healthy_incarnations(leader);
+        let healthy = self.healthy_incarnations(leader, earlier_index);
         let is_healthy = |node: &Place| healthy.iter().any(|it| it.node.0 == *node);
         let has_majority =
             |set: &BTreeSet<Place>| 2 * set.iter().filter(|it| is_healthy(it)).count() > set.len();
@@ -113,7 +115,7 @@ impl World {
         })
     }
 
-    fn healthy_incarnations(&self, leader: Place) -> BTreeSet<Incarnation> {
+    fn healthy_incarnations(&self, leader: Place, earlier_index: u64) -> BTreeSet<Incarnation> {
         let (machines, net) = (&self.machines, &self.machines.net);
         let is_unhindered = |node: Place| self.is_machine_healthy(node) && net.is_clear(node, leader);
         let has_lease = |node: Place, until: Option<Duration>| {
@@ -122,6 +124,7 @@ impl World {
         let mut healthy = BTreeSet::new();
         for node in net.nodes().filter(|node| is_unhindered(*node)) {
             let handle = machines.handle(node).filter(|handle| has_lease(node, *handle.lease().borrow()));
+            let handle = handle.filter(|handle| handle.view().index() >= earlier_index);
             healthy.extend(handle.map(|handle| handle.incarnation()));
         }
         let gateways: Vec<Place> = healthy.iter().map(|server| server.node.0).collect();
