@@ -14,6 +14,7 @@ mod jobs;
 mod launcher;
 mod line;
 mod program;
+mod stand_in;
 mod units;
 
 use std::{
@@ -41,6 +42,7 @@ pub(crate) use self::{
     driver::SimDrivers,
     executor::SimExecutor,
     images::{MISSING_IMAGE, SimContainers},
+    stand_in::EXIT_FAILED,
 };
 use self::{
     executor::Reports,
@@ -54,6 +56,7 @@ use crate::{
     net::Place,
     oracle::{Observation, Oracle},
     processes::Processes,
+    trial::StandIns,
     volume_load::directories::VolumeDirectories,
     world::MachineClock,
 };
@@ -92,6 +95,8 @@ pub(crate) struct Post {
     pub(crate) processes: Arc<Processes>,
     /// The table of all instances and tasks.
     pub(crate) instances: Arc<Instances>,
+    /// In a trial, these replace all programs.
+    pub(crate) stand_ins: Option<Arc<StandIns>>,
 }
 
 /// The machine's control over a guardian.

@@ -12,6 +12,8 @@
 //! [`processes`]. At the end the run judges the [`history`] of the clients. [`mutants`] are planted bugs,
 //! which the checks must catch.
 //!
+//! A [`trial`] runs a user's own file in place of these clients.
+//!
 //! [`counted`] is not a simulation: real nodes do a fixed amount of work, so that valgrind can count its
 //! instructions.
 
@@ -64,6 +66,7 @@ pub mod sweep;
 pub mod tally;
 pub mod timeline;
 pub mod trace;
+pub mod trial;
 mod trigger_load;
 pub mod versions_load;
 pub mod volume_load;

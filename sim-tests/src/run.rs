@@ -14,6 +14,7 @@ use std::{
 };
 
 use capstan_raft_store::{runtime, witness};
+use futures::future::Either;
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use tokio::{
     runtime::{Builder, RngSeed},
@@ -42,11 +43,12 @@ use crate::{
     tally::Tally,
     timeline::Timeline,
     trace::{Event, Trace, TraceSummary},
+    trial::TrialRun,
     workload::Workload,
     world::{Ground, World},
 };
 
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default)]
 pub struct Options {
     /// All events go to this file.
     pub trace: Option<PathBuf>,
@@ -56,6 +58,8 @@ pub struct Options {
     pub keeps_timeline: bool,
     /// Whether the run ends at the first violation.
     pub ends_at_violation: bool,
+    /// A user's own file, which runs in place of the phases.
+    pub trial: Option<Arc<TrialRun>>,
 }
 
 /// The result of a run.
@@ -196,6 +200,7 @@ where
         specs: Directories::new(plan.nodes, plan.specs_seed, &plan.specs, plan.workers),
         slots: plan.requests.slots,
         cells: plan.lrps.cells.clone(),
+        stand_ins: options.trial.as_ref().map(|trial| Arc::clone(&trial.stand_ins)),
     };
     let world = World::new(rng.random(), ground, Arc::clone(&trace));
     let (net, oracle) = (Arc::clone(&world.machines.net), Arc::clone(&world.machines.oracle));
@@ -230,7 +235,10 @@ where
         backups: Backups::new(world.clone()),
         pipelines: Pipelines::new(world.clone(), plan.pipelines.clone(), plan.workers, plan.specs_seed),
     };
-    let playing = participants.run_phases(rng, scenario);
+    let playing = match &options.trial {
+        Some(trial) => Either::Left(trial.play(&world, &trace)),
+        None => Either::Right(participants.run_phases(rng, scenario)),
+    };
     let panicked = PANICKED.with(Rc::clone);
     tokio::select! {
         // Without this, the choice would draw from the random numbers of the run.

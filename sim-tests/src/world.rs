@@ -62,6 +62,7 @@ use crate::{
     restart_load::RestartLoad,
     specs_load::Directories,
     trace::Trace,
+    trial::StandIns,
     versions_load::VersionsLoad,
     volume_load::{VolumeLoad, directories::VolumeDirectories},
 };
@@ -150,6 +151,8 @@ pub struct Ground {
     pub slots: u32,
     /// The resources of each cell.
     pub cells: CellLoad,
+    /// In a trial, these replace all programs, plugins and images.
+    pub stand_ins: Option<Arc<StandIns>>,
 }
 
 impl World {

@@ -253,9 +253,11 @@ impl Drivers for SimDrivers {
         &self,
         Mount { source, path, read_only }: Mount,
     ) -> BoxFuture<'static, Result<Bind, DriverError>> {
-        let MountOrigin::Volume(name) = source else { unreachable!("host paths are not simulated") };
-        let bind =
-            Bind { source: BindSource::Volume(name.as_str().into()), path: path.to_string(), read_only };
+        let source = match source {
+            MountOrigin::Volume(name) => BindSource::Volume(name.as_str().into()),
+            MountOrigin::Host(path) => BindSource::Host(path.to_string().into()),
+        };
+        let bind = Bind { source, path: path.to_string(), read_only };
         sleep(DIRECTORY_TIME).map(move |()| Ok(bind)).boxed()
     }
 

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use super::{
     Guardian, HEED_MAX, KILLED_MAX, Post, SIGKILL, SIGTERM, START_MAX, ignores_lease, launcher, program,
+    stand_in,
 };
 use crate::processes::Process;
 
@@ -52,12 +53,15 @@ impl Guardian {
         }
         self.kept.enter(spec);
         let grace = spec.grace;
-        let Post { node, processes, clock, scarcity, .. } = &self.post;
+        let Post { node, processes, clock, scarcity, oracle, stand_ins, .. } = &self.post;
         let (spec, launch) = &launcher::unwrap(spec);
         let given = launcher::given(spec, launch);
         let is_made = !self.rng.random_ratio(scarcity.load(Ordering::Relaxed), 1_000);
-        let course = if is_made { program::course(spec) } else { Err(program::not_made(&mut self.rng)) };
-        let course = course.map(|course| launcher::surround(key, launch, &given, course));
+        let course = match stand_ins {
+            _ if !is_made => Err(program::not_made(&mut self.rng)),
+            Some(stand_ins) => Ok(stand_in::step_course(stand_ins, oracle, key, launch, &mut self.rng)),
+            None => program::course(spec).map(|course| launcher::surround(key, launch, &given, course)),
+        };
         let is_deaf = course.as_ref().is_ok_and(|course| course.is_deaf);
         let starting = self.rng.random_range(Duration::ZERO..START_MAX);
         let takes = starting + course.as_ref().map_or(Duration::ZERO, |course| course.runs + course.lingers);
@@ -79,7 +83,7 @@ impl Guardian {
             given,
         });
         let tried = (key.request, key.job, key.try_no);
-        if spec.program == "chatty" && is_made {
+        if spec.program == "chatty" && is_made && stand_ins.is_none() {
             self.post.logs.begin(tried, spec.args[2].parse().expect("it is the id of the root request"));
         }
         let child = Child {

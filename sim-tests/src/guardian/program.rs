@@ -113,9 +113,9 @@ pub(super) struct UnitCourse {
 }
 
 /// Longer than any run.
-const FOR_EVER: Duration = Duration::from_secs(100_000_000);
+pub(super) const FOR_EVER: Duration = Duration::from_secs(100_000_000);
 /// The running time of a health check, and of programs that end at once.
-const AT_ONCE: Duration = Duration::from_millis(5);
+pub(super) const AT_ONCE: Duration = Duration::from_millis(5);
 
 /// Decides in advance what a process of an instance or a task does. `checked` is the number of earlier health
 /// checks.

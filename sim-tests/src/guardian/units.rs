@@ -19,6 +19,7 @@ use super::{
     HEED_MAX, KILLED_MAX, Post, SIGKILL, SIGTERM, START_MAX,
     line::Order,
     program::{UnitCourse, unit_course},
+    stand_in,
 };
 use crate::instances::{EndedBy, Owner, Unit, UnitProcess};
 
@@ -168,6 +169,7 @@ impl Units {
         start: UnitStart,
     ) -> Result<bool, DriverError> {
         let UnitStart { number, process, options, end: told } = start;
+        let is_serving = self.listens(guid);
         let open = self.open.get_mut(&guid).ok_or(DriverError::Ended)?;
         open.last_number = open.last_number.max(number.0);
         let step = process.step.map(|step| step.0);
@@ -191,7 +193,10 @@ impl Units {
             post.instances.refused(&open.unit);
             return Err(DriverError::Process("no room for another process".to_owned()));
         }
-        let UnitCourse { runs, end, is_deaf, is_check, listens } = unit_course(&process, guid, open.checks);
+        let UnitCourse { runs, end, is_deaf, is_check, listens } = match &post.stand_ins {
+            Some(stand_ins) => stand_in::unit_course(stand_ins, &open.unit, &process, is_serving, rng),
+            None => unit_course(&process, guid, open.checks),
+        };
         open.checks += u32::from(is_check);
         let is_executed = !matches!(end, ProcessEnd::Failed(_));
         let now = Instant::now();

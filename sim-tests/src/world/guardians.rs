@@ -71,6 +71,7 @@ impl World {
                 oracle: Arc::clone(&machines.oracle),
                 processes: Arc::clone(&machines.processes),
                 instances: Arc::clone(&machines.instances),
+                stand_ins: self.ground.stand_ins.clone(),
             });
             spawn_local(guardian.run());
             watch

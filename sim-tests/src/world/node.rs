@@ -181,6 +181,9 @@ impl NodeParts {
         *machine.server_link() = Some(Arc::new(link));
         let mut api_parts =
             ApiParts { secret_keys: Arc::new(keyring.clone()), blobs: Arc::new(blobs.clone()), ..api_parts };
+        if let Some(stand_ins) = &self.ground.stand_ins {
+            api_parts.image_tags = Arc::clone(stand_ins) as _;
+        }
         let gateway = Gateway::start(GatewayParts {
             cluster: handle.clone(),
             transport: Arc::clone(&self.transport),
@@ -316,6 +319,9 @@ impl Ground {
         if self.volumes.runs_jobs_in_images(node) {
             job_types.run_images(Arc::new(SimContainers));
         }
+        if let Some(stand_ins) = &self.stand_ins {
+            stand_ins.add_job_types(&mut job_types);
+        }
         job_types
     }
 
@@ -323,6 +329,9 @@ impl Ground {
         let mut rootfs = self.cells.rootfs(node);
         if self.volumes.lacks_images(node) {
             rootfs.schemes.clear();
+        }
+        if self.stand_ins.is_some() {
+            rootfs.preloaded = vec!["host".into()];
         }
         CellTools {
             zone: self.cells.zone(node),

@@ -1,0 +1,215 @@
+//! Derives the stand-ins and the cluster of a request from its specs, in both formats.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use capstan_model::{
+    cluster::labels::Selector,
+    requests::{
+        job::{is_approval, runs_process},
+        json::{JsonMap, JsonText},
+        spec::{Node, NodeWork, Placement, Sequence, Wait},
+        steps::{ARTIFACT, Action, BUILD, COMPOSE_FILES, COMPOSE_UP, Data, STATE, Scope, Step},
+    },
+};
+use serde_json::{Map, Value, json};
+
+use super::{
+    TrialFiles, TrialInput, Work, parse_args,
+    specs::{self, LintedSpecs},
+    stand_in_file::StandInFile,
+};
+use crate::trial::{
+    TrialError,
+    layout::ClusterLayout,
+    stand_ins::{Programs, StepStandIn},
+};
+
+/// The default duration of a step.
+const STEP_TIME: Duration = Duration::from_secs(5);
+/// The same for an HTTP request, and for packing the files of a stack.
+const SHORT_STEP_TIME: Duration = Duration::from_secs(1);
+const HTTP_REQUEST: &str = "http-request";
+
+/// A request to start, with its specs.
+#[derive(Debug)]
+pub(in crate::trial) struct Pipeline {
+    pub(in crate::trial) request_type: Arc<str>,
+    pub(in crate::trial) args: Map<String, Value>,
+    /// The path and the text of each file to push.
+    pub(in crate::trial) files: Vec<(String, String)>,
+    /// The outputs that other steps read and nobody gave, each as a step and a name.
+    missing_outputs: BTreeSet<(String, Arc<str>)>,
+}
+
+impl Pipeline {
+    /// A stand-in file with all missing outputs, on one line.
+    pub(in crate::trial) fn missing_outputs_example(&self) -> Option<String> {
+        let steps: BTreeSet<&String> = self.missing_outputs.iter().map(|(step, _)| step).collect();
+        let entry = |step: &String| {
+            let of_step = self.missing_outputs.iter().filter(|(owner, _)| owner == step);
+            let outputs: Vec<String> = of_step.map(|(_, name)| format!("{name}: VALUE")).collect();
+            format!("{step}: {{outputs: {{{}}}}}", outputs.join(", "))
+        };
+        let entries: Vec<String> = steps.into_iter().map(entry).collect();
+        (!entries.is_empty()).then(|| format!("steps: {{{}}}", entries.join(", ")))
+    }
+}
+
+pub(super) fn read(files: &TrialFiles, stand_in_file: &StandInFile) -> Result<TrialInput, TrialError> {
+    let specs = LintedSpecs::read(&files.file)?;
+    let request_type = specs.request_type(&files.file, files.request_type.as_deref())?;
+    let args = parse_args(&files.words)?;
+    let mut collector = Collector::new(stand_in_file);
+    for sequence in &specs.sequences {
+        collector.add_sequence(sequence, &args);
+    }
+    stand_in_file.check_names(&collector.step_names, &BTreeSet::new())?;
+
+    let Collector { layout, programs, missing_outputs, .. } = collector;
+    let mut warnings = specs.warnings;
+    for (step, output) in &missing_outputs {
+        warnings.push(format!("the stand-in of step {step} has no output {output}, which the spec reads"));
+    }
+    let work = Work::Request(Pipeline { request_type, args, files: specs.files, missing_outputs });
+    Ok(TrialInput { name: files.file.display().to_string(), work, layout, programs, warnings })
+}
+
+/// Walks through all steps and nodes.
+struct Collector<'a> {
+    stand_in_file: &'a StandInFile,
+    built_in_types: BTreeSet<Arc<str>>,
+    /// The args of the present sequence, as far as they are known before it runs.
+    scope: Scope,
+    layout: ClusterLayout,
+    programs: Programs,
+    /// The steps with a stand-in, as their author names them.
+    step_names: BTreeSet<String>,
+    missing_outputs: BTreeSet<(String, Arc<str>)>,
+}
+
+impl<'a> Collector<'a> {
+    fn new(stand_in_file: &'a StandInFile) -> Self {
+        Self {
+            stand_in_file,
+            built_in_types: specs::job_types().known.into_keys().collect(),
+            scope: Scope::default(),
+            layout: ClusterLayout::default(),
+            programs: Programs::default(),
+            step_names: BTreeSet::new(),
+            missing_outputs: BTreeSet::new(),
+        }
+    }
+
+    fn add_sequence(&mut self, sequence: &Sequence, args: &Map<String, Value>) {
+        let defaults = sequence
+            .args
+            .iter()
+            .filter_map(|arg| Some((arg.name.clone(), JsonText::string(arg.default.as_ref()?))));
+        let given = args.iter().map(|(name, value)| (name.as_str().into(), JsonText::from(value)));
+        self.scope = Scope { args: defaults.chain(given).collect(), ..Scope::default() };
+        self.layout.secrets.extend(sequence.secrets().iter().map(ToString::to_string));
+        self.layout.secrets.extend(sequence.deployed_secrets().iter().map(ToString::to_string));
+        self.add_selector(sequence.selector.as_ref());
+        for node in &sequence.nodes {
+            self.add_node(node);
+        }
+        if let Some(frame) = &sequence.frame {
+            let selector = self.add_selector(frame.environment.selector.as_ref()).unwrap_or_default();
+            for step in &frame.steps {
+                self.add_step(step, &selector);
+            }
+        }
+    }
+
+    /// `inherited` is the `where` of its group or its file.
+    fn add_step(&mut self, step: &Step, inherited: &Selector) {
+        let everywhere = step.each.as_ref().filter(|each| each.is_everywhere).map(|each| &each.items);
+        let own_selector = self.add_selector(everywhere.or(step.environment.selector.as_ref()));
+        let selector = own_selector.as_ref().unwrap_or(inherited);
+        if let Some(resources) = &step.resources {
+            self.layout.add_volumes(&resources.volumes, selector);
+        }
+        for inner in step.inner() {
+            self.add_step(inner, selector);
+        }
+        let job_type: &str = match &step.action {
+            Action::Script(_) | Action::Program(_) | Action::Approve(_) => "",
+            Action::Job { job_type, .. } if runs_process(job_type) || is_approval(job_type) => {
+                self.add_plugin(job_type, JsonMap::new());
+                job_type
+            }
+            Action::Job { .. } | Action::Sleep(_) | Action::Request { .. } | Action::Group { .. } => return,
+        };
+        // The jobs of a `compose` step have its name, a hyphen and a suffix.
+        let name = step.name.split('-').next().unwrap_or_default();
+        let outputs = self.add_stand_in(name, &step.name, job_type, step.timeout.as_ref());
+        let is_built_in = |output: &str| [STATE, ARTIFACT].contains(&output) || job_type == BUILD;
+        let missing =
+            step.outputs.iter().filter(|output| !is_built_in(output) && !outputs.contains_key(*output));
+        self.missing_outputs.extend(missing.map(|output| (name.to_owned(), Arc::clone(output))));
+    }
+
+    fn add_node(&mut self, node: &Node) {
+        if let Some(Placement::Where(selector) | Placement::Everywhere { selector, .. }) = &node.placement {
+            self.add_selector(Some(selector));
+        }
+        let NodeWork::Job(job_type) = &node.work else { return };
+        if !runs_process(job_type) && !is_approval(job_type) {
+            return;
+        }
+        let outputs = self.add_stand_in(&node.name, &node.name, job_type, node.timeout.as_ref());
+        let is_passed = |arg: &Arc<str>| node.args.iter().any(|passed| passed.to == *arg);
+        let set_args = node.sets.iter().map(|set| &set.from);
+        let missing = set_args.filter(|arg| !is_passed(arg) && !outputs.contains_key(*arg));
+        self.missing_outputs.extend(missing.map(|arg| (node.name.to_string(), Arc::clone(arg))));
+        self.add_plugin(job_type, outputs);
+    }
+
+    /// Returns the outputs of the stand-in. Steps of the same name in several files share one.
+    fn add_stand_in(
+        &mut self,
+        name: &str,
+        job_name: &Arc<str>,
+        job_type: &str,
+        timeout: Option<&Wait>,
+    ) -> JsonMap {
+        let only_packs = job_type == COMPOSE_FILES;
+        let given = self.stand_in_file.step(name).filter(|_| !only_packs).cloned().unwrap_or_default();
+        let usual_time = if only_packs || job_type == HTTP_REQUEST { SHORT_STEP_TIME } else { STEP_TIME };
+        let default_time = timeout.map_or(usual_time, |timeout| usual_time.min(timeout.duration() / 2));
+        let takes = given.duration.unwrap_or(default_time);
+        let mut outputs = default_outputs(job_type);
+        outputs.extend(given.outputs);
+
+        let stand_in = self.programs.steps.entry(Arc::clone(job_name));
+        let stand_in = stand_in.or_insert(StepStandIn { takes, ..StepStandIn::default() });
+        stand_in.takes = stand_in.takes.min(takes);
+        stand_in.failure_rate = given.failure_rate;
+        stand_in.outputs.extend(outputs.clone());
+        self.step_names.insert(name.to_owned());
+        outputs
+    }
+
+    fn add_plugin(&mut self, job_type: &Arc<str>, sets: JsonMap) {
+        if !self.built_in_types.contains(job_type) {
+            self.programs.plugins.entry(Arc::clone(job_type)).or_default().extend(sets);
+        }
+    }
+
+    /// `None` also if the selector reads an item or an output. The stand-in file must then list the machines.
+    fn add_selector(&mut self, labels: Option<&Data>) -> Option<Selector> {
+        let selector = labels?.render_selector(&self.scope).ok()?;
+        self.layout.add_machines(&selector);
+        Some(selector)
+    }
+}
+
+/// The outputs that Capstan itself sets for a job of this type.
+fn default_outputs(job_type: &str) -> JsonMap {
+    let outputs = match job_type {
+        HTTP_REQUEST => json!({ "status": 200 }),
+        COMPOSE_UP => json!({ "url": "https://stand-in.invalid", "urls": {} }),
+        _ => json!({}),
+    };
+    JsonText::from(&outputs).fields().unwrap_or_default()
+}

@@ -1,0 +1,157 @@
+//! Explains the outages and the failed updates of services, and names the keys that would help.
+
+use std::time::Duration;
+
+use capstan_model::{
+    machine::state::State,
+    processes::lrp::{actual::InstancePhase, desired::DesiredRecord, rollout::ReplacementOrder},
+};
+
+use crate::trial::{
+    finding::{Advice, Finding, FindingKind},
+    input::{Service, Stack},
+    seed::RunOutcome,
+};
+
+/// An outage that is at most this much longer than in the run without faults is not the effect of a fault.
+const OUTAGE_TOLERANCE: Duration = Duration::from_secs(1);
+
+/// The advice for a manifest, and that for a compose file.
+struct ServiceAdvice(Advice, Advice);
+
+const MORE_INSTANCES: ServiceAdvice = ServiceAdvice(
+    Advice::key("instances", "raise `instances`, so that another one serves meanwhile"),
+    Advice::key("deploy.replicas", "raise `deploy.replicas`, so that another instance serves meanwhile"),
+);
+const ADD_HEALTH_CHECK: ServiceAdvice = ServiceAdvice(
+    Advice::key("health", "add `health`, so that an old instance stops only when the new one serves"),
+    Advice::key(
+        "healthcheck",
+        "add a `healthcheck`, so that an old instance stops only when the new one serves",
+    ),
+);
+const START_FIRST: ServiceAdvice = ServiceAdvice(
+    Advice::key("update.order", "set `update.order` to `start-first`"),
+    Advice::key("deploy.update_config.order", "set `deploy.update_config.order` to `start-first`"),
+);
+const MORE_TIME: ServiceAdvice = ServiceAdvice(
+    Advice::key("update.within", "if the new version only needed more time, raise `update.within`"),
+    Advice::key(
+        "x-capstan.healthy_within",
+        "if the new version only needed more time, raise `x-capstan.healthy_within`",
+    ),
+);
+const PINNED: Advice =
+    Advice::note("a volume or `cell` ties the service to one machine, so it is down while that is");
+const EXCLUSIVE: Advice = Advice::note(
+    "with a volume or a fixed port the old instance stops first; docs/guides/updates.md explains `overlap`",
+);
+
+impl ServiceAdvice {
+    fn of(&self, service: &Service) -> Advice {
+        if service.is_of_compose { self.1 } else { self.0 }
+    }
+}
+
+/// `unsettled` is a service on which the trial has given up.
+pub(super) fn outcome(state: &State, services: &[Service], unsettled: Option<&Service>) -> RunOutcome {
+    let mut findings = Vec::from_iter(unsettled.map(|service| of_unsettled(state, service)));
+    findings.extend(services.iter().filter_map(|service| of_update(state, service)));
+    let error = findings.first().map(|first| format!("{}: {}", first.message, first.detail));
+    RunOutcome { is_complete: findings.is_empty(), error, findings, ..RunOutcome::default() }
+}
+
+/// `baseline` is the run without faults, unless this is that run.
+pub(super) fn of_outages(
+    state: &State,
+    stack: &Stack,
+    outcome: &RunOutcome,
+    baseline: Option<&RunOutcome>,
+) -> Vec<Finding> {
+    let explain = |service: &Service| {
+        let outage = *outcome.outages.get(&service.name)?;
+        let usual = baseline
+            .and_then(|baseline| baseline.outages.get(&service.name))
+            .filter(|usual| !usual.is_zero());
+        if outage <= usual.map_or(Duration::ZERO, |usual| *usual + OUTAGE_TOLERANCE) {
+            return None;
+        }
+        let desired = state.lrps.desired(service.guid())?;
+        let (news, advice) = match baseline {
+            Some(_) => ("had no healthy instance", advice_for_fault(state, service, desired)),
+            None => ("had no healthy instance during its update", advice_for_update(state, service, desired)),
+        };
+        Some(finding(
+            FindingKind::Outage,
+            service,
+            news,
+            format!("down for {:.1} s", outage.as_secs_f64()),
+            advice,
+        ))
+    };
+    stack.newest().iter().filter_map(explain).collect()
+}
+
+fn advice_for_fault(state: &State, service: &Service, desired: &DesiredRecord) -> Advice {
+    let bindings = desired.definition.bindings();
+    let is_pinned = bindings.is_some_and(|bindings| bindings.is_pinned() || !bindings.volumes.is_empty());
+    let was_updated = state.lrps.rollout(service.guid()).is_some_and(|rollout| rollout.newest > 1);
+    if is_pinned {
+        PINNED
+    } else if desired.is_system() {
+        Advice::key("everywhere", "let `everywhere` match more machines")
+    } else if was_updated && desired.instances() > 1 && !has_health_check(service) {
+        ADD_HEALTH_CHECK.of(service)
+    } else {
+        MORE_INSTANCES.of(service)
+    }
+}
+
+fn advice_for_update(state: &State, service: &Service, desired: &DesiredRecord) -> Advice {
+    let is_exclusive = desired.definition.bindings().is_some_and(|bindings| bindings.is_exclusive());
+    let order = state.lrps.rollout(service.guid()).map(|rollout| rollout.rules.order);
+    match order {
+        Some(ReplacementOrder::StopFirst) if is_exclusive => EXCLUSIVE,
+        Some(ReplacementOrder::StopFirst) => START_FIRST.of(service),
+        _ if !has_health_check(service) => ADD_HEALTH_CHECK.of(service),
+        _ => Advice::READ_TIMELINE,
+    }
+}
+
+fn has_health_check(service: &Service) -> bool {
+    service.manifest.own.health.is_some() || service.manifest.lrp.monitor.is_some()
+}
+
+/// A service that is down or still updating when the trial gives up.
+fn of_unsettled(state: &State, service: &Service) -> Finding {
+    let desired = state.lrps.desired(service.guid());
+    let groups = desired.into_iter().flat_map(|desired| state.lrps.groups_of(&desired.guid));
+    let mut records = groups.filter_map(|(_, group)| group.instance.as_ref());
+    let reason = records.find_map(|record| match &record.phase {
+        InstancePhase::Unclaimed { placement_error } if !placement_error.is_empty() => {
+            Some(format!("an instance finds no machine: {placement_error}"))
+        }
+        _ => {
+            (!record.crash_reason.is_empty()).then(|| format!("an instance crashes: {}", record.crash_reason))
+        }
+    });
+    let detail = reason.unwrap_or_else(|| "its update does not end".to_owned());
+    finding(FindingKind::Stuck, service, "did not become healthy", detail, Advice::READ_TIMELINE)
+}
+
+fn of_update(state: &State, service: &Service) -> Option<Finding> {
+    let failure = state.lrps.rollout(service.guid())?.failed.as_ref()?;
+    let detail = failure.reason.to_string();
+    Some(finding(
+        FindingKind::UpdateFailed,
+        service,
+        "did not get its new version",
+        detail,
+        MORE_TIME.of(service),
+    ))
+}
+
+fn finding(kind: FindingKind, service: &Service, news: &str, detail: String, advice: Advice) -> Finding {
+    let subject = service.name.clone();
+    Finding { kind, message: format!("service {subject} {news}"), subject, detail, advice }
+}
