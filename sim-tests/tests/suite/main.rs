@@ -12,5 +12,6 @@ mod members;
 mod mutants;
 mod scenarios;
 mod streams;
+mod trials;
 mod updates;
 mod workers;

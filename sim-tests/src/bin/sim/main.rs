@@ -7,6 +7,7 @@ mod mutants;
 mod one;
 mod sweep;
 mod tables;
+mod try_file;
 
 use std::process::ExitCode;
 
@@ -24,6 +25,8 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
+    /// Runs your own spec, manifest or compose file under faults, and reports its weaknesses
+    Try(try_file::Args),
     /// Runs many seeds, and reports failures and coverage
     Sweep(sweep::Args),
     /// Plants each known bug, and counts the seeds that catch it; fails if no seed does
@@ -43,6 +46,7 @@ fn main() -> anyhow::Result<ExitCode> {
     }
     let is_well = match cli.command {
         None => one::run(&cli.one)?,
+        Some(Command::Try(args)) => return Ok(try_file::run(&args)),
         Some(Command::Sweep(args)) => sweep::run(&args)?,
         Some(Command::Mutants(args)) => mutants::run(&args)?,
         Some(Command::Corpus(args)) => corpus::run(&args)?,
