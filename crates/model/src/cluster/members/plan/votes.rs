@@ -1,7 +1,7 @@
 //! Chooses the voters.
 //!
 //! The vote of a node that leaves, was replaced or is unreachable moves to a learner, in one change. If there is
-//! none, a unreachable node keeps its vote: it may return, and the cluster must not shrink to the nodes that
+//! none, an unreachable node keeps its vote: it may return, and the cluster must not shrink to the nodes that
 //! survived one fault.
 //!
 //! The number of voters is odd, because four voters tolerate no more losses than three. Two voters stay two,
@@ -11,7 +11,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{ANSWERS_WITHIN, MembershipChange, MembershipObstacle, PlanInput, STEADY_MIN};
+use super::{ANSWERS_WITHIN, MemberReport, MembershipChange, MembershipObstacle, PlanInput, STEADY_MIN};
 use crate::{
     cluster::members::{Member, Role},
     ids::NodeId,
@@ -150,8 +150,7 @@ impl PlanInput<'_> {
 
     /// Whether a node could lead if it had a vote; the error is the reason why not.
     fn check_able(&self, node: NodeId) -> Result<(), &'static str> {
-        let seen = self.seen.get(&node).filter(|seen| seen.silence <= ANSWERS_WITHIN);
-        let mut seen = *seen.ok_or("it does not respond")?;
+        let mut seen = *self.recent_report(node).ok_or("it does not respond")?;
         mutant!("promoted-while-behind", seen.caught_up = true);
         if !seen.caught_up {
             return Err("it does not have the whole log yet");
@@ -159,10 +158,15 @@ impl PlanInput<'_> {
         if seen.sound { Ok(()) } else { Err("its clock or its disk is not in order") }
     }
 
-    /// Refuses a set of voters of which no majority responds.
+    fn recent_report(&self, node: NodeId) -> Option<&MemberReport> {
+        self.seen.get(&node).filter(|seen| seen.silence <= ANSWERS_WITHIN)
+    }
+
+    /// Refuses a set of voters of which no majority responds. To a new leader all reports look recent, so the store
+    /// also calls the new voters before it begins the change.
     fn check_majority(&self, voters: &Nodes) -> Result<(), MembershipObstacle> {
-        let answers = |node: &NodeId| self.seen.get(node).is_some_and(|seen| seen.silence <= ANSWERS_WITHIN);
-        let up = voters.iter().filter(|node| **node == self.me || answers(node)).count();
+        let responds = |node: NodeId| node == self.me || self.recent_report(node).is_some();
+        let up = voters.iter().filter(|node| responds(**node)).count();
         let voters = voters.len();
         if up > voters / 2 { Ok(()) } else { Err(MembershipObstacle::NoMajority { up, voters }) }
     }
