@@ -51,6 +51,20 @@ fn a_removed_trigger_keeps_its_pause_from_version_7_on() {
 }
 
 #[test]
+fn the_push_that_displaces_the_last_specs_with_the_trigger_still_gets_the_pause() {
+    let mut world = after_removal(V7);
+    let with_trigger = world.state().specs.versions().next().unwrap().id;
+    for number in 2..VERSIONS_KEPT {
+        push(&mut world, &format!("steps: {{a: x{number}}}"));
+    }
+    assert!(world.state().specs.version(with_trigger).is_some());
+
+    push(&mut world, &format!("{WITH_TRIGGER}\n# again"));
+    assert!(world.state().specs.version(with_trigger).is_none());
+    assert!(world.state().triggers.get(TRIGGER).unwrap().paused.is_some());
+}
+
+#[test]
 fn the_pause_ends_when_the_cluster_drops_the_last_specs_with_the_trigger() {
     let mut world = after_removal(V7);
     for number in 1..VERSIONS_KEPT {

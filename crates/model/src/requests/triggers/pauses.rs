@@ -24,11 +24,11 @@ impl RetainedPause {
     }
 }
 
-/// The pause with which a new trigger begins.
+/// The pause with which a new trigger begins. It counts even if the revert itself has displaced the last specs with the
+/// trigger.
 pub(super) fn of_new_trigger(state: &State, name: &str) -> Option<Pause> {
     mutant!("pause-lost-with-trigger", return None);
-    let retained = state.triggers.retained_pauses.get(name).filter(|retained| !retained.has_ended(state))?;
-    Some(retained.pause.clone())
+    state.triggers.retained_pauses.get(name).map(|retained| retained.pause.clone())
 }
 
 /// The changes of the retained pauses when the triggers with these names replace the present ones.
