@@ -258,6 +258,7 @@ impl Sequence {
             return;
         }
         match prepared {
+            Some(_) if self.tools.is_stop_requested(key) => self.stop(key, ctx),
             Some(PreparedTry::Run(run)) => self.run(key, run, ctx),
             Some(PreparedTry::Child(start, permits)) => self.delegate(key, start, permits, ctx),
             None => drop(self.held.remove(&key)),

@@ -92,6 +92,15 @@ impl TryTools {
         }
     }
 
+    /// Whether this node knows of a stop for a try. Its notice may still be on the way to the actor of the try.
+    pub(super) fn is_stop_requested(&self, key: TryKey) -> bool {
+        let newest = match &self.source {
+            WorkSource::Owner(..) => self.snapshot(),
+            WorkSource::Host(_) => Snapshot::Host(self.host.link.assignment()),
+        };
+        self.wanted(&newest, key.request, &[key.job]).tries.get(&key) == Some(&true)
+    }
+
     pub(super) fn id(&self, TryKey { request, job, try_no, epoch }: TryKey) -> TryId {
         TryId { request, job, try_no, epoch, incarnation: self.host.link.incarnation() }
     }
