@@ -1,5 +1,6 @@
 //! The lines of a timeline about long-running processes, their cells, and tasks.
 
+use capstan_client::words::count;
 use capstan_model::processes::{
     lrp::{
         actual::{ActualKey, ActualRecord, InstancePhase, Presence, StopCause},
@@ -20,12 +21,13 @@ pub(super) fn of_event(event: &LrpEvent, committed: &Committed) -> Option<Line> 
         Line::about(&key.guid, format!("{copy}{key} {news}"))
     };
     Some(match event {
-        LrpEvent::DesiredCreated(lrp) => {
-            Line::about(&lrp.guid, format!("LRP {} is created with {} instances", lrp.guid, lrp.instances()))
-        }
+        LrpEvent::DesiredCreated(lrp) => Line::about(
+            &lrp.guid,
+            format!("LRP {} is created with {}", lrp.guid, count(lrp.instances().into(), "instance")),
+        ),
         LrpEvent::DesiredChanged { before, after } if before.instances() != after.instances() => Line::about(
             &after.guid,
-            format!("LRP {} is scaled to {} instances", after.guid, after.instances()),
+            format!("LRP {} is scaled to {}", after.guid, count(after.instances().into(), "instance")),
         ),
         LrpEvent::DesiredRemoved(lrp) => Line::about(&lrp.guid, format!("LRP {} is removed", lrp.guid)),
         LrpEvent::ActualCreated { key, presence, actual }

@@ -63,13 +63,12 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     if let Some(file) = &args.save {
         plan.write(file)?;
     }
-    println!("{}", report::summary(&plan));
     let options = Options { trace: args.trace.clone(), keeps_timeline: args.timeline, ..Options::default() };
     let report = run::run_as(&plan, &options);
     print!("{}", report.timeline);
     let is_same = !args.check_determinism || is_repeated(&plan);
     let Some(first) = report.violations.first() else {
-        println!("{report}");
+        println!("{}\n{report}", report::summary(&plan));
         return Ok(is_same);
     };
     let mutant = args.mutant.map(|mutant| mutant.name);
