@@ -3,7 +3,7 @@
 use capstan_model::machine::versions::RELEASED;
 use capstan_sim_tests::{
     faults::Fault,
-    plan::{Area, Plan},
+    plan::{Area, AreaSeed},
     run::run,
     versions_load::{NeverUpgraded, VersionsLoad},
 };
@@ -13,15 +13,14 @@ macro_rules! seeds {
         /// Fails to compile if an area has no test.
         const _: fn(Area) = |($(Area::$area)|*)| {};
 
-        const SEEDS: &[u64] = &[$($seed),*];
+        const SEEDS: &[AreaSeed] = &[$(AreaSeed { area: Area::$area, seed: $seed }),*];
 
         mod violates_nothing {
             use super::*;
             $(
                 #[test]
                 fn $kind() {
-                    assert_eq!(Area::of($seed), Area::$area);
-                    let report = run(&Plan::from_seed($seed));
+                    let report = run(&Area::$area.plan($seed));
                     assert!(report.violations.is_empty(), "{report}");
                 }
             )*
@@ -31,32 +30,32 @@ macro_rules! seeds {
 
 seeds! {
     mixed: Mixed 8,
-    claims: Claims 16,
-    leases: Leases 37,
-    approvals: Approvals 3,
-    takeovers: Takeovers 58,
-    snapshots: Snapshots 24,
-    flushes: Flushes 79,
-    reads: Reads 11,
-    drains: Drains 32,
-    pauses: Pauses 87,
-    clocks: Clocks 53,
-    budget: Budget 19,
-    access: Access 74,
-    members: Members 6,
-    votes: Votes 27,
-    growth: Growth 82,
-    versions: Versions 48,
+    claims: Claims 21,
+    leases: Leases 3,
+    approvals: Approvals 34,
+    takeovers: Takeovers 16,
+    snapshots: Snapshots 65,
+    flushes: Flushes 47,
+    reads: Reads 29,
+    drains: Drains 11,
+    pauses: Pauses 42,
+    clocks: Clocks 24,
+    budget: Budget 6,
+    access: Access 55,
+    members: Members 19,
+    votes: Votes 1,
+    growth: Growth 50,
+    versions: Versions 32,
     backups: Backups 14,
-    restarts: Restarts 1,
-    updates: Updates 22,
-    steps: Steps 9,
-    locks: Locks 85,
-    secrets: Secrets 17,
-    triggers: Triggers 72,
-    volumes: Volumes 4,
-    workers: Workers 25,
-    blobs: Blobs 12,
+    restarts: Restarts 27,
+    updates: Updates 9,
+    steps: Steps 89,
+    locks: Locks 84,
+    secrets: Secrets 66,
+    triggers: Triggers 97,
+    volumes: Volumes 43,
+    workers: Workers 7,
+    blobs: Blobs 69,
     scenarios: Scenarios 2,
     faulty_scenarios: FaultyScenarios 13,
 }
@@ -64,27 +63,27 @@ seeds! {
 /// A row or a message that lacks its version gate fails here. Scenarios demand the behaviour of the newest version.
 #[test]
 fn a_cluster_of_the_last_release_stores_and_sends_nothing_newer() {
-    for seed in SEEDS.iter().filter(|seed| !has_scenario(**seed) && Area::of(**seed) != Area::Versions) {
+    for seed in SEEDS.iter().filter(|seed| !has_scenario(**seed) && seed.area != Area::Versions) {
         run_with_last_release(*seed, NeverUpgraded::All);
     }
 }
 
 #[test]
 fn workers_of_the_last_release_get_nothing_newer() {
-    let with_workers: Vec<u64> =
-        SEEDS.iter().copied().filter(|seed| Plan::from_seed(*seed).workers.machines > 0).collect();
+    let with_workers: Vec<AreaSeed> =
+        SEEDS.iter().copied().filter(|seed| seed.plan().workers.machines > 0).collect();
     assert!(!with_workers.is_empty());
     for seed in with_workers.into_iter().filter(|seed| !has_scenario(*seed)) {
         run_with_last_release(seed, NeverUpgraded::Workers);
     }
 }
 
-fn has_scenario(seed: u64) -> bool {
-    Plan::from_seed(seed).scenario.is_some()
+fn has_scenario(seed: AreaSeed) -> bool {
+    seed.plan().scenario.is_some()
 }
 
-fn run_with_last_release(seed: u64, never_upgraded: NeverUpgraded) {
-    let mut plan = Plan::from_seed(seed);
+fn run_with_last_release(seed: AreaSeed, never_upgraded: NeverUpgraded) {
+    let mut plan = seed.plan();
     plan.versions = VersionsLoad { old_version: RELEASED, never_upgraded, ..VersionsLoad::default() };
     plan.schedule.retain(|planned| !matches!(planned.fault, Fault::Versions(_)));
     let report = run(&plan);
