@@ -91,7 +91,9 @@ impl World {
         let handle = machines.handle(leader).filter(ClusterHandle::has_quorum)?;
         let (state, voters) = (machines.oracle.committed_state(), machines.oracle.voters());
         let healthy = self.healthy_incarnations(leader, earlier_index);
-        let is_healthy = |node: &Place| healthy.iter().any(|it| it.node.0 == *node);
+        // The admission of a restarted majority needs that majority. `run/phases.rs` judges how long that may take.
+        let is_admitted = |it: &Incarnation| state.record(it.node).is_some_and(|row| row.incarnation == *it);
+        let is_healthy = |node: &Place| healthy.iter().any(|it| it.node.0 == *node && is_admitted(it));
         let has_majority =
             |set: &BTreeSet<Place>| 2 * set.iter().filter(|it| is_healthy(it)).count() > set.len();
         if !state.allows(V6) || !is_healthy(&leader) || !voters.iter().all(has_majority) {
