@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// The most characters of an observation. Some contain whole records.
-const FOUND_MAX: usize = 1_500;
+pub(crate) const FOUND_MAX: usize = 1_500;
 
 /// The report of a failed plan. Runs it again, to its first violation, to get its timeline. `replay` is the
 /// command that repeats it.

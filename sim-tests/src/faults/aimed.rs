@@ -64,7 +64,8 @@ pub(super) fn at_rare_place(draw: &mut Draw) -> Fault {
         6 => Fault::Operator(OperatorFault::Restart(Target::Visitor, 500, Mishap::None)),
         _ => Fault::Network(NetworkFault::Replay(1.0)),
     };
-    let (skips, delay_ms) = (draw.rng.random_range(0..4), draw.log_uniform(1.0, 2_000.0) as u64);
+    let skips = draw.rng.random_range(0..4);
+    let delay_ms = draw.log_uniform(1.0, 2_000.0) as u64;
     Fault::Aimed(AimedFault::AtRarePlace { skips, delay_ms, then: Box::new(then) })
 }
 
@@ -113,8 +114,10 @@ impl Strike {
 
     /// Calls half of the paths that `list` ever returns, each once.
     async fn call_in_rare_states(&self, seed: u64, method: Method, list: fn(&State) -> Vec<String>) {
-        let (oracle, mut rng) = (&self.world.machines.oracle, SmallRng::seed_from_u64(seed));
-        let (mut seen, mut calls) = (BTreeSet::new(), 0);
+        let oracle = &self.world.machines.oracle;
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let mut seen = BTreeSet::new();
+        let mut calls = 0;
         while calls < CALLS_MAX {
             oracle.next_commit().await;
             let new = list(&oracle.committed_state()).into_iter().find(|path| seen.insert(path.clone()));

@@ -210,7 +210,8 @@ impl Strike {
     }
 
     async fn demote_beside_outage(&self, kills_leader: bool) {
-        let (machines, leader) = (&self.world.machines, self.resolve(Target::Leader));
+        let machines = &self.world.machines;
+        let leader = self.resolve(Target::Leader);
         let voters = machines.oracle.voters();
         let followers: Vec<Place> = voters.into_iter().flatten().filter(|node| *node != leader).collect();
         let [absent, demoted] = followers[..] else { return };
@@ -228,7 +229,8 @@ impl Strike {
 
     /// Does nothing if the member has another role than `from`, or if there is no leader.
     async fn change_role(&self, node: Place, from: Role, to: Role) {
-        let (machines, node) = (&self.world.machines, NodeId(node));
+        let machines = &self.world.machines;
+        let node = NodeId(node);
         let members = machines.oracle.committed_state().members;
         let has_role = members.present().any(|(id, member)| id == node && member.role == from);
         let Some(leader) = machines.leader().filter(|_| has_role) else { return };

@@ -110,7 +110,8 @@ impl IncidentsFollowProblems {
     }
 
     fn update(&mut self, state: &State) {
-        let (now, mut found) = (Instant::now(), problems(state));
+        let now = Instant::now();
+        let mut found = problems(state);
         for (name, problem) in &mut self.problems {
             problem.change(found.remove(name).unwrap_or(Evidence::Absent));
         }
@@ -190,7 +191,8 @@ fn problems(state: &State) -> BTreeMap<String, Evidence> {
         found.extend(of_lrp(state, desired).map(|evidence| (format!("lrp/{}", desired.guid), evidence)));
     }
     for record in state.records() {
-        let (node, cell) = (record.incarnation.node, state.lrps.cell_on(record.incarnation.node));
+        let node = record.incarnation.node;
+        let cell = state.lrps.cell_on(record.incarnation.node);
         let is_away = record.lost || cell.is_some_and(|cell| cell.silent);
         let is_restarting = cell.is_some_and(|cell| state.lrps.is_away(cell.incarnation));
         if is_away && !is_restarting && state.is_known(node) && !state.is_leaving(node) {

@@ -21,7 +21,8 @@ impl Invariant for RequestsEnd {
             let active: Vec<_> = active
                 .map(|(spec, job)| format!("try {} of {} is {:?}", job.try_no, spec.name, job.phase))
                 .collect();
-            let (id, name) = (live.id(), live.state().name());
+            let id = live.id();
+            let name = live.state().name();
             return Err(format!("request {id} is still {name}; its active jobs: {}", active.join(", ")));
         }
         match processes.first() {

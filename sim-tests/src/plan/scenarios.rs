@@ -43,7 +43,8 @@ pub(super) fn exact(seed: u64, name: &str) -> Plan {
 
 /// The same cluster under random faults. It takes snapshots often, so that nodes also load their state from those.
 pub(super) fn faulty(seed: u64, name: &str) -> Plan {
-    let (plan, narrow) = (exact(seed, name), narrow::draw(seed, Moment::Read));
+    let plan = exact(seed, name);
+    let narrow = narrow::draw(seed, Moment::Read);
     let Timing { snapshot_step, snapshot_bytes, snapshot_every, log_kept, .. } = narrow.timing;
     let timing = Timing { snapshot_step, snapshot_bytes, snapshot_every, log_kept, ..Timing::default() };
     let time = scenario::time_under_faults(name);

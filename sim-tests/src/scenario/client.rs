@@ -54,7 +54,8 @@ pub(super) struct Client<'a> {
 impl<'a> Client<'a> {
     pub(super) fn new(cluster: &'a Cluster, case: &Case) -> Self {
         let rng = SmallRng::seed_from_u64(cluster.rng.borrow_mut().random());
-        let (name, mut variables) = (case.name(), cluster.variables.borrow().clone());
+        let name = case.name();
+        let mut variables = cluster.variables.borrow().clone();
         variables.insert("n".to_owned(), name.clone());
         variables.insert("issuer".to_owned(), provider::URL.to_owned());
         Self { cluster, name, rng, variables, headers: HeaderMap::new(), server: None, matched: 0 }

@@ -5,11 +5,10 @@ use std::fmt;
 use capstan_client::words::count;
 
 use super::{FindingSummary, TrialSummary, ViolationSummary};
+use crate::report::FOUND_MAX;
 
 /// Later violations usually have the same cause.
 const VIOLATIONS_SHOWN: usize = 3;
-/// The most characters of an observation. Some contain whole records.
-const FOUND_MAX: usize = 1_500;
 
 impl TrialSummary {
     /// `command` runs this trial, and replays a seed with `--seed`.

@@ -89,7 +89,8 @@ impl World {
         let machines = &self.machines;
         let leader = machines.leader()?;
         let handle = machines.handle(leader).filter(ClusterHandle::has_quorum)?;
-        let (state, voters) = (machines.oracle.committed_state(), machines.oracle.voters());
+        let state = machines.oracle.committed_state();
+        let voters = machines.oracle.voters();
         let healthy = self.healthy_incarnations(leader, earlier_index);
         // The admission of a restarted majority needs that majority. `run/phases.rs` judges how long that may take.
         let is_admitted = |it: &Incarnation| state.record(it.node).is_some_and(|row| row.incarnation == *it);
@@ -118,7 +119,8 @@ impl World {
     }
 
     fn healthy_incarnations(&self, leader: Place, earlier_index: u64) -> BTreeSet<Incarnation> {
-        let (machines, net) = (&self.machines, &self.machines.net);
+        let machines = &self.machines;
+        let net = &self.machines.net;
         let is_unhindered = |node: Place| self.is_machine_healthy(node) && net.is_clear(node, leader);
         let has_lease = |node: Place, until: Option<Duration>| {
             until.is_some_and(|until| machines.machine(node).clock.monotonic() < until)

@@ -31,7 +31,8 @@ const NEXT_AUCTION_WITHIN: Duration = Duration::from_secs(30);
 pub(super) const PULLED_WITHIN: Duration = Duration::from_secs(4);
 
 pub(super) fn duties(now: &Conditions) -> Vec<Duty> {
-    let (state, mut duties) = (&now.state, Vec::new());
+    let state = &now.state;
+    let mut duties = Vec::new();
     for (key, group) in state.lrps.groups() {
         duties.extend(group.records().filter_map(|(_, actual)| of_record(now, key, actual)));
         duties.extend(of_stranded(now, key));
@@ -62,7 +63,8 @@ fn of_record(now: &Conditions, key: &ActualKey, actual: &ActualRecord) -> Option
         }
         InstancePhase::Claimed { instance, .. } | InstancePhase::Running { instance, .. } => {
             let (within, condition) = of_placed(now, key, actual, *instance)?;
-            let (guid, node) = (short_guid(instance.instance_guid), instance.cell.node);
+            let guid = short_guid(instance.instance_guid);
+            let node = instance.cell.node;
             Some(Duty::new(within, format!("instance {guid} of {key} on node {node} {condition}")))
         }
     }

@@ -124,7 +124,8 @@ mod tests {
 
     #[test]
     fn a_duty_is_overdue_only_if_every_poll_has_found_it() {
-        let (mut open, second) = (OpenDuties::default(), Duration::from_secs(1));
+        let mut open = OpenDuties::default();
+        let second = Duration::from_secs(1);
         assert_eq!(open.update(second, waiting()), Ok(()));
         assert_eq!(open.update(second * 5, Vec::new()), Ok(()));
         assert_eq!(open.update(second * 6, waiting()), Ok(()));

@@ -36,7 +36,8 @@ pub(super) fn duties(now: &Conditions) -> Vec<Duty> {
 
 fn of_silent_node(now: &Conditions, record: &NodeRecord) -> Vec<Duty> {
     let node = record.incarnation.node;
-    let (is_worker, workers) = (now.state.is_worker(node), now.timing.workers());
+    let is_worker = now.state.is_worker(node);
+    let workers = now.timing.workers();
     let Some(since) = now.silent.get(&node.0) else { return Vec::new() };
     if record.lost || is_worker && now.may_brake() {
         return Vec::new();

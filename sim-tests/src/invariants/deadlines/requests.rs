@@ -25,13 +25,15 @@ const PLACED_WITHIN: Duration = Duration::from_secs(5);
 const KILLED_WITHIN: Duration = Duration::from_secs(10);
 
 pub(super) fn duties(now: &Conditions) -> Vec<Duty> {
-    let (state, mut duties) = (&now.state, Vec::new());
+    let state = &now.state;
+    let mut duties = Vec::new();
     for live in state.requests.iter() {
         let request = live.id();
         duties.extend(of_request(now, live).map(|it| Duty::new(AT_ONCE, format!("request {request} {it}"))));
         for place in live.chain().places() {
             let Some((within, condition)) = of_job(now, live, place) else { continue };
-            let (spec, try_no) = (live.chain().job(place), live.job_at(place).try_no);
+            let spec = live.chain().job(place);
+            let try_no = live.job_at(place).try_no;
             let job = format!("try {try_no} of {} (job {}) in request {request}", spec.name, spec.id);
             duties.push(Duty::new(within, format!("{job} {condition}")));
         }
@@ -54,7 +56,8 @@ pub(super) fn duties(now: &Conditions) -> Vec<Duty> {
 }
 
 fn of_request(now: &Conditions, live: &LiveRequest) -> Option<&'static str> {
-    let (state, progress) = (&now.state, &live.progress);
+    let state = &now.state;
+    let progress = &live.progress;
     let has_passed = |time: Option<Timestamp>| time.is_some_and(|time| time <= now.log_time);
     let has_ended =
         |owner: Incarnation| state.record(owner.node).is_none_or(|it| it.lost || it.incarnation != owner);
@@ -82,7 +85,8 @@ fn has_able_server(now: &Conditions, live: &LiveRequest) -> bool {
 }
 
 fn of_job(now: &Conditions, live: &LiveRequest, place: JobPlace) -> Option<(Duration, &'static str)> {
-    let (spec, job) = (live.chain().job(place), live.job_at(place));
+    let spec = live.chain().job(place);
+    let job = live.job_at(place);
     let has_working_host = live.runs_on(place).is_some_and(|host| now.is_working(host));
     let is_own =
         |it: &Process| (it.key.request, it.key.job, it.key.try_no) == (live.id(), spec.id, job.try_no);

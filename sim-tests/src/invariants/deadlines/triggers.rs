@@ -6,7 +6,8 @@ use super::{AT_ONCE, Duty};
 use crate::world::Conditions;
 
 pub(super) fn duties(now: &Conditions) -> Vec<Duty> {
-    let (triggers, mut duties) = (&now.state.triggers, Vec::new());
+    let triggers = &now.state.triggers;
+    let mut duties = Vec::new();
     for (number, pending) in triggers.pending() {
         let condition =
             format!("the trigger {} has not started its request for event {number}", pending.trigger);

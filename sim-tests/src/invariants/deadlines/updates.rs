@@ -12,7 +12,8 @@ use super::{AT_ONCE, Duty};
 use crate::world::Conditions;
 
 pub(super) fn duties(now: &Conditions) -> Vec<Duty> {
-    let (lrps, mut duties) = (&now.state.lrps, Vec::new());
+    let lrps = &now.state.lrps;
+    let mut duties = Vec::new();
     for desired in lrps.all_desired() {
         let rollout = lrps.rollout(desired.guid.as_str()).map(|rollout| &**rollout);
         match rollout {
@@ -25,7 +26,9 @@ pub(super) fn duties(now: &Conditions) -> Vec<Duty> {
 }
 
 fn of_update(now: &Conditions, desired: &DesiredRecord, rollout: &Rollout) -> Option<Duty> {
-    let (guid, version, rules) = (&desired.guid, rollout.wanted, rollout.rules);
+    let guid = &desired.guid;
+    let version = rollout.wanted;
+    let rules = rollout.rules;
     if let Some(since) = rollout.waits_since {
         let is_due = since.after(rules.promote_after()?) <= now.log_time;
         let condition =
@@ -42,7 +45,8 @@ fn of_update(now: &Conditions, desired: &DesiredRecord, rollout: &Rollout) -> Op
     // A pull and the end of an old copy each reset the limit, and so does a change of the LRP.
     let stop = Duration::from_millis(rules.stop_after_ms + rules.stop_within_ms);
     let within = 2 * rules.within() + stop + rules.healthy_for();
-    let (healthy, revision) = (rollout.healthy_max, desired.tag.index);
+    let healthy = rollout.healthy_max;
+    let revision = desired.tag.index;
     let condition = format!(
         "the update of {guid} (revision {revision}) to version {version} stays at {healthy} healthy instances, and does not fail"
     );

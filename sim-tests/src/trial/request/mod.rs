@@ -115,7 +115,8 @@ impl<'a> RequestTrial<'a> {
             let state = world.machines.oracle.committed_state();
             for live in state.requests.iter() {
                 for approval in live.awaiting() {
-                    let (request, job) = (live.id(), approval.spec.id);
+                    let request = live.id();
+                    let job = approval.spec.id;
                     let decision = decisions.entry((request, job, approval.try_no));
                     let decision = decision.or_insert_with(|| self.decide(&approval.spec.name, &mut rng));
                     if decision.at <= Instant::now() {
