@@ -479,10 +479,13 @@ impl Inner {
         }
     }
 
-    /// A machine that is up refuses the connection at once. One that is down does not respond.
+    /// A machine that is up refuses the connection at once. One that is down does not respond, so a node gives up
+    /// its dial.
     fn nobody_listens(&mut self, from: Place, to: Place, call: u64) {
         if self.post.rng.random_bool(0.5) {
             self.refuse(from, to, call);
+        } else if from != CLIENTS {
+            self.post.send_late(NOTICED_WITHIN, Parcel::Lost { call });
         }
     }
 

@@ -134,6 +134,10 @@ fn of_storage(node: u64, step: &StorageChange<'_>) -> Option<Line> {
             format!("opens its log, which ends at entry {end}, with a vote of term {term}")
         }
         StorageChange::DamageFound(error) => format!("finds damaged data: {error}"),
+        // A leader without a quorum ends its term with a vote for an id that no node has.
+        StorageChange::VoteSaved(vote) if vote.candidate == u64::MAX => {
+            format!("enters term {} without a candidate", vote.term)
+        }
         StorageChange::VoteSaved(vote) if !vote.committed => {
             format!("votes for node {} in term {}", vote.candidate, vote.term)
         }

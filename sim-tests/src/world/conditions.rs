@@ -74,27 +74,23 @@ impl World {
     /// Reports the conditions to the oracle, until this future is dropped.
     pub(crate) async fn poll_conditions(self) {
         loop {
-            let earlier_index = self.machines.oracle.committed_state().index();
             tokio::time::sleep(POLL_INTERVAL).await;
             let heard = self.machines.net.heard();
-            let calm = self.conditions(&heard, earlier_index);
+            let calm = self.conditions(&heard);
             let at = self.machines.start.elapsed();
             self.machines.oracle.observe(&Observation::Polled { at, heard: &heard, calm: calm.as_ref() });
         }
     }
 
-    /// `None` unless the cluster is calm. Versions before 6 have other rules. `earlier_index` was committed at the last
-    /// poll. A server that lacks it still catches up, which other checks judge.
-    fn conditions(&self, heard: &LastHeard, earlier_index: u64) -> Option<Conditions> {
+    /// `None` unless the cluster is calm. Versions before 6 have other rules.
+    fn conditions(&self, heard: &LastHeard) -> Option<Conditions> {
         let machines = &self.machines;
         let leader = machines.leader()?;
         let handle = machines.handle(leader).filter(ClusterHandle::has_quorum)?;
         let state = machines.oracle.committed_state();
         let voters = machines.oracle.voters();
-        let healthy = self.healthy_incarnations(leader, earlier_index);
-        // The admission of a restarted majority needs that majority. `run/phases.rs` judges how long that may take.
-        let is_admitted = |it: &Incarnation| state.record(it.node).is_some_and(|row| row.incarnation == *it);
-        let is_healthy = |node: &Place| healthy.iter().any(|it| it.node.0 == *node && is_admitted(it));
+        let healthy = self.healthy_incarnations(leader);
+        let is_healthy = |node: &Place| healthy.iter().any(|it| it.node.0 == *node);
         let has_majority =
             |set: &BTreeSet<Place>| 2 * set.iter().filter(|it| is_healthy(it)).count() > set.len();
         if !state.allows(V6) || !is_healthy(&leader) || !voters.iter().all(has_majority) {
@@ -118,7 +114,7 @@ impl World {
         })
     }
 
-    fn healthy_incarnations(&self, leader: Place, earlier_index: u64) -> BTreeSet<Incarnation> {
+    fn healthy_incarnations(&self, leader: Place) -> BTreeSet<Incarnation> {
         let machines = &self.machines;
         let net = &self.machines.net;
         let is_unhindered = |node: Place| self.is_machine_healthy(node) && net.is_clear(node, leader);
@@ -128,7 +124,6 @@ impl World {
         let mut healthy = BTreeSet::new();
         for node in net.nodes().filter(|node| is_unhindered(*node)) {
             let handle = machines.handle(node).filter(|handle| has_lease(node, *handle.lease().borrow()));
-            let handle = handle.filter(|handle| handle.view().index() >= earlier_index);
             healthy.extend(handle.map(|handle| handle.incarnation()));
         }
         let gateways: Vec<Place> = healthy.iter().map(|server| server.node.0).collect();

@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use capstan_sim_tests::{corpus, report, run};
 
+use crate::output::say;
+
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// The directory with the plans; by default the one that comes with the simulator
@@ -18,12 +20,12 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     for (path, plan) in &plans {
         let report = run::run(plan);
         let is_well = report.violations.is_empty();
-        println!("{:<8} {}", if is_well { "holds" } else { "FAILS" }, path.display());
+        say!("{:<8} {}", if is_well { "holds" } else { "FAILS" }, path.display());
         if !is_well {
             failed += 1;
-            println!("{}", report::failure(plan, &report::replay_of(path, None)));
+            say!("{}", report::failure(plan, &report::replay_of(path, None)));
         }
     }
-    println!("{} plans, {failed} failed", plans.len());
+    say!("{} plans, {failed} failed", plans.len());
     Ok(failed == 0)
 }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, path::PathBuf};
 
 use capstan_sim_tests::{determinism, plan::Plan, sweep::sweep};
 
-use crate::sweep::Seeds;
+use crate::{output::say, sweep::Seeds};
 
 #[derive(clap::Args)]
 pub(crate) struct Args {
@@ -19,7 +19,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     let mut among_others = BTreeMap::new();
     let summary = sweep(&args.seeds.sweep(), |report| {
         if !report.violations.is_empty() {
-            return println!("{report}");
+            return say!("{report}");
         }
         among_others.insert(report.seed, report.trace.hash);
     });
@@ -33,15 +33,15 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
             continue;
         }
         differing.push(*seed);
-        println!("seed {seed}: {hash:016x} among others, {alone:016x} alone");
+        say!("seed {seed}: {hash:016x} among others, {alone:016x} alone");
         if let Err(difference) = determinism::twice(&Plan::from_seed(*seed)) {
-            println!("  two runs in this process differ after {} events:", difference.same);
+            say!("  two runs in this process differ after {} events:", difference.same);
             for event in [difference.first, difference.second] {
-                println!("  {}", event.map_or_else(|| "(ended)".to_owned(), |event| event.to_string()));
+                say!("  {}", event.map_or_else(|| "(ended)".to_owned(), |event| event.to_string()));
             }
         }
     }
-    println!(
+    say!(
         "{} seeds, each among others and in a process of its own: {} differ",
         among_others.len(),
         differing.len()

@@ -16,7 +16,7 @@ use anyhow::{Context, ensure};
 use capstan_sim_tests::counted::{self, Work};
 use clap::ValueEnum;
 
-use crate::tables;
+use crate::{output::say, tables};
 
 /// The instructions of all nodes together at the last count: for a write of one client, a write of 64
 /// clients, a job of a small request, and a job of a large one. They are those of an incremental build with
@@ -51,7 +51,7 @@ struct Count {
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     if let Some(work) = args.only {
-        println!("{}", counted::run(work)?);
+        say!("{}", counted::run(work)?);
         return Ok(true);
     }
     if let Some(directory) = &args.profiles {
@@ -77,17 +77,15 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
         let growth = (each as f64 / *last as f64 - 1.0) * 100.0;
         table.add_row([name(*work), each.to_string(), last.to_string(), format!("{growth:+.1} %")]);
     }
-    println!("{}", tables::right_aligned(table, &[1, 2, 3]));
+    say!("{}", tables::right_aligned(table, &[1, 2, 3]));
     if has_grown {
-        println!(
+        say!(
             "a write or a job needs over {GROWTH_MAX_PERCENT} % more instructions than last time\n\
              next: `script/sim instructions --profiles DIR` and `callgrind_annotate DIR/NAME` show the \
              functions that need them; if the change is worth it, write the new numbers into {THIS_FILE}"
         );
     } else if has_shrunk {
-        println!(
-            "next: write the lower numbers into {THIS_FILE}, so that this check notices the next growth"
-        );
+        say!("next: write the lower numbers into {THIS_FILE}, so that this check notices the next growth");
     }
     Ok(!has_grown)
 }

@@ -5,6 +5,7 @@ mod determinism;
 mod instructions;
 mod mutants;
 mod one;
+mod output;
 mod sweep;
 mod tables;
 mod try_file;

@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
+    num::NonZeroUsize,
     path::PathBuf,
 };
 
@@ -16,7 +17,7 @@ use capstan_sim_tests::{
 };
 use indicatif::{ProgressBar, ProgressStyle};
 
-use crate::tables;
+use crate::{output::say, tables};
 
 #[derive(clap::Args)]
 pub(crate) struct Args {
@@ -45,8 +46,8 @@ pub(crate) struct Args {
     #[arg(long, default_value_t = 3)]
     until_caught: usize,
     /// The number of bugs hunted at a time
-    #[arg(long, default_value_t = 2)]
-    jobs: usize,
+    #[arg(long, default_value = "2")]
+    jobs: NonZeroUsize,
     /// Writes the result to this file as JSON
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
@@ -64,23 +65,23 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     chosen.retain(|mutant| !args.refresh || limits.favourites.contains_key(mutant.name));
     anyhow::ensure!(!chosen.is_empty(), "no bug has one of these names and one of these areas");
     if args.list {
-        println!("{}", list(&chosen));
+        say!("{}", list(&chosen));
         return Ok(true);
     }
     let progress = ProgressBar::new(chosen.len() as u64);
     let style = ProgressStyle::with_template("{bar:30} {pos} of {len} bugs, {elapsed}, {msg}");
     progress.set_style(style.expect("the template is legal"));
     let width = chosen.iter().map(|mutant| mutant.name.len()).max().unwrap_or(0);
-    println!("{}", line(width, ["bug", "caught", "seed", "seconds", "caught by"]));
+    say!("{}", line(width, ["bug", "caught", "seed", "seconds", "caught by"]));
     let hunted = hunt(&limits, &chosen, |news| match news {
         News::Tries { mutant, seed } => progress.set_message(format!("{}: seed {seed}", mutant.name)),
         News::Done(hunted) => {
             progress.inc(1);
-            progress.suspend(|| println!("{}", row(width, hunted)));
+            progress.suspend(|| say!("{}", row(width, hunted)));
         }
     });
     progress.finish_and_clear();
-    println!("{}", summary(&hunted));
+    say!("{}", summary(&hunted));
     if let Some(path) = &args.json {
         let json = serde_json::to_vec_pretty(&serde_json::json!({ "mutants": hunted })).context("encode")?;
         fs::write(path, json).with_context(|| format!("write {}", path.display()))?;
@@ -90,14 +91,15 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     }
     let failing: BTreeSet<_> = hunted.iter().flat_map(|one| &one.failing).collect();
     for seed in &failing {
-        println!("this also fails without a planted bug: script/sim {seed}");
+        say!("this also fails without a planted bug: script/sim {seed}");
     }
     Ok(failing.is_empty() && hunted.iter().all(|one| !one.catches.is_empty()))
 }
 
 impl Args {
     fn limits(&self) -> anyhow::Result<Hunt> {
-        let Self { from, count, until_caught, jobs, .. } = *self;
+        let Self { from, count, until_caught, .. } = *self;
+        let jobs = self.jobs.get();
         if !self.refresh {
             return Ok(Hunt { from, count, until_caught, jobs, favourites: BTreeMap::new() });
         }

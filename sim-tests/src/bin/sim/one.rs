@@ -12,6 +12,8 @@ use capstan_sim_tests::{
 };
 use indicatif::ProgressBar;
 
+use crate::output::say;
+
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// The seed of the run
@@ -57,7 +59,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
         None => seed.plan(),
     };
     if args.print_hash {
-        println!("{:016x}", run::run(&plan).trace.hash);
+        say!("{:016x}", run::run(&plan).trace.hash);
         return Ok(true);
     }
     if let Some(file) = &args.save {
@@ -65,10 +67,12 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     }
     let options = Options { trace: args.trace.clone(), keeps_timeline: args.timeline, ..Options::default() };
     let report = run::run_as(&plan, &options);
-    print!("{}", report.timeline);
+    if args.timeline {
+        say!("{}", report.timeline);
+    }
     let is_same = !args.check_determinism || is_repeated(&plan);
     let Some(first) = report.violations.first() else {
-        println!("{}\n{report}", report::summary(&plan));
+        say!("{}\n{report}", report::summary(&plan));
         return Ok(is_same);
     };
     let mutant = args.mutant.map(|mutant| mutant.name);
@@ -79,9 +83,9 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     if args.shrink {
         shrink_and_save(&plan, &replay, &first.invariant, args.shrink_for, mutant)?;
     } else if args.timeline {
-        println!("\n{}\n{replay}", report::violation(first));
+        say!("{}\n{replay}", report::violation(first));
     } else {
-        println!("{}", report::failure(&plan, &replay));
+        say!("{}", report::failure(&plan, &replay));
     }
     Ok(false)
 }
@@ -108,32 +112,32 @@ pub(crate) fn shrink_and_save(
     });
     progress.finish_and_clear();
     let Some(shrunk) = shrunk else {
-        println!("not shrunk: the plan violates another invariant first");
-        println!("{}", report::failure(plan, replay));
+        say!("not shrunk: the plan violates another invariant first");
+        say!("{}", report::failure(plan, replay));
         return Ok(());
     };
     let file = PathBuf::from(format!("sim-failure-{}.ron", plan.seed));
     shrunk.plan.write(&file)?;
-    println!(
+    say!(
         "shrunk from {} faults to {} in {} runs\n",
         plan.schedule.len(),
         shrunk.plan.schedule.len(),
         shrunk.runs
     );
-    println!("{}", report::failure(&shrunk.plan, &report::replay_of(&file, mutant)));
+    say!("{}", report::failure(&shrunk.plan, &report::replay_of(&file, mutant)));
     Ok(())
 }
 
 fn is_repeated(plan: &Plan) -> bool {
     match determinism::twice(plan) {
         Ok(trace) => {
-            println!("deterministic: both runs had the same {} events", trace.events);
+            say!("deterministic: both runs had the same {} events", trace.events);
             true
         }
         Err(difference) => {
-            println!("not deterministic: the runs differ after {} events:", difference.same);
+            say!("not deterministic: the runs differ after {} events:", difference.same);
             for event in [difference.first, difference.second] {
-                println!("  {}", event.map_or_else(|| "(ended)".to_owned(), |event| event.to_string()));
+                say!("  {}", event.map_or_else(|| "(ended)".to_owned(), |event| event.to_string()));
             }
             false
         }

@@ -1,6 +1,6 @@
 //! The command `sweep`: many seeds.
 
-use std::{collections::BTreeMap, fs, path::PathBuf, time::Duration};
+use std::{collections::BTreeMap, fs, num::NonZeroUsize, path::PathBuf, time::Duration};
 
 use anyhow::Context;
 use capstan_sim_tests::{
@@ -12,7 +12,7 @@ use capstan_sim_tests::{
 };
 use indicatif::{ProgressBar, ProgressStyle};
 
-use crate::{one, tables};
+use crate::{one, output::say, tables};
 
 #[derive(clap::Args)]
 pub(crate) struct Args {
@@ -42,8 +42,8 @@ pub(crate) struct Seeds {
     #[arg(long, default_value_t = ROUND as usize)]
     count: usize,
     /// The number of seeds run at a time
-    #[arg(long, default_value_t = 2)]
-    jobs: usize,
+    #[arg(long, default_value = "2")]
+    jobs: NonZeroUsize,
     /// Begins no more seeds after this much real time
     #[arg(long, value_parser = humantime::parse_duration)]
     budget: Option<Duration>,
@@ -55,7 +55,7 @@ pub(crate) struct Seeds {
 impl Seeds {
     pub(crate) fn sweep(&self) -> Sweep {
         let Self { from, count, jobs, budget, .. } = *self;
-        Sweep { from, areas: self.area.clone(), count, jobs, budget }
+        Sweep { from, areas: self.area.clone(), count, jobs: jobs.get(), budget }
     }
 
     pub(crate) fn write_json(&self, what: &impl serde::Serialize) -> anyhow::Result<()> {
@@ -80,12 +80,12 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     progress.finish_and_clear();
     seeds.write_json(&summary)?;
     if args.counts {
-        println!("{}\n{}", tables::verdicts(&summary), tables::sweep(&summary));
+        say!("{}\n{}", tables::verdicts(&summary), tables::sweep(&summary));
     }
     let is_covered = tell_coverage(&summary, args);
     tell_failures(&failed, args.shrink_for)?;
     let gaps = if is_covered { "" } else { "; the coverage has the gaps above" };
-    println!("{} seeds, {} failed{gaps}", summary.seeds, failed.len());
+    say!("{} seeds, {} failed{gaps}", summary.seeds, failed.len());
     Ok(failed.is_empty() && is_covered)
 }
 
@@ -95,14 +95,14 @@ fn tell_failures(failed: &BTreeMap<u64, Violation>, shrink_for: Duration) -> any
     let plan = Plan::from_seed(*seed);
     let replay = report::replay_of_seed(AreaSeed::of(*seed), None);
     if shrink_for.is_zero() {
-        println!("{}", report::failure(&plan, &replay));
+        say!("{}", report::failure(&plan, &replay));
     } else {
         one::shrink_and_save(&plan, &replay, &first.invariant, shrink_for, None)?;
     }
     for (seed, violation) in failed.iter().skip(1) {
-        println!("\n{}\n{}", report::violation(violation), report::replay_of_seed(AreaSeed::of(*seed), None));
+        say!("\n{}\n{}", report::violation(violation), report::replay_of_seed(AreaSeed::of(*seed), None));
     }
-    println!();
+    say!("");
     Ok(())
 }
 
@@ -110,20 +110,20 @@ fn tell_failures(failed: &BTreeMap<u64, Violation>, shrink_for: Duration) -> any
 fn tell_coverage(summary: &Summary, args: &Args) -> bool {
     let coverage = &summary.coverage;
     if args.coverage {
-        println!("{}", tables::coverage(coverage));
+        say!("{}", tables::coverage(coverage));
     }
     let (mut missed, unexpected) = (coverage.missed(summary.seeds), coverage.unexpected());
     missed.extend(summary.verdicts.iter().filter(|(_, counted)| counted.judged == 0).map(|(name, _)| name));
     let is_judged = summary.seeds >= JUDGED_FROM && args.seeds.area.is_empty();
     let due = if is_judged { missed.clone() } else { coverage.missed_in(&args.seeds.area, summary.seeds) };
     for name in &due {
-        println!("never reached: {name}");
+        say!("never reached: {name}");
     }
     for name in &unexpected {
-        println!("reached, but missing in the list in coverage.rs: {name}");
+        say!("reached, but missing in the list in coverage.rs: {name}");
     }
     if args.coverage && !is_judged && !missed.is_empty() {
-        println!(
+        say!(
             "{} places were not reached, which fails a sweep of {JUDGED_FROM} seeds of all areas",
             missed.len()
         );

@@ -1,6 +1,6 @@
 //! The command `try`: a user's own file under faults.
 
-use std::{path::PathBuf, process::ExitCode};
+use std::{num::NonZeroUsize, path::PathBuf, process::ExitCode};
 
 use capstan_client::input::search::quoted;
 use capstan_sim_tests::{
@@ -10,6 +10,8 @@ use capstan_sim_tests::{
 use clap::ValueEnum;
 use indicatif::ProgressBar;
 use serde_json::json;
+
+use crate::output::say;
 
 const EXIT_FINDINGS: u8 = 1;
 /// As for a wrong command line.
@@ -42,8 +44,8 @@ pub(crate) struct Args {
     #[arg(long, conflicts_with = "count")]
     seed: Option<u64>,
     /// The number of runs at a time
-    #[arg(long, default_value_t = 2)]
-    jobs: usize,
+    #[arg(long, default_value = "2")]
+    jobs: NonZeroUsize,
     /// The format of the result
     #[arg(short, long, value_enum, default_value_t = OutputFormat::Text)]
     output: OutputFormat,
@@ -93,7 +95,7 @@ fn run_trial(args: &Args, timeline: &mut Option<Timeline>) -> Result<TrialSummar
         }
         None => {
             let progress = ProgressBar::new(args.count);
-            let summary = trial.run(args.count, args.jobs, || progress.inc(1));
+            let summary = trial.run(args.count, args.jobs.get(), || progress.inc(1));
             progress.finish_and_clear();
             summary
         }
@@ -102,14 +104,14 @@ fn run_trial(args: &Args, timeline: &mut Option<Timeline>) -> Result<TrialSummar
 
 fn print_text(args: &Args, result: &Result<TrialSummary, TrialError>, timeline: Option<Timeline>) {
     if let Some(timeline) = timeline {
-        println!("{timeline}");
+        say!("{timeline}");
     }
     match result {
         Ok(summary) => {
             for warning in &summary.warnings {
                 eprintln!("warning: {warning}");
             }
-            println!("{}", summary.to_text(&args.command()));
+            say!("{}", summary.to_text(&args.command()));
         }
         Err(error) => eprintln!("error: {error}"),
     }
@@ -124,7 +126,7 @@ fn print_json(result: &Result<TrialSummary, TrialError>, timeline: Option<Timeli
     if let Some(timeline) = timeline {
         json["timeline"] = timeline.to_string().lines().collect();
     }
-    println!("{json:#}");
+    say!("{json:#}");
 }
 
 impl Args {
