@@ -48,6 +48,11 @@ impl FaultKind {
         }
     }
 
+    /// Whether the processes on the machine may outlast it.
+    pub(super) fn spares_processes(self) -> bool {
+        matches!(self, Self::Crash | Self::Restart | Self::Partition | Self::Freeze)
+    }
+
     fn fault(self, target: Target, lasts_ms: u64) -> Fault {
         match self {
             Self::Crash => Fault::Process(ProcessFault::Kill(target)),

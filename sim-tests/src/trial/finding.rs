@@ -14,6 +14,8 @@ pub enum FindingKind {
     /// A step, a group or the request timed out.
     TimedOut,
     ApprovalRejected,
+    /// A step failed, and its request continued.
+    FailureTolerated,
     /// The request failed for another reason.
     RequestFailed,
     /// The request did not end, or a service did not recover.
@@ -25,6 +27,8 @@ pub enum FindingKind {
     /// A service had no healthy instance.
     Outage,
     UpdateFailed,
+    /// The stand-in of a service failed at a start.
+    Crashed,
 }
 
 #[derive(Debug, Clone)]
@@ -50,8 +54,12 @@ pub(super) struct Advice {
 }
 
 impl Advice {
-    pub(super) const READ_TIMELINE: Self =
-        Self { key: None, text: "read the timeline of the replay", is_note: false };
+    pub(super) const READ_TIMELINE: Self = Self::other("read the timeline of the replay");
+
+    /// The advice for a finding that no key of the file removes.
+    pub(super) const fn other(text: &'static str) -> Self {
+        Self { key: None, text, is_note: false }
+    }
 
     pub(super) const fn key(key: &'static str, text: &'static str) -> Self {
         Self { key: Some(key), text, is_note: false }

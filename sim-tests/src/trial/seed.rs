@@ -1,7 +1,7 @@
 //! One run of a trial: a new cluster, the user's work, and at most one fault.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     future::pending,
     sync::{Arc, OnceLock},
     time::Duration,
@@ -72,6 +72,8 @@ pub(super) struct RunOutcome {
     pub(super) is_finally_complete: Option<bool>,
     /// The first error, also of a step with `continue_on_error`.
     pub(super) error: Option<String>,
+    /// The names of the steps whose stand-ins have acted.
+    pub(super) reached_steps: BTreeSet<String>,
     /// For each service, the time without a healthy instance.
     pub(super) outages: BTreeMap<String, Duration>,
     pub(super) findings: Vec<Finding>,

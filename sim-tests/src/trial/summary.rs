@@ -97,6 +97,9 @@ impl TrialSummary {
             warnings: input.warnings.clone(),
             ..Self::default()
         };
+        if let Work::Request(pipeline) = &input.work {
+            summary.warnings.extend(pipeline.warnings(&baseline.reached_steps));
+        }
         summary.add_findings(baseline);
         for result in results {
             summary.add_run(result);

@@ -94,6 +94,54 @@ fn a_longer_grace_keeps_a_step_from_running_beside_its_frozen_try() {
 }
 
 #[test]
+fn a_step_whose_process_outlasts_the_fault_is_advised_a_grace() {
+    let workspace = Workspace::with(&[
+        ("none.yaml", "steps: {migrate: {run: ./migrate, grace: 0s}}"),
+        ("long.yaml", "steps: {migrate: {run: ./migrate, grace: 3m}}"),
+    ]);
+    let findings = |file| workspace.findings(&format!("{file} --faults restart --count 3"));
+    assert_eq!(findings("none.yaml"), json!([["step_interrupted", "migrate", "grace"]]));
+    assert_eq!(findings("long.yaml"), json!([]));
+}
+
+#[test]
+fn a_tolerated_failure_is_a_note_and_a_stand_in_without_effect_a_warning() {
+    let workspace = Workspace::with(&[
+        ("spec.yaml", "steps: {a: {run: ./a, continue_on_error: true}, b: {run: ./b, if: 1 == 2}}"),
+        ("stand-ins.yaml", "steps: {a: {fails: 100%, outputs: {x: 1}}, b: {takes: 1s}}"),
+    ]);
+    let (code, result) = workspace.sim_try("spec.yaml --stand-ins stand-ins.yaml --faults drain --count 1");
+    assert_eq!((code, &result["notes"][0]["kind"]), (0, &json!("failure_tolerated")), "{result:#}");
+    let warnings = result["warnings"].to_string();
+    assert!(warnings.contains("nothing reads the output x of step a"), "{warnings}");
+    assert!(warnings.contains("step b has a stand-in, but does not run"), "{warnings}");
+}
+
+#[test]
+fn a_service_that_never_starts_again_is_a_finding() {
+    let workspace = Workspace::with(&[
+        ("web.yaml", "{name: web, run: ./serve, instances: 3}"),
+        ("broken.yaml", "services: {web: {fails: 100%}}"),
+    ]);
+    let findings = workspace.findings("web.yaml --stand-ins broken.yaml --faults stop --count 1");
+    assert_eq!(findings, json!([["stuck", "web", null]]));
+}
+
+#[test]
+fn replicas_remove_the_outage_of_a_service_with_a_fixed_port() {
+    let workspace = Workspace::with(&[
+        ("one.yaml", "{name: shop, services: {web: {image: web, ports: ['8080:80']}}}"),
+        (
+            "two.yaml",
+            "{name: shop, services: {web: {image: web, ports: ['8080:80'], deploy: {replicas: 2}}}}",
+        ),
+    ]);
+    let findings = |file| workspace.findings(&format!("{file} --faults power-loss --count 2"));
+    assert_eq!(findings("one.yaml"), json!([["outage", "web", "deploy.replicas"]]));
+    assert_eq!(findings("two.yaml"), json!([]));
+}
+
+#[test]
 fn a_second_instance_removes_an_outage() {
     let workspace = Workspace::with(&[
         ("one.yaml", "{name: web, run: ./serve}"),
@@ -143,6 +191,9 @@ fn bad_input_says_what_is_wrong_and_where() {
         ("key.yaml", "steps: {build: {take: 1s}}"),
         ("rate.yaml", "steps: {build: {fails: 0.5}}"),
         ("machines.yaml", "machines: {w1: {role: web}}"),
+        ("server.yaml", "machines: {server-1: {role: web}}"),
+        ("day.yaml", "steps: {bake: {sleep: 24h}}"),
+        ("same.yaml", "{name: web, run: ./serve}"),
     ]);
     let cases = [
         ("none.yaml", "cannot read none.yaml"),
@@ -154,6 +205,12 @@ fn bad_input_says_what_is_wrong_and_where() {
         ("good.yaml --stand-ins name.yaml", "named biuld; did you mean build?"),
         ("good.yaml --stand-ins key.yaml", "key.yaml: line 1, column 17: steps.build has no key take"),
         ("good.yaml --stand-ins rate.yaml", "steps.build.fails must be a percentage"),
+        (
+            "placed.yaml --stand-ins server.yaml",
+            "server.yaml: line 1, column 12: names that begin with server-",
+        ),
+        ("day.yaml", "step bake sleeps for more than 1h"),
+        ("same.yaml same.yaml", "same.yaml changes nothing"),
     ];
     for (words, expected) in cases {
         workspace.assert_rejected(words, expected);

@@ -3,7 +3,11 @@
 use std::{
     fmt,
     io::{self, Write},
+    process,
 };
+
+/// As for a wrong command line.
+pub(crate) const EXIT_BAD_INPUT: u8 = 2;
 
 /// `println!`, but the end of the reader changes nothing: the exit code is still the result of the command.
 macro_rules! say {
@@ -14,7 +18,11 @@ macro_rules! say {
 pub(crate) use say;
 
 pub(crate) fn write_line(text: fmt::Arguments<'_>) {
-    if let Err(error) = writeln!(io::stdout(), "{text}") {
-        assert!(error.kind() == io::ErrorKind::BrokenPipe, "cannot write the output: {error}");
+    match writeln!(io::stdout(), "{text}") {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+            eprintln!("error: cannot write the output: {error}");
+            process::exit(EXIT_BAD_INPUT.into());
+        }
+        _ => {}
     }
 }

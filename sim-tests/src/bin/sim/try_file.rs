@@ -11,11 +11,9 @@ use clap::ValueEnum;
 use indicatif::ProgressBar;
 use serde_json::json;
 
-use crate::output::say;
+use crate::output::{EXIT_BAD_INPUT, say};
 
 const EXIT_FINDINGS: u8 = 1;
-/// As for a wrong command line.
-const EXIT_BAD_INPUT: u8 = 2;
 const EXIT_VIOLATION: u8 = 3;
 
 #[derive(clap::Args)]

@@ -19,7 +19,7 @@ use serde_json::{Map, Value};
 
 use self::stand_in_file::StandInFile;
 pub(super) use self::{
-    pipeline::Pipeline,
+    pipeline::{Pipeline, written_name},
     stack::{Service, Stack},
 };
 use super::{TrialError, layout::ClusterLayout, stand_ins::Programs};

@@ -8,7 +8,7 @@ use capstan_model::{
         job::{is_approval, runs_process},
         json::{JsonMap, JsonText},
         spec::{Node, NodeWork, Placement, Sequence, Wait},
-        steps::{ARTIFACT, Action, BUILD, COMPOSE_FILES, COMPOSE_UP, Data, STATE, Scope, Step},
+        steps::{ARTIFACT, Action, BUILD, COMPOSE_FILES, COMPOSE_UP, Data, STATE, Scope, Step, Template},
     },
 };
 use serde_json::{Map, Value, json};
@@ -16,7 +16,7 @@ use serde_json::{Map, Value, json};
 use super::{
     TrialFiles, TrialInput, Work, parse_args,
     specs::{self, LintedSpecs},
-    stand_in_file::StandInFile,
+    stand_in_file::{DURATION_MAX, StandInFile},
 };
 use crate::trial::{
     TrialError,
@@ -37,11 +37,30 @@ pub(in crate::trial) struct Pipeline {
     pub(in crate::trial) args: Map<String, Value>,
     /// The path and the text of each file to push.
     pub(in crate::trial) files: Vec<(String, String)>,
-    /// The outputs that other steps read and nobody gave, each as a step and a name.
-    missing_outputs: BTreeSet<(String, Arc<str>)>,
+    /// The outputs that other steps read and nobody gave.
+    missing_outputs: BTreeSet<StepOutput>,
+    /// The steps in the stand-in file.
+    described_steps: Vec<String>,
 }
 
+/// The name of a step, and that of an output.
+type StepOutput = (String, Arc<str>);
+
 impl Pipeline {
+    /// The warnings that depend on the steps that the run without faults has reached.
+    pub(in crate::trial) fn warnings(&self, reached: &BTreeSet<String>) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (step, output) in self.missing_outputs.iter().filter(|(step, _)| reached.contains(step)) {
+            warnings
+                .push(format!("the stand-in of step {step} has no output {output}, which the spec reads"));
+        }
+        for step in self.described_steps.iter().filter(|step| !reached.contains(*step)) {
+            warnings
+                .push(format!("step {step} has a stand-in, but does not run with these args and no faults"));
+        }
+        warnings
+    }
+
     /// A stand-in file with all missing outputs, on one line.
     pub(in crate::trial) fn missing_outputs_example(&self) -> Option<String> {
         let steps: BTreeSet<&String> = self.missing_outputs.iter().map(|(step, _)| step).collect();
@@ -65,12 +84,22 @@ pub(super) fn read(files: &TrialFiles, stand_in_file: &StandInFile) -> Result<Tr
     }
     stand_in_file.check_names(&collector.step_names, &BTreeSet::new())?;
 
-    let Collector { layout, programs, missing_outputs, .. } = collector;
-    let mut warnings = specs.warnings;
-    for (step, output) in &missing_outputs {
-        warnings.push(format!("the stand-in of step {step} has no output {output}, which the spec reads"));
+    let Collector { layout, programs, missing_outputs, read_outputs, long_sleep, .. } = collector;
+    if let Some(step) = long_sleep {
+        let message = format!("step {step} sleeps for more than 1h, which takes too long to simulate");
+        return Err(TrialError::input(message, "try a copy of the file with a shorter `sleep`"));
     }
-    let work = Work::Request(Pipeline { request_type, args, files: specs.files, missing_outputs });
+    let mut warnings = specs.warnings;
+    let mut described_steps = Vec::new();
+    for (step, entry) in stand_in_file.steps() {
+        let is_read = |output: &&Arc<str>| read_outputs.contains(&(step.to_owned(), Arc::clone(output)));
+        for output in entry.outputs.keys().filter(|output| !is_read(output)) {
+            warnings.push(format!("nothing reads the output {output} of step {step}, so it has no effect"));
+        }
+        described_steps.push(step.to_owned());
+    }
+    let pipeline = Pipeline { request_type, args, files: specs.files, missing_outputs, described_steps };
+    let work = Work::Request(pipeline);
     Ok(TrialInput { name: files.file.display().to_string(), work, layout, programs, warnings })
 }
 
@@ -84,7 +113,10 @@ struct Collector<'a> {
     programs: Programs,
     /// The steps with a stand-in, as their author names them.
     step_names: BTreeSet<String>,
-    missing_outputs: BTreeSet<(String, Arc<str>)>,
+    read_outputs: BTreeSet<StepOutput>,
+    missing_outputs: BTreeSet<StepOutput>,
+    /// A step that sleeps for longer than a stand-in may take.
+    long_sleep: Option<Arc<str>>,
 }
 
 impl<'a> Collector<'a> {
@@ -96,7 +128,9 @@ impl<'a> Collector<'a> {
             layout: ClusterLayout::default(),
             programs: Programs::default(),
             step_names: BTreeSet::new(),
+            read_outputs: BTreeSet::new(),
             missing_outputs: BTreeSet::new(),
+            long_sleep: None,
         }
     }
 
@@ -138,15 +172,24 @@ impl<'a> Collector<'a> {
                 self.add_plugin(job_type, JsonMap::new());
                 job_type
             }
-            Action::Job { .. } | Action::Sleep(_) | Action::Request { .. } | Action::Group { .. } => return,
+            Action::Sleep(duration) => return self.add_sleep(step, duration),
+            Action::Job { .. } | Action::Request { .. } | Action::Group { .. } => return,
         };
-        // The jobs of a `compose` step have its name, a hyphen and a suffix.
-        let name = step.name.split('-').next().unwrap_or_default();
+        let name = written_name(&step.name);
+        self.read_outputs.extend(step.outputs.iter().map(|output| (name.to_owned(), Arc::clone(output))));
         let outputs = self.add_stand_in(name, &step.name, job_type, step.timeout.as_ref());
         let is_built_in = |output: &str| [STATE, ARTIFACT].contains(&output) || job_type == BUILD;
         let missing =
             step.outputs.iter().filter(|output| !is_built_in(output) && !outputs.contains_key(*output));
         self.missing_outputs.extend(missing.map(|output| (name.to_owned(), Arc::clone(output))));
+    }
+
+    fn add_sleep(&mut self, step: &Step, duration: &Template) {
+        let text = duration.render(&self.scope).ok();
+        let wait = text.and_then(|text| Wait::try_from(Arc::from(text)).ok());
+        if wait.is_some_and(|wait| wait.duration() > DURATION_MAX) {
+            self.long_sleep = Some(Arc::clone(&step.name));
+        }
     }
 
     fn add_node(&mut self, node: &Node) {
@@ -160,6 +203,7 @@ impl<'a> Collector<'a> {
         let outputs = self.add_stand_in(&node.name, &node.name, job_type, node.timeout.as_ref());
         let is_passed = |arg: &Arc<str>| node.args.iter().any(|passed| passed.to == *arg);
         let set_args = node.sets.iter().map(|set| &set.from);
+        self.read_outputs.extend(set_args.clone().map(|arg| (node.name.to_string(), Arc::clone(arg))));
         let missing = set_args.filter(|arg| !is_passed(arg) && !outputs.contains_key(*arg));
         self.missing_outputs.extend(missing.map(|arg| (node.name.to_string(), Arc::clone(arg))));
         self.add_plugin(job_type, outputs);
@@ -202,6 +246,11 @@ impl<'a> Collector<'a> {
         self.layout.add_machines(&selector);
         Some(selector)
     }
+}
+
+/// The name of a step in its file. The jobs of a `compose` step have its name, a hyphen and a suffix.
+pub(in crate::trial) fn written_name(job_name: &str) -> &str {
+    job_name.split('-').next().unwrap_or_default()
 }
 
 /// The outputs that Capstan itself sets for a job of this type.

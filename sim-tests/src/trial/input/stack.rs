@@ -13,6 +13,7 @@ use capstan_model::processes::lrp::{
     action::{Action, ActionKind, EmitProgress, Timeout, Try},
     validate::{self, ValidManifest},
 };
+use serde_json::json;
 
 use super::{FileKind, TrialFiles, TrialInput, Work, read_text, stand_in_file::StandInFile};
 use crate::trial::{
@@ -43,6 +44,8 @@ pub(in crate::trial) struct Service {
     pub(in crate::trial) name: String,
     pub(in crate::trial) manifest: Extended<LrpManifest>,
     pub(in crate::trial) is_of_compose: bool,
+    /// Whether it has a `cell` only because of its fixed port.
+    pub(in crate::trial) is_pinned_by_port: bool,
 }
 
 impl Stack {
@@ -118,6 +121,10 @@ impl StackReader {
             })?;
             if gets_home_cell(service) {
                 HOME_CELL.clone_into(&mut service.manifest.lrp.cell);
+                service.is_pinned_by_port = true;
+            }
+            if service.manifest.own.instances == Some(0) {
+                self.warnings.push(format!("{} has no instances, so no fault affects it", service.name));
             }
         }
         Ok(services)
@@ -131,6 +138,11 @@ impl StackReader {
                 format!("{} updates nothing, because its name is not that of the first file", path.display());
             return Err(TrialError::input(message, "give both files the same `name`"));
         }
+        let manifests = |services: &[Service]| Vec::from_iter(services.iter().map(|it| json!(it.manifest)));
+        if manifests(&updates) == manifests(before) {
+            let message = format!("{} changes nothing", path.display());
+            return Err(TrialError::input(message, "leave it out, or name the file of the next version"));
+        }
         Ok(updates)
     }
 
@@ -142,7 +154,10 @@ impl StackReader {
             lines.0.push(error.to_string());
             TrialError::input(lines.0.join("\n"), error.next_step())
         })?;
-        self.warnings.extend(lines.0);
+        for line in &lines.0 {
+            let text = ["note: ", "warning: "].iter().find_map(|level| line.strip_prefix(level));
+            self.warnings.push(text.unwrap_or(line).to_owned());
+        }
         for task in stack["tasks"].as_array().into_iter().flatten() {
             let name = task["task_guid"].as_str().unwrap_or_default();
             self.warnings.push(format!("the trial leaves out {name}, which runs to completion"));
@@ -153,7 +168,7 @@ impl StackReader {
         let service = |manifest: Extended<LrpManifest>| {
             let guid = &manifest.lrp.process_guid;
             let name = guid.strip_prefix(&prefix).unwrap_or(guid).to_owned();
-            Service { name, manifest, is_of_compose: true }
+            Service { name, manifest, is_of_compose: true, is_pinned_by_port: false }
         };
         Ok(manifests.into_iter().map(service).collect())
     }
@@ -196,7 +211,8 @@ fn gets_home_cell(service: &Service) -> bool {
 fn read_manifest(path: &Path) -> Result<Service, TrialError> {
     let manifest = versioned_lrp_of_text(&read_text(path)?)
         .map_err(|error| TrialError::input(format!("{}: {error}", path.display()), CORRECT_MANIFEST))?;
-    Ok(Service { name: manifest.lrp.process_guid.clone(), manifest, is_of_compose: false })
+    let name = manifest.lrp.process_guid.clone();
+    Ok(Service { name, manifest, is_of_compose: false, is_pinned_by_port: false })
 }
 
 /// Finds the commands for whose ends the instance waits. `must_end` says whether it waits for this whole action.

@@ -11,7 +11,10 @@ use capstan_formats::{
     text_file::{ParseError, Position},
     yaml::{Text, Tree, Value},
 };
-use capstan_model::requests::json::{JsonMap, JsonText};
+use capstan_model::{
+    cluster::labels,
+    requests::json::{JsonMap, JsonText},
+};
 
 use super::read_text;
 use crate::trial::{TrialError, layout::MachineLabels};
@@ -20,7 +23,7 @@ const FILE_KEYS: [&str; 3] = ["steps", "services", "machines"];
 const STEP_KEYS: [&str; 3] = ["takes", "fails", "outputs"];
 const SERVICE_KEYS: [&str; 2] = ["starts_in", "fails"];
 /// The simulator needs CPU time for each virtual second.
-const DURATION_MAX: Duration = Duration::from_secs(3_600);
+pub(super) const DURATION_MAX: Duration = Duration::from_secs(3_600);
 const WORKERS_MAX: usize = 20;
 
 #[derive(Debug, Default)]
@@ -50,6 +53,10 @@ impl StandInFile {
         let parsed = tree_of(&text).and_then(|tree| file.parse(&tree));
         parsed.map_err(|error| file.error(&error))?;
         Ok(file)
+    }
+
+    pub(super) fn steps(&self) -> impl Iterator<Item = (&str, &StandInEntry)> {
+        self.steps.iter().map(|(name, entry)| (name.value.as_str(), entry))
     }
 
     pub(super) fn step(&self, name: &str) -> Option<&StandInEntry> {
@@ -141,6 +148,7 @@ fn parse_outputs(tree: &Tree, path: &str) -> Result<JsonMap, ParseError> {
 fn parse_machines(tree: &Tree) -> Result<BTreeMap<String, MachineLabels>, ParseError> {
     let mut machines = BTreeMap::new();
     for (name, body) in fields(tree, "machines")? {
+        check_machine_name(name)?;
         let path = format!("machines.{}", name.value);
         let mut labels = MachineLabels::new();
         for (key, value) in fields(body, &path)? {
@@ -155,6 +163,13 @@ fn parse_machines(tree: &Tree) -> Result<BTreeMap<String, MachineLabels>, ParseE
         return Err(error_at(tree.at, format!("machines may list at most {WORKERS_MAX} workers")));
     }
     Ok(machines)
+}
+
+fn check_machine_name(name: &Text) -> Result<(), ParseError> {
+    if name.value.starts_with("server-") {
+        return Err(error_at(name.at, "names that begin with server- belong to the servers".to_owned()));
+    }
+    labels::check_name(&name.value).map_err(|error| error_at(name.at, error.to_string()))
 }
 
 /// A fraction stays a string, so that a version such as 1.10 keeps its digits.

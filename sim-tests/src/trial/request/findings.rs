@@ -2,23 +2,29 @@
 //!
 //! The advice follows the table in `docs/guides/running-steps.md#lost-and-drained-nodes`.
 
+use std::time::Duration;
+
 use capstan_model::{
     ids::RequestId,
     requests::{
         build::chain::JobPlace,
         request::RequestState,
-        steps::{Frame, FrameShape, GUARDED, Step, Workspace},
+        steps::{Action, Frame, FrameShape, GUARDED, Step, Workspace},
     },
 };
 
 use super::history::{FailureCause, JobFailure, JobRef, Repeat, RequestHistory};
 use crate::trial::{
+    FaultKind,
     finding::{Advice, Finding, FindingKind},
+    input::written_name,
     seed::RunOutcome,
 };
 
 /// The job of `finally` in a request that has it.
 const FINALLY_JOB: JobPlace = JobPlace(2);
+/// A step with this `grace` outlasts every fault of a trial that leaves its process alive.
+const LONG_GRACE: Duration = Duration::from_secs(3 * 60);
 
 const ADD_RETRY: Advice = Advice::key("retry", "add `retry`, such as `retry: 3`");
 const RAISE_RETRY: Advice = Advice::key("retry", "raise its `retry`");
@@ -27,6 +33,11 @@ const RAISE_TIMEOUT: Advice =
 const ALLOW_REPEAT: Advice = Advice::key(
     "idempotent",
     "make the step safe to repeat, and add `idempotent: true`; it then runs again without using a `retry`",
+);
+const OUTLAST_OUTAGE: Advice = Advice::key(
+    "grace",
+    "set a `grace` that is longer than the outage, such as `grace: 3m`; or make the step safe to repeat, and add \
+     `idempotent: true`",
 );
 const RETRY_WORKSPACE: Advice = Advice::key(
     "retry",
@@ -44,8 +55,13 @@ const RAISE_GRACE: Advice =
     Advice::key("grace", "set a `grace` that is longer than a machine may hang, such as `grace: 5m`");
 
 /// `obstacle` is the reason why the request has not ended.
-pub(super) fn outcome(history: &RequestHistory, root: RequestId, obstacle: Option<String>) -> RunOutcome {
-    let analysis = RequestAnalysis { history, root };
+pub(super) fn outcome(
+    history: &RequestHistory,
+    root: RequestId,
+    fault: Option<FaultKind>,
+    obstacle: Option<String>,
+) -> RunOutcome {
+    let analysis = RequestAnalysis { history, root, fault };
     let is_complete = analysis.is_complete(root);
     let has_finally = analysis.frame(root).is_some_and(|frame| frame.shape == FrameShape::Guarded);
     let finally = history.children.get(&(root, FINALLY_JOB)).copied().filter(|_| has_finally);
@@ -68,7 +84,10 @@ pub(super) fn outcome(history: &RequestHistory, root: RequestId, obstacle: Optio
     }
     let repeats = history.repeats.iter().filter(|repeat| history.root(repeat.job.0) == root);
     findings.extend(repeats.map(|repeat| analysis.explain_repeat(repeat)));
+    findings.extend(history.failures.iter().filter_map(|failure| analysis.explain_tolerated(failure)));
+    let reached = history.reached.iter().map(|job| analysis.written_name(*job).to_owned());
     RunOutcome {
+        reached_steps: reached.collect(),
         is_complete,
         is_finally_complete: has_finally.then_some(is_finally_complete),
         error: obstacle.or_else(|| analysis.first_error()),
@@ -80,6 +99,7 @@ pub(super) fn outcome(history: &RequestHistory, root: RequestId, obstacle: Optio
 struct RequestAnalysis<'a> {
     history: &'a RequestHistory,
     root: RequestId,
+    fault: Option<FaultKind>,
 }
 
 impl RequestAnalysis<'_> {
@@ -163,13 +183,30 @@ impl RequestAnalysis<'_> {
 
     fn advice_for_interruption(&self, job: JobRef, has_retry: bool) -> Advice {
         let may_become_idempotent = self.step(job).is_some() && !self.is_idempotent(job);
-        if may_become_idempotent {
+        if may_become_idempotent && self.lacks_grace(job) {
+            OUTLAST_OUTAGE
+        } else if may_become_idempotent {
             ALLOW_REPEAT
         } else if has_retry {
             RAISE_RETRY
         } else {
             ADD_RETRY
         }
+    }
+
+    /// Whether a longer `grace` would have let the step outlast the fault.
+    fn lacks_grace(&self, job: JobRef) -> bool {
+        let Some(step) = self.step(job) else { return false };
+        let runs_command = matches!(step.action, Action::Script(_) | Action::Program(_));
+        let is_short = step.grace.as_ref().is_none_or(|grace| grace.duration() < LONG_GRACE);
+        runs_command && is_short && self.fault.is_some_and(FaultKind::spares_processes)
+    }
+
+    fn explain_tolerated(&self, failure: &JobFailure) -> Option<Finding> {
+        let JobFailure { job, error, .. } = failure;
+        let is_tolerated = self.history.root(job.0) == self.root && self.step(*job)?.continue_on_error;
+        let advice = Advice::note("`continue_on_error` lets its request go on, and complete");
+        is_tolerated.then(|| self.about_step(FindingKind::FailureTolerated, *job, "failed", error, advice))
     }
 
     fn explain_repeat(&self, repeat: &Repeat) -> Finding {
@@ -234,6 +271,11 @@ impl RequestAnalysis<'_> {
 
     fn name(&self, (request, job): JobRef) -> &str {
         &self.history.claims.spec(request, job).name
+    }
+
+    /// In Spin Cycle's format, a job has the name of its node.
+    fn written_name(&self, job: JobRef) -> &str {
+        self.step(job).map_or_else(|| self.name(job), |step| written_name(&step.name))
     }
 
     fn request_type(&self, request: RequestId) -> &str {

@@ -40,6 +40,8 @@ pub(super) struct RequestHistory {
     pub(super) timed_out: BTreeSet<RequestId>,
     /// The jobs whose processes started although no earlier one had failed.
     pub(super) repeats: Vec<Repeat>,
+    /// The jobs that had a process or a decision.
+    pub(super) reached: BTreeSet<JobRef>,
     /// Why tries fail, unless a fault is the reason.
     causes: BTreeMap<Try, FailureCause>,
     /// The tries of each step that had a process, by the path of jobs from its root request.
@@ -126,8 +128,11 @@ impl RequestHistory {
                     self.causes.insert((*request, job, try_no), FailureCause::Timeout);
                 }
             }
-            WorkflowEvent::ApprovalDecided { request, job, try_no, decision } if !decision.approved => {
-                self.causes.insert(self.claims.name(*request, *job, *try_no), FailureCause::Rejection);
+            WorkflowEvent::ApprovalDecided { request, job, try_no, decision } => {
+                self.reached.insert((*request, *job));
+                if !decision.approved {
+                    self.causes.insert(self.claims.name(*request, *job, *try_no), FailureCause::Rejection);
+                }
             }
             WorkflowEvent::TryEnded(ended) => self.record_end(ended),
             WorkflowEvent::FailureNoted { request, .. } => {
@@ -164,6 +169,7 @@ impl RequestHistory {
         let request = process.key.request;
         let place = self.claims.created(request).chain.place(process.key.job).expect("a try has a job");
         let job = (request, place);
+        self.reached.insert(job);
         // The retry of a group runs its steps in a new request, but at the same path.
         let ancestors = std::iter::successors(Some(job), |(request, _)| self.parent(*request));
         let path = (self.root(request), ancestors.map(|(_, place)| place).collect());

@@ -69,8 +69,9 @@ impl<'a> RequestTrial<'a> {
             never = self.decide_approvals() => never,
             obstacle = self.await_end(&injector) => obstacle,
         };
-        let outcome = findings::outcome(&self.history.lock(), self.id, obstacle);
-        RunOutcome { fault: injector.injected(), duration: injector.elapsed(), ..outcome }
+        let fault = injector.injected();
+        let outcome = findings::outcome(&self.history.lock(), self.id, fault.map(|it| it.kind), obstacle);
+        RunOutcome { fault, duration: injector.elapsed(), ..outcome }
     }
 
     /// Returns why the request has not ended, if the trial gives up on it.

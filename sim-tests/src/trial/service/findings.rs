@@ -1,12 +1,13 @@
 //! Explains the outages and the failed updates of services, and names the keys that would help.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use capstan_model::{
     machine::state::State,
     processes::lrp::{actual::InstancePhase, desired::DesiredRecord, rollout::ReplacementOrder},
 };
 
+use super::records;
 use crate::trial::{
     finding::{Advice, Finding, FindingKind},
     input::{Service, Stack},
@@ -43,6 +44,13 @@ const MORE_TIME: ServiceAdvice = ServiceAdvice(
 );
 const PINNED: Advice =
     Advice::note("a volume or `cell` ties the service to one machine, so it is down while that is");
+const PINNED_BY_PORT: Advice = Advice::key(
+    "deploy.replicas",
+    "a single instance with a fixed port stays on one machine: raise `deploy.replicas`, or use the ingress instead of `ports`",
+);
+const CRASHES: Advice = Advice::other(
+    "its program fails as often as the stand-in file says; three crashes in a row start a backoff, and fail an update",
+);
 const EXCLUSIVE: Advice = Advice::note(
     "with a volume or a fixed port the old instance stops first; docs/guides/updates.md explains `overlap`",
 );
@@ -53,12 +61,26 @@ impl ServiceAdvice {
     }
 }
 
-/// `unsettled` is a service on which the trial has given up.
-pub(super) fn outcome(state: &State, services: &[Service], unsettled: Option<&Service>) -> RunOutcome {
+/// `unsettled` is a service on which the trial has given up. `crashed` names those whose stand-ins have failed.
+pub(super) fn outcome(
+    state: &State,
+    services: &[Service],
+    unsettled: Option<&Service>,
+    crashed: &BTreeSet<&str>,
+) -> RunOutcome {
     let mut findings = Vec::from_iter(unsettled.map(|service| of_unsettled(state, service)));
     findings.extend(services.iter().filter_map(|service| of_update(state, service)));
+    let is_complete = findings.is_empty();
     let error = findings.first().map(|first| format!("{}: {}", first.message, first.detail));
-    RunOutcome { is_complete: findings.is_empty(), error, findings, ..RunOutcome::default() }
+
+    for finding in findings.iter_mut().filter(|finding| crashed.contains(finding.subject.as_str())) {
+        finding.advice = CRASHES;
+    }
+    for service in services.iter().filter(|service| crashed.contains(service.name.as_str())) {
+        let advice = Advice::note("the stand-in file asks for that");
+        findings.push(finding(FindingKind::Crashed, service, "crashed at a start", String::new(), advice));
+    }
+    RunOutcome { is_complete, error, findings, ..RunOutcome::default() }
 }
 
 /// `baseline` is the run without faults, unless this is that run.
@@ -77,7 +99,9 @@ pub(super) fn of_outages(
             return None;
         }
         let desired = state.lrps.desired(service.guid())?;
+        let is_crash = |it: &Finding| it.kind == FindingKind::Crashed && it.subject == service.name;
         let (news, advice) = match baseline {
+            Some(_) if outcome.findings.iter().any(is_crash) => ("had no healthy instance", CRASHES),
             Some(_) => ("had no healthy instance", advice_for_fault(state, service, desired)),
             None => ("had no healthy instance during its update", advice_for_update(state, service, desired)),
         };
@@ -96,7 +120,9 @@ fn advice_for_fault(state: &State, service: &Service, desired: &DesiredRecord) -
     let bindings = desired.definition.bindings();
     let is_pinned = bindings.is_some_and(|bindings| bindings.is_pinned() || !bindings.volumes.is_empty());
     let was_updated = state.lrps.rollout(service.guid()).is_some_and(|rollout| rollout.newest > 1);
-    if is_pinned {
+    if service.is_pinned_by_port {
+        PINNED_BY_PORT
+    } else if is_pinned {
         PINNED
     } else if desired.is_system() {
         Advice::key("everywhere", "let `everywhere` match more machines")
@@ -124,10 +150,7 @@ fn has_health_check(service: &Service) -> bool {
 
 /// A service that is down or still updating when the trial gives up.
 fn of_unsettled(state: &State, service: &Service) -> Finding {
-    let desired = state.lrps.desired(service.guid());
-    let groups = desired.into_iter().flat_map(|desired| state.lrps.groups_of(&desired.guid));
-    let mut records = groups.filter_map(|(_, group)| group.instance.as_ref());
-    let reason = records.find_map(|record| match &record.phase {
+    let reason = records(state, service).find_map(|record| match &record.phase {
         InstancePhase::Unclaimed { placement_error } if !placement_error.is_empty() => {
             Some(format!("an instance finds no machine: {placement_error}"))
         }

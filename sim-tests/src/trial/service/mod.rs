@@ -5,12 +5,16 @@
 
 mod findings;
 
-use std::{cell::Cell, collections::BTreeMap, time::Duration};
+use std::{
+    cell::Cell,
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use capstan_model::{
     machine::state::State,
     processes::lrp::{
-        actual::{ActualRecord, Group},
+        actual::{ActualRecord, Group, InstancePhase},
         rollout::RolloutStage,
     },
 };
@@ -116,6 +120,7 @@ impl<'a> ServiceTrial<'a> {
     ) -> RunOutcome {
         let is_faultless = self.context.run.baseline().is_none();
         let mut outages: BTreeMap<String, Duration> = BTreeMap::new();
+        let mut crashed = BTreeSet::new();
         let mut all_placed_at = Duration::ZERO;
         loop {
             sleep(POLL_INTERVAL).await;
@@ -130,6 +135,9 @@ impl<'a> ServiceTrial<'a> {
                 if health != ServiceHealth::Settled {
                     unsettled.get_or_insert(service);
                 }
+                if self.may_crash(service) && records(&state, service).any(|record| record.crash_count > 0) {
+                    crashed.insert(service.name.as_str());
+                }
             }
             if state.lrps.unplaced().next().is_none() {
                 all_placed_at = injector.elapsed();
@@ -138,7 +146,7 @@ impl<'a> ServiceTrial<'a> {
             let gives_up = is_hopeless || injector.elapsed() > self.context.run.time_max();
             let has_settled = unsettled.is_none() && is_fault_over.get();
             if has_settled || gives_up {
-                let outcome = findings::outcome(&state, services, unsettled);
+                let outcome = findings::outcome(&state, services, unsettled, &crashed);
                 return RunOutcome {
                     fault: injector.injected(),
                     duration: injector.elapsed(),
@@ -156,13 +164,19 @@ impl<'a> ServiceTrial<'a> {
         let is_wanted = state.lrps.desired(service.guid()).is_some_and(|desired| desired.instances() > 0);
         // Without a health check, an update may be complete before its new instances serve.
         let has_unhealthy = healthy < processes.len();
+        let backs_off = records(state, service).any(|record| record.phase == InstancePhase::Crashed);
         if is_wanted && healthy == 0 {
             ServiceHealth::Down
-        } else if has_unhealthy || is_updating(state, service) {
+        } else if has_unhealthy || backs_off || is_updating(state, service) {
             ServiceHealth::Changing
         } else {
             ServiceHealth::Settled
         }
+    }
+
+    fn may_crash(&self, service: &Service) -> bool {
+        let stand_in = self.context.run.stand_ins.programs.services.get(service.guid());
+        stand_in.is_some_and(|stand_in| stand_in.failure_rate > 0.0)
     }
 
     fn is_healthy(&self, state: &State, process: &UnitProcess, injector: &FaultInjector) -> bool {
@@ -195,6 +209,13 @@ impl<'a> ServiceTrial<'a> {
             sleep(POLL_INTERVAL).await;
         }
     }
+}
+
+/// The records of its instances, without their old copies.
+fn records<'a>(state: &'a State, service: &Service) -> impl Iterator<Item = &'a ActualRecord> {
+    let desired = state.lrps.desired(service.guid());
+    let groups = desired.into_iter().flat_map(|desired| state.lrps.groups_of(&desired.guid));
+    groups.filter_map(|(_, group)| group.instance.as_deref())
 }
 
 fn is_updating(state: &State, service: &Service) -> bool {
