@@ -125,7 +125,10 @@ pub(crate) async fn settle(world: &World) {
     loop {
         let list =
             |node: &Place| machines.machine(*node).blob_disk.handle().list(DIRECTORY).unwrap_or_default();
-        let (state, files) = (oracle.committed_state(), Vec::from_iter(servers.iter().flat_map(list)));
+        let state = oracle.committed_state();
+        // A server that is removed meanwhile keeps its files.
+        let servers = world.serving();
+        let files = Vec::from_iter(servers.iter().flat_map(list));
         if state.blobs.count() == 0 && files.is_empty() {
             return;
         }

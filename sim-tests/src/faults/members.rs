@@ -136,7 +136,13 @@ impl MembersFault {
                 }
             }
             Self::RemovedReturns(which) => strike.recall(which).await,
-            Self::Moves(target) => strike.relocate(&[strike.resolve(target)], None),
+            Self::Moves(target) => {
+                let node = strike.resolve(target);
+                // The others may not have reached it yet, and would then know no address of any member.
+                if !strike.is_seed(node) {
+                    strike.relocate(&[node], None);
+                }
+            }
             Self::AllMove(target) => {
                 let machines = &strike.world.machines;
                 let mut named = strike.resolve(target);
@@ -187,6 +193,13 @@ impl Strike {
         self.world.recall(node);
         tokio::time::sleep(self.lasts + WAITS).await;
         machines.strike(node, Loss::Process);
+    }
+
+    /// Whether the operator has named its address to another node.
+    fn is_seed(&self, node: Place) -> bool {
+        let machines = &self.world.machines;
+        let address = machines.machine(node).setup().endpoint.address.to_string();
+        machines.net.nodes().any(|other| machines.machine(other).setup().seeds.contains(&address))
     }
 
     /// Starts nodes again at new addresses. The operator names that of one node to the others.

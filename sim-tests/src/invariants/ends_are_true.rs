@@ -42,8 +42,7 @@ impl Invariant for EndsAreTrue {
                     }
                     let Some(end) = self.ends.get(&key) else { continue };
                     let is_true = match end {
-                        // A step fails if the cluster cannot store its artifacts.
-                        Some(End::Exited(0)) if report.error.starts_with("artifacts:") => {
+                        Some(End::Exited(0)) if is_upload_error(&report.error) => {
                             report.end != TryEnd::Complete && matches!(report.exit, 0 | 1)
                         }
                         Some(End::Exited(0)) => report.exit == 0,
@@ -63,4 +62,9 @@ impl Invariant for EndsAreTrue {
         }
         Ok(())
     }
+}
+
+/// A step fails if the cluster cannot store its artifacts or its image.
+fn is_upload_error(error: &str) -> bool {
+    error.starts_with("artifacts:") || error.starts_with("build: cannot store the image:")
 }

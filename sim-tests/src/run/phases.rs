@@ -230,6 +230,8 @@ impl Participants<'_> {
         }
         secret_load::settle(world).await;
         settle(world).await;
+        // It would undo the settings of the next two checks.
+        drop(cleaning_up);
         log_load::settle(world, plan.seed ^ LOGS).await;
         blob_load::settle(world).await;
         deciding.abort();
@@ -242,7 +244,6 @@ impl Participants<'_> {
         doctor::examine(world).await;
         cleaning.abort();
         polling.abort();
-        drop(cleaning_up);
         if plan.scenario.is_none() {
             judge(world, workload, requests);
             self.rollouts.judge();
