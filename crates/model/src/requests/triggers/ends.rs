@@ -15,6 +15,7 @@ use crate::{
             cell::{cell_id, parse_cell_id},
             crash::FORGOTTEN_AFTER,
             event::LrpEvent,
+            restart::Restart,
             rollout::UpdateStep,
         },
         volumes,
@@ -85,6 +86,16 @@ fn is_repeated_crash(state: &State, event: &Event) -> bool {
         |actual: &ActualRecord| actual.is_running() && at.since(actual.since) > FORGOTTEN_AFTER;
     let mut all = state.lrps.groups_of(guid).filter_map(|(_, group)| group.instance.as_deref());
     all.any(|actual| actual.crash_count > 0 && actual.crash_reason == *reason && !has_recovered(actual))
+}
+
+/// Whether an instance cannot run until this stopped node returns.
+fn has_pinned_instance(state: &State, node: NodeId) -> bool {
+    let pin = |actual: &ActualRecord| volumes::pin(&state.volumes, actual.bindings.as_ref()?).ok()?;
+    let is_waiting = state.lrps.unplaced().any(|it| pin(it.actual) == Some(node));
+    // Its record stays until the leader declares the node lost, which a new leader does later.
+    let is_recorded = state.lrps.bound_to(node).any(|it| it.actual.is_pinned());
+    let keeps_instances = matches!(state.lrps.restart_of(node), Some(Restart::Away { .. }));
+    is_waiting || is_recorded && !keeps_instances && state.allows(versions::V7)
 }
 
 impl<'a> End<'a> {
@@ -169,15 +180,9 @@ impl<'a> End<'a> {
     fn of_stopped_node(state: &State, event: &Event) -> Option<Self> {
         let Event::Trigger(TriggerEvent::Incident { name, reason: Some(_) }) = event else { return None };
         let name = name.strip_prefix("node/")?;
-        let mut pins = state
-            .lrps
-            .unplaced()
-            .filter_map(|it| volumes::pin(&state.volumes, it.actual.bindings.as_ref()?).ok()?);
-        let node = pins.find(|node| *state.name(*node) == *name)?;
-        state
-            .record(node)?
-            .leaving
-            .then(|| Self { machine: Some((node, name.into())), ..Self::new("node", &node, "LOST", "") })
+        let node = state.named(name)?;
+        let is_missed = state.record(node)?.leaving && has_pinned_instance(state, node);
+        is_missed.then(|| Self { machine: Some((node, name.into())), ..Self::new("node", &node, "LOST", "") })
     }
 
     fn starts(&self, state: &State) -> Vec<PendingStart> {
