@@ -8,6 +8,7 @@ use crate::{
     oracle::Violation,
     plan::{AreaSeed, Plan},
     run::{Options, run_as},
+    world::EPOCH_NS,
 };
 
 /// The most characters of an observation. Some contain whole records.
@@ -37,7 +38,24 @@ pub fn failure(plan: &Plan, replay: &str) -> String {
 pub fn violation(violation: &Violation) -> String {
     let at = Duration::from_micros(violation.at_us).as_secs_f64();
     let property = format!("violated at {at:.3} s: {}", violation.invariant);
-    format!("{}\n  {:.FOUND_MAX$}", painted(&property, Style::new().red().bold()), violation.found)
+    let found = with_virtual_times(&violation.found);
+    format!("{}\n  {found:.FOUND_MAX$}", painted(&property, Style::new().red().bold()))
+}
+
+/// Replaces each `Timestamp(NANOSECONDS)` of a debug form by its time in the timeline.
+fn with_virtual_times(text: &str) -> String {
+    const OPENING: &str = "Timestamp(";
+    let mut pieces = text.split(OPENING);
+    let mut result = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        let (number, rest) = piece.split_once(')').unwrap_or_default();
+        let since_start = number.parse::<u64>().ok().and_then(|nanos| nanos.checked_sub(EPOCH_NS));
+        result += &match since_start.map(Duration::from_nanos) {
+            Some(time) => format!("{:.3} s{rest}", time.as_secs_f64()),
+            None => format!("{OPENING}{piece}"),
+        };
+    }
+    result
 }
 
 /// The size of a run, in one line.
@@ -68,4 +86,18 @@ fn with_mutant(mutant: Option<&str>) -> String {
 
 fn painted(text: &str, style: Style) -> String {
     text.if_supports_color(Stream::Stdout, |text| text.style(style)).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use capstan_model::time::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn timestamps_become_the_times_of_the_timeline() {
+        let during = Timestamp(EPOCH_NS).after(Duration::from_millis(26_919));
+        let text = format!("until {during:?}, since {:?}.", Timestamp::ZERO);
+        assert_eq!(with_virtual_times(&text), "until 26.919 s, since Timestamp(0).");
+    }
 }

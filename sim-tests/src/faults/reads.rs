@@ -121,9 +121,12 @@ impl Strike {
             let Some(index) = index_at(*node, Request::get(&linearizable)).await else { return };
             probes::judged(NAME);
             if index < written {
-                machines
-                    .oracle
-                    .violated(NAME, format!("node {node} reads at index {index} after a write at {written}"));
+                let default = machines.oracle.committed_state().settings.read_consistency();
+                let found = format!(
+                    "node {writer} has acknowledged a write of the variable probe at index {written}. Then node {node} \
+                     responds to GET {linearizable} from index {index}. The default of reads is {default:?}"
+                );
+                machines.oracle.violated(NAME, found);
             }
         };
         join_all(readers.iter().map(read)).await;

@@ -10,7 +10,7 @@ use capstan_model::{
 };
 
 use super::Invariant;
-use crate::{ledger::Committed, oracle::Observation};
+use crate::{instances::short_guid, ledger::Committed, oracle::Observation};
 
 #[derive(Default)]
 pub(crate) struct AssignmentsAreTrue {
@@ -30,14 +30,16 @@ impl Invariant for AssignmentsAreTrue {
             Observation::Assigned { worker, assignment, state } => {
                 judged();
                 let (node, index) = (worker.node, assignment.index);
-                if let Some(before) = self.received.insert(worker, index).filter(|before| *before > index) {
+                let before = self.received.insert(worker, index).unwrap_or(0);
+                if before > index {
                     return Err(format!("node {node} goes back from index {before} to {index}"));
                 }
                 match state.map(|state| Assignment::of(state, worker)) {
                     Some(right) if right == *assignment => Ok(()),
-                    Some(right) => {
-                        Err(format!("node {node} at {index} lacks {:?}", assignment.difference(&right)))
-                    }
+                    Some(right) => Err(format!(
+                        "node {node} has updated its assignment from index {before} to {index}; {}",
+                        describe_errors(assignment, &right)
+                    )),
                     None => Err(format!("node {node} is at index {index}, which is not committed")),
                 }
             }
@@ -45,6 +47,23 @@ impl Invariant for AssignmentsAreTrue {
             _ => Ok(()),
         }
     }
+}
+
+/// Names the wrong instances, or else all differences.
+fn describe_errors(assignment: &Assignment, right: &Assignment) -> String {
+    let only_in = |one: &Assignment, other: &Assignment, verb: &str| -> Vec<String> {
+        let only = one.instances.iter().filter(|(guid, _)| !other.instances.contains_key(*guid));
+        only.map(|(guid, it)| format!("it {verb} instance {} of {}", short_guid(*guid), it.key)).collect()
+    };
+    let mut errors = only_in(assignment, right, "still has");
+    errors.extend(only_in(right, assignment, "lacks"));
+    if errors.is_empty() {
+        return format!(
+            "it lacks these changes, where None is a removal: {:?}",
+            assignment.difference(right)
+        );
+    }
+    errors.join("; ")
 }
 
 impl AssignmentsAreTrue {

@@ -1,4 +1,4 @@
-//! A try has one child request at most. It ends with that child, and a stop reaches the child in its entry.
+//! A try has one child request at most. It ends with that child, and a stop or a pause reaches the child in its entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -82,6 +82,11 @@ impl ChildrenFollowParents {
             let must_stop = parent.progress.stopped_at.is_some() || parent.control.is_closing && job.0 == 1;
             if must_stop && child.progress.stopped_at.is_none() && !child.control.is_closing {
                 return Err(format!("request {of} is stopped, and its child {id} is not"));
+            }
+            let is_new = committed.before.requests.get(id).is_none();
+            let is_stopping = child.progress.stopped_at.is_some() || child.control.is_closing;
+            if is_new && !is_stopping && parent.control.paused.is_some() && child.control.paused.is_none() {
+                return Err(format!("request {of} is paused, and its new child {id} is not"));
             }
         }
         Ok(())

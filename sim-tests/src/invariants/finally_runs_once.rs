@@ -79,7 +79,10 @@ impl FinallyRunsOnce {
                 let is_due = duty.has_started && !self.forced.contains(&duty.root);
                 judged();
                 if is_due && !duty.left.is_empty() {
-                    return Err(format!("request {id} has ended as {state:?}: {duty:?}"));
+                    return Err(format!(
+                        "request {id} has ended as {state:?} without a forced stop, and {} of its jobs for `finally` never started",
+                        duty.left.len()
+                    ));
                 }
                 sometimes!("finally runs after a stop", is_due && *state == RequestState::Stopped);
                 self.requests.remove(&id);

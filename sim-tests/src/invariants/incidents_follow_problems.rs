@@ -138,7 +138,7 @@ impl Problem {
         if self.evidence == Evidence::Absent && self.since.elapsed() > DEBOUNCE {
             Err(format!("begins {:.1?} after its problem has gone", self.since.elapsed()))
         } else if lasted + Duration::from_secs(1) < DEBOUNCE {
-            Err(format!("begins after its problem has lasted only {lasted:.1?}"))
+            Err(format!("begins after its problem has lasted only {lasted:.1?}, and not {DEBOUNCE:?}"))
         } else {
             Ok(())
         }

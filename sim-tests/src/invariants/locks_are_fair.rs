@@ -5,6 +5,7 @@
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
+    fmt,
     sync::Arc,
     time::Duration,
 };
@@ -67,13 +68,29 @@ impl Invariant for LocksAreFair {
                 .is_idle(&committed.after)
                 .then(|| (committed.term, earlier.map_or(Duration::ZERO, |(_, idle)| idle + step)));
             let checked = queue.check(before.get(name), committed);
-            checked.map_err(|found| format!("index {}: {found}: {name:?} is {queue:?}", committed.index))?;
+            let (is_limit, name) = name;
+            let kind = if *is_limit { "limit" } else { "lock" };
+            checked
+                .map_err(|found| format!("index {}: {found}: the {kind} {name} {queue}", committed.index))?;
         }
         let mut begun = committed.after.requests.iter().filter(|live| live.progress.started_at.is_some());
         match begun.find(|live| live.terms.not_before > live.progress.started_at) {
             Some(early) => Err(format!("request {} has started before its time", early.id())),
             None => Ok(()),
         }
+    }
+}
+
+impl fmt::Display for Queue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let describe = |(Reverse(priority), _, request, tried): &Turn| {
+            let of_try =
+                tried.map(|(job, try_no)| format!("try {try_no} of job {job} in ")).unwrap_or_default();
+            format!("{of_try}request {request} with priority {priority}")
+        };
+        let holders: Vec<String> = self.holders.iter().map(describe).collect();
+        let waiters: Vec<String> = self.waiters.keys().map(describe).collect();
+        write!(f, "allows {}; holders: [{}]; waiters: [{}]", self.max, holders.join(", "), waiters.join(", "))
     }
 }
 

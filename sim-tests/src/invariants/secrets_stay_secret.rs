@@ -122,8 +122,16 @@ impl SecretsStaySecret {
                 let is_resealed = matches!(event, SecretsEvent::Resealed { .. });
                 sometimes!("a secret is encrypted with a new key", is_resealed);
                 judged();
-                if value.is_none() || is_resealed && values.last().map(|(_, last)| last) != Some(&value) {
-                    return Err(format!("the key is {:?}, and {event:?} has {value:?}", self.current));
+                if value.is_none() {
+                    let revision = secret.revision;
+                    return Err(format!(
+                        "the current key does not decrypt revision {revision} of secret {name}"
+                    ));
+                }
+                if is_resealed && values.last().map(|(_, last)| last) != Some(&value) {
+                    return Err(format!(
+                        "secret {name} has another value after its encryption with a new key"
+                    ));
                 }
                 values.push((index, value));
             }

@@ -79,6 +79,11 @@ fn is_true_after_faults(world: &World, finding: &Finding) -> bool {
         let groups = state.lrps.desired(guid).into_iter().flat_map(|lrp| state.lrps.groups_of(&lrp.guid));
         return groups.flat_map(|(_, group)| group.records()).all(|(_, actual)| !actual.is_serving());
     }
+    // A scenario that is cut short may leave a volume on a node that it has removed.
+    let has_lost_volume = state.volumes.iter().any(|(_, volume)| state.is_gone(volume.node));
+    if finding.code == Problem::LostVolume && has_lost_volume {
+        return true;
+    }
     left_by_faults(world, AHEAD_MIN).any(|problem| problem == finding.code)
 }
 

@@ -123,8 +123,8 @@ impl Cluster {
         for (line, statement) in &case.statements {
             probes::judged("a scenario goes as the manual says");
             if let Err(error) = client.execute(statement).await {
-                let found =
-                    format!("{file}.txt:{line}, where $n is {}: {statement}\n  {error:#}", case.name());
+                let place = format!("{file}.txt:{line}, where $n is {}", case.name());
+                let found = format!("{place}\n  expected: {statement}\n  found: {error:#}");
                 self.world.machines.oracle.violated(&case.promise, found);
                 break;
             }

@@ -10,6 +10,7 @@ use capstan_model::{
     machine::{event::Event, state::State},
     processes::volumes::VolumeEvent,
     requests::triggers::TriggerEvent,
+    secrets::SecretsEvent,
 };
 
 use super::{Line, because};
@@ -22,6 +23,7 @@ pub(super) fn of_event(event: &Event, committed: &Committed) -> Option<Line> {
         }
         Event::VariableDeleted { name } => Some(Line::about(name, format!("variable {name} is deleted"))),
         Event::Volume(event) => Some(of_volume(event)),
+        Event::Secrets(event) => Some(of_secret(event)),
         Event::Trigger(event) => of_trigger(event, &committed.before),
         _ => of_cluster(event, &committed.before).map(Line::context),
     }
@@ -87,6 +89,18 @@ fn of_volume(VolumeEvent { name, now }: &VolumeEvent) -> Line {
         Some(volume) => format!("is on node {}, and still unused", volume.node),
     };
     Line::about(name, format!("volume {name} {news}"))
+}
+
+fn of_secret(event: &SecretsEvent) -> Line {
+    let (name, news) = match event {
+        SecretsEvent::Put { name, secret } => (name, format!("gets revision {}", secret.revision)),
+        SecretsEvent::Resealed { name, secret } => {
+            (name, format!("is encrypted with the new key, as revision {}", secret.revision))
+        }
+        SecretsEvent::Deleted { name } => (name, "is deleted".to_owned()),
+        SecretsEvent::KeysChanged(_) => return Line::context("the keys of the secrets change".to_owned()),
+    };
+    Line::about(name, format!("secret {name} {news}"))
 }
 
 fn of_trigger(event: &TriggerEvent, before: &State) -> Option<Line> {

@@ -79,18 +79,23 @@ impl Timeline {
     }
 
     /// The faults, nodes and leaders, and the lines about the objects that this text names. If it names none, the
-    /// result has all objects, and the storage of the nodes in the text.
+    /// result has all objects, and the storage of the nodes in the text. For a text about leaders or voters, it has
+    /// the storage of all nodes instead.
     pub fn about(&self, text: &str) -> Self {
         let is_separator = |c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c);
-        let words: Vec<&str> = text.split(is_separator).map(|word| word.trim_matches('.')).collect();
+        let mut words: Vec<&str> = text.split(is_separator).map(|word| word.trim_matches('.')).collect();
+        // The names of secrets and variables may have slashes.
+        words.extend(text.split_whitespace().filter(|word| word.contains('/')));
         if self.lines.iter().any(|line| line.is_about_any(&words)) {
             return self.select(|line| line.topic == Topic::Context || line.is_about_any(&words));
         }
         let after_node = words.windows(2).filter(|pair| pair[0] == "node");
         let nodes: Vec<u64> = after_node.filter_map(|pair| pair[1].parse().ok()).collect();
+        let is_about_cluster = ["leads", "leader", "voters"].iter().any(|word| words.contains(word));
         self.select(|line| match line.topic {
-            Topic::Storage(node) => nodes.contains(&node),
-            Topic::Context | Topic::Object | Topic::Command => true,
+            Topic::Context => true,
+            Topic::Storage(node) => is_about_cluster || nodes.contains(&node),
+            Topic::Object | Topic::Command => !is_about_cluster,
         })
     }
 
@@ -188,6 +193,7 @@ mod tests {
         assert_eq!(texts(&all.about("web/0 runs twice on node 2")), ["fault", "web"]);
         assert_eq!(texts(&all.about("the case p012 fails")), ["fault", "db"]);
         assert_eq!(texts(&all.about("node 2 forgot its vote")), ["fault", "web", "db", "vote of 2"]);
+        assert_eq!(texts(&all.about("no node leads")), ["fault", "vote of 1", "vote of 2"]);
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! Turns the observations of the oracle into the lines of a timeline.
 
+use std::collections::BTreeSet;
+
 use capstan_guardian::protocol::End;
 use capstan_model::machine::event::Event;
 use capstan_raft_store::witness::{StorageChange, Voters};
@@ -21,6 +23,8 @@ pub(crate) struct Narrator {
     memberships: Memberships,
     /// The nodes that hang. The healing also continues all others, which is no news.
     paused: Vec<u64>,
+    /// The workers that have lost their gateways, and had no assignment since.
+    disconnected: BTreeSet<u64>,
 }
 
 impl Narrator {
@@ -29,6 +33,12 @@ impl Narrator {
         let mut lines = match observation {
             Observation::Committed(committed) => self.of_entry(committed),
             Observation::Stepped { node, step, .. } => Vec::from_iter(of_storage(*node, step)),
+            Observation::Assigned { worker, .. } if self.disconnected.remove(&worker.node.0) => {
+                vec![Line::context(format!(
+                    "node {} gets its whole assignment from a new connection",
+                    worker.node
+                ))]
+            }
             _ => Vec::from_iter(self.of_node(observation).or_else(|| self.of_work(observation))),
         };
         if let Some((_, next)) = voters {
@@ -70,7 +80,10 @@ impl Narrator {
                 format!("the monotonic clock of node {node} runs at {} %", rate / 10)
             }
             Observation::Damaged { node } => format!("the data of node {node} is damaged"),
-            Observation::GatewayLost { worker, .. } => format!("node {worker} loses its gateway"),
+            Observation::GatewayLost { worker, .. } => {
+                self.disconnected.insert(worker);
+                format!("node {worker} loses its gateway")
+            }
             _ => return None,
         };
         Some(Line::context(text))
