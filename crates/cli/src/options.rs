@@ -137,7 +137,8 @@ impl CallOptions {
             ca: self.trusted_ca()?,
             ..default
         };
-        let client = self.authenticated(Client::with_options(self.nodes(), options)?)?;
+        let client = Client::with_options(self.nodes(), options)?.waiting_for_slow_calls();
+        let client = self.authenticated(client)?;
         match (&self.receptor_username, &self.receptor_password) {
             (Some(username), Some(password)) => Ok(client.with_credentials(username, &password.0)),
             (None, None) => Ok(client),

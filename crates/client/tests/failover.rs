@@ -24,6 +24,8 @@ enum Step {
     Answer(&'static str, &'static str, &'static str),
     /// Responds with 202 and this body, after more than one attempt of an [`impatient`] client.
     Late(&'static str),
+    /// Responds with [`VALUE`] after more than one attempt of an [`impatient`] client. The script continues meanwhile.
+    Slow,
     /// Closes the connection without a response.
     HangUp,
     /// Keeps the connection open and never responds.
@@ -54,6 +56,7 @@ impl Node {
                         tokio::time::sleep(2 * impatient().attempt_timeout).await;
                         answer(&mut stream, "202 Accepted", "", body).await;
                     }
+                    Step::Slow => drop(tokio::spawn(answer_slowly(stream))),
                     Step::HangUp => drop(stream),
                     Step::Silence => kept_open.push(stream),
                 }
@@ -98,6 +101,12 @@ async fn answer(stream: &mut TcpStream, status: &str, headers: &str, body: &str)
         format!("HTTP/1.1 {status}\r\n{headers}Connection: close\r\nContent-Length: {length}\r\n\r\n{body}");
     stream.write_all(text.as_bytes()).await.unwrap();
     stream.shutdown().await.ok();
+}
+
+async fn answer_slowly(mut stream: TcpStream) {
+    let Step::Answer(status, headers, body) = VALUE else { unreachable!("it is a constant") };
+    tokio::time::sleep(2 * impatient().attempt_timeout).await;
+    answer(&mut stream, status, headers, body).await;
 }
 
 /// A port on which nothing listens.
@@ -160,6 +169,26 @@ async fn a_dead_node_is_skipped_and_the_one_that_answered_comes_first_afterwards
         assert_eq!((&read.value[..], read.revision, read.index), (&b"blue"[..], 7, Some(9)));
     }
     assert!(alive.calls()[0].starts_with("GET /cluster/v1/variables/a HTTP/1.1\r\n"));
+}
+
+#[tokio::test]
+async fn a_slow_call_gets_its_time_while_its_node_is_ready() {
+    let ready = Step::Answer("200 OK", "", "");
+    let slow = Node::start(&[Step::Slow, ready, ready, ready]).await;
+    let client = with_options(&[&slow.address], impatient()).waiting_for_slow_calls();
+    assert_eq!(client.get_variable("a", ReadOptions::default()).await.unwrap().revision, 7);
+    let calls = slow.calls();
+    assert!(calls[1..].iter().all(|call| call.starts_with("GET /ready ")), "{calls:?}");
+}
+
+#[tokio::test]
+async fn a_client_that_waits_for_slow_calls_leaves_a_node_that_hangs_or_is_not_ready() {
+    for second_step in [Step::Silence, NO_LEADER] {
+        let stuck = Node::start(&[Step::Silence, second_step]).await;
+        let alive = Node::start(&[VALUE]).await;
+        let client = with_options(&[&stuck.address, &alive.address], impatient()).waiting_for_slow_calls();
+        assert_eq!(client.get_variable("a", ReadOptions::default()).await.unwrap().revision, 7);
+    }
 }
 
 #[tokio::test]

@@ -98,6 +98,8 @@ pub(super) struct Attempts {
 pub(super) const PAUSE_MIN: Duration = Duration::from_millis(25);
 pub(super) const PAUSE_MAX: Duration = Duration::from_millis(400);
 
+pub(super) const TOO_LATE: &str = "no response in time";
+
 impl HttpRequest {
     pub(super) fn read(path: String, options: ReadOptions) -> Self {
         let mut call = Self::new(Method::GET, path, Repeat::Harmless);
@@ -208,14 +210,13 @@ impl Client {
         attempts: &mut Attempts,
     ) -> Option<Result<HttpResponse, CallError>> {
         let address = shown(node.url);
-        let response =
-            match self.send(call, node, left.min(self.options.attempt_timeout) + call.extra_time).await {
-                Ok(response) => response,
-                Err(no_response) => {
-                    attempts.note_no_response(address, no_response);
-                    return None;
-                }
-            };
+        let response = match self.send_in_time(call, node, left).await {
+            Ok(response) => response,
+            Err(no_response) => {
+                attempts.note_no_response(address, no_response);
+                return None;
+            }
+        };
         let verdict = if call.target == Target::Node { Verdict::Final } else { verdict(response.status) };
         if verdict != Verdict::Final {
             attempts.note_refused(response, verdict);
@@ -224,6 +225,42 @@ impl Client {
         self.nodes.prefer(node);
         let wanted = response.status.is_success() || call.target == Target::Node;
         Some(if wanted { Ok(response) } else { Err(response.refusal()) })
+    }
+
+    /// Sends the call, and waits for as long as one attempt may take. `left` is the rest of the time of the call.
+    async fn send_in_time(
+        &self,
+        call: &HttpRequest,
+        node: Node<'_>,
+        left: Duration,
+    ) -> Result<HttpResponse, NoResponse> {
+        let attempt_timeout = self.options.attempt_timeout;
+        if !self.waits_for_slow_calls || left <= attempt_timeout {
+            return self.send(call, node, left.min(attempt_timeout) + call.extra_time).await;
+        }
+        let giving_up = async {
+            tokio::time::sleep(call.extra_time).await;
+            self.await_unready(node).await;
+        };
+        tokio::select! {
+            biased;
+            response = self.send(call, node, left + call.extra_time) => response,
+            () = giving_up => Err(NoResponse::AfterSending(TOO_LATE.to_owned())),
+        }
+    }
+
+    /// Asks the node in the middle of each attempt timeout whether it is ready. Returns at the end of the first one
+    /// without a yes.
+    async fn await_unready(&self, node: Node<'_>) {
+        let question = HttpRequest::read("/ready".to_owned(), ReadOptions::default());
+        let half = self.options.attempt_timeout / 2;
+        loop {
+            tokio::time::sleep(half).await;
+            let (answer, ()) = tokio::join!(self.send(&question, node, half), tokio::time::sleep(half));
+            if !answer.is_ok_and(|answer| answer.status.is_success()) {
+                return;
+            }
+        }
     }
 
     async fn send(
@@ -375,11 +412,8 @@ pub(super) fn verdict(status: StatusCode) -> Verdict {
 }
 
 pub(super) fn no_response(error: &reqwest::Error) -> NoResponse {
-    let failure = if error.is_timeout() && !error.is_connect() {
-        "no response in time".to_owned()
-    } else {
-        root_cause(error)
-    };
+    let failure =
+        if error.is_timeout() && !error.is_connect() { TOO_LATE.to_owned() } else { root_cause(error) };
     if error.is_connect() || error.is_builder() {
         NoResponse::BeforeSending(failure)
     } else {

@@ -74,6 +74,7 @@ impl Client {
             call.query.extend([("grep", pattern.to_owned()), ("context", context.to_string())]);
         }
         let opened = self.open(&call, None).await?;
+        let opened = if query.follow { opened.with_pings() } else { opened };
         if grep.is_some() && !opened.response.headers().contains_key(FILTERED_HEADER) {
             return Err(CallError::Unsupported { address: opened.address, parameter: "grep" });
         }

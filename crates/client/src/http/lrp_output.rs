@@ -74,6 +74,7 @@ impl Client {
         call.query.extend(query.follow.then(|| ("follow", "true".to_owned())));
         call.query.extend(cursor.map(|cursor| ("cursor", cursor)));
         let opened = self.open(&call, last_node).await?;
+        let opened = if query.follow { opened.with_pings() } else { opened };
         let node = opened.place;
         Ok((Lines::new(opened, OUTPUT_LINE_BYTES_MAX), node))
     }

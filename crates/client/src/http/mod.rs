@@ -78,6 +78,8 @@ pub struct Client {
     /// The header `Authorization` of all other calls.
     token: Option<HeaderValue>,
     project: Option<String>,
+    /// See [`Client::waiting_for_slow_calls`].
+    waits_for_slow_calls: bool,
 }
 
 /// The time limits of a [`Client`], its trust, and whether its writes are safe to repeat.
@@ -157,7 +159,23 @@ impl Client {
             .build()
             .expect("a client without proxies builds from constants");
         let (nodes, tls) = (Arc::new(nodes), Arc::new(tls));
-        Ok(Self { nodes, http, tls, options, credentials: None, token: None, project: None })
+        Ok(Self {
+            nodes,
+            http,
+            tls,
+            options,
+            credentials: None,
+            token: None,
+            project: None,
+            waits_for_slow_calls: false,
+        })
+    }
+
+    /// Lets an attempt outlast [`ClientOptions::attempt_timeout`] for as long as its node says that it is ready. So a
+    /// slow call gets all of [`ClientOptions::timeout`], and a node that hangs is left as soon as before.
+    pub fn waiting_for_slow_calls(mut self) -> Self {
+        self.waits_for_slow_calls = true;
+        self
     }
 
     /// Adds the user name and password from the nodes' configuration to calls under `/v1`. Other calls do not

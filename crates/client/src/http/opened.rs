@@ -10,14 +10,16 @@ use super::{
     Client,
     address::shown,
     call::{
-        Attempts, HttpRequest, HttpResponse, NoResponse, PAUSE_MAX, PAUSE_MIN, Verdict, no_response, verdict,
+        Attempts, HttpRequest, HttpResponse, NoResponse, PAUSE_MAX, PAUSE_MIN, TOO_LATE, Verdict,
+        no_response, verdict,
     },
     error::{CallError, Tried},
 };
 
-/// A stream that is idle for longer counts as broken, because a machine that fails sends no end. Nodes send
-/// pieces or heartbeats every few seconds.
-pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// A download that is idle for longer counts as broken, because a machine that fails sends no end.
+const DOWNLOAD_SILENCE_MAX: Duration = Duration::from_secs(60);
+/// The same for a stream of events or output, which has missed two pings then. Nodes send one every ten seconds.
+const PINGED_SILENCE_MAX: Duration = Duration::from_secs(22);
 
 /// A streaming HTTP response whose body is still to be read.
 #[derive(Debug)]
@@ -27,15 +29,21 @@ pub(super) struct OpenResponse {
     pub(super) place: usize,
     /// The node's address, for messages.
     pub(super) address: String,
+    silence_max: Duration,
 }
 
 impl OpenResponse {
+    /// For a stream in which the node sends pings while it has no news.
+    pub(super) fn with_pings(self) -> Self {
+        Self { silence_max: PINGED_SILENCE_MAX, ..self }
+    }
+
     /// Waits for the next piece of the response; `None` at its end.
     ///
     /// # Errors
     /// The connection broke, or the node is unresponsive.
     pub(super) async fn piece(&mut self) -> Result<Option<Bytes>, CallError> {
-        match tokio::time::timeout(SILENCE_MAX, self.response.chunk()).await {
+        match tokio::time::timeout(self.silence_max, self.response.chunk()).await {
             Ok(Ok(piece)) => Ok(piece),
             Ok(Err(error)) => Err(self.broken(format!("the connection broke: {error}"))),
             Err(_) => Err(self.broken("no more data arrived".to_owned())),
@@ -93,16 +101,14 @@ impl Client {
                         continue;
                     }
                     Err(_) => {
-                        attempts.note_no_response(
-                            address,
-                            NoResponse::AfterSending("no response in time".to_owned()),
-                        );
+                        attempts.note_no_response(address, NoResponse::AfterSending(TOO_LATE.to_owned()));
                         continue;
                     }
                 };
                 if response.status().is_success() {
                     self.nodes.prefer(node);
-                    return Ok(OpenResponse { response, place: node.place, address });
+                    let silence_max = DOWNLOAD_SILENCE_MAX;
+                    return Ok(OpenResponse { response, place: node.place, address, silence_max });
                 }
                 let answer = refusal(response, address, patience).await;
                 match verdict(answer.status) {

@@ -9,7 +9,7 @@ use super::{
         Client, ReadOptions,
         call::HttpRequest,
         error::{CallError, Tried},
-        opened::{OpenResponse, SILENCE_MAX},
+        opened::OpenResponse,
     },
     frames::Frames,
 };
@@ -66,8 +66,8 @@ impl EventStream {
                 self.connect().await?;
                 continue;
             };
-            match tokio::time::timeout(SILENCE_MAX, connection.response.chunk()).await {
-                Ok(Ok(Some(piece))) => {
+            match connection.piece().await {
+                Ok(Some(piece)) => {
                     if let Err(error) = self.frames.take(&piece, &mut self.waiting) {
                         let address = connection.address.clone();
                         self.connection = None;
@@ -77,7 +77,7 @@ impl EventStream {
                     }
                 }
                 // The stream ended, broke, or was idle for too long.
-                Ok(Ok(None) | Err(_)) | Err(_) => self.connection = None,
+                Ok(None) | Err(_) => self.connection = None,
             }
         }
     }
@@ -95,7 +95,7 @@ impl EventStream {
         {
             call.headers.insert(LAST_EVENT_ID, id);
         }
-        let opened = self.client.open(&call, self.last_place).await?;
+        let opened = self.client.open(&call, self.last_place).await?.with_pings();
         self.frames.restart();
         self.last_place = Some(opened.place);
         self.connection = Some(opened);

@@ -79,6 +79,7 @@ impl Client {
         call.query.extend(query.version.map(|version| ("version", version.to_string())));
         call.query.extend(grep.map(|grep| ("grep", grep.to_owned())));
         let opened = self.open(&call, None).await?;
+        let opened = if query.follow { opened.with_pings() } else { opened };
         if grep.is_some() && !opened.response.headers().contains_key(FILTERED_HEADER) {
             return Err(CallError::Unsupported { address: opened.address, parameter: "grep" });
         }
