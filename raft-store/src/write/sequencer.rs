@@ -1,7 +1,7 @@
 //! The leader's side of a write: batches from all nodes become log entries, stamped with log time.
 //!
-//! It merges the waiting batches into one entry. Under load, up to four entries are in flight. With few
-//! clients only one is, and the sequencer [waits a moment](super::gather) for commands that are likely to
+//! It merges the waiting batches into one entry. Under load, and over slow networks or disks, up to four entries are in
+//! flight. Otherwise only one is, and the sequencer [waits a moment](super::gather) for commands that are likely to
 //! follow, unless none came the last time.
 
 use std::{
@@ -10,6 +10,7 @@ use std::{
         Arc, Mutex,
         atomic::{AtomicBool, Ordering},
     },
+    time::Duration,
 };
 
 use capstan_model::{
@@ -27,7 +28,10 @@ use openraft::{
     errors::ClientWriteError, impls::ProgressResponder, raft::ClientWriteResult,
     type_config::alias::OneshotReceiverOf,
 };
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::{
+    sync::{Notify, oneshot, watch},
+    time::Instant,
+};
 
 use crate::{
     membership::heartbeat::Heartbeats,
@@ -39,6 +43,10 @@ use crate::{
 /// Entries that may be on their way to a quorum. Meanwhile the next one gathers commands, so entries grow
 /// with the load. On one machine, any number from 1 to 8 is equally fast.
 const ENTRIES_IN_FLIGHT: usize = 4;
+/// From this usual time of a commit on, waiting for the entry in flight costs a command more than an entry of its own.
+const SLOW_COMMIT: Duration = Duration::from_millis(5);
+/// The share of one commit in their average, as a divisor.
+const COMMITS_AVERAGED: u32 = 8;
 /// Client commands that may wait at the leader. It refuses further ones.
 const CLIENT_QUEUE_MAX: usize = 16 * 1024;
 
@@ -66,6 +74,14 @@ struct PendingRaise {
     /// The term in which the leader has decided on it.
     term: u64,
     raise: Box<Raise>,
+}
+
+/// An entry on its way to a quorum.
+struct EntryInFlight {
+    responses: Vec<ReplySender>,
+    /// Their number.
+    commands: usize,
+    written_at: Instant,
 }
 
 /// The content of the next entry.
@@ -146,13 +162,19 @@ impl Sequencer {
         // The commands in these entries.
         let mut on_their_way = 0;
         let mut gathering = BatchDelay::default();
+        let mut commit_time = Duration::ZERO;
         loop {
-            // Few commands wait for the entry in flight. Then those that follow it can join them.
-            let goes_ahead = gathering.is_crowd() || buggify!("buggify: entries go ahead of the others");
+            // Few commands wait for a quick entry in flight. Then those that follow it can join them.
+            let is_slow = commit_time > SLOW_COMMIT;
+            let goes_ahead =
+                is_slow || gathering.is_crowd() || buggify!("buggify: entries go ahead of the others");
             let in_flight_max = if goes_ahead { ENTRIES_IN_FLIGHT } else { 1 };
             tokio::select! {
                 biased;
-                Some((outcome, responses, commands)) = in_flight.next() => {
+                Some((outcome, entry)) = in_flight.next() => {
+                    let EntryInFlight { responses, commands, written_at } = entry;
+                    commit_time -= commit_time / COMMITS_AVERAGED;
+                    commit_time += written_at.elapsed() / COMMITS_AVERAGED;
                     gathering.expect(on_their_way + self.queued());
                     on_their_way -= commands;
                     let answer = settle(outcome);
@@ -173,7 +195,8 @@ impl Sequencer {
                 match writer.write(content).await {
                     Ok(outcome) => {
                         on_their_way += commands;
-                        in_flight.push(outcome.map(move |outcome| (outcome, responses, commands)).boxed());
+                        let entry = EntryInFlight { responses, commands, written_at: Instant::now() };
+                        in_flight.push(outcome.map(move |outcome| (outcome, entry)).boxed());
                     }
                     Err(error) => {
                         for sender in responses {
