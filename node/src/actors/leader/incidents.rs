@@ -6,7 +6,7 @@ use capstan_model::{
     machine::{command::Command, versions},
     requests::triggers::{IncidentWatch, TriggerCommand},
 };
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep_until};
 
 use super::proposals;
 use crate::actors::Tools;
@@ -16,8 +16,11 @@ const POLL_EVERY: Duration = Duration::from_secs(3);
 /// Runs for one term.
 pub(super) async fn run(term: u64, tools: Tools) {
     let (cluster, mut watch) = (&tools.cluster, IncidentWatch::default());
+    let mut next_poll = Instant::now() + POLL_EVERY;
     loop {
-        sleep(POLL_EVERY).await;
+        // A poll that waits for an unreachable server must not lengthen the period, or incidents would end early.
+        sleep_until(next_poll).await;
+        next_poll = Instant::now() + POLL_EVERY;
         let is_wanted = {
             let view = cluster.view();
             let state = view.state();
