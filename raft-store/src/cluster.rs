@@ -308,6 +308,7 @@ fn start_tasks(
     let trigger = snapshot_trigger::run(raft(), shared.store.clone(), options.timing.clone());
     tasks.spawn("snapshots", trigger);
     tasks.spawn("disk", self_check::watch_disk(Arc::clone(shared)));
+    tasks.spawn("syncs", self_check::watch_syncs(Arc::clone(shared)));
     tasks.spawn("clock", self_check::watch_clock(Arc::clone(shared)));
     tasks.spawn("raft", self_check::watch_raft(Arc::clone(shared), Arc::clone(&parts.fatal)));
     tasks.spawn("identity", bootstrap::remember_cluster(Arc::clone(shared), Arc::clone(&parts.fatal)));

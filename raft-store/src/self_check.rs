@@ -1,7 +1,8 @@
-//! A node's checks of its disk space, its clock and its Raft task.
+//! A node's checks of its disk, its clock and its Raft task.
 
 use std::{sync::Arc, time::Duration};
 
+use capstan_types::doctor::FSYNC_HANGS_AFTER;
 use openraft::{async_runtime::WatchReceiver as _, errors::Fatal};
 
 use crate::{cluster::NodeCore, ports::FatalSink};
@@ -33,6 +34,33 @@ pub(crate) async fn watch_disk(shared: Arc<NodeCore>) {
             Err(error) => tracing::warn!(%error, "cannot read the free disk space"),
         }
         tokio::time::sleep(CHECK_EVERY).await;
+    }
+}
+
+/// Notices an fsync that does not return, as on a lost network disk. The other disks would commit all writes, so the
+/// cluster would seem whole until it loses a second node. This node hands leadership over, and stops its heartbeats.
+pub(crate) async fn watch_syncs(shared: Arc<NodeCore>) {
+    let mut watched = None;
+    // Checks are counted instead of time, because the whole process may have been paused.
+    let mut open_for = Duration::ZERO;
+    loop {
+        tokio::time::sleep(CHECK_EVERY).await;
+        let oldest = shared.store.meter().oldest_open_sync();
+        open_for =
+            if oldest.is_some() && oldest == watched { open_for + CHECK_EVERY } else { Duration::ZERO };
+        watched = oldest;
+
+        let hangs = open_for >= FSYNC_HANGS_AFTER;
+        if hangs != shared.heartbeats.disk_hang().is_some() {
+            capstan_model::sometimes!("a disk hangs", hangs);
+            let news =
+                if hangs { "the disk hangs: this node counts as down" } else { "the disk responds again" };
+            tracing::warn!("{news}");
+        }
+        shared.heartbeats.set_disk_hang(hangs.then_some(open_for));
+        if hangs {
+            shared.hand_over("this node's disk hangs").await;
+        }
     }
 }
 

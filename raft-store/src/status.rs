@@ -80,6 +80,8 @@ pub struct Readiness {
     /// Its wall clock is within two seconds of the median.
     pub clock_sane: bool,
     pub disk_ok: bool,
+    /// No fsync hangs.
+    pub disk_responds: bool,
     /// Its state has the majority's checksum.
     pub state_agrees: bool,
     /// No command has panicked in apply.
@@ -88,13 +90,14 @@ pub struct Readiness {
 
 impl Readiness {
     /// The conditions by name.
-    pub fn conditions(&self) -> [(&'static str, bool); 7] {
+    pub fn conditions(&self) -> [(&'static str, bool); 8] {
         [
             ("has_leader", self.has_leader),
             ("caught_up", self.caught_up),
             ("joined", self.joined),
             ("clock_sane", self.clock_sane),
             ("disk_ok", self.disk_ok),
+            ("disk_responds", self.disk_responds),
             ("state_agrees", self.state_agrees),
             ("free_of_bugs", self.free_of_bugs),
         ]
@@ -149,6 +152,7 @@ impl NodeCore {
             joined: view.state().sessions.of(self.incarnation).is_some(),
             clock_sane: self.heartbeats.clock_sane(),
             disk_ok: !self.sequencer.disk_nearly_full(),
+            disk_responds: self.heartbeats.disk_hang().is_none(),
             state_agrees: !self.heartbeats.verdict().diverged,
             free_of_bugs: status.bugs == 0,
         }

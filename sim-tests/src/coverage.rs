@@ -262,6 +262,7 @@ const EXPECTED: &[&str] = &[
     "a connection breaks while calls wait for answers",
     "damaged value detected",
     "disk has room again",
+    "a disk hangs",
     "entries of a deposed leader truncated",
     "forwarded batch had no answer",
     "forwarded batch not applied within its deadline",

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, io, time::Duration};
 
 use capstan_model::ids::NodeId;
+use capstan_types::doctor::FSYNC_HANGS_AFTER;
 
 use super::ClusterHandle;
 use crate::storage::engine::Space;
@@ -18,9 +19,12 @@ impl ClusterHandle {
         self.shared.store.space()
     }
 
-    /// The usual time of an fsync of the log; `None` before the first one.
+    /// The usual time of an fsync of the log, or that of one that hangs; `None` before the first one.
     pub fn fsync_time(&self) -> Option<Duration> {
-        self.shared.store.meter().fsync_time()
+        // The average stays high long after a hang, and must not look like one.
+        let usual = self.shared.store.meter().fsync_time();
+        let usual = usual.map(|usual| usual.min(FSYNC_HANGS_AFTER - Duration::from_millis(1)));
+        self.shared.heartbeats.disk_hang().or(usual)
     }
 
     /// On the leader: the entries that each of its peers lacks.

@@ -4,8 +4,8 @@
 //! Reports also carry wall clocks and checksums. The median of the clocks limits jumps of log time. The
 //! checksums show a node that its state has diverged.
 //!
-//! Only a node that replicates is alive. One that does not stops reporting, and the leader ignores its
-//! reports. So it loses its lease and its work like a node that is down.
+//! Only a node that replicates is alive. One that does not, or whose disk hangs, stops reporting, and the leader
+//! ignores its reports. So it loses its lease and its work like a node that is down.
 
 mod reporter;
 
@@ -66,6 +66,8 @@ struct Inner {
     commits: CommitHistory,
     /// The last append of a leader or the start of this node, on the monotonic clock.
     appended: Duration,
+    /// The time for which an fsync of this node has hung.
+    disk_hang: Option<Duration>,
 }
 
 struct ReceivedHeartbeat {
@@ -301,6 +303,14 @@ impl Heartbeats {
     fn is_stalled(&self, index: u64) -> bool {
         let unreached = self.clock.monotonic().saturating_sub(self.lock().appended);
         unreached > self.timing.lag_max() || self.is_behind(index)
+    }
+
+    pub(crate) fn disk_hang(&self) -> Option<Duration> {
+        self.lock().disk_hang
+    }
+
+    pub(crate) fn set_disk_hang(&self, hang: Option<Duration>) {
+        self.lock().disk_hang = hang;
     }
 
     pub(crate) fn verdict(&self) -> LeaderFindings {

@@ -195,7 +195,9 @@ impl LogStore {
     fn start_sync(&self, done: SyncDone) {
         #[cfg(feature = "simulation")]
         let done = witness::syncing(done);
-        let (meter, started) = (Arc::clone(&self.shared.meter), Instant::now());
+        let meter = Arc::clone(&self.shared.meter);
+        let started = Instant::now();
+        meter.sync_started();
         self.shared.engine.sync(Box::new(move |result| {
             meter.synced(started.elapsed());
             done(result);

@@ -28,7 +28,7 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
         machines(seen).flat_map(|(name, facts)| facts.disks.iter().filter_map(|it| disk(seen, name, it))),
     );
     // A machine for development is busy with other work too, so the speed of its disk says little.
-    let slow = seen.diagnoses().filter(|_| !seen.is_local());
+    let slow = seen.diagnoses().filter(|(node, _)| !seen.is_local() && seen.disk_hang(*node).is_none());
     let slow = slow.filter_map(|(node, facts)| slow_disk(seen, node, facts.fsync_ms?));
     let of_cluster = [time_ahead(seen), state_nearly_full(seen), differs(seen), bug(seen), version(seen)];
     clocks(seen).chain(disks).chain(slow).chain(of_cluster.into_iter().flatten()).collect()

@@ -18,7 +18,8 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
     let majority = voters.len() / 2 + 1;
     if !seen.has_leader() {
         let has_majority = up.len() >= majority || voters.is_empty();
-        return vec![if has_majority { no_leader(seen, &up) } else { no_majority(seen, &up, &down) }];
+        let outage = if has_majority { no_leader(seen, &up) } else { no_majority(seen, &up, &down) };
+        return [outage].into_iter().chain(hanging_disks(seen).into_values()).collect();
     }
     let is_last_loss = up.len() == majority;
     let stalled = seen.best.members.iter().filter_map(|member| Some((member.id, stalled(seen, member)?)));
@@ -27,12 +28,29 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
         .nodes
         .iter()
         .filter_map(|node| Some((node.id, unreachable_node(seen, node, is_last_loss)?)));
-    // One finding for each node. That of a stalled node comes last and replaces the other: it has the cause.
-    let failed: BTreeMap<u64, Finding> = silent.chain(stalled).collect();
+    // One finding for each node. A later one replaces an earlier one, because it has the cause.
+    let failed: BTreeMap<u64, Finding> = silent.chain(stalled).chain(hanging_disks(seen)).collect();
     let unchecked = unchecked(seen, &failed);
     let numbers = || too_few(seen).or_else(|| even(seen)).or_else(|| one_zone(seen));
     let numbers = (!seen.is_local()).then(numbers).flatten();
     failed.into_values().chain(unchecked).chain(numbers).chain(blocked(seen)).collect()
+}
+
+/// By node.
+fn hanging_disks(seen: &Observations<'_>) -> BTreeMap<u64, Finding> {
+    let finding = |node: u64| {
+        let hang = words::duration(seen.disk_hang(node)?);
+        let name = seen.best.name_of(node);
+        Some(Finding::new(
+            Problem::SlowDisk,
+            format!("the disk of node {name} hangs, so the node counts as down"),
+            format!("an fsync has not returned for {hang}"),
+            NextStep::run(format!("capstan node invite --replaces {name}")).after(format!(
+                "restart no other server, and check the storage of node {name}; if that is lost"
+            )),
+        ))
+    };
+    seen.diagnoses().filter_map(|(node, _)| Some((node, finding(node)?))).collect()
 }
 
 /// A member that does not get the log, although it runs or has never reported.

@@ -38,6 +38,9 @@ use crate::{
     spin_cycle::UtcTime,
 };
 
+/// From this duration of an fsync on, a disk counts as hanging, and its node as down.
+pub const FSYNC_HANGS_AFTER: Duration = Duration::from_secs(5);
+
 /// The kind of a problem: a stable word for programs. `docs/reference/problems.md` explains each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]

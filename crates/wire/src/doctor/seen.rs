@@ -1,6 +1,8 @@
 //! The cluster, as its nodes describe it.
 
-use super::list;
+use std::time::Duration;
+
+use super::{FSYNC_HANGS_AFTER, list};
 use crate::{
     cluster::{ClusterStatus, Diagnosis, NodeStatus, Role},
     spin_cycle::UtcTime,
@@ -40,6 +42,12 @@ impl<'a> Observations<'a> {
 
     pub(super) fn answered(&self, node: u64) -> bool {
         self.statuses.iter().any(|status| status.node_id == node)
+    }
+
+    /// The time for which an fsync of this node has hung, by its own status.
+    pub(super) fn disk_hang(&self, node: u64) -> Option<Duration> {
+        let (_, facts) = self.diagnoses().find(|(id, _)| *id == node)?;
+        Some(Duration::from_millis(facts.fsync_ms?)).filter(|time| *time >= FSYNC_HANGS_AFTER)
     }
 
     /// Whether a node responded, or has reported to the leader a moment ago.

@@ -244,6 +244,14 @@ const PLANTED: &[(Plant, Problem, &str)] = &[
         Problem::DiskFills,
         "on node 2, find what fills the disk: du ",
     ),
+    (
+        |all| {
+            facts(&mut all[2]).fsync_ms = Some(7_000);
+            all[0].nodes[2].last_seen_ms = Some(9_000);
+        },
+        Problem::SlowDisk,
+        "check the storage of node 3",
+    ),
     (|all| facts(&mut all[2]).fsync_ms = Some(640), Problem::SlowDisk, "capstan node invite --replaces 3"),
     (
         |all| facts(&mut all[0]).state_budget.as_mut().unwrap().used_bytes = 80 * GIB,

@@ -49,8 +49,12 @@ impl Reporter {
                 );
             }
             was_stalled = is_stalled;
+            // A leader without a successor keeps its lease, because the other disks still commit its entries.
+            let has_hanging_disk = leader != Some(self.node) && self.heartbeats.disk_hang().is_some();
             let is_answered = match leader {
-                Some(leader) if !is_stalled => self.report(leader, heartbeat, period).await,
+                Some(leader) if !is_stalled && !has_hanging_disk => {
+                    self.report(leader, heartbeat, period).await
+                }
                 _ => false,
             };
             let wait = if is_answered { period } else { RETRY_PAUSE.min(period) };

@@ -60,6 +60,8 @@ pub(crate) struct LogMeter {
     bytes: AtomicU64,
     /// The moving average of the time of an fsync, in microseconds; zero before the first one.
     fsync_us: AtomicU64,
+    syncs_started: AtomicU64,
+    syncs_ended: AtomicU64,
 }
 
 impl LogMeter {
@@ -73,12 +75,23 @@ impl LogMeter {
         (average > 0).then(|| Duration::from_micros(average))
     }
 
+    /// The number of the oldest sync that has not ended, if there is one.
+    pub(crate) fn oldest_open_sync(&self) -> Option<u64> {
+        let ended = self.syncs_ended.load(Ordering::Relaxed);
+        (ended < self.syncs_started.load(Ordering::Relaxed)).then_some(ended)
+    }
+
+    pub(super) fn sync_started(&self) {
+        self.syncs_started.fetch_add(1, Ordering::Relaxed);
+    }
+
     pub(super) fn add(&self, bytes: usize) {
         self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     /// Records an fsync. Fsyncs end one after the other, so no other call changes the average meanwhile.
     pub(super) fn synced(&self, took: Duration) {
+        self.syncs_ended.fetch_add(1, Ordering::Relaxed);
         let took = u64::try_from(took.as_micros()).unwrap_or(u64::MAX).max(1);
         let average = match self.fsync_us.load(Ordering::Relaxed) {
             0 => took,
