@@ -62,7 +62,7 @@ fn with_virtual_times(text: &str) -> String {
 pub fn summary(plan: &Plan) -> String {
     let scenario = plan.scenario.as_ref().map(|name| format!(", the scenario {name}")).unwrap_or_default();
     format!(
-        "seed {}: {} servers, {} workers, {} planned faults{scenario}",
+        "seed {}: {} servers, {} workers, {} random faults{scenario}",
         plan.seed,
         plan.nodes,
         plan.workers.machines,

@@ -40,7 +40,7 @@ pub(super) fn of_event(event: &LrpEvent, committed: &Committed) -> Option<Line> 
         LrpEvent::StopAsked { key, presence, cause } => {
             let cause = match cause {
                 StopCause::Retired => "is no longer desired",
-                StopCause::Killed => "was killed by a client",
+                StopCause::Killed => "was killed",
                 StopCause::Renewed => "makes way for another version",
             };
             of_index(key, presence, format!("has to stop, because it {cause}"))

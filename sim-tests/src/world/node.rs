@@ -37,7 +37,10 @@ use capstan_node::{
         keyring::Keyring,
         link::ServerLink,
     },
-    rpc::tries::{AllTries, Tries, TryList},
+    rpc::{
+        node_status::AskedNodes,
+        tries::{AllTries, Tries, TryList},
+    },
     server::{shutdown::lost, specs::seed},
     work::{
         cell::CellTools,
@@ -195,19 +198,22 @@ impl NodeParts {
         });
         let tries = machine.tries(TryList::State(handle.clone()), &executor, &job_types);
         if self.ground.logs.clients > 0 {
-            let transport = gateway.transport(self.transport);
+            let transport = gateway.transport(Arc::clone(&self.transport));
             let all = Arc::new(AllTries { own: tries.clone(), me: NodeId(self.node), transport });
             runtime::spawn(Arc::clone(&all).prune_logs(handle.clone(), log_load::PRUNE_EVERY));
             api_parts.job_output = all;
         }
+        let transport = Arc::clone(&self.transport);
+        api_parts.other_nodes = Arc::new(AskedNodes { me: NodeId(self.node), transport, keeper: None });
+        let own_api = Arc::<OnceLock<Api>>::default();
         let peers = Arc::new(PeerServices {
             store: peers,
             keyring,
             blobs: blobs.clone(),
             gateway: gateway.clone(),
             tries,
+            api: Arc::clone(&own_api),
         });
-        let own_api = Arc::<OnceLock<Api>>::default();
         let tools = Tools {
             api: Arc::clone(&own_api),
             alarm: Alarm::default(),

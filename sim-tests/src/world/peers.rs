@@ -1,7 +1,8 @@
 //! The services of a server for the other servers.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use capstan_api::Api;
 use capstan_model::{
     auth::token::SecretHash,
     cluster::members::{InvitationId, KeyHash},
@@ -9,7 +10,7 @@ use capstan_model::{
 };
 use capstan_node::net::{
     blobs::BlobStore,
-    calls::{GET_KEY, STORE_KEY},
+    calls::{GET_KEY, NODE_STATUS, STORE_KEY},
     gateway::Gateway,
     keyring::Keyring,
 };
@@ -20,13 +21,15 @@ use capstan_raft_store::peer::{
 };
 use futures::future::{BoxFuture, FutureExt, ready};
 
-/// The service of the store, and the calls about keys, blobs, output and workers.
+/// The service of the store, and the calls about keys, blobs, output, workers and the status.
 pub(super) struct PeerServices {
     pub(super) store: Arc<dyn PeerService>,
     pub(super) keyring: Keyring,
     pub(super) blobs: BlobStore,
     pub(super) gateway: Gateway,
     pub(super) tries: Tries,
+    /// Set before the node serves.
+    pub(super) api: Arc<OnceLock<Api>>,
 }
 
 impl PeerService for PeerServices {
@@ -39,6 +42,9 @@ impl PeerService for PeerServices {
             }
             if let Some(reply) = self.tries.serve_output(message) {
                 return reply;
+            }
+            if let Some(api) = NODE_STATUS.read_request(message).and(self.api.get()) {
+                return ready(NODE_STATUS.reply_json(&api.status())).boxed();
             }
             if let Some(id) = GET_KEY.read_request(message) {
                 return ready(GET_KEY.reply(&self.keyring.own(id))).boxed();
