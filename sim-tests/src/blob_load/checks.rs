@@ -14,7 +14,7 @@ use capstan_model::{
     sometimes,
 };
 use capstan_node::net::blobs::DIRECTORY;
-use capstan_raft_store::engine::Disk;
+use capstan_raft_store::{engine::Disk, ports::Clock};
 use tokio::time::{Instant, sleep};
 
 use super::{Damaged, images, read, set};
@@ -136,7 +136,9 @@ pub(crate) async fn settle(world: &World) {
             return oracle
                 .violated("expired blobs leave nothing", format!("{files:?} and {:?}", state.blobs));
         }
-        if !state.settings.artifact_age_max().is_zero() {
+        // Log time that is ahead of the wall clocks moves only with entries.
+        let is_time_ahead = state.log_time() > machines.machine(servers[0]).clock.wall();
+        if !state.settings.artifact_age_max().is_zero() || is_time_ahead {
             set(world, servers[0], Setting::ArtifactDays(0)).await;
         }
         for (id, image) in state.blobs.images() {
