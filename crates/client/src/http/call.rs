@@ -235,16 +235,20 @@ impl Client {
         left: Duration,
     ) -> Result<HttpResponse, NoResponse> {
         let attempt_timeout = self.options.attempt_timeout;
-        if !self.waits_for_slow_calls || left <= attempt_timeout {
-            return self.send(call, node, left.min(attempt_timeout) + call.extra_time).await;
+        let may_wait_longer = self.waits_for_slow_calls && left > attempt_timeout;
+        let time_max = if may_wait_longer { left } else { left.min(attempt_timeout) };
+        // Both futures are large, and would otherwise be part of the future of every call.
+        let sending = Box::pin(self.send(call, node, time_max + call.extra_time));
+        if !may_wait_longer {
+            return sending.await;
         }
-        let giving_up = async {
+        let giving_up = Box::pin(async {
             tokio::time::sleep(call.extra_time).await;
             self.await_unready(node).await;
-        };
+        });
         tokio::select! {
             biased;
-            response = self.send(call, node, left + call.extra_time) => response,
+            response = sending => response,
             () = giving_up => Err(NoResponse::AfterSending(TOO_LATE.to_owned())),
         }
     }
