@@ -22,7 +22,9 @@ use crate::{
         bootstrap::{self, Bootstrap},
         heartbeat::{Heartbeats, Reporter},
         known_peers::{KnownPeers, refresh},
-        leadership, quorum_loss,
+        leadership,
+        lost_terms::LostTerms,
+        quorum_loss,
         replication::SendErrors,
         upgrades::{self, Upgrades},
     },
@@ -139,6 +141,7 @@ pub(crate) struct NodeCore {
     pub(crate) transport: Weak<dyn Transport>,
     pub(crate) log_ends: LogEnds,
     pub(crate) send_errors: Arc<SendErrors>,
+    pub(crate) lost_terms: Arc<LostTerms>,
     pub(crate) raft: Raft,
     pub(crate) log: LogStore,
     pub(crate) ballots: Arc<Ballots>,
@@ -211,7 +214,12 @@ async fn open_and_start(options: Options, parts: NodeEnvironment) -> Result<Star
     .map_err(|fatal| StartError::Raft(fatal.to_string()))?;
     let (leadership_tx, leadership) = watch::channel(None);
     let (leader_tx, leader) = watch::channel(None);
-    let senders = leadership::Senders { leadership: leadership_tx, leader: leader_tx };
+    let lost_terms = Arc::new(LostTerms::default());
+    let senders = leadership::Senders {
+        leadership: leadership_tx,
+        leader: leader_tx,
+        lost_terms: Arc::clone(&lost_terms),
+    };
     let shared = Arc::new(NodeCore {
         incarnation,
         disk: identity.disk,
@@ -226,6 +234,7 @@ async fn open_and_start(options: Options, parts: NodeEnvironment) -> Result<Star
         transport: Arc::downgrade(&parts.transport),
         log_ends: LogEnds::default(),
         send_errors,
+        lost_terms,
         raft: raft.clone(),
         log,
         ballots,

@@ -5,6 +5,7 @@
 //! * [`link`]: the assignment and the reports of a machine, over either.
 //! * [`calls`]: the numbers and types of RPCs. [`frame`], `exchange`: the bytes of all connections.
 //! * [`blobs`]: large files, which servers keep outside the log. `providers`: calls of OpenID providers.
+//! * [`resolver`]: the addresses of host names, also while DNS is down.
 //! * [`tls`]: keys and certificates. [`keyring`]: the keys of secrets. [`dns`]: healthy instances by name.
 
 pub mod blobs;
@@ -17,5 +18,6 @@ pub mod keyring;
 pub mod link;
 pub mod peer;
 pub(crate) mod providers;
+pub mod resolver;
 pub mod tls;
 pub mod worker;

@@ -1,4 +1,4 @@
-//! What only a machine itself can see: its disks, and whether it still has its address.
+//! What only a machine itself can see: its disks, whether it still has its address, and failed lookups.
 
 use std::{
     collections::BTreeMap,
@@ -16,7 +16,10 @@ use futures::future::join_all;
 
 use crate::{
     config::directory,
-    net::calls::{DISK_USAGE, MACHINE_FACTS},
+    net::{
+        calls::{DISK_USAGE, MACHINE_FACTS},
+        resolver::Resolver,
+    },
     work::disk::DiskKeeper,
 };
 
@@ -25,17 +28,18 @@ const USAGE_CALL_MAX: Duration = Duration::from_secs(8);
 /// A worker may send anything.
 const REPLY_BYTES_MAX: usize = 16 * 1024;
 
-/// Reports the facts that only this machine can see: its disks, and whether it still has its IP address.
+/// Reports the facts that only this machine can see.
 #[derive(Debug, Clone)]
 pub struct OwnMachine {
     pub(crate) keeper: Arc<DiskKeeper>,
+    pub(crate) resolver: Resolver,
     /// The address that the node has announced. It stays unset if that is a name, or the address of a NAT.
     address: Arc<OnceLock<IpAddr>>,
 }
 
 impl OwnMachine {
-    pub(crate) fn new(keeper: DiskKeeper) -> Self {
-        Self { keeper: Arc::new(keeper), address: Arc::default() }
+    pub(crate) fn new(keeper: DiskKeeper, resolver: Resolver) -> Self {
+        Self { keeper: Arc::new(keeper), resolver, address: Arc::default() }
     }
 
     pub(crate) fn note_address(&self, host: &str) {
@@ -58,6 +62,7 @@ impl OwnMachine {
             paths.filter_map(|path| Some((path.clone(), scarce_inodes(path.as_ref())?))).collect();
         facts.lost_address =
             self.address.get().filter(|address| is_foreign(**address)).map(IpAddr::to_string);
+        facts.unresolved_names = self.resolver.unresolved();
         facts
     }
 

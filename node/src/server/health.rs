@@ -47,6 +47,7 @@ pub(super) struct Health {
     backups: Option<Backups>,
     machine: Arc<Machine>,
     images: Option<Arc<Images>>,
+    net: PeerNet,
     pub(super) gateway: Gateway,
     /// The facts of the machines that have a problem, by name.
     machines: watch::Sender<BTreeMap<String, MachineFacts>>,
@@ -70,19 +71,15 @@ impl Health {
             backups,
             machine,
             images: node.host.images.clone(),
+            net: node.net.clone(),
             machines: watch::Sender::default(),
             gateway,
         }
     }
 
     /// Examines this machine and, on the leader, asks workers for the causes of their alarms. Never returns.
-    pub(super) async fn follow_machines(
-        self: Arc<Self>,
-        cluster: ClusterHandle,
-        own: OwnMachine,
-        net: PeerNet,
-    ) {
-        let transport = self.gateway.transport(Arc::new(net));
+    pub(super) async fn follow_machines(self: Arc<Self>, cluster: ClusterHandle, own: OwnMachine) {
+        let transport = self.gateway.transport(Arc::new(self.net.clone()));
         loop {
             sleep(MACHINES_POLL_EVERY).await;
             let names = self.gateway.summary().into_iter().flat_map(|health| health.alarmed.names);
@@ -154,6 +151,7 @@ impl NodeHealth for Health {
             pulls: self.images.iter().flat_map(|images| images.pulls.all()).collect(),
             workers: self.gateway.summary(),
             machines: self.machines.borrow().clone(),
+            connected_peers: self.net.connected_peers().into_iter().map(|peer| peer.0).collect(),
             ..self.machine.facts()
         }
     }

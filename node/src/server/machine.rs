@@ -73,7 +73,14 @@ impl Machine {
             .map(|(node, since)| DrainedNode { id: node.0, since: UtcTime::from_unix_nanos(since.0) })
             .collect();
         let platform = Some(format!("linux/{}", capstan_container::image::go_architecture()));
-        Diagnosis { disk, drained, platform, work_is_admin: self.work_is_admin, ..Diagnosis::default() }
+        Diagnosis {
+            disk,
+            drained,
+            platform,
+            work_is_admin: self.work_is_admin,
+            lost_terms: self.cluster.lost_terms(),
+            ..Diagnosis::default()
+        }
     }
 
     fn seen(&self) -> MutexGuard<'_, MachineSamples> {

@@ -54,7 +54,7 @@ use self::{
 };
 use crate::{
     config::{Config, ConfigError, Start, directory, telemetry::RecentLines},
-    net::tls::http::OwnCertificate,
+    net::{resolver::Resolver, tls::http::OwnCertificate},
     work::jobs::{JobTypes, plugin},
 };
 
@@ -99,13 +99,14 @@ fn run_node(
     supervision: Supervision,
     log_lines: RecentLines,
 ) -> Result<ExitReason, ServerError> {
-    startup::addresses::resolve(&mut config)?;
+    let resolver = Resolver::of(&config.data);
+    startup::addresses::resolve(&mut config, &resolver)?;
     log_start(&config);
     let (data, worker_threads) = (config.data.clone(), config.worker_threads);
     let begun = if config.start.is_worker() {
-        PreparedRole::Worker(Box::new(WorkerStart::begin(config)?))
+        PreparedRole::Worker(Box::new(WorkerStart::begin(config, resolver)?))
     } else {
-        PreparedRole::Server(Box::new(Preparation::begin(config, log_lines)?))
+        PreparedRole::Server(Box::new(Preparation::begin(config, resolver, log_lines)?))
     };
     let descriptors = Descriptors::raise();
     let descriptors = descriptors.map_err(ServerError::system("raise the limit of open files"))?;
@@ -138,7 +139,8 @@ fn run_node(
 pub fn check(mut config: Config) -> Result<Vec<ServerError>, ConfigError> {
     let settings = config.settings.clone();
     let errors = [
-        startup::addresses::resolve(&mut config).err(),
+        // Remembered addresses would hide a name that does not resolve.
+        startup::addresses::resolve(&mut config, &Resolver::default()).err(),
         match &config.start {
             Start::Restore(restoration) => startup::restoring::check(restoration).err(),
             _ => None,

@@ -21,7 +21,7 @@ use crate::{
         Config, Start,
         directory::{self, FOUND_WANTED, JOIN_WANTED},
     },
-    net::{dns::DnsServer, tls::NodeKey},
+    net::{dns::DnsServer, resolver::Resolver, tls::NodeKey},
     rpc::{
         dispatch::Dispatcher,
         job_logs::LogFiles,
@@ -99,6 +99,7 @@ impl Host {
     pub(super) async fn open(
         config: &Config,
         guardian: Guardian,
+        resolver: Resolver,
         mut job_types: JobTypes,
         dns: Option<&DnsServer>,
         stop: &mut Stop,
@@ -116,8 +117,8 @@ impl Host {
             bytes_max: config.settings.jobs.caches_max.as_u64(),
         };
         let keeper = cell::disk_keeper(config, &executor, job_types.caches.clone());
-        let machine =
-            OwnMachine::new(keeper.map_err(ServerError::system("find the directories of this node"))?);
+        let keeper = keeper.map_err(ServerError::system("find the directories of this node"))?;
+        let machine = OwnMachine::new(keeper, resolver);
         machine.keeper.sweep_at_start(|space| space.reserve() / 10).await;
         if stop.is_supervised()
             && stop.unless_requested(space::wait_while_full(&machine.keeper)).await.is_none()

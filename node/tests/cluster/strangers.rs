@@ -12,6 +12,7 @@ use capstan_model::{
 };
 use capstan_node::net::{
     peer::{PeerNet, PeerNetOptions},
+    resolver::Resolver,
     tls::NodeKey,
 };
 use capstan_raft_store::{
@@ -90,6 +91,7 @@ async fn call(
         address: address.to_string().into(),
         newest: versions::NEWEST,
         invitation: None,
+        resolver: Resolver::default(),
     });
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     net.serve(listener, Arc::new(Stranger { identity, at: cluster.nodes[0].peer }), None);

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use capstan_model::{ids::NodeId, machine::versions};
 use capstan_node::net::{
     peer::{PeerNet, PeerNetOptions},
+    resolver::Resolver,
     tls::NodeKey,
 };
 use capstan_raft_store::peer::{Channel, PeerReply, PeerRequest, PeerService, SnapshotStep, Transport};
@@ -25,6 +26,16 @@ async fn calls_are_answered_on_every_channel() {
         let response = a.net.call(B, channel, PeerRequest::Append("x".into()), PATIENCE).await;
         assert_eq!(response, raft(b"x"), "{channel:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_peer_counts_as_connected_once_it_has_responded() {
+    let (a, mut b) = pair().await;
+    let _held = tokio::spawn(a.append(B, "held"));
+    b.seen.recv().await;
+    assert!(a.net.connected_peers().is_empty());
+    assert_eq!(a.append(B, "x").await, raft(b"x"));
+    assert_eq!(a.net.connected_peers(), [B].into());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -104,6 +115,7 @@ async fn a_node_can_make_calls_before_it_serves() {
         address: "a.example:8741".into(),
         newest: versions::NEWEST,
         invitation: None,
+        resolver: Resolver::default(),
     });
     let call =
         |net: &dyn Transport| net.call(B, Channel::Snapshot, PeerRequest::Append("x".into()), PATIENCE);

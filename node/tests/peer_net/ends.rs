@@ -19,6 +19,7 @@ use capstan_model::{
 };
 use capstan_node::net::{
     peer::{PeerNet, PeerNetOptions},
+    resolver::Resolver,
     tls::NodeKey,
 };
 use capstan_raft_store::peer::{
@@ -208,6 +209,7 @@ impl End {
             address: address.to_string().into(),
             newest: versions::NEWEST,
             invitation,
+            resolver: Resolver::default(),
         });
         net.serve(listener, Arc::clone(&service) as Arc<dyn PeerService>, None);
         Self { net, key: key.hash(), service, seen: seen_here, released: released_here, address }

@@ -27,6 +27,12 @@ impl ClusterHandle {
         self.shared.heartbeats.disk_hang().or(usual)
     }
 
+    /// How often this node has lost its leadership without a handover, within
+    /// [`capstan_types::doctor::LOST_TERMS_WINDOW`].
+    pub fn lost_terms(&self) -> u64 {
+        self.shared.lost_terms.count()
+    }
+
     /// On the leader: the entries that each of its peers lacks.
     pub fn peer_lags(&self) -> BTreeMap<NodeId, u64> {
         self.shared.peer_lags()

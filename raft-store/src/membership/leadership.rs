@@ -8,7 +8,10 @@ use tokio::sync::watch;
 
 use crate::{
     cluster::NodeCore,
-    membership::heartbeat::{Heartbeats, SILENCE_MAX, SeenNode},
+    membership::{
+        heartbeat::{Heartbeats, SILENCE_MAX, SeenNode},
+        lost_terms::LostTerms,
+    },
     peer::PeerError,
     status::CAUGHT_UP_WITHIN,
     type_config::Raft,
@@ -43,6 +46,7 @@ pub(crate) struct Senders {
     pub(crate) leadership: watch::Sender<Option<u64>>,
     /// The leader as far as this node knows.
     pub(crate) leader: watch::Sender<Option<NodeId>>,
+    pub(crate) lost_terms: Arc<LostTerms>,
 }
 
 /// Follows Raft for as long as it runs. Also keeps the voters of the heartbeats current.
@@ -61,6 +65,7 @@ pub(crate) async fn follow(raft: Raft, senders: Senders, heartbeats: Arc<Heartbe
         let (term, leader, is_settled) = {
             let now = metrics.borrow_and_update();
             let is_leader = now.state == ServerState::Leader;
+            senders.lost_terms.observe(is_leader.then_some(now.current_term));
             let mut may_lead =
                 now.last_applied.is_some_and(|id| id.committed_leader_id().term == now.current_term);
             // openraft publishes the metrics of the server first, so these may be older.
@@ -158,6 +163,7 @@ impl NodeCore {
     async fn hand_to(&self, successor: NodeId, reason: &str) {
         tracing::warn!(reason, successor = successor.0, "handing leadership over");
         sometimes!("leadership handed away");
+        self.lost_terms.note_handover();
         if let Err(error) = self.raft.trigger().transfer_leader(successor.0).await {
             tracing::debug!(%error, "leadership was not handed over");
         }

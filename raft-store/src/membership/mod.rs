@@ -6,6 +6,7 @@ pub(crate) mod bootstrap;
 pub(crate) mod heartbeat;
 pub(crate) mod known_peers;
 pub(crate) mod leadership;
+pub(crate) mod lost_terms;
 pub(crate) mod new_leader;
 pub(crate) mod quorum_loss;
 pub(crate) mod replication;

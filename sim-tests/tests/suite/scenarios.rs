@@ -124,6 +124,27 @@ fn a_leader_cut_off_with_writes_under_way_loses_none_that_was_acknowledged() {
 }
 
 #[test]
+fn a_deposed_leader_counts_a_lost_term_and_one_that_hands_over_does_not() {
+    let report = run_with(&quiet(1), |world: World, _: Workload| async move {
+        let machines = &world.machines;
+        let handle = |node| machines.handle(node).expect("it is up");
+        let first = leader(&world).await;
+        let is_ready = |node| machines.handle(node).is_some_and(|it| it.readiness().is_ready());
+        until(|| machines.net.nodes().all(is_ready)).await;
+        handle(first).hand_leadership_over().await;
+        until(|| machines.leader().is_some_and(|leader| leader != first)).await;
+
+        let second = leader(&world).await;
+        let others = machines.net.nodes().filter(|node| *node != second);
+        machines.net.begin(1, others.flat_map(|it| [Rule::Cut(second, it), Rule::Cut(it, second)]).collect());
+        until(|| handle(second).leadership().borrow().is_none()).await;
+        machines.net.end(1);
+        assert_eq!([first, second].map(|node| handle(node).lost_terms()), [0, 1]);
+    });
+    assert_well(&report);
+}
+
+#[test]
 fn a_follower_that_was_away_for_long_returns_by_a_snapshot() {
     let mut plan = quiet(2);
     plan.timing.snapshot_bytes = 4 * 1024;

@@ -13,6 +13,7 @@ use capstan_model::{
 use capstan_node::{
     net::{
         peer::{PeerNet, PeerNetOptions},
+        resolver::Resolver,
         tls::NodeKey,
     },
     os::{clock::SystemClock, entropy::SystemEntropy},
@@ -75,6 +76,7 @@ pub(crate) async fn start_on(
             address: Arc::clone(&own_address),
             newest: versions::NEWEST,
             invitation: None,
+            resolver: Resolver::default(),
         });
         let others = addresses.iter().filter(|(other, _)| **other != id);
         let options = Options {

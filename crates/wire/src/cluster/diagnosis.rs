@@ -118,6 +118,16 @@ pub struct Diagnosis {
     /// How far the time of the cluster is ahead of the node's clock, in seconds; absent if that does not matter.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub time_ahead_seconds: Option<u64>,
+    /// The ids of the servers that have responded to a call of the node within the last seconds; absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub connected_peers: Vec<u64>,
+    /// How often the node has lost its leadership without a handover within five minutes; absent if it has not.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub lost_terms: u64,
+}
+
+fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 /// An LRP that should run, and has no healthy instance.
@@ -148,6 +158,25 @@ pub struct MachineFacts {
     pub scarce_inodes: BTreeMap<String, u64>,
     /// The address that its node has announced, if the machine no longer has it.
     pub lost_address: Option<String>,
+    /// The first servers whose host names it cannot resolve; absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unresolved_names: Vec<UnresolvedName>,
+}
+
+/// The host name of a server, which a machine cannot resolve.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct UnresolvedName {
+    /// The id of the server.
+    pub node: u64,
+    /// Its host name.
+    pub host: String,
+    /// Why the last lookup failed.
+    pub error: String,
+    /// Whether the machine uses the addresses of an earlier lookup.
+    pub is_remembered: bool,
 }
 
 /// The size and the health of the blob store.

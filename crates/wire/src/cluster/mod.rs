@@ -53,7 +53,7 @@ pub use course::Course;
 pub use deployment::{Deployment, DeploymentFailure};
 pub use diagnosis::{
     AlarmStatus, BackupStatus, BlobStoreStatus, CertificateStatus, Diagnosis, DiskSpace, DrainedNode,
-    ImagePull, MachineFacts, Outage, StateBudget, Waiting,
+    ImagePull, MachineFacts, Outage, StateBudget, UnresolvedName, Waiting,
 };
 pub use disks::DiskUsage;
 pub use endpoints::{Endpoint, EndpointList, EndpointLists};

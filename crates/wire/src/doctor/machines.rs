@@ -72,6 +72,7 @@ impl MachineFacts {
     /// Whether they may lead to a finding.
     pub fn show_problem(&self) -> bool {
         self.lost_address.is_some()
+            || !self.unresolved_names.is_empty()
             || !self.scarce_inodes.is_empty()
             || self.disks.iter().any(DiskSpace::is_nearly_full)
     }

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use super::{
     Finding, NextStep, Problem, list,
+    network::RAISE_TIMEOUTS,
     seen::{self, Observations},
 };
 use crate::{
@@ -58,11 +59,13 @@ fn stalled(seen: &Observations<'_>, member: &MemberStatus) -> Option<Finding> {
     let MemberStatus { id, address, .. } = member;
     let evidence = member.replication_error.as_ref()?;
     let name = seen.best.name_of(*id);
-    let check = format!(
-        "open the peer port (8741) between node {name} and the others, and check that large packets (MTU) reach \
-         {}",
-        quoted(address)
-    );
+    let leader = seen.best.node_id;
+    let mtu = format!("that large packets (MTU) reach {}", quoted(address));
+    let check = if seen.is_connected(leader, *id) {
+        format!("{}, and {mtu}", check_speed(&name))
+    } else {
+        seen.repair_dns(leader, *id).unwrap_or_else(|| format!("{}, and check {mtu}", open_port(&name)))
+    };
     let (problem, next) = if seen.node(*id).is_none() {
         (
             format!("node {name} has joined, but does not replicate the log"),
@@ -79,6 +82,17 @@ fn stalled(seen: &Observations<'_>, member: &MemberStatus) -> Option<Finding> {
         return None;
     };
     Some(Finding::new(Problem::SilentNode, problem, evidence, next))
+}
+
+fn open_port(name: &str) -> String {
+    format!("open the peer port (8741) between node {name} and the others")
+}
+
+fn check_speed(name: &str) -> String {
+    format!(
+        "the leader has a connection to node {name}, so check the bandwidth and the packet loss of that link, the \
+         load of the node"
+    )
 }
 
 /// The nodes that did not respond, and have no other finding.
@@ -113,9 +127,26 @@ fn no_leader(seen: &Observations<'_>, up: &[u64]) -> Finding {
         Problem::NoLeader,
         "no node leads, so the cluster takes no writes",
         format!("{} respond, but no leader responds to them in term {}", seen.named(up), seen.best.term),
-        "open the peer port (8741) between all nodes; journalctl -u capstan on a node names those that it \
-         cannot reach",
+        advice_without_leader(seen, up),
     )
+}
+
+/// Names the first cause that the voters in `up` know.
+fn advice_without_leader(seen: &Observations<'_>, up: &[u64]) -> String {
+    if let Some(node) = up.iter().find(|node| seen.disk_hang(**node).is_some()) {
+        return format!("check the storage of {}", seen.named(&[*node]));
+    }
+    let peers_needed = (seen.best.voters.len() / 2).max(1);
+    let connected_peers = |from: u64| up.iter().filter(|to| seen.is_connected(from, **to)).count();
+    if up.iter().any(|from| connected_peers(*from) >= peers_needed) {
+        return format!("a majority is connected, so {RAISE_TIMEOUTS}");
+    }
+    let repair = up.iter().find_map(|from| up.iter().find_map(|to| seen.repair_dns(*from, *to)));
+    repair.unwrap_or_else(|| {
+        "open the peer port (8741) between all nodes; journalctl -u capstan on a node names those that it \
+         cannot reach"
+            .to_owned()
+    })
 }
 
 /// A node that has stopped reporting to the leader.
@@ -130,6 +161,7 @@ fn unreachable_node(seen: &Observations<'_>, node: &NodeStatus, is_last_loss: bo
         Some(silence) => format!("its last report to the leader was {silence} ago"),
         None => "it has not reported to this leader".to_owned(),
     };
+    let leader = seen.best.node_id;
     if seen.answered(id) {
         // A node that has not reported is not a problem yet: the leader may have begun to lead just now. It
         // declares a node lost only after a long outage.
@@ -137,10 +169,14 @@ fn unreachable_node(seen: &Observations<'_>, node: &NodeStatus, is_last_loss: bo
             return None;
         }
         let problem = format!("node {name} serves API calls, but does not reach the leader");
-        let next = NextStep::run(format!("capstan node invite --replaces {name}")).after(format!(
-            "open the peer port (8741) between node {name} and the others; if a copy of its data \
-             directory has run, stop both"
-        ));
+        let check = if seen.is_connected(leader, id) && seen.is_connected(id, leader) {
+            format!("{}, and the MTU", check_speed(&name))
+        } else {
+            let repair = seen.repair_dns(id, leader).or_else(|| seen.repair_dns(leader, id));
+            repair.unwrap_or_else(|| open_port(&name))
+        };
+        let next = NextStep::run(format!("capstan node invite --replaces {name}"))
+            .after(format!("{check}; if a copy of its data directory has run, stop both"));
         return Some(Finding::new(Problem::SilentNode, problem, evidence, next));
     }
     let is_voter = seen.best.voters.contains(&id);
@@ -157,10 +193,15 @@ fn unreachable_node(seen: &Observations<'_>, node: &NodeStatus, is_last_loss: bo
     let next = if member.is_some_and(|member| member.role == MemberRole::Leaving) {
         NextStep::run(format!("capstan node remove {name} --lost"))
     } else if seen.has_members() {
-        NextStep::run(format!("capstan node invite --replaces {name}")).after(format!(
-            "if node {name} runs, check the firewall and the MTU on its way; else start node {name}; \
-             if its disk is lost"
-        ))
+        let check = if seen.is_connected(leader, id) {
+            format!("{}, and the MTU", check_speed(&name))
+        } else {
+            let repair = seen.repair_dns(leader, id);
+            let check = repair.as_deref().unwrap_or("check the firewall and the MTU on its way");
+            format!("if node {name} runs, {check}")
+        };
+        NextStep::run(format!("capstan node invite --replaces {name}"))
+            .after(format!("{check}; else start node {name}; if its disk is lost"))
     } else {
         format!(
             "start node {name}; if its disk is lost: capstan cluster finalize --without {name}, and then \

@@ -6,6 +6,7 @@
 //!
 //! * `seen`: the cluster, as its nodes describe it.
 //! * `members`: the leader, the voters and unreachable nodes. `machines`: clocks, disks and software.
+//! * `network`: connections, host names and frequent elections.
 //! * `access`: encryption and authentication. `work`: backups, and work that waits.
 //! * `containers`: images, volumes and pins. `workers`: their heartbeats, and the limit of servers.
 //! * `alarms`: what nodes report themselves. `blobs`: the blob store. `certificates`: those of the ingress.
@@ -18,6 +19,7 @@ mod containers;
 mod ingress;
 mod machines;
 mod members;
+mod network;
 mod seen;
 #[cfg(test)]
 mod tests;
@@ -40,6 +42,9 @@ use crate::{
 
 /// From this duration of an fsync on, a disk counts as hanging, and its node as down.
 pub const FSYNC_HANGS_AFTER: Duration = Duration::from_secs(5);
+
+/// A server counts the terms that it has lost as the leader within this time.
+pub const LOST_TERMS_WINDOW: Duration = Duration::from_secs(5 * 60);
 
 /// The kind of a problem: a stable word for programs. `docs/reference/problems.md` explains each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -230,6 +235,7 @@ pub fn findings(statuses: &[&ClusterStatus], now: UtcTime) -> Vec<Finding> {
     let mut found: Vec<Finding> = all.into_iter().flat_map(|find| find(&seen)).collect();
     found.extend(alarms::unexplained(&seen, &found));
     // These share their codes with alarms, but explain none.
+    found.extend(network::find(&seen));
     found.extend(certificates::find(&seen));
     found.extend(ingress::find(&seen));
     found.extend(blobs::find(&seen));

@@ -640,3 +640,92 @@ fn the_alerts_follow_the_findings() {
     assert_eq!(without_alert, ["blocked_voter", "one_zone", "unchecked_node"]);
     assert_eq!(labels.difference(&known).collect::<Vec<_>>(), Vec::<&&str>::new());
 }
+
+/// Lets a server of a cluster of three fail to resolve the name of another one.
+fn fail_lookup(all: &mut [ClusterStatus], from: usize, to: u64, is_remembered: bool) {
+    let name = json!({ "node": to, "host": format!("server{to}"), "error": "refused", "is_remembered": is_remembered });
+    let machines = json!({ from.to_string(): { "unresolved_names": [name] } });
+    facts(&mut all[from - 1]).machines = serde_json::from_value(machines).unwrap();
+}
+
+fn connect_all(all: &mut [ClusterStatus]) {
+    for status in all {
+        let others = (1..=3).filter(|peer| *peer != status.node_id).collect();
+        facts(status).connected_peers = others;
+    }
+}
+
+#[test]
+fn a_port_is_blamed_only_without_a_connection_and_with_working_dns() {
+    let symptoms: [Plant; 4] = [
+        |all| all[0].members[2].replication_error = Some("its log ends at entry 4 of 9".to_owned()),
+        |all| all[0].nodes[2].last_seen_ms = Some(9_000),
+        |all| {
+            all[0].nodes[2].last_seen_ms = Some(9_000);
+            all.truncate(2);
+        },
+        |all| {
+            for status in all {
+                facts(status).led = false;
+                status.state = Role::Follower;
+            }
+        },
+    ];
+    let blames_port = |advice: &str| advice.contains("peer port") || advice.contains("firewall");
+    for symptom in symptoms {
+        let advice = |cause: Plant| {
+            let mut all = healthy(3);
+            cause(&mut all);
+            symptom(&mut all);
+            found(&all).remove(0).next
+        };
+        let closed = advice(|_| {});
+        assert!(blames_port(&closed), "{closed}");
+        let slow = advice(|all| connect_all(all));
+        assert!(slow.contains("packet loss") && !blames_port(&slow), "{slow}");
+        let unresolved = advice(|all| fail_lookup(all, 1, 3, false));
+        assert!(unresolved.contains("getent hosts server3") && !blames_port(&unresolved), "{unresolved}");
+    }
+}
+
+#[test]
+fn a_disk_that_hangs_explains_a_missing_leader() {
+    let mut all = healthy(3);
+    all.remove(0);
+    connect_all(&mut all);
+    for status in &mut all {
+        facts(status).led = false;
+    }
+    facts(&mut all[1]).fsync_ms = Some(7_000);
+    assert_eq!(found(&all)[0].next, "check the storage of node 3");
+}
+
+#[test]
+fn a_node_that_only_dials_out_has_a_closed_port() {
+    let mut all = healthy(3);
+    connect_all(&mut all);
+    facts(&mut all[0]).connected_peers = vec![2];
+    all[0].nodes[2].last_seen_ms = Some(9_000);
+    assert!(found(&all)[0].next.starts_with("open the peer port"), "{:#?}", found(&all));
+}
+
+#[test]
+fn failed_lookups_are_one_finding_while_remembered_addresses_work() {
+    let mut all = healthy(3);
+    fail_lookup(&mut all, 1, 2, true);
+    fail_lookup(&mut all, 2, 3, true);
+    let [finding] = &found(&all)[..] else { panic!("{:#?}", found(&all)) };
+    assert_eq!(finding.problem, "DNS fails: nodes 1 and 2 cannot resolve server2 and server3");
+    assert!(finding.evidence.starts_with("refused; the last known addresses are in use"), "{finding:?}");
+}
+
+#[test]
+fn the_third_lost_term_is_a_finding_that_names_the_timing_settings() {
+    let mut all = healthy(3);
+    facts(&mut all[1]).lost_terms = 2;
+    assert_eq!(found(&all), []);
+    facts(&mut all[2]).lost_terms = 1;
+    let [finding] = &found(&all)[..] else { panic!("{:#?}", found(&all)) };
+    assert!(finding.evidence.contains("nodes 2 and 3 lost the leadership 3 times"), "{finding:?}");
+    assert!(finding.next.contains("timing.election_max"), "{finding:?}");
+}

@@ -9,8 +9,9 @@ use super::{
     secure::{ClientTlsStream, Tls},
     socket,
 };
+use crate::net::resolver::{self, LOOKUP_PATIENCE, Resolver};
 
-/// The time limit for connecting, name resolution included.
+/// The time limit for connecting.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Why a connection to another node cannot be opened.
@@ -29,9 +30,11 @@ pub(super) enum ConnectError {
 }
 
 /// Opens a connection without encryption.
-pub(super) async fn plain(address: &str) -> Result<TcpStream, ConnectError> {
+pub(super) async fn plain(address: &str, resolver: &Resolver) -> Result<TcpStream, ConnectError> {
     let failed = |source| ConnectError::Connect { address: address.to_owned(), source };
-    let tcp = timeout(PATIENCE, TcpStream::connect(address))
+    let resolved = timeout(LOOKUP_PATIENCE, resolver.resolve(address)).await;
+    let resolved = resolved.unwrap_or_else(|_late| Err(resolver::no_response())).map_err(failed)?;
+    let tcp = timeout(PATIENCE, TcpStream::connect(resolved.as_slice()))
         .await
         .map_err(|_late| ConnectError::Timeout { address: address.to_owned() })?
         .map_err(failed)?;
@@ -40,8 +43,12 @@ pub(super) async fn plain(address: &str) -> Result<TcpStream, ConnectError> {
 }
 
 /// Opens an encrypted connection.
-pub(super) async fn encrypted(address: &str, tls: &Tls) -> Result<(ClientTlsStream, TlsFacts), ConnectError> {
-    let tcp = plain(address).await?;
+pub(super) async fn encrypted(
+    address: &str,
+    resolver: &Resolver,
+    tls: &Tls,
+) -> Result<(ClientTlsStream, TlsFacts), ConnectError> {
+    let tcp = plain(address, resolver).await?;
     tls.connect(tcp).await.map_err(|source| {
         let address = address.to_owned();
         if is_closed(&source) {

@@ -92,10 +92,10 @@ async fn connect_and_carry(
     this: &ThisNode,
 ) -> Result<Never, EndOfLink> {
     let address = address.ok_or(EndOfLink::NoAddress)?;
-    match connect::encrypted(address, &shared.tls).await {
+    match connect::encrypted(address, &shared.options.resolver, &shared.tls).await {
         Ok((socket, secured)) => greet_and_carry(link, address, this, socket, Some(&secured)).await,
         Err(ConnectError::Closed { .. }) if this.allows_plain() => {
-            let socket = connect::plain(address).await?;
+            let socket = connect::plain(address, &shared.options.resolver).await?;
             greet_and_carry(link, address, this, socket, None).await
         }
         Err(error) => Err(error.into()),
@@ -171,7 +171,7 @@ async fn ask_for_members(
     shared: &PeerNetState,
     this: &ThisNode,
 ) -> Result<Vec<KnownPeer>, EndOfLink> {
-    let (mut socket, secured) = connect::encrypted(address, &shared.tls).await?;
+    let (mut socket, secured) = connect::encrypted(address, &shared.options.resolver, &shared.tls).await?;
     let mut frames = Frames::default();
     if let Some(token) = token {
         join::ask_for_proof(&mut socket, &mut frames, &secured, token).await?;

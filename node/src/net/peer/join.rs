@@ -39,7 +39,7 @@ use super::{
     proof::{ConnectionSide, TlsFacts},
     secure::Tls,
 };
-use crate::net::{frame::Frames, tls::NodeKey};
+use crate::net::{frame::Frames, resolver::Resolver, tls::NodeKey};
 
 /// The time for which a machine waits for its admission, which needs a leader and a quorum.
 const ADMISSION_PATIENCE: Duration = Duration::from_secs(30);
@@ -129,7 +129,7 @@ async fn ask(
     listens_at: Option<&str>,
     peer_port: u16,
 ) -> Result<(JoinResult, String), AttemptError> {
-    let (mut socket, secured) = connect::encrypted(&address, tls).await?;
+    let (mut socket, secured) = connect::encrypted(&address, &Resolver::default(), tls).await?;
     let local = socket.get_ref().0.get_ref().local_addr().map_err(HelloError::Unsent)?;
     let own_address = advertised(listens_at, local.ip(), peer_port);
     let applicant = JoinApplicant {
@@ -201,7 +201,7 @@ pub(crate) async fn issuer(
 ) -> io::Result<Issuer> {
     let tls = Tls::new(key);
     let ask = async |address: &String| {
-        let (mut socket, secured) = connect::encrypted(address, &tls).await?;
+        let (mut socket, secured) = connect::encrypted(address, &Resolver::default(), &tls).await?;
         if is_member(secured.peer) {
             return Ok(Issuer::Own);
         }

@@ -51,6 +51,7 @@ struct Calls {
     phase: Phase,
     /// Attempts to connect since the last response.
     failures: u32,
+    last_response: Option<Instant>,
     queue: VecDeque<QueuedCall>,
     queue_bytes: usize,
     /// The calls without a response whose callers still wait.
@@ -167,11 +168,17 @@ impl Link {
     pub(super) fn answer(&self, id: u64, reply: PeerReply) {
         let mut calls = self.lock();
         calls.failures = 0;
+        calls.last_response = Some(Instant::now());
         if let Some(waiting) = calls.waiting.remove(&id) {
             drop(calls);
             // The caller may have given up just now.
             let _ = waiting.reply.send(Ok(reply));
         }
+    }
+
+    /// Whether a response has arrived within this time, even one that was too late for its caller.
+    pub(super) fn has_responded_within(&self, time: Duration) -> bool {
+        self.lock().last_response.is_some_and(|at| at.elapsed() < time)
     }
 
     /// Fails all calls when the connection has ended. The next calls fail at once until a pause is over.

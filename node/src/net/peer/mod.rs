@@ -38,7 +38,7 @@ mod socket;
 pub mod workers;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard},
     time::{Duration, Instant},
 };
@@ -58,7 +58,10 @@ use self::{
     secure::Tls,
     workers::WorkerPort,
 };
-use crate::net::tls::NodeKey;
+use crate::net::{resolver::Resolver, tls::NodeKey};
+
+/// A peer counts as connected for this long after a response.
+const CONNECTED_WITHIN: Duration = Duration::from_secs(5);
 
 /// The connections of one node.
 #[derive(Clone)]
@@ -78,6 +81,7 @@ pub struct PeerNetOptions {
     pub newest: u32,
     /// Lets this node trust members that it does not know, if they know the invitation.
     pub invitation: Option<JoinToken>,
+    pub resolver: Resolver,
 }
 
 struct PeerNetState {
@@ -118,6 +122,13 @@ impl PeerNet {
         let this = self.0.introduced_by(service);
         assert!(self.0.this().replace(Arc::clone(&this)).is_none(), "a peer net serves one node");
         self.0.runtime.spawn(listener::run(listener, Arc::clone(&self.0), this, workers));
+    }
+
+    /// The peers that have responded lately. An open socket proves less: a proxy or a paused process keeps it open.
+    pub fn connected_peers(&self) -> BTreeSet<NodeId> {
+        let links = self.0.links.lock().expect("no holder panics");
+        let connected = links.values().filter(|link| link.has_responded_within(CONNECTED_WITHIN));
+        connected.map(|link| link.peer).collect()
     }
 
     /// Closes all connections and the listener. Calls fail from now on.

@@ -29,6 +29,7 @@ use super::{
 use crate::net::{
     frame::Frames,
     gateway::{Gateway, Stream},
+    resolver::Resolver,
     tls::NodeKey,
     worker::{
         admission::{self, Application},
@@ -48,11 +49,14 @@ const TURN_PATIENCE: Duration = Duration::from_secs(1);
 
 /// Opens the connections of one worker.
 #[derive(Clone)]
-pub struct TlsDialer(Tls);
+pub struct TlsDialer {
+    tls: Tls,
+    resolver: Resolver,
+}
 
 impl TlsDialer {
-    pub fn new(key: &NodeKey) -> Self {
-        Self(Tls::new(key))
+    pub fn new(key: &NodeKey, resolver: Resolver) -> Self {
+        Self { tls: Tls::new(key), resolver }
     }
 
     /// Makes this machine a worker of the cluster that issued `token`. Returns its id with the servers, and
@@ -101,10 +105,10 @@ impl TlsDialer {
         address: &str,
         purpose: [u8; 3],
     ) -> Result<(client::TlsStream<TcpStream>, TlsFacts), ConnectError> {
-        let mut tcp = connect::plain(address).await?;
+        let mut tcp = connect::plain(address, &self.resolver).await?;
         let handshake = async {
             tcp.write_all(&purpose).await?;
-            self.0.connect_on(tcp).await
+            self.tls.connect_on(tcp).await
         };
         handshake.await.map_err(|source| {
             let source = if connect::is_closed(&source) {

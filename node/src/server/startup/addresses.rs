@@ -10,6 +10,7 @@ use nix::net::if_::if_nametoindex;
 use super::joining::ISSUER_PATIENCE;
 use crate::{
     config::{Config, Start, advertised},
+    net::resolver::{LOOKUP_PATIENCE, Resolver},
     server::error::ServerError,
 };
 
@@ -17,12 +18,17 @@ use crate::{
 const OWN_NAME: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 1, 1));
 
 /// Replaces the name in `cell_address` by an IP address, lets a node with an IPv6 address listen on it, and adds doubts about addresses that other machines
-/// cannot use.
+/// cannot use. While DNS is down, a name has the addresses of the last start.
+///
+/// A lookup that hangs leaves its thread behind. That does not disturb the start of the guardian, which only
+/// spawns a process.
 ///
 /// # Errors
 /// The cell has no address, or a new node would advertise the name of a network interface.
-pub(crate) fn resolve(config: &mut Config) -> Result<(), ServerError> {
-    let look_up = |host: &str| Ok((host, 0).to_socket_addrs()?.map(|address| address.ip()).collect());
+pub(crate) fn resolve(config: &mut Config, resolver: &Resolver) -> Result<(), ServerError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+    let runtime = runtime.map_err(ServerError::system("start a runtime"))?;
+    let look_up = |host: &str| runtime.block_on(resolver.resolve_host(host, LOOKUP_PATIENCE));
     resolve_with(config, look_up, || advertised::choose(None).ok()?.parse().ok())
 }
 

@@ -25,6 +25,7 @@ use crate::{
     },
     net::{
         peer::{PeerNet, PeerNetOptions},
+        resolver::Resolver,
         tls::NodeKey,
     },
     server::{
@@ -47,6 +48,7 @@ pub(crate) struct Preparation {
     listeners: Listeners,
     key: Arc<NodeKey>,
     guardian: Guardian,
+    resolver: Resolver,
     shown: ProcessViews,
 }
 
@@ -75,14 +77,25 @@ pub(crate) struct PreparedNode {
 
 impl Preparation {
     /// Does everything that must happen before the runtime starts. Call it while the process has one thread.
-    pub(crate) fn begin(config: Config, log_lines: RecentLines) -> Result<Self, ServerError> {
+    pub(crate) fn begin(
+        config: Config,
+        resolver: Resolver,
+        log_lines: RecentLines,
+    ) -> Result<Self, ServerError> {
         let specs = OwnSpecs::load(config.settings.specs.directory.clone())?;
         work_parts::check_machine(&config)?;
         let listeners = Listeners::bind(&config)?;
         let (key, guardian) = work_parts::begin(&config)?;
         let metrics = Metrics::start().map_err(io::Error::other);
         let metrics = Arc::new(metrics.map_err(ServerError::system("collect metrics"))?);
-        Ok(Self { config, listeners, key, guardian, shown: ProcessViews { specs, metrics, log_lines } })
+        Ok(Self {
+            config,
+            listeners,
+            key,
+            guardian,
+            resolver,
+            shown: ProcessViews { specs, metrics, log_lines },
+        })
     }
 
     /// Opens the store. Before that, a node without a cluster joins or restores one, if it should. `None` if
@@ -92,14 +105,15 @@ impl Preparation {
         shares: Shares,
         stop: &mut Stop,
     ) -> Result<Option<PreparedNode>, ServerError> {
-        let Self { config, listeners, key, guardian, shown } = self;
+        let Self { config, listeners, key, guardian, resolver, shown } = self;
         let hangup = signal(SignalKind::hangup()).map_err(ServerError::system("listen to signals"))?;
         let (api_listeners, peer_listener) = listeners.on_runtime().map_err(ServerError::system("listen"))?;
         let on_loopback = api_listeners.loopback.as_ref().and_then(|listener| listener.local_addr().ok());
         let api_config = watch::Sender::new(lrp::ApiClientConfig::of(&config, on_loopback));
         let mut job_types = JobTypes::built_in();
         job_types.reach_lrps(api_config.subscribe());
-        let opened = Host::open(&config, guardian, job_types, api_listeners.dns.as_ref(), stop).await?;
+        let opened =
+            Host::open(&config, guardian, resolver, job_types, api_listeners.dns.as_ref(), stop).await?;
         let Some((host, guardian_end)) = opened else { return Ok(None) };
 
         let Some(member) = member(&config, shares, &key, stop).await? else {
@@ -113,6 +127,7 @@ impl Preparation {
             address: config.peer_address(&member.host).into(),
             newest: versions::NEWEST,
             invitation: config.invitation.clone(),
+            resolver: host.machine.resolver.clone(),
         });
         let store = storage::StoreInputs {
             config: &config,

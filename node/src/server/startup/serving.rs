@@ -27,6 +27,7 @@ use crate::{
         link::ServerLink,
         peer::workers::WorkerPort,
         providers::HttpProviders,
+        resolver::SERVER_REFRESH,
         tls::{self, authority::RealAuthorities, http::OwnCertificate},
     },
     os::{clock::SystemClock, entropy::SystemEntropy},
@@ -134,11 +135,7 @@ impl PreparedNode {
             Arc::clone(&machine),
             gateway.clone(),
         ));
-        tokio::spawn(Arc::clone(&health).follow_machines(
-            cluster.clone(),
-            node.host.machine.clone(),
-            node.net.clone(),
-        ));
+        tokio::spawn(Arc::clone(&health).follow_machines(cluster.clone(), node.host.machine.clone()));
         let api = api(&node, dispatcher, handlers, &shown, &health);
         gateway.list_endpoints(api.endpoints());
         let tls = Some(certificates(&node, certificate));
@@ -325,6 +322,7 @@ fn start_helpers(
     let OpenNode { config, cluster, .. } = node;
     tokio::spawn(keep_up(shown.metrics));
     tokio::spawn(machine.watch());
+    follow_names(node);
     if let Some(collector) = config.settings.telemetry.otlp.clone() {
         tokio::spawn(traces::export(cluster.clone(), collector));
     }
@@ -335,6 +333,21 @@ fn start_helpers(
     tokio::spawn(specs::answer_hangups(hangup));
     let entropy = Arc::new(SystemEntropy);
     tokio::spawn(admin_token::make_if_wanted(config.data.clone(), cluster.clone(), entropy));
+}
+
+/// Keeps the addresses of the other servers current, for the time when DNS is down.
+fn follow_names(node: &OpenNode) {
+    let cluster = node.cluster.clone();
+    let dialled = node.config.dialled();
+    let servers = move || {
+        let others = cluster.list_members().into_iter().filter(|peer| peer.node != cluster.node_id());
+        let addresses = others.map(|peer| {
+            let address = dialled.get(&peer.node).map_or(&*peer.address, String::as_str);
+            (peer.node, address.to_owned())
+        });
+        addresses.collect()
+    };
+    tokio::spawn(node.host.machine.resolver.clone().follow(SERVER_REFRESH, servers));
 }
 
 async fn keep_up(metrics: Arc<Metrics>) {

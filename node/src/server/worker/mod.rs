@@ -38,6 +38,7 @@ use crate::{
         dns::{DnsServer, Lists},
         link::Link,
         peer::workers::TlsDialer,
+        resolver::{Resolver, WORKER_REFRESH},
         tls::NodeKey,
         worker::connection::{Connection, DisconnectReason, WorkerLink, WorkerParts},
     },
@@ -59,13 +60,14 @@ pub(super) struct WorkerStart {
     dns: Option<DnsServer>,
     key: Arc<NodeKey>,
     guardian: Guardian,
+    resolver: Resolver,
     /// Keeps other processes out of the data directory.
     lock: File,
 }
 
 impl WorkerStart {
     /// Call it while the process has one thread.
-    pub(super) fn begin(config: Config) -> Result<Self, ServerError> {
+    pub(super) fn begin(config: Config, resolver: Resolver) -> Result<Self, ServerError> {
         if let Start::Worker(node) = config.start
             && directory::is_removed(&config.data)
         {
@@ -75,7 +77,7 @@ impl WorkerStart {
         let lock = lock(&config.data).map_err(ServerError::data(&config.data))?;
         let dns = bind_dns(&config)?;
         let (key, guardian) = work_parts::begin(&config)?;
-        Ok(Self { config, dns, key, guardian, lock })
+        Ok(Self { config, dns, key, guardian, resolver, lock })
     }
 
     /// Joins if needed, runs until the worker has a reason to stop, and stops it. Returns the reason.
@@ -85,12 +87,13 @@ impl WorkerStart {
         vital: &watch::Sender<Option<WatchdogTargets>>,
         stop: &mut Stop,
     ) -> Result<ExitReason, ServerError> {
-        let Self { config, dns, key, guardian, lock: _lock } = self;
+        let Self { config, dns, key, guardian, resolver, lock: _lock } = self;
         // SIGHUP ends no server, so it must not end a worker.
         let _hangups = signal(SignalKind::hangup()).map_err(ServerError::system("listen to signals"))?;
-        let opened = Host::open(&config, guardian, JobTypes::built_in(), dns.as_ref(), stop).await?;
+        let opened =
+            Host::open(&config, guardian, resolver.clone(), JobTypes::built_in(), dns.as_ref(), stop).await?;
         let Some((host, guardian_end)) = opened else { return Ok(ExitReason::Stopped) };
-        let dialer = TlsDialer::new(&key);
+        let dialer = TlsDialer::new(&key, resolver.clone());
         let Some(identified) = stop.unless_requested(join::identify(&config, &dialer)).await else {
             work_parts::end_kept(&host.executor, stop).await;
             return Ok(ExitReason::Stopped);
@@ -116,6 +119,7 @@ impl WorkerStart {
         tokio::spawn(Arc::clone(&machine.keeper).run(is_cell, calls.drivers.clone(), None));
         tokio::spawn(lease::follow(link.lease(), Arc::clone(&executor) as _));
         tokio::spawn(join::keep_servers(config.data.clone(), identity, link.servers()));
+        follow_names(resolver, &link);
         tokio::spawn(watch_machine(machine, link.clone()));
         let tools = HostTools {
             link: Arc::new(link.clone()),
@@ -182,7 +186,15 @@ fn link_of(
     })
 }
 
-/// Raises the alarm of this worker while one of its disks is nearly full, or its address is gone.
+/// Keeps the addresses of all servers current, for the time when DNS is down.
+fn follow_names(resolver: Resolver, link: &WorkerLink) {
+    let servers = link.servers();
+    let addresses =
+        move || servers.borrow().iter().map(|server| (server.node, server.address.to_string())).collect();
+    tokio::spawn(resolver.follow(WORKER_REFRESH, addresses));
+}
+
+/// Raises the alarm of this worker while one of its disks is nearly full, its address is gone, or DNS fails.
 async fn watch_machine(machine: OwnMachine, link: WorkerLink) {
     let mut had_alarm = false;
     loop {
@@ -201,7 +213,8 @@ async fn watch_machine(machine: OwnMachine, link: WorkerLink) {
                 "the disk is nearly full, or cannot be read"
             ),
         }
-        link.set_alarm(has_alarm);
+        // The resolver logs its own failures.
+        link.set_alarm(has_alarm || !facts.unresolved_names.is_empty());
         had_alarm = has_alarm;
         sleep(DISK_POLL_EVERY).await;
     }

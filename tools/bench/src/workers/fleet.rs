@@ -23,6 +23,7 @@ use capstan_node::{
     net::{
         link::Link,
         peer::workers::TlsDialer,
+        resolver::Resolver,
         tls::NodeKey,
         worker::connection::{DisconnectReason, WorkerLink, WorkerParts},
     },
@@ -97,7 +98,7 @@ impl Fleet {
     }
 
     async fn join(&self, token: &JoinToken, number: usize) -> anyhow::Result<Worker> {
-        let (dialer, begun) = (TlsDialer::new(&NodeKey::generate()?), Instant::now());
+        let (dialer, begun) = (TlsDialer::new(&NodeKey::generate()?, Resolver::default()), Instant::now());
         loop {
             match dialer.join(token, &format!("worker-{number}")).await {
                 Ok((joined, _)) => return Ok(self.start(dialer, joined)),
