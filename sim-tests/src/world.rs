@@ -12,6 +12,7 @@ mod host;
 mod impairments;
 mod machine;
 mod machines;
+mod names;
 mod node;
 mod peers;
 mod supervisor;
@@ -41,13 +42,16 @@ use tokio::{
     time::Instant,
 };
 
-pub use self::conditions::Conditions;
 use self::host::Host;
 pub(crate) use self::{
     clock::{EPOCH_NS, MachineClock, RIGHT, SimEntropy},
     machine::Machine,
     node::NodeParts,
     worker::is_copy,
+};
+pub use self::{
+    conditions::Conditions,
+    names::{Lookups, NameServer},
 };
 use crate::{
     budget_load::BudgetLoad,
@@ -70,6 +74,7 @@ use crate::{
 /// The parts of the world that outlive the processes of the nodes.
 pub struct Machines {
     pub net: Arc<Net>,
+    pub names: Arc<NameServer>,
     pub oracle: Arc<Oracle>,
     trace: Arc<Trace>,
     /// The start of the run.
@@ -204,6 +209,7 @@ impl World {
             .collect();
         let machines = Arc::new(Machines {
             net: Arc::clone(&net),
+            names: Arc::default(),
             oracle: Arc::clone(&oracle),
             trace: Arc::clone(&trace),
             start,

@@ -65,6 +65,7 @@ use super::{
     Ground, Machines,
     clock::{MachineClock, SimEntropy},
     machine::{Machine, Setup},
+    names::ResolvingTransport,
     peers::PeerServices,
 };
 use crate::{
@@ -103,7 +104,11 @@ pub(crate) struct NodeParts {
 
 impl NodeParts {
     /// Starts the node, and runs the work that arrives, until its tasks are dropped.
-    pub(super) async fn run(self, mut jobs: mpsc::UnboundedReceiver<Job>) {
+    pub(super) async fn run(mut self, mut jobs: mpsc::UnboundedReceiver<Job>) {
+        let resolving = ResolvingTransport::new(&self.machines, self.node, &self.transport);
+        if let Some(resolving) = &resolving {
+            self.transport = Arc::new(resolving.clone());
+        }
         let entropy = Arc::new(SimEntropy::new(self.entropy_seed));
         let parts = NodeEnvironment {
             clock: Arc::clone(&self.clock) as _,
@@ -151,6 +156,9 @@ impl NodeParts {
             return; // The machine has lost its power.
         }
         handle.begin_reports();
+        if let Some(resolving) = resolving {
+            runtime::spawn(resolving.follow(handle.clone()));
+        }
         runtime::spawn(lease::follow(handle.lease(), Arc::clone(&executor)));
         runtime::spawn(ready_nodes_replicate::watch(
             Arc::clone(&self.machines.oracle),

@@ -10,6 +10,7 @@ mod disk;
 mod liveness;
 mod members;
 mod mutants;
+mod names;
 mod scenarios;
 mod streams;
 mod trials;
