@@ -32,6 +32,7 @@ pub(crate) mod settings;
 pub(crate) mod specs;
 pub(crate) mod sso;
 pub(crate) mod status;
+pub(crate) mod stopping;
 pub(crate) mod tokens;
 pub(crate) mod triggers;
 pub(crate) mod usage;

@@ -6,7 +6,7 @@ mod job_output;
 mod output;
 mod secret_keys;
 
-use std::{ops::Range, sync::Arc};
+use std::{fmt, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use capstan_model::{
@@ -124,6 +124,43 @@ pub trait InstanceUsage: Send + Sync + 'static {
         _instance: Option<u128>,
     ) -> BoxFuture<'static, Result<UsageHistory, RpcError>> {
         Box::pin(std::future::ready(Ok(UsageHistory::default())))
+    }
+
+    /// The instances and tasks that may have processes on `node`. Takes about a second at most.
+    fn running(&self, _node: NodeId) -> BoxFuture<'static, Result<Vec<RunningUnit>, RpcError>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
+}
+
+/// An instance or a task that may have processes on a node. Nodes exchange it as JSON.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunningUnit {
+    /// The name of its processes for the guardian.
+    pub guid: u128,
+    pub name: UnitName,
+}
+
+/// The name of a [`RunningUnit`] for people.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum UnitName {
+    Instance {
+        guid: String,
+        index: u32,
+    },
+    Task {
+        guid: String,
+    },
+    /// The guardian has kept the unit while its node restarted, and knows no name.
+    Kept,
+}
+
+impl fmt::Display for UnitName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Instance { guid, index } => write!(f, "{guid}/{index}"),
+            Self::Task { guid } => write!(f, "task {guid}"),
+            Self::Kept => f.write_str("work from before its restart"),
+        }
     }
 }
 

@@ -16,6 +16,7 @@ pub(crate) mod requests;
 pub(crate) mod secrets;
 pub(crate) mod specs;
 pub(crate) mod status;
+pub(crate) mod stopping;
 pub(crate) mod triggers;
 pub(crate) mod usage_history;
 pub(crate) mod variables;

@@ -18,9 +18,9 @@ use capstan_types::{
         LrpSummary, LrpUpdateEvent, Machine, MachineList, NodeBundle, NodeDrain, NodeEvent, NodeLead,
         NodeRemoval, NodeView, OpenUpdateList, RequestDetail, RequestEvent, RequestOutline, RequestPlan,
         RetryRequest, SecretEvent, SessionCode, SessionCreate, SessionCreated, SettingEntry, SettingList,
-        SpecsContent, SpecsList, SpecsPush, SpecsPushed, SpecsRefused, TaskEvent, TokenCreate, TokenCreated,
-        TokenList, TriggerEvent, UsageHistory, VariableEvent, VariableList, VariablePut, VersionChange,
-        VersionChanged,
+        SpecsContent, SpecsList, SpecsPush, SpecsPushed, SpecsRefused, StoppingWork, TaskEvent, TokenCreate,
+        TokenCreated, TokenList, TriggerEvent, UsageHistory, VariableEvent, VariableList, VariablePut,
+        VersionChange, VersionChanged,
     },
     spin_cycle::CreateRequest,
 };
@@ -41,7 +41,7 @@ use crate::{
     cluster::{
         approvals, audit, auth, backup, bundle, cells, events, explain, export, health, lrps, machines,
         members::{authority, invitations, labels, removal, version},
-        nodes, release, requests, sessions, settings, specs, status, tokens, usage, variables,
+        nodes, release, requests, sessions, settings, specs, status, stopping, tokens, usage, variables,
     },
     context::auth::permission::Permission::{BySpec, Granted, Known, Open},
     http::limits::REQUEST_BYTES_MAX,
@@ -419,6 +419,38 @@ pub(super) const ROUTES: &[Route] = &[
     .reads()
     .responses(&[(200, json::<UsageHistory>())])
     .by(serve!(|api, call| usage::of_machine(api, call.head, call.params[0]).await)),
+    get(
+        "get_stopping_of_machine",
+        "/cluster/v1/machines/{machine}/stopping",
+        Granted(Read),
+        "List the replaced instances and cancelled tasks that a machine still stops",
+    )
+    .counted_as("list_machines")
+    .reads()
+    .responses(&[(200, json::<Vec<StoppingWork>>())])
+    .by(serve!(|api, call| stopping::of_machine(api, call.head, call.params[0]).await)),
+    get(
+        "get_stopping_of_lrp",
+        "/cluster/v1/lrps/{process_guid}/stopping",
+        Granted(Read),
+        "List the replaced instances of an LRP that are still stopping",
+    )
+    .counted_as("read_lrp")
+    .reads()
+    .responses(&[(200, json::<Vec<StoppingWork>>())])
+    .scoped(ProjectAccess::Path(ObjectKind::Lrp))
+    .by(serve!(|api, call| stopping::of_lrp(api, call.head, call.params[0]).await)),
+    get(
+        "get_stopping_of_task",
+        "/cluster/v1/tasks/{task_guid}/stopping",
+        Granted(Read),
+        "Show whether a cancelled task is still stopping",
+    )
+    .counted_as("read_task")
+    .reads()
+    .responses(&[(200, json::<Vec<StoppingWork>>())])
+    .scoped(ProjectAccess::Path(ObjectKind::Task))
+    .by(serve!(|api, call| stopping::of_task(api, call.head, call.params[0]).await)),
     get("list_cell_status", "/cluster/v1/cells", Granted(Read), "List cells with their capacity and use")
         .counted_as("list_lrps")
         .reads()

@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use capstan_model::{cluster::settings::PlainHttp, requests::triggers::Problems};
+use capstan_model::{cluster::settings::PlainHttp, ids::NodeId, requests::triggers::Problems};
 use capstan_types::cluster::ClusterStatus;
 use futures::{FutureExt, StreamExt, future::BoxFuture};
 use http::{HeaderMap, Method, Request, Response, Uri};
@@ -86,6 +86,15 @@ impl Api {
     /// The problems of which triggers tell.
     pub fn problems(&self) -> BoxFuture<'_, Problems> {
         Box::pin(ops::problems::all(&self.context))
+    }
+
+    /// Whether a node still stops processes whose records are gone, or has yet to say so.
+    pub fn is_stopping_work(&self, node: NodeId) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let view = self.context.parts.cluster.view();
+            let work = ops::stopping::on_node(&self.context, view.state(), node).await;
+            work.is_some_and(|work| work.is_pending())
+        })
     }
 
     /// Follows the lists of healthy endpoints of this node.

@@ -27,6 +27,7 @@ mod scoped_routes;
 mod several_nodes;
 mod sso;
 mod stopping;
+mod stopping_work;
 mod streams;
 mod tls;
 mod transcripts;

@@ -54,6 +54,7 @@ mod secret;
 mod settings;
 mod spec;
 mod status;
+mod stopping;
 mod task;
 #[cfg(test)]
 mod testing;

@@ -20,6 +20,6 @@ pub use http::{
     AddressError, ArtifactStream, AuditQuery, BackupStream, Ca, CallError, Client, ClientOptions, Connection,
     Consistency, EndpointQuery, EventQuery, EventStream, ExportStream, InvalidToken, JobOutputQuery,
     JobOutputStream, LogQuery, LogStream, LrpOutputQuery, LrpOutputStream, MachineQuery, Notice, Poller,
-    Precondition, PushError, ReadOptions, Ready, RequestPage, Stream, Tried, Variable, VariableQuery,
-    Written, is_on_this_machine, presented_certificate,
+    Precondition, PushError, ReadOptions, Ready, RequestPage, StopOutcome, StopSubject, StopWait, Stream,
+    Tried, Variable, VariableQuery, Written, is_on_this_machine, presented_certificate,
 };

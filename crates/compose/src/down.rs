@@ -3,9 +3,10 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use capstan_client::{
-    Client, Poller, ReadOptions,
+    Client, Poller, ReadOptions, StopSubject, StopWait,
     cluster::{ComposeProject, ComposeRecord, VolumeEntry},
-    words::machine,
+    receptor::Task,
+    words::{self, machine},
 };
 use capstan_model::{auth::projects::ObjectKind, processes::volumes::instance};
 use serde::Serialize;
@@ -98,12 +99,7 @@ pub async fn down(
         }
         stored => drop(stored?),
     }
-    for (_, task) in &tasks {
-        if !deployed::has_ended(task) {
-            or_default(client.cancel_task(&task.manifest.task_guid).await)?;
-        }
-        or_default(client.delete_task(&task.manifest.task_guid).await)?;
-    }
+    remove_tasks(&tasks, options.wait_max, client, observer).await?;
     if options.timeout.is_some() {
         let counted = Vec::from_iter(removal.lrps.iter().filter(|it| it.lrp.everywhere.is_none()).cloned());
         let stop = async {
@@ -238,6 +234,24 @@ async fn clean_up(
     Ok(record::update(client, project, None, forget).await.map(drop)?)
 }
 
+/// Deletes each task after its processes have ended, so that a repeated command waits for them too.
+async fn remove_tasks(
+    tasks: &[(String, Task)],
+    wait_max: Duration,
+    client: &Client,
+    observer: &mut dyn Observer,
+) -> Result<(), Error> {
+    for (_, task) in tasks.iter().filter(|(_, task)| !deployed::has_ended(task)) {
+        or_default(client.cancel_task(&task.manifest.task_guid).await)?;
+    }
+    for (_, task) in tasks {
+        let guid = &task.manifest.task_guid;
+        finish(StopWait::begin(client, StopSubject::Task(guid), wait_max).await, observer).await?;
+        or_default(client.delete_task(guid).await)?;
+    }
+    Ok(())
+}
+
 /// The removed LRPs of a stack that still have instances.
 async fn stopping(client: &Client, project: &str) -> Result<BTreeSet<String>, Error> {
     let (actual, desired) =
@@ -254,19 +268,23 @@ pub(crate) async fn remove(
     wait_max: Duration,
     observer: &mut dyn Observer,
 ) -> Result<(), Error> {
+    let mut wave = BTreeSet::new();
     loop {
-        for guid in stopping(client, project).await? {
+        // An LRP without records may still have processes.
+        for guid in &wave | &stopping(client, project).await? {
             until_gone(client, &guid, wait_max, observer).await?;
         }
         if lrps.is_empty() {
             return Ok(());
         }
-        for deployed in deployed::next_to_stop(&mut lrps) {
-            or_default(client.remove_lrp(&deployed.lrp.process_guid).await)?;
+        wave = deployed::next_to_stop(&mut lrps).into_iter().map(|it| it.lrp.process_guid).collect();
+        for guid in &wave {
+            or_default(client.remove_lrp(guid).await)?;
         }
     }
 }
 
+/// Waits until all processes of an LRP have ended, also those of instances that were replaced earlier.
 pub(crate) async fn until_gone(
     client: &Client,
     guid: &str,
@@ -274,10 +292,11 @@ pub(crate) async fn until_gone(
     observer: &mut dyn Observer,
 ) -> Result<(), Error> {
     observer.status(format!("stopping {guid}"));
+    let processes = StopWait::begin(client, StopSubject::Lrp(guid), wait_max).await;
     let mut poller = Poller::new(wait_max);
     while poller.tick().await {
         match poller.read(client.instances_of(guid)).await? {
-            Some(instances) if instances.is_empty() => return Ok(()),
+            Some(instances) if instances.is_empty() => return finish(processes, observer).await,
             Some(_) if client.desired_lrp(guid).await.is_ok_and(|lrp| lrp.manifest.instances > 0) => {
                 return Err(Error::overtaken(guid, "it has started it again"));
             }
@@ -290,4 +309,12 @@ pub(crate) async fn until_gone(
         humantime::format_duration(wait_max)
     );
     Err(Error::timed_out(text, format!("capstan lrp explain {guid}")))
+}
+
+async fn finish(processes: StopWait<'_>, observer: &mut dyn Observer) -> Result<(), Error> {
+    let outcome = processes.finish(|line| observer.status(line)).await?;
+    for warning in outcome.warnings {
+        observer.warn(warning);
+    }
+    outcome.failure.map_or(Ok(()), |text| Err(Error::timed_out(text, words::AFTER_UNCONFIRMED_STOP)))
 }

@@ -30,6 +30,9 @@ pub const LABELS: &str = "capstan node ls shows the labels of the machines";
 /// The same for a system LRP.
 pub const AWAITS_MACHINE: &str =
     "capstan node ls shows the labels of the machines; an instance starts as soon as a cell matches";
+/// The next step after a wait for the end of processes has failed.
+pub const AFTER_UNCONFIRMED_STOP: &str =
+    "capstan node ls shows the state of the node; the stop continues, so do not reboot the machine yet";
 
 /// The name of a machine, or else its node id or cell id. Commands accept the result.
 pub fn machine(id: impl Display, name: Option<&str>) -> String {

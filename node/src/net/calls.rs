@@ -98,6 +98,8 @@ pub const PUT_BLOB: PeerCall<(BlobId, u64, Bytes), Result<BlobReply, BlobError>>
 pub const MACHINE_FACTS: PeerCall<(), Vec<u8>> = PeerCall::new(50, 50);
 /// A list of `DiskUsage` in JSON.
 pub const DISK_USAGE: PeerCall<(), Vec<u8>> = PeerCall::new(51, 51);
+/// A list of `RunningUnit` in JSON. Nodes know this call from [`capstan_model::machine::versions::V7`] on.
+pub const RUNNING_UNITS: PeerCall<(), Vec<u8>> = PeerCall::new(52, 52);
 
 /// The reply of the blob store, to a server or a worker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -22,15 +22,15 @@ use crate::{
         blobs::BlobStore,
         calls::{
             CREATE_EXEC, DISK_USAGE, GET_KEY, HOST_NAME, IMAGE_PULLS, LIVE_STATUS, MACHINE_FACTS,
-            MEASURE_INSTANCES, NODE_STATUS, READ_EXEC, READ_OUTPUT, READ_TAGGED_OUTPUT, SEARCH_OUTPUT,
-            STORE_KEY, USAGE_HISTORY, WRITE_EXEC,
+            MEASURE_INSTANCES, NODE_STATUS, READ_EXEC, READ_OUTPUT, READ_TAGGED_OUTPUT, RUNNING_UNITS,
+            SEARCH_OUTPUT, STORE_KEY, USAGE_HISTORY, WRITE_EXEC,
         },
         gateway::Gateway,
         keyring::Keyring,
     },
     rpc::{image_tags, instance_output, node_status, spans, tries::Tries},
     work::{
-        cell::Drivers,
+        cell::{CellTools, Drivers},
         exec::Sessions,
         images::{ImageQuery, Images},
         instance::processes::CellDirectories,
@@ -53,8 +53,8 @@ pub struct Dispatcher {
     pub guardian: InstanceClient,
     /// For [`USAGE_HISTORY`].
     pub sampler: UsageSampler,
-    /// For each [`ImageQuery`]; `None` if the node is not a cell.
-    pub drivers: Option<Arc<dyn Drivers>>,
+    /// For [`RUNNING_UNITS`] and each [`ImageQuery`]; `None` if the node is not a cell.
+    pub cell: Option<CellTools>,
     /// For [`CREATE_EXEC`], [`WRITE_EXEC`] and [`READ_EXEC`].
     pub sessions: Sessions,
     /// For [`MACHINE_FACTS`] and [`DISK_USAGE`].
@@ -139,6 +139,10 @@ impl ServerHandlers {
 }
 
 impl Dispatcher {
+    pub(crate) fn drivers(&self) -> Option<Arc<dyn Drivers>> {
+        self.cell.as_ref().map(|cell| Arc::clone(&cell.drivers))
+    }
+
     /// A worker does not know which node a call is `from`.
     pub(crate) fn dispatch(&self, from: Option<NodeId>, message: Opaque) -> BoxFuture<'static, PeerReply> {
         let (message, span) = spans::unwrap(from, message);
@@ -177,6 +181,10 @@ impl Dispatcher {
         if let Some(instance) = USAGE_HISTORY.read_request(message) {
             return ready(USAGE_HISTORY.reply_json(&self.sampler.history(instance))).boxed();
         }
+        if RUNNING_UNITS.read_request(message).is_some() {
+            let units = self.cell.as_ref().map(CellTools::running).unwrap_or_default();
+            return ready(RUNNING_UNITS.reply_json(&units)).boxed();
+        }
         if MACHINE_FACTS.read_request(message).is_some() {
             return ready(MACHINE_FACTS.reply_json(&self.machine.facts())).boxed();
         }
@@ -188,7 +196,7 @@ impl Dispatcher {
         }
         for query in [ImageQuery::Digest, ImageQuery::Defaults] {
             if let Some(image) = query.rpc().read_request(message) {
-                let found = image_tags::of_this_node(self.drivers.as_deref(), query, image);
+                let found = image_tags::of_this_node(self.drivers().as_deref(), query, image);
                 return found.map(move |found| query.rpc().reply(&found)).boxed();
             }
         }

@@ -1,30 +1,38 @@
-//! The memory and CPU time of instances, now and in the last hour: from this node, or with an RPC to the node
-//! that runs them.
+//! Which instances run, and their memory and CPU time now and in the last hour: from this node, or with an RPC to
+//! the node that runs them.
 
 use std::{sync::Arc, time::Duration};
 
-use capstan_api::ports::{InstanceUsage, MeasuredInstance, RpcError};
+use capstan_api::ports::{InstanceUsage, MeasuredInstance, RpcError, RunningUnit};
 use capstan_guardian::client::InstanceClient;
 use capstan_model::ids::NodeId;
 use capstan_raft_store::peer::Transport;
 use capstan_types::cluster::UsageHistory;
 use futures::future::{BoxFuture, FutureExt, ready};
+use serde::de::DeserializeOwned;
 
 use crate::{
-    net::calls::{MEASURE_INSTANCES, USAGE_HISTORY},
-    work::usage_history::{UsageSampler, measure},
+    net::calls::{MEASURE_INSTANCES, RUNNING_UNITS, USAGE_HISTORY},
+    work::{
+        cell::CellTools,
+        usage_history::{UsageSampler, measure},
+    },
 };
 
 /// The time limit of a call to another node.
 const CALL_MAX: Duration = Duration::from_secs(1);
 /// The largest history that this node parses. An hour has about 10 KiB, but a worker may send anything.
 const HISTORY_BYTES_MAX: usize = 64 * 1024;
+/// The same for the list of units, of which each has about 120 bytes.
+const UNITS_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Reads the resource usage of instances, locally or from another node.
 #[derive(Clone)]
 pub struct Usages {
     pub guardian: InstanceClient,
     pub sampler: UsageSampler,
+    /// `None` if this node is not a cell.
+    pub cell: Option<CellTools>,
     pub me: NodeId,
     pub transport: Arc<dyn Transport>,
 }
@@ -49,12 +57,20 @@ impl InstanceUsage for Usages {
             return ready(Ok(self.sampler.history(instance))).boxed();
         }
         let call = USAGE_HISTORY.call(&*self.transport, node, &instance, CALL_MAX);
-        call.map(|reply| parse_history(&reply?)).boxed()
+        call.map(|reply| parse(&reply?, HISTORY_BYTES_MAX)).boxed()
+    }
+
+    fn running(&self, node: NodeId) -> BoxFuture<'static, Result<Vec<RunningUnit>, RpcError>> {
+        if node == self.me {
+            return ready(Ok(self.cell.as_ref().map(CellTools::running).unwrap_or_default())).boxed();
+        }
+        let call = RUNNING_UNITS.call(&*self.transport, node, &(), CALL_MAX);
+        call.map(|reply| parse(&reply?, UNITS_BYTES_MAX)).boxed()
     }
 }
 
-fn parse_history(json: &[u8]) -> Result<UsageHistory, RpcError> {
-    let parsed = (json.len() <= HISTORY_BYTES_MAX).then(|| serde_json::from_slice(json).ok());
+fn parse<T: DeserializeOwned>(json: &[u8], bytes_max: usize) -> Result<T, RpcError> {
+    let parsed = (json.len() <= bytes_max).then(|| serde_json::from_slice(json).ok());
     parsed.flatten().ok_or(RpcError::Undecodable)
 }
 
@@ -78,7 +94,8 @@ mod tests {
         let sent = |slots: usize| {
             let history = UsageHistory { samples: vec![None; slots], ..UsageHistory::default() };
             let reply = USAGE_HISTORY.reply_json(&history);
-            parse_history(&USAGE_HISTORY.read_reply(reply)?).map(|it| it.samples.len())
+            parse::<UsageHistory>(&USAGE_HISTORY.read_reply(reply)?, HISTORY_BYTES_MAX)
+                .map(|it| it.samples.len())
         };
         assert_eq!([sent(180), sent(20_000)], [Ok(180), Err(RpcError::Undecodable)]);
     }

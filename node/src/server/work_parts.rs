@@ -166,7 +166,7 @@ impl Host {
             (CellDirectories::of(&config.data), cell.map(|cell| Arc::clone(&cell.drivers)));
         let of_work =
             self.executor.work_directory().map_or(directories.clone(), |work| directories.with_work_in(work));
-        let sessions = Sessions::new(drivers.clone(), of_work.downloads, self.sessions.clone());
+        let sessions = Sessions::new(drivers, of_work.downloads, self.sessions.clone());
         let (guardian, sampler) = (self.executor.instances(), UsageSampler::default());
         let logs = Arc::new(LogFiles {
             directory: LogDirectory::of(&config.data),
@@ -182,7 +182,7 @@ impl Host {
             directories,
             guardian,
             sampler,
-            drivers,
+            cell: cell.cloned(),
             sessions,
             machine: self.machine.clone(),
         }

@@ -1,11 +1,11 @@
 //! Evacuations of cells. While no other cell has room, the instances keep running, and the commands name the
-//! reason. A node that stops keeps the stop rules of its instances.
+//! reason. A node that stops keeps the stop rules of its instances, and commands wait for their end.
 
 use std::fs;
 
 use capstan_client::receptor::ActualLrpState;
 use capstan_model::machine::versions;
-use nix::{sys::signal::kill, unistd::Pid};
+use nix::{errno::Errno, sys::signal::kill, unistd::Pid};
 use serde_json::json;
 
 use crate::harness::{
@@ -94,4 +94,52 @@ async fn a_node_that_stops_keeps_the_stop_rules_of_its_instances() {
     cluster.node(spare).stop().await;
     cluster.node(node_of(&new)).stop().await;
     signalled_at(&new.instance_guid);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wait_for_a_stop_returns_after_the_processes_have_ended() {
+    let mut cluster = Cluster::start().await;
+    cluster.every_status("the newest version", |status| status.version == Some(versions::NEWEST)).await;
+    let token = cluster.invite_workers(1).await;
+    let worker = cluster.place_worker("");
+    cluster.join_worker(worker, &token).await;
+    let user = User::of(&cluster.addresses(&[1, 2, 3]));
+    let mut lrp = serving(4);
+    (lrp["health"], lrp["stop"]) = (json!({ "tcp": 8080 }), json!({ "after": "3s" }));
+    let path = format!("/cluster/v1/lrps/{GUID}");
+    call(&mut cluster, "PUT", &path, &lrp, 202).await;
+
+    // Each command takes a node with instances out of service.
+    let commands = [
+        (worker, ["node", "drain", "--wait"]),
+        (1, ["cell", "evacuate", "--wait"]),
+        (2, ["node", "remove", "--wait"]),
+    ];
+    for (node, command) in commands {
+        let mut instances = running(&mut cluster, 4, |_| true).await;
+        instances.retain(|instance| node_of(instance) == node);
+        let processes = pids(&instances).await;
+        let id = node.to_string();
+        user.done(&[&command[..], &[id.as_str()]].concat()).await;
+        assert_ended(&processes);
+    }
+
+    // The first instances have lost their records, and stop more slowly than their replacements.
+    let user = User::of(&cluster.addresses(&[1, 3]));
+    let old = running(&mut cluster, 4, |_| true).await;
+    let processes = pids(&old).await;
+    lrp["stop"] = json!({ "after": "0s" });
+    call(&mut cluster, "PUT", &path, &lrp, 202).await;
+    user.done(&["node", "undrain", &worker.to_string()]).await;
+    user.done(&["node", "drain", "3"]).await;
+    running(&mut cluster, 4, |instance| node_of(instance) == worker).await;
+    user.done(&["lrp", "rm", GUID]).await;
+    assert_ended(&processes);
+}
+
+fn assert_ended(processes: &[i32]) {
+    assert!(!processes.is_empty());
+    for process in processes {
+        assert_eq!(kill(Pid::from_raw(*process), None), Err(Errno::ESRCH), "process {process} still runs");
+    }
 }

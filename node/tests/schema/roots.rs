@@ -84,6 +84,7 @@ fn add_calls(tracer: &mut Tracer) {
         add_call(tracer, &calls::PUT_BLOB),
         add_call(tracer, &calls::MACHINE_FACTS),
         add_call(tracer, &calls::DISK_USAGE),
+        add_call(tracer, &calls::RUNNING_UNITS),
         add_call(tracer, &gateway::WORKER_HEARTBEATS),
         add_call(tracer, &gateway::FIND_WORKER),
         add_call(tracer, &gateway::CALL_WORKER),

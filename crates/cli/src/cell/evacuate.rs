@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use capstan_client::Client;
+use capstan_client::{Client, StopSubject, StopWait};
 use serde_json::json;
 
 use super::{
@@ -14,6 +14,7 @@ use crate::{
     failure::Failure,
     machines::NamedNode,
     options::{CallOptions, Output},
+    stopping::{self, StopResult},
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -43,14 +44,15 @@ pub(super) async fn run(
     let drain = client.drain_node(node.id, true).await?;
     note_pinned(&drain, console)?;
     let pinned = drain.pinned;
-    if evacuate.wait {
-        wait_until_empty(&client, node, evacuate, console).await?;
-    }
-    let is_empty = evacuate.wait && pinned.is_empty();
+    let stop =
+        if evacuate.wait { Some(wait_until_empty(&client, node, evacuate, console).await?) } else { None };
+    let is_down = stop == Some(StopResult::NodeDown);
+    let is_empty = stop == Some(StopResult::Ended) && pinned.is_empty();
     match options.output {
         Output::Json => {
             console.json(&json!({ "cell_id": cell.cell_id, "node": node.id, "empty": is_empty }))?;
         }
+        Output::Table if is_down => console.line(format!("{name} is evacuated, but unreachable"))?,
         Output::Table if is_empty => console.line(format!("{name} is empty"))?,
         Output::Table if evacuate.wait => console.line(format!("{name} has only pinned instances left"))?,
         Output::Table => console.line(format!("evacuating {name}"))?,
@@ -66,7 +68,8 @@ async fn wait_until_empty(
     node: &NamedNode,
     evacuate: &Evacuate,
     console: &mut Console,
-) -> Result<(), Failure> {
+) -> Result<StopResult, Failure> {
+    let processes = StopWait::begin(client, StopSubject::Node(node.id), evacuate.wait_max).await;
     let mut evacuation = Evacuation::new(node);
     let empty = async {
         while !evacuation.poll(client, console).await? {
@@ -75,5 +78,6 @@ async fn wait_until_empty(
         Ok(())
     };
     let ended = tokio::time::timeout(evacuate.wait_max, empty).await;
-    ended.unwrap_or_else(|_| Err(evacuation.unfinished(evacuate.wait_max)))
+    ended.unwrap_or_else(|_| Err(evacuation.unfinished(evacuate.wait_max)))?;
+    stopping::finish(processes, console).await
 }

@@ -21,7 +21,7 @@ use crate::{
     lrp::{
         apply::check_room,
         settle,
-        wait::{self, Wait, WaitGoal},
+        wait::{self, Wait},
     },
 };
 
@@ -129,7 +129,7 @@ impl Disable {
         ignore_missing(client.remove_lrp(PROXY).await)?;
         remove_tokens(client, None).await?;
         if !self.wait.no_wait {
-            wait::until(WaitGoal::Gone, client, PROXY, self.wait, console).await?;
+            wait::until_gone(client, PROXY, self.wait, console).await?;
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use capstan_client::{input::search::quoted, receptor::Routes};
 use capstan_model::requests::spec::nearest;
 
-use super::wait::{self, Wait, WaitGoal};
+use super::wait::{self, Wait};
 use crate::{
     console::Console,
     failure::{Failure, suggest_on},
@@ -77,11 +77,8 @@ pub(super) async fn wait_and_show(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let client = options.client()?;
-    let reached = if wait.no_wait {
-        None
-    } else {
-        Some(wait::until(WaitGoal::Running, &client, guid, wait, console).await?)
-    };
+    let reached =
+        if wait.no_wait { None } else { Some(wait::until_running(&client, guid, wait, console).await?) };
     match (options.output, reached) {
         (Output::Json, _) => {
             let (desired, actual) = (client.desired_lrp(guid).await?, client.instances_of(guid).await?);

@@ -4,9 +4,9 @@ use serde_json::json;
 
 use super::{
     about_desired,
-    wait::{self, Wait, WaitGoal},
+    wait::{self, Wait},
 };
-use crate::{console::Console, failure::Failure, options::CallOptions};
+use crate::{console::Console, failure::Failure, options::CallOptions, stopping::StopResult};
 
 #[derive(Debug, clap::Args)]
 pub struct Rm {
@@ -20,10 +20,17 @@ pub struct Rm {
 pub(super) async fn run(rm: &Rm, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let (client, guid) = (options.client()?, &rm.guid);
     client.remove_lrp(guid).await.map_err(about_desired(guid))?;
-    if !rm.wait.no_wait {
-        wait::until(WaitGoal::Gone, &client, guid, rm.wait, console).await?;
-    }
-    let state = if rm.wait.no_wait { "are stopping" } else { "have stopped" };
+    let stop =
+        if rm.wait.no_wait { None } else { Some(wait::until_gone(&client, guid, rm.wait, console).await?) };
+    let state = match stop {
+        None => "are stopping",
+        Some(StopResult::Ended) => "have stopped",
+        Some(StopResult::NodeDown) => "have stopped, except on unreachable nodes",
+    };
     let line = format!("removed {guid}; its instances {state}");
-    options.output.print(&json!({ "process_guid": guid, "stopped": !rm.wait.no_wait }), line, console)
+    options.output.print(
+        &json!({ "process_guid": guid, "stopped": stop == Some(StopResult::Ended) }),
+        line,
+        console,
+    )
 }

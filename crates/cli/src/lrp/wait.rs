@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use capstan_client::{
-    CallError, Client, Poller, last_lines,
+    CallError, Client, Poller, StopSubject, StopWait, last_lines,
     receptor::{ActualLrp, ActualLrpState, DesiredLrpCreate, Rollout},
     words,
 };
+use tokio::time::Instant;
 
 use super::{
     about_desired,
@@ -15,6 +16,7 @@ use super::{
 use crate::{
     console::Console,
     failure::{Exit, Failure},
+    stopping::{self, StopResult},
 };
 
 #[derive(Debug, Clone, Copy, clap::Args)]
@@ -29,16 +31,44 @@ pub(crate) struct Wait {
 
 /// The state of a long-running process (LRP) that a command waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum WaitGoal {
+enum WaitGoal {
     /// All desired instances run, and no others.
     Running,
     /// No instance is left.
     Gone,
 }
 
-/// Shows the progress until the goal is reached. A crashed instance ends the wait, because its restart takes
-/// half a minute at least.
-pub(crate) async fn until(
+/// Waits until all desired instances run, and no others.
+pub(crate) async fn until_running(
+    client: &Client,
+    guid: &str,
+    wait: Wait,
+    console: &mut Console,
+) -> Result<Rollout, Failure> {
+    let started = Instant::now();
+    let rollout = until(WaitGoal::Running, client, guid, wait, console).await?;
+    if rollout.wanted == 0 {
+        let time_left = wait.wait_max.saturating_sub(started.elapsed());
+        stopping::finish(StopWait::begin(client, StopSubject::Lrp(guid), time_left).await, console).await?;
+    }
+    Ok(rollout)
+}
+
+/// Waits until all processes of a removed LRP have ended, also those of instances that were replaced earlier.
+pub(crate) async fn until_gone(
+    client: &Client,
+    guid: &str,
+    wait: Wait,
+    console: &mut Console,
+) -> Result<StopResult, Failure> {
+    let processes = StopWait::begin(client, StopSubject::Lrp(guid), wait.wait_max).await;
+    until(WaitGoal::Gone, client, guid, wait, console).await?;
+    stopping::finish(processes, console).await
+}
+
+/// Shows the progress until the records have reached the goal. A crashed instance ends the wait, because its
+/// restart takes half a minute at least.
+async fn until(
     goal: WaitGoal,
     client: &Client,
     guid: &str,

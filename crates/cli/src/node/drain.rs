@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use capstan_client::{Client, cluster::MachineState, words::count};
+use capstan_client::{Client, StopSubject, StopWait, cluster::MachineState, words::count};
 use tokio::time::{Instant, timeout};
 
 use super::{about_node, machine};
@@ -12,6 +12,7 @@ use crate::{
     failure::{Exit, Failure, Message},
     machines::NamedNode,
     options::CallOptions,
+    stopping::{self, StopResult},
 };
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -21,7 +22,7 @@ pub struct Drain {
     /// Name or id of the node
     #[arg(value_name = "NODE")]
     node: String,
-    /// Wait until the node has no requests, tasks and instances, except pinned ones
+    /// Wait until the node has no requests, and its tasks and instances have ended, except pinned ones
     #[arg(short, long)]
     wait: bool,
     /// Time limit of --wait
@@ -46,8 +47,13 @@ pub(super) async fn drain(
     let response = client.drain_node(node.id, true).await.map_err(about_node)?;
     note_pinned(&response, console)?;
     if drain.wait {
+        let processes = StopWait::begin(&client, StopSubject::Node(node.id), drain.wait_max).await;
         wait_until_empty(&client, &node, drain.wait_max, console).await?;
-        return options.output.print(&response, format!("node {node} is drained"), console);
+        let line = match stopping::finish(processes, console).await? {
+            StopResult::Ended => format!("node {node} is drained"),
+            StopResult::NodeDown => format!("node {node} is drained, but unreachable"),
+        };
+        return options.output.print(&response, line, console);
     }
     options.output.print(&response, format!("node {node} is being drained"), console)?;
     options.output.suggest(&format!("capstan node drain {node} --wait to follow it"), console)
@@ -69,7 +75,7 @@ pub(super) async fn undrain(
     options.output.print(&response, format!("node {node} {result}"), console)
 }
 
-/// Waits until the node has handed over its requests and jobs, and its cell, if it has one, is empty.
+/// Waits until the node has handed over its requests and jobs, and its cell, if it has one, has no records.
 async fn wait_until_empty(
     client: &Client,
     node: &NamedNode,

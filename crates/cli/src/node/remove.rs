@@ -6,10 +6,11 @@ use std::{
 };
 
 use capstan_client::{
-    CallError, Client,
+    CallError, Client, StopSubject, StopWait,
     cluster::{ClusterStatus, MachineKind, NodeRemoval},
     words::count,
 };
+use futures::future::OptionFuture;
 
 use super::{about_node, drain::POLL_INTERVAL, machine};
 use crate::{
@@ -18,6 +19,7 @@ use crate::{
     failure::{Exit, Failure},
     machines::NamedNode,
     options::{CallOptions, Output},
+    stopping,
 };
 
 #[derive(Debug, clap::Args)]
@@ -62,6 +64,12 @@ pub(super) async fn run(
     } else if is_worker {
         confirm(node, remove, console)?;
     }
+    // With these flags the user has given up the processes of the node.
+    let awaits_processes = remove.wait && !remove.lost && !remove.now;
+    let mut processes = None;
+    if awaits_processes {
+        processes = Some(StopWait::begin(&client, StopSubject::Node(node.id), remove.wait_max).await);
+    }
     let removal = if remove.now {
         client.revoke_worker(node.id, remove.lose_volumes).await
     } else if remove.lose_volumes {
@@ -72,12 +80,24 @@ pub(super) async fn run(
     let NodeRemoval { mut removed, .. } = removal.map_err(|error| refused(error, &status, node))?;
     // The volumes of a worker count as lost only when the leader has forgotten it.
     if !removed && (remove.wait || remove.lost && remove.lose_volumes) {
-        if is_worker {
-            wait_until_forgotten(&client, node, remove.wait_max).await?;
-        } else {
-            wait_until_removed(node, remove, options, console).await?;
+        let gone = async {
+            if is_worker {
+                wait_until_forgotten(&client, node, remove.wait_max).await
+            } else {
+                wait_until_removed(node, remove, options, console).await
+            }
+        };
+        // The leader removes the node when its processes have ended, or when it is down.
+        tokio::select! {
+            result = gone => result?,
+            Some(never) = OptionFuture::from(processes.as_mut().map(StopWait::watch)) => match never {},
         }
         removed = true;
+    }
+    if let Some(processes) = processes {
+        let mut outcome = processes.outcome();
+        outcome.failure = outcome.failure.map(|text| format!("{text}; the node is removed"));
+        stopping::conclude(outcome, console)?;
     }
     match options.output {
         Output::Json => console.json(&NodeRemoval { id: node.id, removed })?,

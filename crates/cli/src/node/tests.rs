@@ -5,12 +5,13 @@ use serde_json::{Value, json};
 use crate::{
     console::Terminal,
     failure::Exit,
-    testing::{Reply, node, ok, run, run_with_input},
+    testing::{Ran, Reply, node, ok, run, run_with_input},
 };
 
 const DRAIN: &str = "POST /cluster/v1/nodes/2/drain ";
 const STATUS: &str = "GET /cluster/v1/status ";
 const CELL: &str = "GET /cluster/v1/cells/cell-2 ";
+const STOPPING: &str = "GET /cluster/v1/machines/2/stopping ";
 
 fn accepted(call: &'static str, draining: bool) -> Reply {
     let body = json!({ "id": 2, "draining": draining }).to_string();
@@ -75,6 +76,47 @@ async fn drain_waits_until_the_node_has_no_work() {
     let ran = run(&node, &["node", "drain", "2", "--wait"]).await;
     assert_eq!((&*ran.out, ran.exit), ("node 2 is drained\n", Exit::Done));
     assert_eq!(ran.err, "node 2 has 2 requests to hand over\ncell-2 has 1 instance left\n");
+}
+
+fn stopping(contact: &str, stopping: &[&str]) -> Reply {
+    ok(STOPPING, json!([{ "node": 2, "name": "s2", "contact": contact, "stopping": stopping }]).to_string())
+}
+
+/// Drains a node without records, about whose processes the server gives these responses.
+async fn drain_with(responses: Vec<Reply>, wait_max: &str) -> Ran {
+    let empty = vec![accepted(DRAIN, true), ok(STATUS, status(true, 0)), ok(CELL, cell(0).to_string())];
+    let node = node([empty, responses].concat()).await;
+    run(&node, &["node", "drain", "2", "--wait", "--wait-max", wait_max]).await
+}
+
+#[tokio::test]
+async fn a_drain_waits_for_processes_without_records() {
+    let busy = || stopping("responded", &["web/0", "task t"]);
+    let responses = vec![busy(), busy(), stopping("unreachable", &[]), stopping("responded", &[])];
+    let ran = drain_with(responses, "1m").await;
+    assert_eq!((&*ran.out, ran.exit), ("node 2 is drained\n", Exit::Done));
+    assert_eq!(ran.err, "node s2 is stopping web/0, task t\nnode s2 does not respond\n");
+
+    let ran = drain_with(vec![busy()], "1s").await;
+    assert_eq!((&*ran.out, ran.exit), ("", Exit::Unknown));
+    assert!(ran.err.contains("timed out before all processes had ended: node s2 is stopping"), "{}", ran.err);
+}
+
+#[tokio::test]
+async fn a_drain_says_when_the_node_cannot_confirm_the_stop() {
+    let ran = drain_with(vec![stopping("responded", &[]), stopping("down", &[])], "1m").await;
+    assert_eq!((&*ran.out, ran.exit), ("", Exit::Unknown));
+    assert!(ran.err.starts_with("error: node s2 became unreachable"), "{}", ran.err);
+
+    let ran = drain_with(vec![stopping("down", &[])], "1m").await;
+    assert_eq!((&*ran.out, ran.exit), ("node 2 is drained, but unreachable\n", Exit::Done));
+    assert_eq!(ran.err, "warning: node s2 is unreachable, so its processes may still run\n");
+
+    for older in [stopping("unsupported", &[]), refused(STOPPING, "404 Not Found", "no_such_route")] {
+        let ran = drain_with(vec![older], "1m").await;
+        assert_eq!((&*ran.out, ran.exit), ("node 2 is drained\n", Exit::Done));
+        assert!(ran.err.starts_with("warning: replaced instances may still be stopping"), "{}", ran.err);
+    }
 }
 
 #[tokio::test]

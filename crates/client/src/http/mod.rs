@@ -29,6 +29,7 @@ mod receptor;
 mod requests;
 mod settings;
 mod specs;
+mod stop_wait;
 mod tls;
 mod updates;
 mod variables;
@@ -60,6 +61,7 @@ pub use receptor::fuzzing;
 pub use receptor::{EventStream, LogQuery, LogStream, Notice, Stream};
 pub use requests::RequestPage;
 use rustls::ClientConfig;
+pub use stop_wait::{StopOutcome, StopSubject, StopWait};
 pub use tls::Ca;
 pub use variables::{Precondition, Variable, VariableQuery, Written};
 

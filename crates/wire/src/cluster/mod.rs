@@ -29,6 +29,7 @@ mod settings;
 mod specs;
 mod sso;
 mod status;
+mod stopping;
 mod support;
 mod triggers;
 mod updates;
@@ -95,6 +96,7 @@ pub use specs::{
 };
 pub use sso::{IssuerConfig, IssuerGrant, Issuers, SsoFlow, SsoStart, TokenExchange};
 pub use status::{ClusterStatus, NodeDrain, NodeStatus, Role, StateChecksum, is_loopback};
+pub use stopping::{NodeContact, StoppingWork};
 pub use support::{ClusterRelease, NodeBundle};
 pub use triggers::{
     DueTime, HookAccepted, HookDelivery, TriggerEntry, TriggerEvent, TriggerList, TriggerMiss, TriggerRun,

@@ -8,6 +8,7 @@ use std::{
 };
 
 use actix::{Actor, ActorFutureExt, Addr, AsyncContext, Context, Handler, Message, WrapFuture};
+use capstan_api::ports::{RunningUnit, UnitName};
 use capstan_model::{
     failpoint, mutant,
     placement::assignment::{AssignedInstance, Assignment, DesiredState, HostReport},
@@ -278,6 +279,8 @@ impl Cell {
                 Err("the cluster has too many volumes: remove unused ones with capstan volume rm".to_owned())
             }
         };
+        let tracked =
+            self.cell.shutdown.track(RunningUnit { guid: instance.instance_guid, name: unit.name() });
         let kept_crash = self.cell.drivers.kept_crash(instance.instance_guid);
         let driven = match definition.and_then(|definition| {
             self.cell.drivers.instance(&key, instance, &definition).map_err(|error| error.to_string())
@@ -317,7 +320,7 @@ impl Cell {
         let drivers = Arc::clone(&self.cell.drivers);
         let healer =
             Healer { drivers, reporter: reporter.clone(), subject: subject.clone(), restarts, kept_crash };
-        let run = self.cell.shutdown.waits_for(healer.supervise(run, clearance));
+        let run = tracked.until(healer.supervise(run, clearance));
         self.run_to_its_end(
             unit,
             async move {
@@ -337,10 +340,11 @@ impl Cell {
             self.reporter.counted.tasks.increment(1);
         }
         let clearance = self.clearance(&unit, None, task.definition.secret_refs(), continues);
+        let tracked = self.cell.shutdown.track(RunningUnit { guid: task.instance_guid(), name: unit.name() });
         let driver = self.cell.drivers.task(&task).map_err(|error| error.to_string());
         let definition = Arc::clone(&task.definition);
         let run = driver.clone().map(|driver| TaskRun { definition, driver, continues, stop });
-        let ended = self.cell.shutdown.waits_for(async move {
+        let ended = tracked.until(async move {
             match run {
                 Ok(run) => run.finish(clearance).await,
                 Err(reason) => Some(failed_task(&reason)),
@@ -394,8 +398,9 @@ impl Cell {
         let (key, instance, reporter) = (key.clone(), *instance, self.reporter.clone());
         // A kept instance that has to stop gets SIGTERM first.
         let StopRules { after, within } = StopRules::from(&*self.given(instance));
-        let ended = self.cell.drivers.end_kept(instance.instance_guid, after, within);
-        let ended = self.cell.shutdown.waits_for(ended);
+        let tracked =
+            self.cell.shutdown.track(RunningUnit { guid: instance.instance_guid, name: unit.name() });
+        let ended = tracked.until(self.cell.drivers.end_kept(instance.instance_guid, after, within));
         self.hold(&unit).cancel();
         let disowned = async move {
             ended.await;
@@ -408,7 +413,8 @@ impl Cell {
         sometimes!("a restarted node ends an instance that the cluster has replaced");
         // For an instance of an earlier release, which kept no rules. The cluster no longer has its record.
         let after = Duration::from_millis(Rules::default().stop_after_ms);
-        let ended = self.cell.drivers.end_kept(guid, after, StopRules::default().within);
+        let tracked = self.cell.shutdown.track(RunningUnit { guid, name: UnitName::Kept });
+        let ended = tracked.until(self.cell.drivers.end_kept(guid, after, StopRules::default().within));
         self.kept_ending += 1;
         self.spawn(ended, CellMessage::KeptOver, ctx);
     }

@@ -3,6 +3,9 @@
 //! The model decides about both: [`versions::next`] and [`plan()`]. The actor executes one step at a time,
 //! and checks again a second later. So it need not remember a step that failed, or that an earlier leader left
 //! unfinished. It also forgets the workers that [`workers::to_forget`] lists.
+//!
+//! A removed node can no longer say when its processes have ended, and kills those that need long. So the steward
+//! removes a node only after they have ended.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -21,6 +24,7 @@ use capstan_model::{
     time::Timestamp,
 };
 use capstan_raft_store::handle::{ChangeError, LeadError, ProposeError, ProposeOptions};
+use futures::future::join_all;
 
 use crate::{actors::Tools, work::jobs::lrp};
 
@@ -195,6 +199,9 @@ impl Work {
                         propose(tools, Command::Members(leave)).await?;
                     }
                     MembershipChange::Forget(node) => {
+                        if any_stops_work(tools, vec![*node]).await {
+                            return Ok(());
+                        }
                         let by = Arc::from("");
                         let remove =
                             MembersCommand::Remove { node: *node, seen: None, by, lose_volumes: false };
@@ -208,10 +215,22 @@ impl Work {
                 tracing::info!("{}", done(&step));
                 Ok(())
             }
-            Self::ForgetWorkers => propose(tools, Command::Workers(WorkersCommand::Forget)).await,
+            Self::ForgetWorkers => {
+                // The command forgets all that are due.
+                let due = workers::to_forget(cluster.view().state(), tools.clock.wall()).collect();
+                if any_stops_work(tools, due).await {
+                    return Ok(());
+                }
+                propose(tools, Command::Workers(WorkersCommand::Forget)).await
+            }
             Self::Revoke(id) => propose(tools, Command::Auth(AuthCommand::RevokeToken { id })).await,
         }
     }
+}
+
+async fn any_stops_work(tools: &Tools, nodes: Vec<NodeId>) -> bool {
+    let Some(api) = tools.api.get() else { return false };
+    join_all(nodes.into_iter().map(|node| api.is_stopping_work(node))).await.contains(&true)
 }
 
 async fn propose(tools: &Tools, command: Command) -> Result<(), StewardError> {

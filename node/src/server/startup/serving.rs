@@ -109,7 +109,7 @@ impl PreparedNode {
             move || cluster.view().state().lrps.cell_of(cluster.incarnation()).is_some()
         };
         let keeper = Arc::clone(&node.host.machine.keeper);
-        tokio::spawn(keeper.run(is_cell, dispatcher.drivers.clone(), Some(blobs.refusals())));
+        tokio::spawn(keeper.run(is_cell, dispatcher.drivers(), Some(blobs.refusals())));
         let workers = WorkerPort::new(cluster.clone(), gateway.clone(), shares.workers);
         let service = ServerService { store: store_service, dispatcher: dispatcher.clone() };
         node.net.serve(peer_listener, Arc::new(service), Some(workers));
@@ -234,7 +234,8 @@ fn api(
 ) -> Api {
     let config = &node.config;
     let metrics = Page::new(Arc::clone(&shown.metrics), node.cluster.clone(), Arc::clone(health));
-    let Dispatcher { tries, directories, guardian, sampler, drivers, sessions, .. } = own;
+    let drivers = own.drivers();
+    let Dispatcher { tries, directories, guardian, sampler, cell, sessions, .. } = own;
     let transport = server.gateway.transport(Arc::new(node.net.clone()));
     let transport: Arc<dyn Transport> = Arc::new(WithRequestIds { transport, cluster: node.cluster.clone() });
     let (me, transport) = (node.member.node, || Arc::clone(&transport));
@@ -249,7 +250,7 @@ fn api(
         live_status: Arc::clone(&tries) as _,
         output: Arc::new(Outputs { directories, me, transport: transport(), has_tags }),
         job_output: tries,
-        instance_usage: Arc::new(Usages { guardian, sampler, me, transport: transport() }),
+        instance_usage: Arc::new(Usages { guardian, sampler, cell, me, transport: transport() }),
         exec: Arc::new(AllSessions { own: sessions, me, transport: transport() }),
         image_tags: Arc::new(TagResolver {
             blobs: server.blobs.clone(),

@@ -116,7 +116,7 @@ impl WorkerStart {
             let link = link.clone();
             move || link.assignment().standing.is_cell
         };
-        tokio::spawn(Arc::clone(&machine.keeper).run(is_cell, calls.drivers.clone(), None));
+        tokio::spawn(Arc::clone(&machine.keeper).run(is_cell, calls.drivers(), None));
         tokio::spawn(lease::follow(link.lease(), Arc::clone(&executor) as _));
         tokio::spawn(join::keep_servers(config.data.clone(), identity, link.servers()));
         follow_names(resolver, &link);

@@ -4,7 +4,7 @@
 //! * `report` reports the events to the cluster, and `counters` has the metrics.
 //! * `healing` restarts crashed instances without the servers. `preparation` pulls the images of updates.
 //! * `volumes` decides when the directories of volumes are created and deleted; [`transfers`] copies them.
-//! * [`Shutdown`] stops all instances and tasks before the node ends.
+//! * [`Shutdown`] knows which instances and tasks still run, and stops them before the node ends.
 //! * [`local`] makes instances and tasks processes of this machine; `contents` translates their definitions.
 //! * [`capacity`] reads the size of the machine; `group_limit` reads the memory limits of cgroups.
 
@@ -23,7 +23,7 @@ pub(crate) mod volumes;
 
 use std::{io, ops::Range, path::Path, sync::Arc, time::Duration};
 
-use capstan_api::ports::ResolveError;
+use capstan_api::ports::{ResolveError, RunningUnit, UnitName};
 use capstan_container::request::Bind;
 use capstan_model::processes::{
     lrp::{
@@ -62,6 +62,15 @@ pub struct CellTools {
     /// For health checks; see [`crate::work::instance::monitor::check_permits`].
     pub checks: Arc<Semaphore>,
     pub shutdown: Shutdown,
+}
+
+impl CellTools {
+    /// The instances and tasks that may have processes on this machine, with or without a record.
+    pub(crate) fn running(&self) -> Vec<RunningUnit> {
+        // A unit is tracked before it leaves the kept ones, so this order misses none.
+        let kept = self.drivers.kept().into_iter().map(|guid| RunningUnit { guid, name: UnitName::Kept });
+        kept.chain(self.shutdown.tracked()).collect()
+    }
 }
 
 /// Why an instance needs a container image that it is not running now. A disk that is nearly full may have no room to

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use capstan_api::ports::UnitName;
 use capstan_model::{
     ids::Incarnation,
     mutant,
@@ -30,6 +31,13 @@ pub(crate) enum Unit {
 }
 
 impl Unit {
+    pub(crate) fn name(&self) -> UnitName {
+        match self {
+            Self::Instance { key, .. } => UnitName::Instance { guid: key.guid.to_string(), index: key.index },
+            Self::Task { guid, .. } => UnitName::Task { guid: guid.to_string() },
+        }
+    }
+
     /// Names it in the log.
     pub(crate) fn span(&self) -> Span {
         match self {

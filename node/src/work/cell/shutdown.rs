@@ -1,5 +1,9 @@
-//! Stops the instances and tasks of a node that shuts down, each by its own stop rules.
+//! Knows which instances and tasks still have processes, and stops them when the node shuts down, each by its own
+//! stop rules.
 
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+
+use capstan_api::ports::RunningUnit;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -9,6 +13,14 @@ pub struct Shutdown {
     begun: CancellationToken,
     /// Each run holds a receiver.
     runs: watch::Sender<()>,
+    /// Each run holds its unit.
+    units: Arc<Mutex<Vec<Weak<RunningUnit>>>>,
+}
+
+/// An instance or a task counts as running while this value exists.
+pub(crate) struct TrackedRun {
+    _receiver: watch::Receiver<()>,
+    _unit: Arc<RunningUnit>,
 }
 
 impl Shutdown {
@@ -27,12 +39,30 @@ impl Shutdown {
         self.begun.child_token()
     }
 
-    /// Makes the shutdown wait for `run`, from this call on.
-    pub(crate) fn waits_for<F: Future>(&self, run: F) -> impl Future<Output = F::Output> + use<F> {
-        let held = self.runs.subscribe();
-        async move {
-            let _held = held;
-            run.await
-        }
+    /// Makes the shutdown wait for a unit, from this call on.
+    pub(crate) fn track(&self, unit: RunningUnit) -> TrackedRun {
+        let unit = Arc::new(unit);
+        let mut units = self.units();
+        units.retain(|unit| unit.strong_count() > 0);
+        units.push(Arc::downgrade(&unit));
+        TrackedRun { _receiver: self.runs.subscribe(), _unit: unit }
+    }
+
+    /// The units that the shutdown would wait for.
+    pub(super) fn tracked(&self) -> Vec<RunningUnit> {
+        self.units().iter().filter_map(Weak::upgrade).map(Arc::unwrap_or_clone).collect()
+    }
+
+    fn units(&self) -> MutexGuard<'_, Vec<Weak<RunningUnit>>> {
+        self.units.lock().expect("no holder panics")
+    }
+}
+
+impl TrackedRun {
+    /// `run` is ready when the processes of the unit have ended.
+    pub(crate) async fn until<F: Future>(self, run: F) -> F::Output {
+        let output = run.await;
+        drop(self);
+        output
     }
 }
