@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use capstan_model::{
     auth::projects::ObjectKind,
-    machine::{command::Command, rejection::Rejection},
+    machine::{budget::StatePart, command::Command, rejection::Rejection},
     processes::compose::{PutCompose, releases},
 };
 use capstan_raft_store::handle::{Consistency, ProposeOptions};
@@ -15,7 +15,8 @@ use crate::{
     context::{
         Context,
         auth::{self, visible::VisibleObjects},
-        busy, read,
+        build::bytes_to_show,
+        read,
     },
     http::{
         error::ApiError,
@@ -26,10 +27,13 @@ use crate::{
     ops::lrps::{apply::author, generate},
 };
 
+/// The estimate for showing one stack with its releases.
+const ONE_STACK_BYTES: usize = 8 * 1024 * 1024;
+
 pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     let visible = VisibleObjects::objects(&view, head);
-    let listed = busy::run_blocking(move || {
+    let listed = api.build(head, bytes_to_show(view.state(), StatePart::Other), move || {
         let mut list = ComposeList::default();
         for project in releases::projects(view.state(), |name| visible.has(ObjectKind::Domain, name)) {
             let mut shown = project.summary();
@@ -38,12 +42,12 @@ pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Respon
         }
         at_index(response::json(StatusCode::OK, &list), view.index())
     });
-    Ok(listed.await?)
+    listed.await
 }
 
 pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, name: &str) -> Result<Response, ApiError> {
     let (name, view) = (decode_segment(name)?.into_owned(), read::view(&api.parts.cluster, head).await?);
-    let shown = busy::run_blocking(move || {
+    let shown = api.build(head, ONE_STACK_BYTES, move || {
         let project = releases::project(view.state(), &name)?.detail();
         Ok::<_, Rejection>(at_index(response::json(StatusCode::OK, &project), view.index()))
     });

@@ -14,9 +14,10 @@ use capstan_types::cluster::ExportedRequest;
 use futures::FutureExt;
 
 use crate::{
-    context::{Context, VisibleObjects, archive, read, streams::OpenStream},
+    context::{Context, VisibleObjects, build::LOGS_BYTES, busy, read, streams::OpenStream},
     http::{
-        error::ApiError,
+        error::{ApiError, ArchiveError},
+        memory::{Account, Memory, Work},
         query,
         request::RequestHead,
         response::{self, Pieces, Response, StreamError, at_index},
@@ -40,7 +41,8 @@ pub(crate) async fn export(api: &Context, head: &RequestHead<'_>) -> Result<Resp
     let index = view.index();
     let next = filter.is_some().then_some(page);
     let filter = VisibleObjects::requests(&view, head).narrow(filter.unwrap_or_default());
-    let reader = Reader { open, view, filter, with_logs };
+    let reader =
+        Reader { open, view, filter, with_logs, memory: api.memory.clone(), account: head.account() };
     let pieces = Pieces::unfold((reader, next), |(reader, next)| reader.piece(next).boxed());
     Ok(at_index(response::in_pieces(response::LINES, pieces), index))
 }
@@ -50,6 +52,8 @@ struct Reader {
     view: View,
     filter: Filter,
     with_logs: bool,
+    memory: Memory,
+    account: Account,
 }
 
 impl Reader {
@@ -60,10 +64,12 @@ impl Reader {
     ) -> Result<Option<(Bytes, (Self, Option<Page>))>, StreamError> {
         let mut lines = Vec::new();
         while let Some(page) = part.filter(|_| lines.len() < PIECE_BYTES) {
+            let permit = self.memory.wait(self.account.clone(), Work::Response, LOGS_BYTES).await;
             self.open.may_finish(Operation::ReadRequests)?;
-            let (filter, with_logs) = (self.filter.clone(), self.with_logs);
-            let read = move |view: &View| step(view, &filter, page, with_logs, lines);
-            (lines, part) = archive::read(self.view.clone(), read).await?;
+            let (view, filter, with_logs) = (self.view.clone(), self.filter.clone(), self.with_logs);
+            let read = move || (step(&view, &filter, page, with_logs, lines), permit);
+            let (stepped, _permit) = busy::run_blocking(read).await?;
+            (lines, part) = stepped.map_err(ArchiveError::from)?;
         }
         Ok((!lines.is_empty()).then(|| (lines.into(), (self, part))))
     }

@@ -7,7 +7,7 @@ use capstan_model::{
     auth::projects::ObjectKind,
     blobs::{self, BlobCommand, BlobError, ImageId, NewImage, StoredImage, image_users},
     ids::hex,
-    machine::{command::Command, rejection::Rejection, state::State},
+    machine::{budget::StatePart, command::Command, rejection::Rejection, state::State},
 };
 use capstan_raft_store::handle::{CommittedReply, Consistency};
 use capstan_types::{
@@ -18,7 +18,7 @@ use http::StatusCode;
 
 use super::refused;
 use crate::{
-    context::{Context, VisibleObjects, auth, busy, read},
+    context::{Context, VisibleObjects, auth, build::bytes_to_show, read},
     http::{
         error::ApiError,
         json_body, query,
@@ -30,7 +30,7 @@ use crate::{
 pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     let visible = VisibleObjects::objects(&view, head);
-    let listed = busy::run_blocking(move || {
+    let listed = api.build(head, bytes_to_show(view.state(), StatePart::Other), move || {
         let (state, mut list) = (view.state(), ImageList::default());
         let (mut users, mut images) = (image_users::all(state), Vec::from_iter(state.blobs.images()));
         images.retain(|(id, _)| visible.has(ObjectKind::Image, &id.name));
@@ -42,7 +42,7 @@ pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Respon
         }
         at_index(response::json(StatusCode::OK, &list), view.index())
     });
-    Ok(listed.await?)
+    listed.await
 }
 
 pub(crate) async fn declare(

@@ -29,8 +29,10 @@ use super::refused;
 use crate::{
     context::{Context, auth, read, specs_in_use::SpecsInUse},
     http::{
+        body_lease::BodyFormat,
         error::{ApiError, ArchiveError, InputError, SpecsError, requests::RequestRefusal},
         headers, json_body,
+        memory::Work,
         request::RequestHead,
         response::{self, Response, at_index},
     },
@@ -86,7 +88,7 @@ pub(crate) async fn push(api: &Context, head: &RequestHead<'_>, body: Bytes) -> 
     })?;
     let files = sorted_files(push.files);
     let may_be_empty = head.project().is_some() || crate::http::query::bare_flag(head.query, "allow_empty")?;
-    let (files, specs) = match check(files, head.project().map(Arc::from), may_be_empty).await? {
+    let (files, specs) = match check(files, head.project().map(Arc::from), may_be_empty, body).await? {
         Ok(checked) => checked,
         Err(findings) => return Ok(response::json(StatusCode::BAD_REQUEST, &invalid_specs(&findings))),
     };
@@ -106,6 +108,9 @@ pub(crate) async fn revert(
         Ok(record) => record,
         Err(error) => return Ok(refused(api, error, view.index())),
     };
+    let text_bytes = view.state().specs.files(to).map(|(_, text)| text.len()).sum();
+    let _permit =
+        api.memory.admit(head.account(), Work::Body, BodyFormat::Specs.work_bytes(text_bytes, true)).await?;
     // The secrets of an older version may have been deleted. Specs that cannot be loaded need none.
     let all = match SpecsInUse::default().version(view.state(), Some(to.id)).await {
         Err(error) if head.project().is_some() => return Err(InputError::SpecsUnusable(error).into()),
@@ -184,13 +189,15 @@ async fn respond(
 }
 
 /// Returns the files if requests can be built from them, else the findings. Files without any sequence have
-/// no findings.
+/// no findings. The work keeps `body`, which owns the lease of its memory.
 async fn check(
     files: Vec<SpecFile>,
     project: Option<Arc<str>>,
     may_be_empty: bool,
+    body: Bytes,
 ) -> Result<Result<(Vec<SpecFile>, Specs), Vec<Finding>>, ApiError> {
     let checking = move || {
+        let _leased = body;
         let texts = files.iter().map(|file| (&file.path, Ok(&file.text)));
         let linted = lint(texts, &JobTypes::default()).in_project(project.as_deref());
         if linted.sequences.is_empty() && !(may_be_empty && files.is_empty()) {

@@ -3,7 +3,7 @@
 use capstan_model::{
     auth::projects::ObjectKind,
     ids::NodeId,
-    machine::{command::Command, rejection::Rejection},
+    machine::{budget::StatePart, command::Command, rejection::Rejection},
     processes::{
         lrp::cell::parse_cell_id,
         volumes::{
@@ -20,7 +20,7 @@ use http::StatusCode;
 
 use super::{exec::session_id, refused};
 use crate::{
-    context::{Context, VisibleObjects, auth, busy, read},
+    context::{Context, VisibleObjects, auth, build::bytes_to_show, read},
     http::{
         error::{ApiError, InputError},
         json_body,
@@ -35,13 +35,13 @@ pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Respon
     let view = read::view(&api.parts.cluster, head).await?;
     let visible = VisibleObjects::objects(&view, head);
     // There may be thousands of volumes, and the users of each are searched among the work of its cell.
-    let listed = busy::run_blocking(move || {
+    let listed = api.build(head, bytes_to_show(view.state(), StatePart::Other), move || {
         let state = view.state();
         let shown = state.volumes.iter().filter(|(name, _)| visible.has(ObjectKind::Volume, name.as_str()));
         let volumes = shown.map(|(name, volume)| to_wire(state, name, volume)).collect();
         at_index(response::json(StatusCode::OK, &VolumeList { volumes }), view.index())
     });
-    Ok(listed.await?)
+    listed.await
 }
 
 pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, name: &str) -> Result<Response, ApiError> {

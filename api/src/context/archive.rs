@@ -6,7 +6,8 @@ use tokio::sync::Semaphore;
 
 use crate::{context::busy, http::error::ArchiveError};
 
-/// Each read may load tens of megabytes.
+/// Limits the threads. These reads never fail for lack of memory, because writes need them after their commit. A read
+/// without a bound on its size belongs in [`Context::build`](super::Context::build).
 static READS: Semaphore = Semaphore::const_new(8);
 
 pub(crate) async fn read<T: Send + 'static>(

@@ -3,6 +3,7 @@
 pub(crate) mod access;
 pub(crate) mod archive;
 pub(crate) mod auth;
+pub(crate) mod build;
 pub(crate) mod busy;
 pub(crate) mod endpoints;
 pub(crate) mod metric;
@@ -10,6 +11,7 @@ pub(crate) mod output_query;
 pub(crate) mod plain_callers;
 pub mod ports;
 pub(crate) mod providers;
+pub(crate) mod proxy_config;
 mod proxy_polls;
 pub(crate) mod read;
 pub(crate) mod specs_in_use;
@@ -36,11 +38,12 @@ use crate::{
             Authorities, InstanceOutput, InstanceUsage, JobOutput, JobTypes, LiveStatus, LogLines,
             MetricsPage, NodeHealth, OtherNodes, Workflows,
         },
+        proxy_config::ProxyConfigs,
         proxy_polls::ProxyPolls,
         specs_in_use::{SpecsInUse, VersionedSpecs},
         streams::StreamRegistry,
     },
-    http::error::ApiError,
+    http::{error::ApiError, memory::Memory},
 };
 
 /// The parts of a node that [`Api`](crate::Api) uses.
@@ -89,7 +92,8 @@ pub(crate) struct Context {
     pub(crate) endpoints: endpoints::EndpointCache,
     pub(crate) plain_callers: PlainCallers,
     pub(crate) rates: Rates,
-    pub(crate) buffers: crate::http::buffers::Buffers,
+    pub(crate) memory: Memory,
+    pub(crate) proxy_configs: ProxyConfigs,
     pub(crate) proxy_polls: ProxyPolls,
     /// Held while the node records a webhook call without a proof.
     pub(crate) unproved_hook: tokio::sync::Mutex<()>,
@@ -104,7 +108,8 @@ impl Context {
             endpoints: endpoints::EndpointCache::default(),
             plain_callers: PlainCallers::new(),
             rates: Rates::default(),
-            buffers: Default::default(),
+            memory: Memory::default(),
+            proxy_configs: ProxyConfigs::default(),
             proxy_polls: ProxyPolls::new(),
             unproved_hook: tokio::sync::Mutex::new(()),
             specs: SpecsInUse::default(),

@@ -20,7 +20,11 @@ use crate::{
 
 /// Caches the request specs of the version that was built last.
 #[derive(Default)]
-pub struct SpecsInUse(Mutex<Option<(SpecsId, Arc<Specs>)>>);
+pub struct SpecsInUse {
+    built: Mutex<Option<(SpecsId, Arc<Specs>)>>,
+    /// Held during a build. After a push, many calls miss the cache at once.
+    building: Arc<tokio::sync::Mutex<()>>,
+}
 
 /// The workflow specs from which requests are built, with the id of their version.
 pub(crate) struct VersionedSpecs {
@@ -56,14 +60,16 @@ impl SpecsInUse {
     }
 
     async fn load(&self, state: &State, version: &VersionRecord) -> Result<Arc<Specs>, SpecsError> {
-        if let Some((id, specs)) = &*self.lock()
-            && is_current(*id, version.id)
-        {
-            return Ok(Arc::clone(specs));
+        if let Some(specs) = self.cached(version.id) {
+            return Ok(specs);
+        }
+        let turn = Arc::clone(&self.building).lock_owned().await;
+        if let Some(specs) = self.cached(version.id) {
+            return Ok(specs);
         }
         let files: Vec<_> =
             state.specs.files(version).map(|(path, text)| (path.clone(), text.clone())).collect();
-        let built = runtime::spawn_blocking(move || capstan_formats::spec::load(files))
+        let (built, _turn) = runtime::spawn_blocking(move || (capstan_formats::spec::load(files), turn))
             .await
             .map_err(ArchiveError::Task)?;
         let specs = Arc::new(built.map_err(|findings| {
@@ -75,8 +81,12 @@ impl SpecsInUse {
         Ok(specs)
     }
 
+    fn cached(&self, version: SpecsId) -> Option<Arc<Specs>> {
+        self.lock().as_ref().filter(|(id, _)| is_current(*id, version)).map(|(_, specs)| Arc::clone(specs))
+    }
+
     fn lock(&self) -> std::sync::MutexGuard<'_, Option<(SpecsId, Arc<Specs>)>> {
-        self.0.lock().expect("no holder of this lock panics")
+        self.built.lock().expect("no holder of this lock panics")
     }
 }
 

@@ -14,14 +14,15 @@ use http::{
 };
 use tokio::time::timeout;
 
-use crate::http::{encoding::Encoding, error::InputError, large_bodies::BodyLease, request::RequestHead};
+use crate::http::{
+    body_lease::BodyLease, encoding::Encoding, error::InputError, memory::SMALL_BYTES_MAX,
+    request::RequestHead,
+};
 
 /// The longest path with its query, in bytes.
 const URI_BYTES_MAX: usize = 8 * 1024;
 /// The largest body of an HTTP request about a request, an LRP or a task, in bytes.
 pub(crate) const REQUEST_BYTES_MAX: usize = 1024 * 1024;
-/// A larger body counts as large.
-const SMALL_BYTES_MAX: usize = 256 * 1024;
 /// The longest wait for a whole body.
 const BODY_WAIT_MAX: Duration = Duration::from_secs(30);
 
@@ -50,12 +51,12 @@ fn announced(headers: &HeaderMap) -> Option<usize> {
 ///
 /// # Errors
 /// [`InputError::BodyTooLarge`] as soon as it is known to exceed `bytes_max`, compressed or not,
-/// [`InputError::BodyTimeout`], [`InputError::BodyBroken`], and those of [`Encoding`].
+/// [`InputError::BodyTimeout`], [`InputError::BodyBroken`], [`InputError::MemoryFull`], and those of [`Encoding`].
 pub(crate) async fn read_body<S, B, E>(
     headers: &HeaderMap,
     body: S,
     bytes_max: usize,
-    lease: Option<&mut BodyLease<'_>>,
+    mut lease: Option<Box<BodyLease<'_>>>,
 ) -> Result<Bytes, InputError>
 where
     S: Stream<Item = Result<B, E>>,
@@ -65,14 +66,20 @@ where
     if announced(headers).is_some_and(|bytes| bytes > bytes_max) {
         return Err(InputError::BodyTooLarge { bytes_max });
     }
-    let body = pin!(body);
-    let mut reading = pin!(collect(body, bytes_max, lease));
-    // Most bodies have arrived together with their head, and need no timer.
-    let read = match reading.as_mut().now_or_never() {
-        Some(read) => read,
-        None => timeout(BODY_WAIT_MAX, reading).await.unwrap_or(Err(InputError::BodyTimeout)),
+    let body = {
+        let body = pin!(body);
+        let mut reading = pin!(collect(body, bytes_max, lease.as_deref_mut()));
+        // Most bodies have arrived together with their head, and need no timer.
+        match reading.as_mut().now_or_never() {
+            Some(read) => read?,
+            None => timeout(BODY_WAIT_MAX, reading).await.unwrap_or(Err(InputError::BodyTimeout))?,
+        }
     };
-    encoding.unpack(read?, bytes_max)
+    match lease {
+        // In a box, so that the future of a small call stays small.
+        Some(lease) => Box::pin(lease.finish(body, encoding, bytes_max)).await,
+        None => encoding.unpack(body, bytes_max),
+    }
 }
 
 async fn collect<S, B, E>(
@@ -90,21 +97,18 @@ where
     let to_bytes = |chunk: Result<B, E>| chunk.ok().map(|mut chunk| chunk.copy_to_bytes(chunk.remaining()));
     while let Some(chunk) = body.next().await.map(to_bytes) {
         let chunk = chunk.ok_or(InputError::BodyBroken)?;
-        let len = chunk.len();
-        if first.len() + more.len() + len > bytes_max {
+        let bytes = first.len() + more.len() + chunk.len();
+        if bytes > bytes_max {
             return Err(InputError::BodyTooLarge { bytes_max });
         }
         if let Some(lease) = &mut lease {
-            lease.grow(len).await;
+            Box::pin(lease.grow(bytes, bytes_max)).await?;
         }
         if first.is_empty() {
             first = chunk;
         } else {
             more.extend_from_slice(&chunk);
         }
-    }
-    if let Some(lease) = lease {
-        lease.grow_fully().await;
     }
     if more.is_empty() {
         return Ok(first);

@@ -1,14 +1,14 @@
 //! HTTP without Capstan's state: requests, responses, errors and limits. The lowest layer.
 
+pub(crate) mod body_lease;
 pub(crate) mod browsers;
-pub(crate) mod buffers;
 pub(crate) mod encoding;
 pub(crate) mod error;
 pub(crate) mod go_escape;
 pub(crate) mod headers;
 pub(crate) mod json_body;
-pub(crate) mod large_bodies;
 pub(crate) mod limits;
+pub(crate) mod memory;
 pub(crate) mod query;
 pub(crate) mod quote;
 pub(crate) mod request;

@@ -13,6 +13,7 @@ use percent_encoding::percent_decode_str;
 
 use crate::http::{
     error::{InputError, lrps::LrpRefusal},
+    memory::Account,
     quote::excerpt,
 };
 
@@ -38,6 +39,11 @@ impl<'a> RequestHead<'a> {
     /// The caller; anonymous until identified.
     pub(crate) fn caller(&self) -> Caller {
         self.by.map(|by| by.caller.clone()).unwrap_or_default()
+    }
+
+    /// The account for the memory of this call.
+    pub(crate) fn account(&self) -> Account {
+        Account::Caller(self.caller().name)
     }
 
     /// The project to which the call is narrowed.

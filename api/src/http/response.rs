@@ -59,7 +59,7 @@ pub(crate) enum StreamError {
     #[error("the snapshot cannot be read: {0}")]
     Backup(#[source] io::Error),
     #[error(transparent)]
-    BuffersFull(#[from] super::buffers::BuffersFull),
+    MemoryFull(#[from] super::memory::MemoryFull),
 }
 
 #[cfg(test)]

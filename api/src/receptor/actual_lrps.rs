@@ -2,12 +2,13 @@
 
 use capstan_model::{
     auth::projects::ObjectKind,
-    machine::command::Command,
+    machine::{budget::StatePart, command::Command},
     processes::lrp::{
         actual::{ActualKey, Group},
         command::LrpCommand,
     },
 };
+use capstan_raft_store::handle::View;
 use capstan_types::receptor::ActualLrp;
 use http::StatusCode;
 
@@ -27,14 +28,19 @@ pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Respon
     let wanted = PageQuery::of(head.query)?;
     let after = wanted.after.as_deref().map(page_key).transpose()?;
     let view = read::view(&api.parts.cluster, head).await?;
-    let groups = view.state().lrps.groups_after(after.as_ref());
     let visible = VisibleObjects::objects(&view, head);
+    let build = move |view: &View| page(view, &wanted, after.as_ref(), &visible);
+    api.build_list(head, view, StatePart::Lrps, build).await
+}
+
+fn page(view: &View, wanted: &PageQuery, after: Option<&ActualKey>, visible: &VisibleObjects) -> Response {
+    let groups = view.state().lrps.groups_after(after);
     let groups = groups.filter(|(key, _)| visible.has(ObjectKind::Lrp, key.guid.as_str()));
     let records = groups.filter_map(|(key, group)| {
         let (presence, actual) = group.resolved(wanted.domain())?;
         Some((format!("{}/{}", key.guid, key.index), shapes::actual(key, presence, actual)))
     });
-    Ok(at_index(wanted.response(records), view.index()))
+    at_index(wanted.response(records), view.index())
 }
 
 /// An unknown LRP has an empty list.

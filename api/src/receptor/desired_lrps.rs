@@ -4,15 +4,16 @@ use std::sync::Arc;
 
 use capstan_model::{
     auth::{
-        Operation,
+        Caller, Operation,
         projects::{ObjectKind, authorise_on},
     },
-    machine::command::Command,
+    machine::{budget::StatePart, command::Command},
     processes::lrp::{
         command::{Desire, LrpCommand, UpdateDesired},
         validate::{self, ValidDesired},
     },
 };
+use capstan_raft_store::handle::View;
 use capstan_types::DesiredLrpCreate;
 use http::{StatusCode, header::ETAG};
 
@@ -52,14 +53,23 @@ pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
 pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let wanted = PageQuery::of(head.query)?;
     let view = read::view(&api.parts.cluster, head).await?;
+    let (visible, caller) = (VisibleObjects::objects(&view, head), head.caller());
+    api.build_list(head, view, StatePart::Lrps, move |view| page(view, &wanted, &visible, &caller)).await?
+}
+
+fn page(
+    view: &View,
+    wanted: &PageQuery,
+    visible: &VisibleObjects,
+    caller: &Caller,
+) -> Result<Response, ApiError> {
     let all = view.state().lrps.desired_after(wanted.after.as_deref());
-    let visible = VisibleObjects::objects(&view, head);
     let all = all.filter(|desired| visible.has(ObjectKind::Lrp, desired.guid.as_str()));
     let mut of_domain = all.filter(|desired| wanted.includes(&desired.definition.domain)).peekable();
     // With an empty list, `compose down` would report success for the services of another project.
     if let Some(domain) = wanted.domain().filter(|_| of_domain.peek().is_none()) {
         let (policy, domain) = (view.state().auth.policy(), ObjectKind::Domain.named(domain));
-        authorise_on(policy, &head.caller(), Operation::Read, None, &domain).map_err(InputError::from)?;
+        authorise_on(policy, caller, Operation::Read, None, &domain).map_err(InputError::from)?;
     }
     let page = wanted.response(of_domain.map(|desired| (desired.guid.to_string(), shapes::desired(desired))));
     Ok(at_index(page, view.index()))

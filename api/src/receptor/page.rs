@@ -1,9 +1,7 @@
 //! Pages of lists, which Diego does not have. `?limit=` bounds a page, and the header `X-Capstan-Next` has
 //! the value of `?after=` for the next one. Without a limit the list is complete, as Diego's clients expect.
 
-use std::borrow::Cow;
-
-use http::{HeaderName, HeaderValue, StatusCode};
+use http::{HeaderName, HeaderValue};
 use serde::Serialize;
 
 use crate::{
@@ -15,18 +13,18 @@ const NEXT: HeaderName = HeaderName::from_static("x-capstan-next");
 
 /// The domain filter and the pagination parameters of a list under `/v1`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct PageQuery<'a> {
-    domain: Option<Cow<'a, str>>,
+pub(super) struct PageQuery {
+    domain: Option<String>,
     /// The last element of the page before.
-    pub(super) after: Option<Cow<'a, str>>,
+    pub(super) after: Option<String>,
     limit: Option<usize>,
 }
 
-impl<'a> PageQuery<'a> {
+impl PageQuery {
     /// # Errors
     /// A limit that is not a whole number above zero.
-    pub(super) fn of(query: &'a str) -> Result<Self, LrpRefusal> {
-        let given = |name| query::non_empty(query, name);
+    pub(super) fn of(query: &str) -> Result<Self, LrpRefusal> {
+        let given = |name| query::non_empty(query, name).map(String::from);
         let limit = given("limit").map(|text| {
             let limit = text.parse().ok().filter(|limit| *limit > 0 && !text.starts_with('+'));
             limit.ok_or_else(|| LrpRefusal::Request("limit must be a whole number above zero".to_owned()))
@@ -45,14 +43,12 @@ impl<'a> PageQuery<'a> {
     /// The page. Each element comes with its name for `?after=`.
     pub(super) fn response<T: Serialize>(&self, elements: impl Iterator<Item = (String, T)>) -> Response {
         let mut elements = elements.peekable();
-        let (mut page, mut last) = (Vec::new(), None);
-        while self.limit.is_none_or(|limit| page.len() < limit)
-            && let Some((name, element)) = elements.next()
-        {
-            page.push(element);
+        let mut last = None;
+        let page = elements.by_ref().take(self.limit.unwrap_or(usize::MAX)).map(|(name, element)| {
             last = Some(name);
-        }
-        let mut response = response::json(StatusCode::OK, &page);
+            element
+        });
+        let mut response = response::json_list(page);
         if let Some(last) = last.filter(|_| elements.peek().is_some()) {
             let next = HeaderValue::try_from(last).expect("guids and indices are legal in a header");
             response.headers_mut().insert(NEXT, next);

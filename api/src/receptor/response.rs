@@ -5,7 +5,7 @@ use http::{
     HeaderValue, StatusCode,
     header::{ALLOW, X_CONTENT_TYPE_OPTIONS},
 };
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 use crate::http::{
     go_escape::escape,
@@ -19,6 +19,14 @@ const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 pub(crate) fn json(status: StatusCode, body: &impl Serialize) -> Response {
     let text = serde_json::to_vec(body).expect("wire types are plain data with text keys");
     with_body(status, JSON, escape(text))
+}
+
+/// As [`json`] for a list. Only one element is in memory at a time.
+pub(crate) fn json_list(elements: impl Iterator<Item = impl Serialize>) -> Response {
+    let mut text = Vec::new();
+    let mut serializer = serde_json::Serializer::new(&mut text);
+    serializer.collect_seq(elements).expect("wire types are plain data with text keys");
+    with_body(StatusCode::OK, JSON, escape(text))
 }
 
 pub(crate) fn error(status: StatusCode, name: &str, message: String) -> Response {

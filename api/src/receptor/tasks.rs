@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use capstan_model::{
     auth::projects::ObjectKind,
-    machine::command::Command,
+    machine::{budget::StatePart, command::Command},
     processes::{
         lrp::guid::Guid,
         task::{
@@ -49,13 +49,16 @@ pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
 }
 
 pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
-    let domain = query::non_empty(head.query, "domain");
+    let domain = query::non_empty(head.query, "domain").map(String::from);
     let view = read::view(&api.parts.cluster, head).await?;
     let visible = VisibleObjects::objects(&view, head);
-    let all = view.state().tasks.iter().filter(|task| visible.has(ObjectKind::Task, task.guid.as_str()));
-    let wanted = all.filter(|task| domain.as_deref().is_none_or(|domain| *task.definition.domain == *domain));
-    let shown: Vec<_> = wanted.map(|task| shapes::task(task)).collect();
-    Ok(at_index(response::json(StatusCode::OK, &shown), view.index()))
+    let listed = api.build_list(head, view, StatePart::Tasks, move |view| {
+        let all = view.state().tasks.iter().filter(|task| visible.has(ObjectKind::Task, task.guid.as_str()));
+        let wanted =
+            all.filter(|task| domain.as_deref().is_none_or(|domain| *task.definition.domain == *domain));
+        at_index(response::json_list(wanted.map(|task| shapes::task(task))), view.index())
+    });
+    listed.await
 }
 
 pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, guid: &str) -> Result<Response, ApiError> {

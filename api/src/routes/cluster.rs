@@ -27,6 +27,7 @@ use capstan_types::{
 use schemars::{Schema, SchemaGenerator, json_schema};
 
 use super::{
+    BodyFormat,
     Content::{self, Bytes, Empty, EventsOrJson, Json, Lines, Text},
     ProjectAccess, Route, delete, get, json,
     parameters::{
@@ -256,6 +257,7 @@ pub(super) const ROUTES: &[Route] = &[
         .counted_as("write_specs")
         .writes()
         .takes(json::<SpecsPush>(), SPECS_BYTES_MAX)
+        .parsed_as(BodyFormat::Specs)
         .with(&[IF_SPECS, IF_ABSENT, IN_PROJECT, super::parameters::ALLOW_EMPTY])
         .with_headers(&[ETAG])
         .responses(&[(200, json::<SpecsPushed>()), (400, Json(refused_specs))])

@@ -5,7 +5,7 @@ use capstan_types::cluster::{
     EXEC_BYTES_MAX, ExecAccepted, ExecInput, ExecOutput, ExecRead, ExecStart, ExecStarted,
 };
 
-use super::{ProjectAccess, Route, json, post};
+use super::{BodyFormat, ProjectAccess, Route, json, post};
 use crate::{cluster::exec, context::auth::permission::Permission::Granted};
 
 /// The largest body with a command, in bytes.
@@ -33,6 +33,7 @@ pub(super) const ROUTES: &[Route] = &[
     .counted_as("exec")
     // Base64 adds a third.
     .takes(json::<ExecInput>(), 2 * EXEC_BYTES_MAX)
+    .parsed_as(BodyFormat::Raw)
     .responses(&[(200, json::<ExecAccepted>())])
     .refuses(&[409, 503])
     .scoped(ProjectAccess::Checked)

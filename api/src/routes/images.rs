@@ -6,7 +6,9 @@ use capstan_model::auth::{
 };
 use capstan_types::cluster::{BlobUpload, ImageEntry, ImageList, ImagePush};
 
-use super::{Content, ProjectAccess, Route, delete, get, json, parameters::CHUNK_OFFSET, post, put};
+use super::{
+    BodyFormat, Content, ProjectAccess, Route, delete, get, json, parameters::CHUNK_OFFSET, post, put,
+};
 use crate::{
     cluster::images, context::auth::permission::Permission::Granted, http::limits::REQUEST_BYTES_MAX,
 };
@@ -39,6 +41,7 @@ pub(super) const ROUTES: &[Route] = &[
     .counted_as("push_image")
     .with(&[CHUNK_OFFSET])
     .may_take(Content::Bytes, REQUEST_BYTES_MAX)
+    .parsed_as(BodyFormat::Raw)
     .responses(&[(200, json::<BlobUpload>())])
     .refuses(&[409, 503, 507])
     .scoped(ProjectAccess::Path(ObjectKind::Image))

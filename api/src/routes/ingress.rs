@@ -18,7 +18,7 @@ pub(super) const ROUTES: &[Route] = &[
     .counted_as("read_lrp")
     .with(&[PROXY_INDEX])
     .responses(&[(200, json::<Map<String, Value>>())])
-    .refuses(&[503])
+    .refuses(&[429, 503])
     .by(serve!(|api, call| ingress::configuration(api, call.head).await)),
     get("list_ingress_routes", "/cluster/v1/ingress/routes", Granted(Read), "List the routes of all LRPs")
         .counted_as("read_lrp")

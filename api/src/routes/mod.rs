@@ -57,6 +57,7 @@ use crate::{
         auth::{permission::Permission, scoped::ProjectAccess},
     },
     http::{
+        body_lease::BodyFormat,
         error::{ApiError, InputError},
         limits::REQUEST_BYTES_MAX,
         request::{ApiFamily, HttpRequest},
@@ -96,6 +97,7 @@ pub struct Route {
     pub(crate) counted_as: &'static str,
     pub(crate) work: RouteWork,
     pub(crate) body: Option<Body>,
+    pub(crate) body_format: BodyFormat,
     /// The parameters in the query and in headers, in addition to those of its `work`.
     pub(crate) parameters: &'static [Parameter],
     /// The headers of its responses, each with a description.
@@ -213,6 +215,7 @@ impl Route {
             counted_as: id,
             work: RouteWork::Plain,
             body: None,
+            body_format: BodyFormat::Json,
             parameters: &[],
             headers: &[],
             responses: &[],
@@ -252,6 +255,10 @@ impl Route {
 
     const fn may_take(self, content: Content, bytes_max: usize) -> Self {
         Self { body: Some(Body { content, is_required: false, bytes_max }), ..self }
+    }
+
+    const fn parsed_as(self, body_format: BodyFormat) -> Self {
+        Self { body_format, ..self }
     }
 
     const fn with(self, parameters: &'static [Parameter]) -> Self {

@@ -13,6 +13,7 @@ use capstan_types::cluster::{
 };
 
 use super::{
+    BodyFormat,
     Content::{Bytes, Empty, Json},
     ProjectAccess, Route,
     cluster::{SPECS_BYTES_MAX, refused_specs, steer},
@@ -39,10 +40,11 @@ pub(super) const ROUTES: &[Route] = &[
         "Run a file in the steps format without a push",
     ))
     .takes(json::<RunFile>(), SPECS_BYTES_MAX)
+    .parsed_as(BodyFormat::Specs)
     .with(&[IN_PROJECT])
     .responses(&[(201, json::<RequestDetail>()), (400, Json(refused_specs))])
     .scoped(ProjectAccess::Checked)
-    .by(serve!(|api, call| run::run(api, call.head, &call.body).await)),
+    .by(serve!(|api, call| run::run(api, call.head, call.body).await)),
     start(post(
         "schedule_request",
         "/cluster/v1/requests/scheduled",
@@ -135,6 +137,7 @@ pub(super) const ROUTES: &[Route] = &[
     .counted_as("create_request")
     .writes()
     .may_take(Bytes, HOOK_BYTES_MAX)
+    .parsed_as(BodyFormat::Raw)
     .responses(&[(200, json::<HookAccepted>()), (201, json::<HookAccepted>())])
     .refuses(&[401, 409])
     .by(serve!(|api, call| hooks::call(api, call.head, call.params, call.body).await)),

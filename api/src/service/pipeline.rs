@@ -31,18 +31,19 @@ use crate::{
         read,
     },
     http::{
+        body_lease::{BodyFormat, BodyLease},
         browsers::{self, HostNames},
         error::{ApiError, InputError, lrps::LrpRefusal},
         headers,
-        large_bodies::{LARGE_CALLS_MAX, LARGE_OPEN_CALLS_MAX, LargeBodies},
         limits::{self, InFlight},
+        memory::{Account, SMALL_BYTES_MAX},
         request::{ApiFamily, HttpRequest, Identity, RequestHead},
         request_id,
         response::Response,
     },
     metrics::calls::{self, CallMetrics},
     receptor,
-    routes::{Handlers, RouteMatch, RouteWork, RoutingResult},
+    routes::{Handlers, Route, RouteMatch, RouteWork, RoutingResult},
     spin_cycle,
     ui::{self, Ui},
 };
@@ -60,17 +61,13 @@ pub(super) struct Pipeline {
     access: Access,
     names: HostNames,
     calls: InFlight,
-    /// Those of callers without a token, and those of the others.
-    large_bodies: [LargeBodies; 2],
     metrics: CallMetrics,
 }
 
 impl Pipeline {
     pub(super) fn new(context: Arc<Context>, access: Access, names: HostNames) -> Self {
         let handlers = Handlers { ui: Arc::new(Ui::new(Arc::clone(&context))), context };
-        let (calls, large_bodies) =
-            (InFlight::new(CALLS_MAX), [LARGE_OPEN_CALLS_MAX, LARGE_CALLS_MAX].map(LargeBodies::new));
-        Self { handlers, access, names, calls, large_bodies, metrics: CallMetrics::new() }
+        Self { handlers, access, names, calls: InFlight::new(CALLS_MAX), metrics: CallMetrics::new() }
     }
 
     fn cluster(&self) -> &ClusterHandle {
@@ -260,30 +257,37 @@ impl Pipeline {
         {
             Box::pin(check_path(&self.handlers.context, &by.caller, operation, kind, params)).await?;
         }
-        let is_large =
-            route.body_bytes_max().is_some_and(|bytes_max| limits::may_be_large(head.headers, bytes_max));
-        let mut lease =
-            is_large.then(|| self.large_bodies[usize::from(route.permission != Permission::Open)].lease());
         let body = match route.body_bytes_max() {
-            Some(bytes_max) => limits::read_body(head.headers, body, bytes_max, lease.as_mut()).await?,
+            Some(bytes_max) => {
+                limits::read_body(head.headers, body, bytes_max, self.lease(route, head, bytes_max)).await?
+            }
             None => Bytes::new(),
         };
         if buggify!("buggify: a call is taken up late") {
             tokio::time::sleep(LATE).await;
         }
+        // A large body owns its lease, which must also cover what the handler has parsed from it.
+        let has_lease = body.len() > SMALL_BYTES_MAX || route.body_format == BodyFormat::Specs;
+        let _leased = has_lease.then(|| body.clone());
         let mut response = (route.handler)(&self.handlers, HttpRequest { head, params, body }).await;
         // The result of a write must reach its caller.
         if head.method.is_safe() && route.work != RouteWork::Local {
-            response = response.and_then(|response| {
-                let (parts, body) = response.into_parts();
-                let body = self.handlers.context.buffers.count(|| head.caller().name, body);
-                Ok(Response::from_parts(parts, body.map_err(InputError::from)?))
-            });
+            let memory = &self.handlers.context.memory;
+            response = response.and_then(|response| Ok(memory.count(|| head.account(), response)?));
         }
         if buggify!("buggify: an answer leaves late") {
             tokio::time::sleep(LATE).await;
         }
         response
+    }
+
+    /// `None` for a body that needs little memory.
+    fn lease(&self, route: &Route, head: &RequestHead<'_>, bytes_max: usize) -> Option<Box<BodyLease<'_>>> {
+        if route.body_format != BodyFormat::Specs && !limits::may_be_large(head.headers, bytes_max) {
+            return None;
+        }
+        let account = if route.permission == Permission::Open { Account::Open } else { head.account() };
+        Some(Box::new(BodyLease::new(&self.handlers.context.memory, account, route.body_format)))
     }
 }
 

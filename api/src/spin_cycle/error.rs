@@ -36,7 +36,7 @@ fn write(error: &ApiError, status: StatusCode, message: String) -> Response {
             | InputError::Denied(_)
             | InputError::DeniedByAcl { .. }
             | InputError::TooManySignIns
-            | InputError::BuffersFull(_)
+            | InputError::MemoryFull(_)
             | InputError::TooManyCalls { .. },
         )
         | ApiError::Refused(Rejection::NotAuthenticated(_) | Rejection::Denied(_)) => {

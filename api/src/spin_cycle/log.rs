@@ -1,15 +1,20 @@
 //! `GET /api/v1/requests/{id}/log`: the output of a request's jobs.
 
 use capstan_model::{ids::JobId, requests::archive as model};
+use http::StatusCode;
 
-use super::{archive, requests};
+use super::{
+    archive,
+    json::{self, JsonLayout},
+    requests,
+};
 use crate::{
-    context::{Context, read},
+    context::{Context, build::LOGS_BYTES, read},
     http::{
-        error::{ApiError, InputError},
+        error::{ApiError, ArchiveError, InputError},
         quote::excerpt,
         request::{RequestHead, no_such_request, request_id},
-        response::Response,
+        response::{Response, at_index},
     },
     ops::requests::shapes,
 };
@@ -22,14 +27,17 @@ pub(crate) async fn of_request(
 ) -> Result<Response, ApiError> {
     let request = request_id(id)?;
     let view = read::view(&api.parts.cluster, head).await?;
-    let found = archive::read(view.clone(), move |view| {
-        let logs = model::job_logs(view, request)?;
-        let known = !logs.is_empty() || model::request(view.state(), view, request)?.is_some();
-        Ok(known.then_some(logs))
-    });
-    let logs = found.await?.ok_or_else(|| no_such_request(id))?;
-    let body: Vec<_> = logs.iter().map(shapes::log).collect();
-    Ok(requests::response(head, &view, &body))
+    let layout = JsonLayout::of(head);
+    let build = move || -> Result<Option<Response>, ArchiveError> {
+        let logs = model::job_logs(&view, request)?;
+        if logs.is_empty() && model::request(view.state(), &view, request)?.is_none() {
+            return Ok(None);
+        }
+        let body: Vec<_> = logs.into_iter().map(|log| shapes::log(&log)).collect();
+        Ok(Some(at_index(json::response(StatusCode::OK, &body, layout), view.index())))
+    };
+    let found = api.build(head, LOGS_BYTES, build).await??;
+    Ok(found.ok_or_else(|| no_such_request(id))?)
 }
 
 /// The log of a job's last finished try.

@@ -68,6 +68,7 @@ use crate::{
     http::{
         browsers,
         error::{ApiError, InputError},
+        memory::Work,
         request::{ApiFamily, RequestHead},
         response::{Response, at_index, empty, with_body},
         times::utc,
@@ -80,6 +81,8 @@ const FOR_EVER: HeaderValue = HeaderValue::from_static("public, max-age=31536000
 /// The longest wait of a page for a state that a quorum has confirmed. After it, the page shows the state of
 /// this node.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(1);
+/// The estimate for reading and rendering a page.
+const PAGE_BYTES: usize = 8 * 1024 * 1024;
 
 /// The state that the pages of a node share.
 pub(crate) struct Ui {
@@ -146,6 +149,7 @@ impl PageInput {
 pub(crate) async fn show(ui: &Arc<Ui>, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let screen = Screen::at(head.path.strip_prefix("/ui/").unwrap_or_default())?;
     let view = view(&ui.api, head).await?;
+    let _permit = ui.api.memory.admit(head.account(), Work::Page, PAGE_BYTES).await?;
     let index = view.index();
     let is_asked = browsers::is_asked(head.headers);
     let reading = PageInput::new(Arc::clone(ui), view, head.caller(), head.query.to_owned(), is_asked);

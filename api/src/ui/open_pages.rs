@@ -16,7 +16,7 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep_until};
 
 use super::{
-    PageInput, Ui,
+    PAGE_BYTES, PageInput, Ui,
     around::{ClusterCondition, around},
     error,
     pace::RenderThrottle,
@@ -24,7 +24,10 @@ use super::{
 };
 use crate::{
     context::{Context, busy::measured},
-    http::error::InputError,
+    http::{
+        error::InputError,
+        memory::{Account, Work},
+    },
 };
 
 /// The least time between two versions of a page.
@@ -177,6 +180,12 @@ impl OpenPage {
             sleep_until(known.rendered_at + VERSION_EVERY).await;
             ui.open_pages.turn(known.cost).await;
         }
+        // The throttle spreads later versions over time.
+        let account = Account::Caller(Arc::clone(&self.caller.name));
+        let _permit = match *newest {
+            None => Some(ui.api.memory.wait(account, Work::Page, PAGE_BYTES).await),
+            Some(_) => None,
+        };
         let rendered_at = Instant::now();
         let reading = self.reading(ui);
         let (read, cost) = measured(pages::read(&reading, &self.screen)).await;

@@ -344,6 +344,98 @@ async fn options_wait_for_version_6_and_a_list_covers_the_paths_below_it() {
     assert_eq!(redirect, "https://a.test:8443${1}");
 }
 
+/// Stores an LRP with these hosts.
+async fn add_sites(api: &Api, guid: &str, hosts: Value) {
+    let lrp = json!({
+        "process_guid": guid, "domain": "x", "rootfs": "preloaded:cflinuxfs2", "instances": 0, "ports": [80],
+        "routes": { "hosts": hosts }, "action": { "run": { "path": "p", "user": "u" } },
+    });
+    call(api, "PUT", &format!("/cluster/v1/lrps/{guid}"), lrp, 202).await;
+}
+
+#[tokio::test]
+async fn sites_with_the_same_list_share_its_middleware() {
+    let (node, api) = start().await;
+    node.raise_to(V6).await;
+    let config = json!({ "acme_directory": "https://127.0.0.1:1/dir", "trusted_proxies": ["192.0.2.0/24"] });
+    call(&api, "PUT", "/cluster/v1/ingress/config", config, 204).await;
+    let hosts = json!([
+        { "host": "a.test", "allow": ["10.0.0.0/8"] }, "a.test/below", { "host": "b.test", "allow": ["10.0.0.0/8"] },
+        { "host": "c.test", "allow": ["10.1.0.0/16"] },
+    ]);
+    add_sites(&api, "web", hosts).await;
+
+    let http = call(&api, "GET", "/cluster/v1/ingress", Value::Null, 200).await["http"].take();
+    assert_eq!(http.to_string().matches("192.0.2.0/24").count(), 2);
+    let list = |router: String| {
+        let first = http["routers"][router]["middlewares"][0].as_str().unwrap();
+        http["middlewares"][first]["ipAllowList"].clone()
+    };
+    for (site, network) in
+        [("a.test/below", "10.0.0.0/8"), ("b.test", "10.0.0.0/8"), ("c.test", "10.1.0.0/16")]
+    {
+        assert_eq!(list(format!("site-{site}")), json!({ "sourceRange": [network] }));
+        let forwarded =
+            json!({ "sourceRange": [network], "ipStrategy": { "excludedIPs": ["192.0.2.0/24"] } });
+        assert_eq!(list(format!("forwarded-site-{site}")), forwarded);
+    }
+}
+
+#[tokio::test]
+async fn polls_share_one_configuration_until_its_inputs_change() {
+    let (_node, api) = start().await;
+    let poll = async |path: &str| api.call(Request::get(path).body(Bytes::new()).unwrap()).await.into_body();
+    let has = |body: &Bytes, text: &str| str::from_utf8(body).unwrap().contains(text);
+    enable(&api).await;
+    add_sites(&api, "a", json!(["a.test"])).await;
+    let first = poll("/cluster/v1/ingress").await;
+    assert!(has(&poll("/cluster/v1/ingress?index=1").await, "has-routes"));
+    call(&api, "PUT", "/cluster/v1/variables/other", json!(1), 201).await;
+    assert_eq!(poll("/cluster/v1/ingress").await.as_ptr(), first.as_ptr());
+
+    add_sites(&api, "b", json!(["b.test"])).await;
+    assert!(has(&poll("/cluster/v1/ingress").await, "b.test"));
+    let config = json!({ "acme_directory": "https://127.0.0.1:1/dir", "https_port": 9443 });
+    call(&api, "PUT", "/cluster/v1/ingress/config", config, 204).await;
+    assert!(has(&poll("/cluster/v1/ingress").await, "9443"));
+    call(&api, "DELETE", "/cluster/v1/ingress/config", Value::Null, 204).await;
+    assert_eq!(poll("/cluster/v1/ingress").await, "{}\n");
+}
+
+#[tokio::test]
+async fn unread_lists_refuse_further_ones_but_neither_small_calls_nor_proxies() {
+    let (_node, api) = start().await;
+    enable(&api).await;
+    for number in 0..10 {
+        add_sites(&api, &format!("web{number}"), (0..20).map(|it| format!("a.test/{number}/{it}")).collect())
+            .await;
+        let lrp = json!({
+            "process_guid": format!("large{number}"), "domain": "x", "rootfs": "preloaded:x",
+            "action": { "run": { "path": "p", "user": "u", "args": ["x".repeat(100_000)] } },
+        });
+        call(&api, "POST", "/v1/desired_lrps", lrp, 201).await;
+    }
+    let mut unread = Vec::new();
+    let refusal = loop {
+        let response = api.open(Request::get("/v1/desired_lrps").body(Bytes::new()).unwrap()).await;
+        if response.status() != 200 {
+            break response;
+        }
+        unread.push(response);
+        assert!(unread.len() < 200, "the node holds 200 MB of responses");
+    };
+    assert_eq!(refusal.status(), 429);
+    assert!(refusal.headers().contains_key("retry-after"));
+
+    call(&api, "GET", "/cluster/v1/status", Value::Null, 200).await;
+    call(&api, "PUT", "/cluster/v1/variables/a", json!(1), 201).await;
+    call(&api, "GET", "/v1/desired_lrps?limit=1&after=large9", Value::Null, 200).await;
+    let config = call(&api, "GET", "/cluster/v1/ingress?index=1", Value::Null, 200).await;
+    assert!(config.to_string().len() > 64 * 1024, "a smaller response never counts");
+    drop(unread);
+    call(&api, "GET", "/v1/desired_lrps", Value::Null, 200).await;
+}
+
 #[tokio::test]
 async fn a_wrong_option_of_the_ingress_is_refused_with_its_cause() {
     let (node, api) = start().await;

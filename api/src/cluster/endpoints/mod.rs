@@ -10,8 +10,10 @@ use std::sync::Arc;
 
 use capstan_model::{
     auth::{Operation, projects::ObjectKind},
+    machine::budget::StatePart,
     processes::lrp::endpoints::{Endpoint, EndpointTable, List},
 };
+use capstan_raft_store::handle::View;
 use capstan_types::cluster::{self, EndpointList, EndpointLists};
 use http::StatusCode;
 use tokio::time::sleep;
@@ -20,7 +22,7 @@ pub use self::formats::TRAEFIK_NAME_BYTES_MAX;
 pub(crate) use self::formats::any_format;
 use self::wanted::{EndpointsQuery, Format};
 use crate::{
-    context::{Context, VisibleObjects, busy, endpoints::Tables},
+    context::{Context, VisibleObjects, endpoints::Tables},
     http::{
         error::{ApiError, InputError},
         quote::excerpt,
@@ -41,9 +43,12 @@ struct Version<'a> {
 pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let wanted = EndpointsQuery::of(head.query)?;
     let (table, stale_for) = newest(api, head, None, &wanted).await?;
-    let visible = VisibleObjects::new(api.parts.cluster.view().state(), &head.caller(), Operation::Endpoints);
+    let view = api.parts.cluster.view();
+    let visible = VisibleObjects::new(view.state(), &head.caller(), Operation::Endpoints);
     // A large cluster has hundreds of thousands of names.
-    Ok(busy::run_blocking(move || all(&table, &visible, stale_for, wanted.format)).await?)
+    let build = move |_: &View| all(&table, &visible, stale_for, wanted.format);
+    let response = api.build_list(head, view, StatePart::Lrps, build).await?;
+    Ok(api.memory.count(|| head.account(), response)?)
 }
 
 fn all(table: &EndpointTable, visible: &VisibleObjects, stale_for: Option<u64>, format: Format) -> Response {

@@ -2,11 +2,13 @@
 
 mod traefik;
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use capstan_model::{
     auth::projects::ObjectKind,
     ingress::{PROXY, routes, sites::Sites},
+    machine::{budget::StatePart, state::State},
     processes::lrp::actual::ActualKey,
 };
 use capstan_raft_store::handle::Consistency;
@@ -14,9 +16,10 @@ use http::{HeaderValue, StatusCode, header::CACHE_CONTROL};
 use tokio::time::timeout;
 
 use crate::{
-    context::{Context, VisibleObjects, busy, read},
+    context::{Context, VisibleObjects, build::bytes_to_show, busy, proxy_config::ProxyConfig, read},
     http::{
         error::ApiError,
+        memory::{MEMORY_BYTES_MAX, MemoryFull, Work},
         query,
         request::RequestHead,
         response::{self, Response, at_index},
@@ -45,25 +48,71 @@ pub(crate) async fn configuration(api: &Context, head: &RequestHead<'_>) -> Resu
         cluster.view()
     };
     let served = ServedCertificates::read(api, view.state()).await?;
+    let (body, shown_index) = shared_configuration(api, view.index(), &served, is_managed).await?;
     let lrps = &view.state().lrps;
     if let Some((index, proxy)) = index.zip(lrps.desired(PROXY))
         && lrps.group(&ActualKey::new(&proxy.guid, index)).is_some()
     {
         api.proxy_polls.note(index);
     }
-    let response = busy::run_blocking(move || {
-        let body = traefik::configuration(view.state(), &served, is_managed);
-        at_index(response::json(StatusCode::OK, &body), view.index())
-    });
-    let mut response = response.await?;
+    let mut response = at_index(response::with_body(StatusCode::OK, response::JSON, body), shown_index);
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     Ok(response)
+}
+
+/// A configuration from a state with at least the index `read_index`, and the index of that state. Polls share it, and
+/// only one of them builds at a time.
+async fn shared_configuration(
+    api: &Context,
+    read_index: u64,
+    served: &ServedCertificates,
+    is_managed: bool,
+) -> Result<(Bytes, u64), ApiError> {
+    let mut configs = Arc::clone(&api.proxy_configs).lock_owned().await;
+    // The newest state, so that one build also serves all polls that have waited meanwhile.
+    let view = api.parts.cluster.view();
+    let Some(inputs) = traefik::inputs(view.state(), served) else {
+        *configs = Default::default();
+        return Ok((Bytes::from_static(b"{}\n"), view.index()));
+    };
+    let slot = usize::from(is_managed);
+    if let Some(last) = &configs[slot] {
+        if last.inputs.is_same(&inputs) {
+            return Ok((last.body(), view.index()));
+        }
+        if last.inputs.index >= read_index && last.inputs.certificates == inputs.certificates {
+            return Ok((last.body(), last.inputs.index));
+        }
+    }
+    // Also the other one, which would keep old LRPs in memory if nobody polls it again.
+    for stored in configs.iter_mut() {
+        if let Some(outdated) = stored.as_ref().filter(|last| !last.inputs.is_same(&inputs)) {
+            outdated.retire(&api.memory)?;
+            *stored = None;
+        }
+    }
+    let bytes = bytes_to_show(view.state(), StatePart::Lrps);
+    let permit = api.memory.wait(ProxyConfig::account(), Work::Ingress, bytes).await;
+    // The work stores its result, because a proxy may give up before the end.
+    let built = busy::run_blocking(move || -> Result<_, MemoryFull> {
+        let _permit = permit;
+        let json =
+            traefik::configuration(&inputs, &Sites::of(view.state()), is_managed, bytes_max(view.state()))?;
+        Ok((configs[slot].insert(ProxyConfig::new(inputs, json)).body(), view.index()))
+    });
+    Ok(built.await??)
+}
+
+/// The largest configuration. Sites with different lists of networks still repeat the trusted proxies.
+fn bytes_max(state: &State) -> usize {
+    let budget = state.budget().and_then(|budget| usize::try_from(budget.bytes).ok());
+    budget.unwrap_or(0).max(MEMORY_BYTES_MAX)
 }
 
 pub(crate) async fn list_routes(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     let visible = VisibleObjects::objects(&view, head);
-    let response = busy::run_blocking(move || {
+    let response = api.build(head, bytes_to_show(view.state(), StatePart::Lrps), move || {
         let (state, sites) = (view.state(), Sites::of(view.state()));
         let all = routes::all(&state.lrps)
             .filter(|(desired, _)| visible.has(ObjectKind::Lrp, desired.guid.as_str()))
@@ -75,5 +124,5 @@ pub(crate) async fn list_routes(api: &Context, head: &RequestHead<'_>) -> Result
             });
         at_index(response::json(StatusCode::OK, &all.collect::<Vec<_>>()), view.index())
     });
-    Ok(response.await?)
+    response.await
 }

@@ -3,8 +3,12 @@
 //! Names that end in `@file` are in the manifest of the managed proxies. Hosts and paths have no character with a meaning
 //! in a rule, and networks are printed from their parsed form.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+};
 
+use bytes::Bytes;
 use capstan_model::{
     certificates::Config,
     ingress::{
@@ -13,9 +17,17 @@ use capstan_model::{
     },
     machine::state::State,
 };
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::{
+    Value, json,
+    value::{RawValue, to_raw_value},
+};
 
-use crate::{http::headers::VIA_INGRESS, ops::certificates::ServedCertificates};
+use crate::{
+    context::proxy_config::ProxyInputs,
+    http::{headers::VIA_INGRESS, memory::MemoryFull},
+    ops::certificates::ServedCertificates,
+};
 
 /// The routers of Capstan itself come before those of the sites, whose priority is the length of their rule.
 const OWN_PRIORITY: usize = 10_000;
@@ -31,24 +43,118 @@ struct Router<'a> {
     service: String,
 }
 
-pub(super) fn configuration(state: &State, certificates: &ServedCertificates, is_managed: bool) -> Value {
-    let Some(config) = state.certificates.config() else { return json!({}) };
-    let mut http = shared(state, config);
-    if is_managed {
-        add_own_routers(&mut http, state, config);
+/// The whole configuration. Traefik refuses an empty section.
+#[derive(Serialize)]
+struct Document<'a> {
+    http: Http<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tls: Option<Value>,
+}
+
+/// The section `http`.
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Http<'a> {
+    middlewares: Entries<'a>,
+    routers: Entries<'a>,
+    servers_transports: Entries<'a>,
+    services: Entries<'a>,
+    /// The name of the middleware for each list of networks and kind of caller. All sites with that list share it.
+    #[serde(skip)]
+    allow_lists: BTreeMap<(&'a [String], &'static str), String>,
+}
+
+/// Entries by name.
+#[derive(Default, Serialize)]
+struct Entries<'a>(BTreeMap<String, Entry<'a>>);
+
+/// There may be thousands of sites, and a [`Value`] takes ten times the memory of its JSON.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Entry<'a> {
+    Encoded(Box<RawValue>),
+    AllowList {
+        #[serde(rename = "ipAllowList")]
+        list: AllowList<'a>,
+    },
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct AllowList<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ip_strategy: Option<IpStrategy<'a>>,
+    source_range: &'a [String],
+}
+
+/// The visitor is the last address that is not one of these.
+#[derive(Serialize)]
+struct IpStrategy<'a> {
+    #[serde(rename = "excludedIPs")]
+    excluded_ips: &'a [String],
+}
+
+/// Counts what is written, and fails above a bound.
+struct ByteCounter {
+    bytes: usize,
+    bytes_max: usize,
+}
+
+/// `None` while the ingress is disabled.
+pub(super) fn inputs(state: &State, certificates: &ServedCertificates) -> Option<ProxyInputs> {
+    let servers = state.nodes.values().filter(|node| !node.lost);
+    Some(ProxyInputs {
+        index: state.index(),
+        config: state.certificates.config()?.clone(),
+        lrps: state.lrps.clone(),
+        server_urls: servers.map(|node| format!("https://{}", node.http_address)).collect(),
+        certificates: certificates.chosen().map(|it| (it.chain.clone(), it.key.clone())).collect(),
+    })
+}
+
+/// The configuration in JSON, unless it has more than `bytes_max`.
+pub(super) fn configuration(
+    inputs: &ProxyInputs,
+    sites: &Sites,
+    is_managed: bool,
+    bytes_max: usize,
+) -> Result<Bytes, MemoryFull> {
+    let pairs = inputs.certificates.iter().map(|(chain, key)| json!({ "certFile": chain, "keyFile": key }));
+    let tls = (!inputs.certificates.is_empty()).then(|| json!({ "certificates": Vec::from_iter(pairs) }));
+    let document = Document { http: http(inputs, sites, is_managed), tls };
+    let mut counter = ByteCounter { bytes: 0, bytes_max };
+    if serde_json::to_writer(&mut counter, &document).is_err() {
+        tracing::warn!(
+            bytes_max,
+            "the configuration of the proxies is too large: use fewer trusted proxies or allow lists"
+        );
+        return Err(MemoryFull);
     }
-    let sites = Sites::of(state);
+    let mut json = Vec::with_capacity(counter.bytes + 1);
+    serde_json::to_writer(&mut json, &document).expect("the configuration is plain data with text keys");
+    json.push(b'\n');
+    Ok(json.into())
+}
+
+fn http<'a>(inputs: &'a ProxyInputs, sites: &'a Sites, is_managed: bool) -> Http<'a> {
+    let config = &inputs.config;
+    let mut http = shared(inputs);
+    if is_managed {
+        add_own_routers(&mut http, inputs);
+    }
     let restricted = sites.iter().filter(|(site, target)| !site.path.is_empty() && !target.allow.is_empty());
     let with_restricted_path = BTreeSet::from_iter(restricted.map(|(site, _)| &site.host));
     for (site, target) in sites.iter() {
         let name = format!("site-{site}");
         let (middleware, service) = if let Some(host) = &target.redirect {
             let (regex, replacement) = ("^[a-z]+://[^/]+(.*)$", config.origin(host) + "${1}");
-            http["middlewares"][&name] =
-                json!({ "redirectRegex": { "regex": regex, "replacement": replacement, "permanent": true } });
+            http.middlewares.set(
+                &name,
+                json!({ "redirectRegex": { "regex": regex, "replacement": replacement, "permanent": true } }),
+            );
             (name.clone(), "noop@internal".to_owned())
         } else {
-            http["services"][&name] = balancer(&target.urls, "sites", is_managed);
+            http.services.set(&name, balancer(&target.urls, "sites", is_managed));
             ("retry".to_owned(), name.clone())
         };
         let (rank, allow) = (site.path.len(), sites.allow_lists(site));
@@ -57,17 +163,30 @@ pub(super) fn configuration(state: &State, certificates: &ServedCertificates, is
             middlewares.insert(0, "no-forwarded".to_owned());
         }
         if with_restricted_path.contains(&site.host) {
-            http["middlewares"]["plain-slashes"] = plain_slashes();
+            http.middlewares.set("plain-slashes", plain_slashes());
             middlewares.insert(0, "plain-slashes".to_owned());
         }
         Router { name, rule: rule(site), rank, allow, middlewares, service }.add(&mut http, config);
-        http["routers"][format!("redirect-{site}")] = to_https(&rule(site), config);
+        http.routers.set(format!("redirect-{site}"), to_https(&rule(site), config));
     }
-    let pairs = certificates.chosen().map(|it| json!({ "certFile": it.chain, "keyFile": it.key }));
-    // Traefik refuses an empty section.
-    match Vec::from_iter(pairs) {
-        pairs if pairs.is_empty() => json!({ "http": http }),
-        pairs => json!({ "http": http, "tls": { "certificates": pairs } }),
+    http
+}
+
+impl Entries<'_> {
+    fn set(&mut self, name: impl Into<String>, value: Value) {
+        let encoded = to_raw_value(&value).expect("a value is plain data with text keys");
+        self.0.insert(name.into(), Entry::Encoded(encoded));
+    }
+}
+
+impl io::Write for ByteCounter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.bytes += bytes.len();
+        if self.bytes > self.bytes_max { Err(io::ErrorKind::OutOfMemory.into()) } else { Ok(bytes.len()) }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 
@@ -86,9 +205,9 @@ fn rule(Site { host, path }: &Site) -> String {
     }
 }
 
-impl Router<'_> {
+impl<'a> Router<'a> {
     /// Traefik removes the `X-Forwarded` headers of all callers but the trusted proxies, before it matches a rule.
-    fn add(&self, http: &mut Value, config: &Config) {
+    fn add(&self, http: &mut Http<'a>, config: &'a Config) {
         let is_behind_proxy = !config.trusted_proxies.is_empty();
         let was_https =
             if config.tls_offload { "" } else { " && HeaderRegexp(`X-Forwarded-Proto`, `^(https|wss)$`)" };
@@ -101,15 +220,16 @@ impl Router<'_> {
         ];
         for (caller, is_forwarded) in callers.into_iter().flatten() {
             let mut middlewares = Vec::new();
-            for (number, networks) in self.allow.iter().enumerate() {
-                let (name, mut list) =
-                    (format!("allow{number}-{caller}{}", self.name), json!({ "sourceRange": networks }));
-                if !caller.is_empty() {
-                    // The visitor is the last address that is not one of these.
-                    list["ipStrategy"] = json!({ "excludedIPs": config.trusted_proxies });
-                }
-                http["middlewares"][&name] = json!({ "ipAllowList": list });
-                middlewares.push(name);
+            for (number, &networks) in self.allow.iter().enumerate() {
+                let name = http.allow_lists.entry((networks, caller)).or_insert_with(|| {
+                    let name = format!("allow{number}-{caller}{}", self.name);
+                    let ip_strategy =
+                        (!caller.is_empty()).then_some(IpStrategy { excluded_ips: &config.trusted_proxies });
+                    let list = AllowList { ip_strategy, source_range: networks };
+                    http.middlewares.0.insert(name.clone(), Entry::AllowList { list });
+                    name
+                });
+                middlewares.push(name.clone());
             }
             middlewares.extend(config.tls_offload.then(|| "as-https".to_owned()));
             middlewares.extend(self.middlewares.iter().cloned());
@@ -123,7 +243,7 @@ impl Router<'_> {
                 if is_behind_proxy || self.rank > SITE_PART_BYTES_MAX {
                     router["priority"] = json!(2 + 2 * self.rank + usize::from(!caller.is_empty()));
                 }
-                http["routers"][format!("{prefix}{caller}{}", self.name)] = router;
+                http.routers.set(format!("{prefix}{caller}{}", self.name), router);
             }
         }
     }
@@ -158,30 +278,34 @@ fn balancer(urls: &BTreeSet<String>, transport: &str, is_managed: bool) -> Value
     } })
 }
 
-fn add_own_routers(http: &mut Value, state: &State, config: &Config) {
+fn add_own_routers<'a>(http: &mut Http<'a>, inputs: &'a ProxyInputs) {
+    let config = &inputs.config;
     // So a proxy is healthy only once it has its routes.
-    http["routers"]["ready"] =
-        json!({ "entryPoints": ["capstan"], "rule": "Path(`/ready`)", "service": "ping@internal" });
-    http["routers"]["health"] = json!({
+    http.routers.set(
+        "ready",
+        json!({ "entryPoints": ["capstan"], "rule": "Path(`/ready`)", "service": "ping@internal" }),
+    );
+    http.routers.set("health", json!({
         "entryPoints": ["web"], "rule": "Path(`/.capstan/health`)", "priority": OWN_PRIORITY, "service": "ping@internal",
-    });
+    }));
     // It takes the place of the proxy's fixed router for polls.
-    http["routers"]["servers"] = json!({
+    http.routers.set("servers", json!({
         "entryPoints": ["capstan"], "priority": OWN_PRIORITY, "middlewares": ["has-routes", "next-server@file"],
         "rule": "ClientIP(`127.0.0.1`) && Host(`127.0.0.1`) && Path(`/cluster/v1/ingress`)", "service": "servers@file",
-    });
+    }));
     // Traefik checks only the `X-Forwarded` headers, but some frameworks read the visitor's address from this one.
-    http["middlewares"]["no-forwarded"] = setting_header("Forwarded", "");
-    http["middlewares"]["has-routes"] = setting_header(super::HAS_ROUTES, "true");
+    http.middlewares.set("no-forwarded", setting_header("Forwarded", ""));
+    http.middlewares.set("has-routes", setting_header(super::HAS_ROUTES, "true"));
 
     let hooks = " && Method(`POST`) && PathRegexp(`^/cluster/v1/hooks/[^/]+/[^/]+$`)";
     for (name, host, paths) in [("hooks", &config.hooks_host, hooks), ("ui", &config.ui_host, "")] {
         if !host.is_empty() {
             let (rule, middlewares) =
                 (format!("Host(`{host}`){paths}"), ["via-ingress", "retry"].map(String::from).into());
-            http["services"]["api"] = balancer(&server_urls(state).collect(), "api@file", true);
-            http["middlewares"]["via-ingress"] = setting_header(VIA_INGRESS.as_str(), "true");
-            http["routers"][format!("{name}-to-https")] = to_https(&rule, config);
+            http.services
+                .set("api", balancer(&inputs.server_urls.iter().cloned().collect(), "api@file", true));
+            http.middlewares.set("via-ingress", setting_header(VIA_INGRESS.as_str(), "true"));
+            http.routers.set(format!("{name}-to-https"), to_https(&rule, config));
             let rank = OWN_PRIORITY / 4 + paths.len();
             Router { name: name.into(), rule, rank, allow: Vec::new(), middlewares, service: "api".into() }
                 .add(http, config);
@@ -193,45 +317,37 @@ fn setting_header(name: &str, value: &str) -> Value {
     json!({ "headers": { "customRequestHeaders": { name: value } } })
 }
 
-fn server_urls(state: &State) -> impl Iterator<Item = String> {
-    state.nodes.values().filter(|node| !node.lost).map(|node| format!("https://{}", node.http_address))
-}
-
 /// All that belongs to no site.
-fn shared(state: &State, config: &Config) -> Value {
-    let nodes = Vec::from_iter(server_urls(state).map(|url| json!({ "url": url })));
-    let mut http = json!({
-        "routers": { "challenge": {
+fn shared(inputs: &ProxyInputs) -> Http<'_> {
+    let (config, mut http) = (&inputs.config, Http::default());
+    let nodes = Vec::from_iter(inputs.server_urls.iter().map(|url| json!({ "url": url })));
+    http.routers.set(
+        "challenge",
+        json!({
             "entryPoints": ["web"],
             "rule": "Method(`GET`) && PathRegexp(`^/[.]well-known/acme-challenge/[A-Za-z0-9_-]+$`)",
             "priority": OWN_PRIORITY,
             "middlewares": ["next-node"],
             "service": "challenge",
-        } },
-        "services": { "challenge": {
-            "loadBalancer": { "servers": nodes, "serversTransport": "challenge", "passHostHeader": false },
-        } },
-        "middlewares": {
-            "https": { "redirectScheme": { "scheme": "https", "port": config.public_port().to_string(), "permanent": true } },
-            // Only if no byte of the request was sent.
-            "retry": { "retry": { "attempts": 4, "initialInterval": "50ms" } },
-            "next-node": { "retry": { "attempts": 6, "status": ["404", "500-504"] } },
-        },
-        "serversTransports": {
-            // A request fails if its instance closes the idle connection just then. Gunicorn does that after 2 s.
-            "sites": {
-                "maxIdleConnsPerHost": 200,
-                "forwardingTimeouts": { "dialTimeout": "2s", "idleConnTimeout": "1s" },
-            },
-            // The response is public and travels on as plain HTTP, and a server may have a certificate of any CA.
-            "challenge": {
-                "insecureSkipVerify": true,
-                "forwardingTimeouts": { "dialTimeout": "1s", "responseHeaderTimeout": "2s" },
-            },
-        },
-    });
+        }),
+    );
+    let challenge = json!({ "servers": nodes, "serversTransport": "challenge", "passHostHeader": false });
+    http.services.set("challenge", json!({ "loadBalancer": challenge }));
+    let redirect = json!({ "scheme": "https", "port": config.public_port().to_string(), "permanent": true });
+    http.middlewares.set("https", json!({ "redirectScheme": redirect }));
+    // Only if no byte of the request was sent.
+    http.middlewares.set("retry", json!({ "retry": { "attempts": 4, "initialInterval": "50ms" } }));
+    http.middlewares.set("next-node", json!({ "retry": { "attempts": 6, "status": ["404", "500-504"] } }));
+    // A request fails if its instance closes the idle connection just then. Gunicorn does that after 2 s.
+    let timeouts = json!({ "dialTimeout": "2s", "idleConnTimeout": "1s" });
+    http.servers_transports
+        .set("sites", json!({ "maxIdleConnsPerHost": 200, "forwardingTimeouts": timeouts }));
+    // The response is public and travels on as plain HTTP, and a server may have a certificate of any CA.
+    let timeouts = json!({ "dialTimeout": "1s", "responseHeaderTimeout": "2s" });
+    http.servers_transports
+        .set("challenge", json!({ "insecureSkipVerify": true, "forwardingTimeouts": timeouts }));
     if config.tls_offload {
-        http["middlewares"]["as-https"] = json!({ "headers": { "customRequestHeaders": { "X-Forwarded-Proto": "https", "X-Forwarded-Port": "443" } } });
+        http.middlewares.set("as-https", json!({ "headers": { "customRequestHeaders": { "X-Forwarded-Proto": "https", "X-Forwarded-Port": "443" } } }));
     }
     http
 }

@@ -15,8 +15,8 @@ use crate::{
         streams::{HEARTBEAT, OpenStream},
     },
     http::{
-        buffers::Reservation,
         error::{ApiError, InputError, lrps::LrpRefusal},
+        memory::Reservation,
         query,
         request::{RequestHead, process_guid},
         response::{self, Pieces, Response, StreamError, at_index},
@@ -41,7 +41,7 @@ pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, guid: &str) -> Re
     let clock = Arc::clone(&api.parts.clock);
     let merge = Merge::open(Arc::clone(&api.parts.output), &view, wanted, cursor, clock.wall()).await?;
     let next_poll = Instant::now() + merge.poll_interval();
-    let memory = api.buffers.reservation(head.caller().name);
+    let memory = api.memory.reservation(head.account());
     let reader = MergedReader { open, clock, merge, memory, guid, follow, is_gone, next_poll, cursor: None };
     let pieces = Pieces::unfold(reader, |reader| reader.piece().boxed());
     Ok(at_index(response::in_pieces(response::LINES, pieces), view.index()))

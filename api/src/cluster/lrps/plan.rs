@@ -1,7 +1,7 @@
 //! `PUT /cluster/v1/lrps/{process_guid}?plan`: the effect that a manifest would have now.
 
 use capstan_model::{
-    machine::{rejection::Rejection, state::State, versions},
+    machine::{budget::StatePart, rejection::Rejection, state::State, versions},
     processes::lrp::{command::Apply, rollout},
 };
 use capstan_raft_store::handle::ProposeError;
@@ -10,7 +10,7 @@ use http::StatusCode;
 
 use crate::{
     cluster::refused,
-    context::{Context, busy, read},
+    context::{Context, build::bytes_to_show, read},
     http::{
         error::ApiError,
         request::RequestHead,
@@ -33,9 +33,12 @@ pub(super) async fn plan(
         return Err(ProposeError::NotYet { since, version }.into());
     }
     // An LRP may have thousands of instances, and the plan simulates the replacement of each.
-    let planned = busy::run_blocking(move || planned(view.state(), &apply, image)).await?;
+    let bytes = bytes_to_show(view.state(), StatePart::Lrps);
+    let planned = api.build(head, bytes, move || planned(view.state(), &apply, image)).await?;
     Ok(match planned {
-        Ok(plan) => at_index(response::json(StatusCode::OK, &plan), index),
+        Ok(plan) => {
+            api.memory.count(|| head.account(), at_index(response::json(StatusCode::OK, &plan), index))?
+        }
         Err(rejection) => refused(api, rejection, index),
     })
 }

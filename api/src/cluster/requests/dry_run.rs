@@ -31,5 +31,5 @@ pub(crate) async fn dry_run(
     let in_use = api.specs_in_use(read::newest_or_local(&api.parts.cluster).await.state()).await?;
     auth::requests::may_start(api, head, &in_use.specs, &kind)?;
     let built = create::build_in_time(&api.parts, in_use, (&kind, &args), Instant::now()).await?;
-    Ok(response::json(StatusCode::OK, &plan::of_built(&built)))
+    Ok(api.memory.count(|| head.account(), response::json(StatusCode::OK, &plan::of_built(&built)))?)
 }

@@ -36,7 +36,7 @@ pub(crate) async fn get(
     head: &RequestHead<'_>,
     [id, job]: Params<'_>,
 ) -> Result<Response, ApiError> {
-    let wanted = JobOutputQuery::of(head.query, api.buffers.reservation(head.caller().name))?;
+    let wanted = JobOutputQuery::of(head.query, api.memory.reservation(head.account()))?;
     let request = request_id(id)?;
     let open = wanted.follow.then(|| open_stream(api, head)).transpose()?;
     open.iter().try_for_each(OpenStream::may_begin)?;

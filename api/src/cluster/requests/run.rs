@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use capstan_formats::spec::{JobTypes, lint_ad_hoc};
 use capstan_model::{
     auth::{Acl, AuthPolicy, Caller, Operation},
@@ -38,9 +39,9 @@ use crate::{
 /// Marks the types of such requests in lists.
 const PREFIX: &str = "run:";
 
-pub(crate) async fn run(api: &Context, head: &RequestHead<'_>, body: &[u8]) -> Result<Response, ApiError> {
+pub(crate) async fn run(api: &Context, head: &RequestHead<'_>, body: Bytes) -> Result<Response, ApiError> {
     create::check_open(api).map_err(InputError::from)?;
-    let RunFile { spec, files, args } = json_body::read(body)?;
+    let RunFile { spec, files, args } = json_body::read(&body)?;
     let files = sorted_files(files);
     spec_store::check_files(&files)?;
     if files.iter().all(|file| *file.path != spec) {
@@ -50,7 +51,7 @@ pub(crate) async fn run(api: &Context, head: &RequestHead<'_>, body: &[u8]) -> R
         .project()
         .map(Arc::from)
         .or_else(|| only_project(api.parts.cluster.view().state().auth.policy(), &head.caller()));
-    let own = match lint(spec, files, project.clone()).await? {
+    let own = match lint(spec, files, project.clone(), body.clone()).await? {
         Ok(own) => Arc::new(own),
         Err(findings) => return Ok(response::json(StatusCode::BAD_REQUEST, &invalid_specs(&findings))),
     };
@@ -73,7 +74,7 @@ pub(crate) async fn run(api: &Context, head: &RequestHead<'_>, body: &[u8]) -> R
     loop {
         allow_children(api, head, &mut built).await?;
         let acl = Acl::of_ad_hoc(api.parts.cluster.view().state().auth.policy());
-        let options = auth::options_for(head, headers::idempotency(head, body)?, acl);
+        let options = auth::options_for(head, headers::idempotency(head, &body)?, acl);
         let committed =
             create::propose(api, head, built.clone().into_command(id, head.caller().name), options).await;
         let committed = committed.map_err(|source| CreateError { source, location: location(id) })?;
@@ -91,12 +92,15 @@ fn only_project(policy: &AuthPolicy, caller: &Caller) -> Option<Arc<str>> {
     projects.all(|project| project == Some(first)).then(|| first.into())
 }
 
+/// The work keeps `body`, which owns the lease of its memory.
 async fn lint(
     spec: String,
     files: Vec<SpecFile>,
     project: Option<Arc<str>>,
+    body: Bytes,
 ) -> Result<Result<Specs, Vec<Finding>>, ApiError> {
     let lint = move || {
+        let _leased = body;
         lint_ad_hoc(&spec, files.iter().map(|file| (&file.path, Ok(&file.text))), &JobTypes::default())
             .in_project(project.as_deref())
             .into_specs()

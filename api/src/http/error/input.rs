@@ -139,7 +139,7 @@ pub(crate) enum InputError {
     #[error("this node gets too many sign-ins: try again in a second, or keep the token for several calls")]
     TooManySignIns,
     #[error(transparent)]
-    BuffersFull(#[from] crate::http::buffers::BuffersFull),
+    MemoryFull(#[from] crate::http::memory::MemoryFull),
     #[error("events after {id} were deleted: list the current state, then follow without Last-Event-ID")]
     EventsGone { id: EventId },
     #[error(

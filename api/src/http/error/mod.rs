@@ -28,6 +28,7 @@ use http::{
 
 pub(crate) use self::input::InputError;
 use crate::http::{
+    memory::MemoryFull,
     request::ApiFamily,
     request_id::{self, HttpRequestId},
     response::Response,
@@ -59,6 +60,12 @@ pub(crate) enum ApiError {
     Secret(#[from] SecretError),
     #[error(transparent)]
     Exec(#[from] ExecError),
+}
+
+impl From<MemoryFull> for ApiError {
+    fn from(full: MemoryFull) -> Self {
+        Self::Input(full.into())
+    }
 }
 
 /// Why the archive of finished requests cannot be read.

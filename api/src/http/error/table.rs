@@ -112,7 +112,7 @@ impl ApiError {
                 InputError::JobRunnerOnly => (S::GONE, "gone"),
                 InputError::Closed(ClosedReason::Starting) => (S::SERVICE_UNAVAILABLE, "starting"),
                 InputError::Closed(_) => DRAINING,
-                InputError::TooManyCalls { .. } | InputError::TooManySignIns | InputError::BuffersFull(_) => {
+                InputError::TooManyCalls { .. } | InputError::TooManySignIns | InputError::MemoryFull(_) => {
                     (S::TOO_MANY_REQUESTS, "too_many_calls")
                 }
                 InputError::EventsGone { .. } => (S::GONE, "events_gone"),

@@ -8,8 +8,8 @@ use super::last::LastLines;
 use crate::{
     context::output_query,
     http::{
-        buffers::{BuffersFull, Reservation},
         error::{ArchiveError, InputError},
+        memory::{MemoryFull, Reservation},
         query, response,
     },
     ops::job_output::{filter::LineFilter, reader::ReadRange},
@@ -55,7 +55,7 @@ impl JobOutputQuery {
     }
 
     /// Reserves the memory for a `tail` that waits for further pages.
-    pub(super) fn reserve(&mut self) -> Result<(), BuffersFull> {
+    pub(super) fn reserve(&mut self) -> Result<(), MemoryFull> {
         self.tail.as_mut().map_or(Ok(()), |(tail, memory)| memory.resize(tail.expected_bytes()))
     }
 
@@ -95,10 +95,10 @@ mod tests {
     use capstan_types::receptor::OutputStream::{Stderr, Stdout};
 
     use super::*;
-    use crate::http::buffers::Buffers;
+    use crate::http::memory::{Account, Memory};
 
     fn of(query: &str) -> Result<JobOutputQuery, InputError> {
-        JobOutputQuery::of(query, Buffers::default().reservation("".into()))
+        JobOutputQuery::of(query, Memory::default().reservation(Account::Open))
     }
 
     #[tokio::test]
