@@ -13,6 +13,7 @@
 //! | [`stores`], [`local_api`] | these parts |
 //! | [`containers`] | the start of a container, beside podman |
 //! | [`against_etcd`], [`etcd`] | the comparison with etcd, and its processes and API |
+//! | [`relay`], [`relayed`] | slow links for that comparison, and a cluster that uses them |
 //! | [`load`], [`workload`], [`report`] | clients in closed loops, their keys and values, the output |
 
 mod against_etcd;
@@ -40,6 +41,8 @@ mod planner;
 mod process;
 mod processes;
 mod raft;
+mod relay;
+mod relayed;
 mod report;
 mod requests;
 mod restarts;

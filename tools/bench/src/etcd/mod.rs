@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use http::Method;
@@ -20,9 +20,11 @@ use serde_json::json;
 use self::grpc::Grpc;
 use crate::{
     calls::Kind,
+    guarded::loopback,
     http_client::HttpClient,
     load::{Caller, Rotating},
     process::Process,
+    relay::{LinkArgs, Network},
     scratch::Scratch,
     workload::{self, Workload},
 };
@@ -30,15 +32,18 @@ use crate::{
 const NODES: u16 = 3;
 /// The peer port of a node is its client port plus this.
 const PEER_PORT_OFFSET: u16 = 100;
+/// The port of the relay in front of a peer port is the client port plus this.
+const RELAY_PORT_OFFSET: u16 = 200;
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_EVERY: Duration = Duration::from_millis(50);
 
 /// A running cluster. When dropped, it stops and removes its data.
 pub(crate) struct Etcd {
-    addresses: Vec<SocketAddr>,
+    pub(crate) addresses: Vec<SocketAddr>,
     clients_per_connection: usize,
     /// Rust drops fields in this order, so the nodes stop before their directory is removed.
     _nodes: Vec<Process>,
+    _network: Option<Network>,
     _scratch: Scratch,
 }
 
@@ -52,11 +57,18 @@ pub(crate) enum Way {
 impl Etcd {
     /// Starts a cluster on loopback. `port` is the client port of its first node, and `data` the parent of
     /// its directory.
-    pub(crate) async fn start(port: u16, data: &Path, clients_per_connection: usize) -> anyhow::Result<Self> {
+    pub(crate) async fn start(
+        port: u16,
+        data: &Path,
+        clients_per_connection: usize,
+        link: LinkArgs,
+    ) -> anyhow::Result<Self> {
         let scratch = Scratch::below(data)?;
+        let network = link.needs_relays().then(|| start_relays(port, link)).transpose()?;
+        let advertised_port = port + if network.is_some() { RELAY_PORT_OFFSET } else { PEER_PORT_OFFSET };
         let url = |port: u16| format!("http://127.0.0.1:{port}");
         let peers: Vec<String> =
-            (0..NODES).map(|node| format!("n{node}={}", url(port + PEER_PORT_OFFSET + node))).collect();
+            (0..NODES).map(|node| format!("n{node}={}", url(advertised_port + node))).collect();
         let mut nodes = Vec::new();
         for node in 0..NODES {
             let (client, peer) = (url(port + node), url(port + PEER_PORT_OFFSET + node));
@@ -65,7 +77,12 @@ impl Etcd {
             command.arg("--data-dir").arg(scratch.path().join(&name));
             command.args(["--name", &name, "--initial-cluster", &peers.join(",")]);
             command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
-            command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
+            command.args([
+                "--listen-peer-urls",
+                &peer,
+                "--initial-advertise-peer-urls",
+                &url(advertised_port + node),
+            ]);
             nodes.push(Process::start(&mut command, &scratch.path().join(format!("{name}.log")))?);
         }
         let addresses: Vec<SocketAddr> =
@@ -83,7 +100,7 @@ impl Etcd {
         }
         // Another program may hold the ports and have responded. Then a node has ended.
         nodes.iter_mut().try_for_each(Process::check)?;
-        Ok(Self { addresses, clients_per_connection, _nodes: nodes, _scratch: scratch })
+        Ok(Self { addresses, clients_per_connection, _nodes: nodes, _network: network, _scratch: scratch })
     }
 
     /// Writes every key once, so that each read finds a value.
@@ -110,17 +127,31 @@ impl Etcd {
         Ok(())
     }
 
-    /// Spreads `clients` clients over all nodes.
+    /// The index of the leader in `addresses`.
+    pub(crate) async fn leader(&self) -> anyhow::Result<usize> {
+        for (node, address) in self.addresses.iter().enumerate() {
+            let mut http = HttpClient::new(*address);
+            let body = http.succeed(Method::POST, "/v3/maintenance/status", "{}".into()).await?;
+            let status: serde_json::Value = serde_json::from_slice(&body)?;
+            if status["leader"] == status["header"]["member_id"] {
+                return Ok(node);
+            }
+        }
+        bail!("etcd has no leader")
+    }
+
+    /// Spreads `clients` clients over `nodes`.
     pub(crate) async fn spread(
         &self,
         kind: Kind,
         way: Way,
         clients: usize,
+        nodes: &[SocketAddr],
     ) -> anyhow::Result<Vec<Rotating<EtcdCaller>>> {
-        let mut shared: Vec<Option<(Grpc, usize)>> = vec![None; self.addresses.len()];
+        let mut shared: Vec<Option<(Grpc, usize)>> = vec![None; nodes.len()];
         let mut made = 0;
-        Rotating::spread(clients, self.addresses.len(), async |node| {
-            let address = self.addresses[node];
+        Rotating::spread(clients, nodes.len(), async |node| {
+            let address = nodes[node];
             let client = match way {
                 Way::Json => Client::Json(JsonClient::new(address)),
                 Way::Grpc => {
@@ -137,6 +168,29 @@ impl Etcd {
         })
         .await
     }
+}
+
+/// Puts a relay in front of the peer port of each node.
+fn start_relays(port: u16, link: LinkArgs) -> anyhow::Result<Network> {
+    let network = Network::start(link)?;
+    let first_relay_port = port + RELAY_PORT_OFFSET;
+    for node in 0..NODES {
+        let listen = loopback(first_relay_port + node);
+        let target = loopback(port + PEER_PORT_OFFSET + node);
+        let relay =
+            network.relay(listen, target, node.into(), move |head| find_dialer(head, first_relay_port));
+        relay.with_context(|| format!("cannot listen on {listen}"))?;
+    }
+    Ok(network)
+}
+
+/// The node that sent this HTTP request. All nodes dial the same relay, but Raft's requests have the advertised
+/// URL of their sender in a header. Health probes do not.
+fn find_dialer(head: &[u8], first_relay_port: u16) -> Option<usize> {
+    let head = String::from_utf8_lossy(head);
+    let port = head.lines().find_map(|line| line.strip_prefix("X-Peerurls: http://127.0.0.1:"))?;
+    let port: u16 = port.parse().ok()?;
+    port.checked_sub(first_relay_port).map(usize::from)
 }
 
 pub(crate) struct EtcdCaller {

@@ -139,15 +139,15 @@ fn copy(program: &Path, to: &Path) -> anyhow::Result<()> {
     copied.with_context(|| format!("cannot copy {} to {}", program.display(), to.display())).map(drop)
 }
 
-fn loopback(port: u16) -> SocketAddr {
+pub(crate) fn loopback(port: u16) -> SocketAddr {
     SocketAddr::from((Ipv4Addr::LOCALHOST, port))
 }
 
-fn after(address: SocketAddr, ports: u16) -> SocketAddr {
+pub(crate) fn after(address: SocketAddr, ports: u16) -> SocketAddr {
     SocketAddr::new(address.ip(), address.port() + ports)
 }
 
-fn voter(id: u16, http: SocketAddr) -> String {
+pub(crate) fn voter(id: u16, http: SocketAddr) -> String {
     format!("\n[[voter]]\nid = {id}\npeer = \"{}\"\nhttp = \"{http}\"\n", after(http, PEER_PORTS_AFTER))
 }
 
