@@ -18,6 +18,7 @@ use crate::{
     handle::ClusterHandle,
     membership::{
         LogEnds,
+        acknowledgements::Acknowledgements,
         ballots::Ballots,
         bootstrap::{self, Bootstrap},
         heartbeat::{Heartbeats, Reporter},
@@ -142,6 +143,7 @@ pub(crate) struct NodeCore {
     pub(crate) log_ends: LogEnds,
     pub(crate) send_errors: Arc<SendErrors>,
     pub(crate) lost_terms: Arc<LostTerms>,
+    pub(crate) acknowledgements: Arc<Acknowledgements>,
     pub(crate) raft: Raft,
     pub(crate) log: LogStore,
     pub(crate) ballots: Arc<Ballots>,
@@ -195,8 +197,10 @@ async fn open_and_start(options: Options, parts: NodeEnvironment) -> Result<Star
     machine.publish_to(Arc::clone(&publisher));
     let ballots = Arc::new(Ballots::new(&options.timing));
     let send_errors = Arc::new(SendErrors::default());
+    let acknowledgements = Arc::new(Acknowledgements::default());
     let sequencer = Arc::new(Sequencer::new());
     let network = Network {
+        acknowledgements: Arc::clone(&acknowledgements),
         sequencer: Arc::clone(&sequencer),
         send_errors: Arc::clone(&send_errors),
         transport: Arc::clone(&parts.transport),
@@ -235,6 +239,7 @@ async fn open_and_start(options: Options, parts: NodeEnvironment) -> Result<Star
         log_ends: LogEnds::default(),
         send_errors,
         lost_terms,
+        acknowledgements,
         raft: raft.clone(),
         log,
         ballots,
@@ -291,6 +296,7 @@ fn start_tasks(
         leader: shared.leader.clone(),
         node: options.node,
         transport: transport(),
+        acknowledgements: Arc::clone(&shared.acknowledgements),
         last_supporters: Mutex::default(),
     };
     tasks.spawn("reads", Arc::clone(&shared.reads).run(rounds));

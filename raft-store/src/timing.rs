@@ -12,7 +12,16 @@ const PERIOD_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// The slowest sync of a disk with which elections succeed and leases last (`docs/design/adr/0022`).
 pub const SYNC_MAX: Duration = Duration::from_secs(1);
 
-/// All periods that matter to agreement and liveness. The defaults are those of a local network.
+/// The rate of the slowest link between servers that a write waits for: 1 Mbit/s.
+const LINK_BYTES_PER_SECOND_MIN: usize = 128 * 1024;
+
+/// The time that the slowest link needs for so many bytes, in whole seconds. It extends the waits for a commit, whose
+/// progress the waiting node cannot see.
+pub(crate) fn transfer_max(bytes: usize) -> Duration {
+    Duration::from_secs((bytes / LINK_BYTES_PER_SECOND_MIN) as u64)
+}
+
+/// All periods that matter to agreement and liveness.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Timing {
     pub raft_heartbeat: Duration,
@@ -32,7 +41,7 @@ pub struct Timing {
     pub kill: Duration,
     /// After a node has missed heartbeats for this long, other nodes continue its requests.
     pub owner_lost_after: Duration,
-    /// The time limit for a chunk of a snapshot, and for its installation.
+    /// The time limit for the transfer of a snapshot without progress, and for its installation.
     pub snapshot_step: Duration,
     /// Log bytes after which a snapshot is taken.
     pub snapshot_bytes: u64,
@@ -124,6 +133,12 @@ impl Timing {
         let others_ms = self.ack_age_max.as_millis() + self.kill.as_millis() + 2;
         let tenths = silence_ms.saturating_sub(others_ms) / 100;
         Duration::from_millis(u64::try_from(tenths * 100).unwrap_or(u64::MAX))
+    }
+
+    /// The longest round trip of a heartbeat that keeps a leader in office. With a longer one it could renew no leases,
+    /// and so has to make way for another.
+    pub(crate) fn round_trip_max(&self) -> Duration {
+        self.ack_age_max.saturating_sub(self.raft_heartbeat).max(self.raft_heartbeat)
     }
 
     /// A node that lacks a committed entry for longer, or gets no append, counts as unreachable. It allows for

@@ -281,6 +281,8 @@ const EXPECTED: &[&str] = &[
     "two candidates in one term",
     "undecodable raft message refused",
     "unfinished snapshot replaced by another",
+    "a chunk of a snapshot is repeated",
+    "a heartbeat gets the late reply to an earlier one",
     "a damaged row is read",
     "an answered call is delivered again",
     "a heartbeat is answered before a sync has ended",

@@ -324,6 +324,11 @@ impl Net {
         self.lock().post.rules.is_clear(one, other)
     }
 
+    /// Breaks the connection that one node has dialled to another.
+    pub fn break_connection(&self, from: Place, to: Place, channel: Channel) {
+        self.lock().break_connection((from, to, channel), None);
+    }
+
     pub(crate) fn heard(&self) -> LastHeard {
         self.lock().heard.clone()
     }
@@ -428,7 +433,7 @@ impl Inner {
             bytes: call.bytes.len(),
             copies_max: u32::MAX,
         };
-        self.post.send(way, Parcel::Call(call));
+        self.send_for_call(call.call, way, Parcel::Call(call));
     }
 
     fn send_client_call(&mut self, call: u64, to: Place, to_incarnation: u64, mut request: Request<Bytes>) {

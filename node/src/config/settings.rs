@@ -342,7 +342,7 @@ pub struct TimingSettings {
     #[arg(default_value_t = Timing::default().owner_lost_after.into())]
     #[serde(deserialize_with = "text", serialize_with = "as_text")]
     pub owner_lost_after: Duration,
-    /// Time that one step of a snapshot's transfer may take
+    /// Time that a snapshot's transfer may make no progress
     #[arg(id = "timing.snapshot_step", long, value_name = "DURATION")]
     #[arg(default_value_t = Timing::default().snapshot_step.into())]
     #[serde(deserialize_with = "text", serialize_with = "as_text")]

@@ -98,6 +98,11 @@ impl Frames {
         self.limit = PAYLOAD_BYTES_MAX;
     }
 
+    /// The bytes that were read, and not yet taken as a message.
+    pub(crate) fn buffered(&self) -> usize {
+        self.buffer.len()
+    }
+
     /// Takes the next message of any protocol; `None` if it was not read completely yet.
     ///
     /// # Errors

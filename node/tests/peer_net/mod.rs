@@ -7,3 +7,4 @@ mod damage;
 mod introductions;
 mod joining;
 mod older_programs;
+mod slow_links;

@@ -9,10 +9,10 @@ use capstan_model::{
     machine::{command::Command, reply::CommandOutput, state::State, versions},
     sometimes,
 };
-use openraft::{Instant as _, ServerState, async_runtime::WatchReceiver as _};
+use openraft::{ServerState, async_runtime::WatchReceiver as _};
 use tokio::time::Instant;
 
-use super::RESPONDS_WITHIN;
+use super::{RESPONDS_WITHIN, acknowledgements::Quorum};
 use crate::{
     cluster::NodeCore,
     handle::{ClusterHandle, ProposeError, ProposeOptions},
@@ -244,11 +244,13 @@ impl NodeCore {
     pub(crate) fn quorum_age(&self) -> Option<Duration> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let me = self.incarnation.node.0;
-        if metrics.state == ServerState::Leader && metrics.membership_config.voter_ids().eq([me]) {
-            return Some(Duration::ZERO);
+        if metrics.state != ServerState::Leader {
+            return None;
         }
-        metrics.last_quorum_acked.map(|at| at.elapsed())
+        let membership = &metrics.membership_config;
+        let quorum = Quorum { leader: self.node(), term: metrics.current_term, membership };
+        let now = Instant::now();
+        self.acknowledgements.of(&quorum).map(|sent| now.saturating_duration_since(sent))
     }
 }
 

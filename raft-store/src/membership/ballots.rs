@@ -79,9 +79,12 @@ impl Drop for Ballot {
         if let Some(place) = inner.under_way.iter().position(|vote| *vote == self.voter) {
             inner.under_way.swap_remove(place);
         }
-        if self.began.elapsed() > election_min {
+        let took = self.began.elapsed();
+        if took > election_min {
             sometimes!("a vote takes longer than the shortest election timeout");
-            let rest = NodeRuntime::thread_rng().random_range(election_min..election_max);
+            // Two nodes split the vote if they stand within the time of one vote, so slow votes need a wider range.
+            let rest_max = election_max + took.min(election_max) * 2;
+            let rest = NodeRuntime::thread_rng().random_range(election_min..rest_max);
             inner.rests_until = inner.rests_until.max(Some(Instant::now() + rest));
         }
     }
@@ -121,7 +124,7 @@ mod tests {
             drop(vote);
             advance(timing.election_min / 2).await;
             assert_eq!(may_ask(&ballots), [false, false], "{voter:?}");
-            advance(timing.election_max).await;
+            advance(timing.election_max * 3).await;
             assert_eq!(may_ask(&ballots), [true, true], "{voter:?}");
         }
     }

@@ -1,5 +1,6 @@
 //! Raft's membership, for the steward, which adapts it to the members in State.
 
+pub(crate) mod acknowledgements;
 pub(crate) mod admission;
 pub(crate) mod ballots;
 pub(crate) mod bootstrap;

@@ -4,10 +4,12 @@
 //! private.
 
 pub(crate) mod incoming_snapshot;
+pub(crate) mod late_replies;
 pub(crate) mod network;
 pub(crate) mod outgoing_snapshot;
 pub(crate) mod raft_wire;
 mod refusal;
+pub(crate) mod retry;
 pub(crate) mod service;
 mod wire;
 
@@ -134,6 +136,13 @@ pub struct Batch {
     /// Commands that the cluster needs to make progress. They go first.
     pub progress: Vec<EncodedCommand>,
     pub client: Vec<EncodedCommand>,
+}
+
+impl Batch {
+    /// The size of its commands.
+    pub(crate) fn bytes(&self) -> usize {
+        self.progress.iter().chain(&self.client).map(|sealed| sealed.bytes.len()).sum()
+    }
 }
 
 /// The error of a call that only the leader can serve.
@@ -371,9 +380,11 @@ impl PeerError {
 
 /// The RPC transport that carries calls to the other servers of the cluster.
 pub trait Transport: Send + Sync + 'static {
-    /// Sends a call and waits for its response, at most until `deadline` has passed. The future does nothing
-    /// before it is polled, and calls on [`Channel::Raft`] to one node arrive in the order in which their
-    /// futures were first polled.
+    /// Sends a call and waits for its response, until it has made no progress for `deadline`. It makes progress while its
+    /// bytes, or those ahead of it, cross a slow link.
+    ///
+    /// The future does nothing before it is polled, and calls on [`Channel::Raft`] to one node arrive in the order in
+    /// which their futures were first polled.
     fn call(
         &self,
         to: NodeId,
@@ -381,6 +392,9 @@ pub trait Transport: Send + Sync + 'static {
         request: PeerRequest,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<PeerReply, PeerError>>;
+
+    /// Starts to open a connection that a later call will need, unless it exists.
+    fn connect(&self, _to: NodeId, _channel: Channel) {}
 
     /// Asks the member at `address`, which may be any, for the members of the cluster.
     fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, SeedError>>;

@@ -5,16 +5,19 @@ use std::{future::Future, sync::Arc, time::Duration};
 
 use crate::{
     membership::{
+        acknowledgements::Acknowledgements,
         ballots::{Ballots, Voter},
         replication::SendErrors,
     },
     peer::{
         Channel, PeerError, PeerReply, PeerRequest, SnapshotStep, Transport,
+        late_replies::LateReplies,
         raft_wire::{self, AppendReply, Message},
+        retry,
     },
     storage::snapshot::SnapshotHandle,
     timing::{SYNC_MAX, Timing},
-    type_config::{TypeConfig, Vote},
+    type_config::{LogId, TypeConfig, Vote},
     write::{commit_delay, sequencer::Sequencer},
 };
 use bytes::Bytes;
@@ -22,7 +25,7 @@ use capstan_model::{buggify, failpoint, ids::NodeId};
 use futures::{
     FutureExt, Stream, StreamExt,
     future::{BoxFuture, ready},
-    stream::BoxStream,
+    stream::{self, BoxStream},
 };
 use openraft::{
     EmptyNode, RaftNetworkFactory, RaftNetworkV2,
@@ -34,6 +37,7 @@ use openraft::{
     },
     type_config::alias::SnapshotOf,
 };
+use tokio::time::Instant;
 
 /// Appends that may be under way to one follower: enough to keep the network and both disks busy.
 const APPENDS_IN_FLIGHT: usize = 8;
@@ -43,6 +47,8 @@ const CHUNK_BYTES: usize = 1024 * 1024;
 /// The size of a small chunk, in simulations.
 const SMALL_CHUNK_BYTES: usize = 1024;
 
+type AppendResponse = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
+
 /// Creates openraft's network clients for other nodes, on top of the RPC transport.
 #[derive(Clone)]
 pub(crate) struct Network {
@@ -51,6 +57,7 @@ pub(crate) struct Network {
     pub(crate) timing: Timing,
     pub(crate) ballots: Arc<Ballots>,
     pub(crate) send_errors: Arc<SendErrors>,
+    pub(crate) acknowledgements: Arc<Acknowledgements>,
 }
 
 /// Sends openraft's messages to one follower on one channel.
@@ -58,11 +65,13 @@ pub(crate) struct PeerNetwork {
     to: NodeId,
     channel: Channel,
     shared: Network,
+    /// Only the client for heartbeats has these.
+    late_replies: Option<LateReplies>,
 }
 
 impl Network {
     fn client(&self, target: u64, channel: Channel) -> PeerNetwork {
-        PeerNetwork { to: NodeId(target), channel, shared: self.clone() }
+        PeerNetwork { to: NodeId(target), channel, shared: self.clone(), late_replies: None }
     }
 }
 
@@ -74,7 +83,8 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, _node: &EmptyNode) -> PeerNetwork {
-        self.client(target, Channel::Heartbeat)
+        let late_replies = Some(LateReplies::new(self.timing.raft_heartbeat));
+        PeerNetwork { late_replies, ..self.client(target, Channel::Heartbeat) }
     }
 
     async fn new_snapshot_client(&mut self, target: u64, _node: &EmptyNode) -> PeerNetwork {
@@ -126,33 +136,65 @@ impl PeerNetwork {
         }
     }
 
-    async fn append(
+    /// Sends an append, and records it if the follower accepts this leader.
+    fn call_append(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
-        let (previous, last) = (request.prev_log_id, request.last_log_id());
-        let is_heartbeat = self.channel == Channel::Heartbeat;
-        let call =
-            self.call::<AppendReply>(PeerRequest::Append(raft_wire::encode(request)), self.sync_timeout());
-        // openraft sends no heartbeat while it waits for one, so a single lost one would cause an election.
-        let appended =
-            if is_heartbeat { within(self.shared.timing.raft_heartbeat, call).await? } else { call.await? };
-        match appended {
-            AppendReply::Success if last != previous => self.shared.send_errors.clear(self.to),
-            // A heartbeat names the last entry that the follower has acknowledged.
-            AppendReply::Conflict if is_heartbeat => tracing::warn!(
+    ) -> impl Future<Output = Result<AppendReply, RPCError<TypeConfig>>> + Send + use<> {
+        let to = self.to;
+        let term = request.vote.leader_id.term;
+        let acknowledgements = Arc::clone(&self.shared.acknowledgements);
+        let sent = Instant::now();
+        let call = self.call(PeerRequest::Append(raft_wire::encode(request)), self.sync_timeout());
+        async move {
+            let reply = call.await?;
+            if !matches!(reply, AppendReply::HigherVote(_)) {
+                acknowledgements.record(term, to, sent);
+            }
+            Ok(reply)
+        }
+    }
+
+    async fn append(&self, request: AppendEntriesRequest<TypeConfig>) -> AppendResponse {
+        let previous = request.prev_log_id;
+        let last = request.last_log_id();
+        let reply = self.call_append(request).await?;
+        if matches!(reply, AppendReply::Success) && last != previous {
+            self.shared.send_errors.clear(self.to);
+        }
+        to_response(reply, previous, last)
+    }
+
+    async fn heartbeat(&mut self, request: AppendEntriesRequest<TypeConfig>) -> AppendResponse {
+        let previous = request.prev_log_id;
+        let call = within(self.shared.timing.round_trip_max(), self.call_append(request));
+        let late_replies = self.late_replies.as_mut().expect("this is the client for heartbeats");
+        let reply = late_replies.send(previous, call).await;
+        let reply = reply.ok_or_else(|| NetworkError::from_string("no reply within the interval"))??;
+        // A heartbeat names the last entry that the follower has acknowledged.
+        if matches!(reply, AppendReply::Conflict) {
+            tracing::warn!(
                 peer = self.to.0,
                 "a peer has lost entries that it had acknowledged, as after a rollback of its disk: sending \
                  them again"
-            ),
-            _ => {}
+            );
         }
-        let result = appended.into_result(previous, last);
-        result.ok_or_else(|| NetworkError::from_string("a conflict before the first entry").into())
+        to_response(reply, previous, previous)
+    }
+
+    /// A candidate may need heartbeats in a moment, and a handshake takes three round trips.
+    fn connect_for_heartbeats(&self) {
+        self.shared.transport.connect(self.to, Channel::Heartbeat);
     }
 
     async fn snapshot_step(&self, step: SnapshotStep) -> Result<Option<Bytes>, StreamingError<TypeConfig>> {
-        match self.send(PeerRequest::Snapshot(step), self.shared.timing.snapshot_step).await {
+        let timeout = self.shared.timing.snapshot_step;
+        let send = || self.send(PeerRequest::Snapshot(step.clone()), timeout);
+        let response = match step {
+            SnapshotStep::Chunk { .. } => retry::until_answered(timeout, send).await,
+            SnapshotStep::Begin { .. } | SnapshotStep::End { .. } => send().await,
+        };
+        match response {
             Ok(PeerReply::Snapshot(response)) => Ok(response),
             Ok(other) => Err(StreamingError::Network(NetworkError::from_string(unexpected(&other)))),
             Err(error) => Err(rpc_error(error).into()),
@@ -199,7 +241,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> AppendResponse {
         self.append(rpc).await
     }
 
@@ -210,15 +252,21 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
     /// leader would keep its whole log while a follower is away.
     fn stream_append<'s, S>(
         &'s mut self,
-        input: S,
+        mut input: S,
         _option: RPCOption,
-    ) -> BoxFuture<
-        's,
-        Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>, RPCError<TypeConfig>>,
-    >
+    ) -> BoxFuture<'s, Result<BoxStream<'s, AppendResponse>, RPCError<TypeConfig>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
+        if self.channel == Channel::Heartbeat {
+            return Box::pin(async move {
+                let mut responses = Vec::new();
+                while let Some(request) = input.next().await {
+                    responses.push(self.heartbeat(request).await);
+                }
+                Ok(stream::iter(responses).boxed())
+            });
+        }
         let network = &*self;
         let in_flight = if buggify!("buggify: one append is under way") { 1 } else { APPENDS_IN_FLIGHT };
         let appends =
@@ -244,6 +292,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         rpc: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        self.connect_for_heartbeats();
         let _asked = self.shared.ballots.begin(Voter::Other(self.to));
         self.call(PeerRequest::Vote(raft_wire::encode(rpc)), self.sync_timeout()).await
     }
@@ -253,10 +302,11 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         rpc: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        self.connect_for_heartbeats();
         if self.shared.ballots.may_ask(self.to) {
             let call = self.call(PeerRequest::PreVote(raft_wire::encode(rpc)), self.sync_timeout());
-            // openraft would count a late grant for the next round.
-            let response = within(self.shared.timing.election_min, call).await;
+            // openraft would count a grant of any age, also for a later round.
+            let response = within(self.shared.timing.election_max, call).await;
             // On a slow disk openraft starts a vote and the next pre-vote together, as two tasks. So the vote
             // may have started only after the first check.
             if self.shared.ballots.may_ask(self.to) {
@@ -289,6 +339,11 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
     ) -> Result<openraft::raft::TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         self.call(PeerRequest::TransferLeader(raft_wire::encode(request)), self.sync_timeout()).await
     }
+}
+
+fn to_response(reply: AppendReply, previous: Option<LogId>, last: Option<LogId>) -> AppendResponse {
+    let result = reply.into_result(previous, last);
+    result.ok_or_else(|| NetworkError::from_string("a conflict before the first entry").into())
 }
 
 /// Stops waiting for a call before the transport counts it as failed.

@@ -29,7 +29,7 @@ use crate::{
     read::read_round,
     storage::snapshot::SnapshotHandle,
     type_config::{SnapshotMeta, TypeConfig, Vote},
-    write::dispatcher::FORWARD_TIMEOUT,
+    write::dispatcher::forward_timeout,
 };
 
 /// Serves the RPCs of other nodes.
@@ -138,7 +138,7 @@ impl PeerService for Service {
                 PeerRequest::Snapshot(step) => shared.receive_snapshot(from, step).await,
                 PeerRequest::Forward(batch) => PeerReply::Forwarded(match shared.leads() {
                     // The sender stops waiting then, and sends the batch again.
-                    true => tokio::time::timeout(FORWARD_TIMEOUT, shared.sequencer.submit(batch))
+                    true => tokio::time::timeout(forward_timeout(&batch), shared.sequencer.submit(batch))
                         .await
                         .unwrap_or_else(|late| {
                             sometimes!("forwarded batch not applied within its deadline");

@@ -14,11 +14,13 @@ use std::{
 
 use capstan_model::{ids::NodeId, machine::versions, sometimes};
 use futures::{StreamExt as _, stream::FuturesUnordered};
-use openraft::raft::ReadPolicy;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
 use crate::{
-    membership::new_leader,
+    membership::{
+        acknowledgements::{Acknowledgements, Quorum},
+        new_leader,
+    },
     peer::{Channel, ForwardError, GivenVote, PeerReply, PeerRequest, Transport, network},
     read::read_index::{Confirm, RoundError},
     storage::log::LogStore,
@@ -41,6 +43,7 @@ pub(crate) struct Rounds {
     pub(crate) leader: watch::Receiver<Option<NodeId>>,
     pub(crate) node: NodeId,
     pub(crate) transport: Arc<dyn Transport>,
+    pub(crate) acknowledgements: Arc<Acknowledgements>,
     /// The voters that confirmed the last round. The next one asks them first.
     pub(crate) last_supporters: Mutex<Vec<NodeId>>,
 }
@@ -117,11 +120,12 @@ impl Rounds {
 
     /// Confirms an index with a round of heartbeats. Older programs do not respond to questions for their votes.
     async fn send_heartbeats(&self) -> Result<u64, RoundError> {
-        let round = self.raft.get_read_linearizer(ReadPolicy::ReadIndex);
-        match tokio::time::timeout(ROUND_TIMEOUT, round).await {
-            Ok(Ok(linearizer)) => Ok(linearizer.read_log_id().index()),
-            Ok(Err(_)) | Err(_) => Err(RoundError::NoQuorum),
-        }
+        let leader = Leader::this(&self.raft).await.ok_or(RoundError::NotLeader)?;
+        let quorum = Quorum { leader: self.node, term: leader.vote.term, membership: &leader.membership };
+        let confirmed = self.acknowledgements.since(&quorum, Instant::now());
+        self.raft.trigger().heartbeat().await.map_err(|_stopped| RoundError::NotLeader)?;
+        tokio::time::timeout(ROUND_TIMEOUT, confirmed).await.map_err(|_late| RoundError::NoQuorum)?;
+        Ok(leader.committed)
     }
 }
 

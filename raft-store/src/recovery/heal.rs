@@ -29,6 +29,7 @@ use crate::{
     peer::{
         Channel, FetchStep, Introduction, JoinRefusal, JoinRequest, JoinResult, PeerError, PeerIdentity,
         PeerRefusal, PeerReply, PeerRequest, PeerService, SnapshotStep, Transport, network::unexpected,
+        retry,
     },
     runtime,
     storage::{
@@ -181,7 +182,12 @@ impl Member<'_> {
 
     async fn ask(&self, step: FetchStep) -> Result<SnapshotStep, String> {
         let request = PeerRequest::FetchSnapshot(step);
-        match self.transport.call(self.node, Channel::Snapshot, request, self.step_timeout).await {
+        let call = || self.transport.call(self.node, Channel::Snapshot, request.clone(), self.step_timeout);
+        let response = match step {
+            FetchStep::Begin { .. } => call().await,
+            FetchStep::Chunk { .. } => retry::until_answered(self.step_timeout, call).await,
+        };
+        match response {
             Ok(PeerReply::FetchedSnapshot(response)) => response,
             Ok(other) => Err(unexpected(&other)),
             Err(PeerError::Unreachable { reason, .. } | PeerError::NoAnswer { reason, .. }) => Err(reason),

@@ -34,8 +34,9 @@ use crate::{
 
 /// The memory for the newest entries.
 const CACHE_BYTES_MAX: usize = 64 << 20;
-/// The limit of one read for replication: half of a frame. A single entry may be larger.
-const READ_BYTES_MAX: usize = 8 << 20;
+/// The limit of one read, and so of one append. A follower behind a slow link advances in such steps. A single entry may
+/// be larger.
+const READ_BYTES_MAX: usize = 1 << 20;
 /// Entries in one read from the engine.
 const READ_ENTRIES: usize = 16;
 

@@ -12,7 +12,7 @@ use crate::{
     handle::ProposeError,
     membership::new_leader,
     peer::{Batch, Channel, ForwardError, PeerError, PeerReply, PeerRequest, Transport, network},
-    runtime,
+    runtime, timing,
     write::{
         gather::BatchDelay,
         outbox::{BATCHES_IN_FLIGHT, Outbox},
@@ -20,10 +20,15 @@ use crate::{
     },
 };
 
-/// After this time without a response, the commands of a batch are sent again under the same ids.
-pub(crate) const FORWARD_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time limit for the commit of a small batch.
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause before a refused batch is sent again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+/// After this time without a response, the commands of a batch are sent again under the same ids.
+pub(crate) fn forward_timeout(batch: &Batch) -> Duration {
+    FORWARD_TIMEOUT + timing::transfer_max(batch.bytes())
+}
 
 /// Sends batches from this node's outbox to the leader.
 #[derive(Clone)]
@@ -130,8 +135,8 @@ impl Dispatcher {
             }
             return self.sequencer.submit(batch).await;
         }
-        let request = PeerRequest::Forward(batch);
-        match self.transport.call(leader, Channel::Forward, request, FORWARD_TIMEOUT).await {
+        let timeout = forward_timeout(&batch);
+        match self.transport.call(leader, Channel::Forward, PeerRequest::Forward(batch), timeout).await {
             Ok(PeerReply::Forwarded(result)) => result,
             Ok(other) => Err(ForwardError::Unknown { reason: network::unexpected(&other) }),
             Err(PeerError::Unreachable { .. }) => Err(ForwardError::NotLeader { leader: None }),

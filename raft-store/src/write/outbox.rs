@@ -34,6 +34,7 @@ use tokio::{
 use crate::{
     handle::{COMMIT_SECONDS, CommittedReply, Lane, ProposeError, ProposeOptions},
     peer::{Batch, ForwardError},
+    timing,
 };
 
 /// Batches of one node that may be on their way. Meanwhile the next one gathers commands. On one machine, any
@@ -76,6 +77,13 @@ struct PendingCommand {
     delivery: Delivery,
     /// The command itself, if it has a natural key: then no session records its reply.
     keyed: Option<EncodedCommand>,
+}
+
+/// A command in the outbox, as its caller sees it.
+struct QueuedCommand {
+    id: CommandId,
+    bytes: usize,
+    response: oneshot::Receiver<Result<CommittedReply, ProposeError>>,
 }
 
 /// The known progress of a command on its way to the log.
@@ -123,11 +131,20 @@ impl Outbox {
     ) -> Result<CommittedReply, ProposeError> {
         let ProposeOptions { lane, author, idempotency, deadline, frees_space: _ } = options;
         let started = Instant::now();
-        let (id, response) = self.enqueue(DecodedCommand { author, idempotency, command }, lane)?;
+        let QueuedCommand { id, bytes, mut response } =
+            self.enqueue(DecodedCommand { author, idempotency, command }, lane)?;
         self.ready.notify_one();
         tracing::debug!(parent: &tracing::debug_span!("command", %id), "proposed");
         let waiting = Withdraw { outbox: self, seq: id.seq };
-        match tokio::time::timeout(deadline, response).await {
+        let mut waited = deadline;
+        let mut outcome = tokio::time::timeout(deadline, &mut response).await;
+        // A large command travels to the leader, and from there to a quorum and back to this node.
+        let travel_time = timing::transfer_max(bytes) * 2;
+        if outcome.is_err() && !travel_time.is_zero() && self.is_on_its_way(id) {
+            waited += travel_time;
+            outcome = tokio::time::timeout(travel_time, response).await;
+        }
+        match outcome {
             Ok(outcome) => {
                 let outcome = outcome.expect("every waiting command that is removed gets an answer");
                 if outcome.is_ok() {
@@ -135,15 +152,16 @@ impl Outbox {
                 }
                 outcome
             }
-            Err(_elapsed) => Err(waiting.give_up(id, deadline)),
+            Err(_elapsed) => Err(waiting.give_up(id, waited)),
         }
     }
 
-    fn enqueue(
-        &self,
-        opened: DecodedCommand,
-        lane: Lane,
-    ) -> Result<(CommandId, oneshot::Receiver<Result<CommittedReply, ProposeError>>), ProposeError> {
+    /// Whether a command was sent, and no send of it has failed.
+    fn is_on_its_way(&self, id: CommandId) -> bool {
+        self.lock().waiting.get(&id.seq).is_some_and(|waiting| waiting.delivery == Delivery::Sent)
+    }
+
+    fn enqueue(&self, opened: DecodedCommand, lane: Lane) -> Result<QueuedCommand, ProposeError> {
         let is_keyed = opened.command.has_natural_key();
         // Sealing encodes, so it happens outside the lock. The number is generated under it.
         let mut sealed = EncodedCommand::seal(CommandId { incarnation: self.incarnation, seq: 0 }, opened)
@@ -154,7 +172,8 @@ impl Outbox {
         }
         sealed.id.seq = if is_keyed { inner.generate_keyed() } else { inner.generate(lane)? };
         let id = sealed.id;
-        let (answer, outcome) = oneshot::channel();
+        let bytes = sealed.bytes.len();
+        let (answer, response) = oneshot::channel();
         let waiting = PendingCommand {
             answer,
             since: Instant::now(),
@@ -166,7 +185,7 @@ impl Outbox {
             Lane::Client => inner.client.push_back(sealed),
             Lane::Progress => inner.progress.push_back(sealed),
         }
-        Ok((id, outcome))
+        Ok(QueuedCommand { id, bytes, response })
     }
 
     /// The number of commands that wait to be sent.

@@ -279,13 +279,13 @@ impl EntryCommands {
     fn fits(&self, batch: &Batch) -> bool {
         let commands = self.progress.len() + self.client.len() + batch.progress.len() + batch.client.len();
         commands <= BATCH_COMMANDS_MAX
-            && self.bytes + bytes_of(batch) <= BATCH_BYTES_MAX
+            && self.bytes + batch.bytes() <= BATCH_BYTES_MAX
             && !self.travels_alone
             && !travels_alone(batch)
     }
 
     fn add(&mut self, batch: Batch) {
-        self.bytes += bytes_of(&batch);
+        self.bytes += batch.bytes();
         self.travels_alone |= travels_alone(&batch);
         match self.settled.iter_mut().find(|s| s.incarnation == batch.settled.incarnation) {
             Some(settled) => settled.below = settled.below.max(batch.settled.below),
@@ -298,10 +298,6 @@ impl EntryCommands {
 
 fn travels_alone(batch: &Batch) -> bool {
     batch.progress.iter().chain(&batch.client).any(|sealed| sealed.bytes.len() > LONE_COMMAND_BYTES)
-}
-
-fn bytes_of(batch: &Batch) -> usize {
-    batch.progress.iter().chain(&batch.client).map(|sealed| sealed.bytes.len()).sum()
 }
 
 impl Writer {

@@ -32,6 +32,8 @@ pub enum DiskFault {
     /// Every sync takes up to this many milliseconds, which is a second or more. The disk works, but too
     /// slowly to be of use.
     GraySync(Target, u64),
+    /// No sync returns before the fault ends, which is long after the node should have noticed.
+    HangingSync(Target),
     /// Every sync of every disk takes up to the first number of milliseconds, and after half the time up to
     /// the second. All nodes share one busy storage.
     SlowStorage(u64, u64),
@@ -61,6 +63,7 @@ pub(super) const KINDS: &[Kind] = &[
     Kind::new(|draw| {
         Fault::Disk(DiskFault::GraySync(draw.target(), draw.log_uniform(1_000.0, 30_000.0) as u64))
     }),
+    Kind::new(|draw| Fault::Disk(DiskFault::HangingSync(draw.target()))),
     Kind::new(|draw| Fault::Disk(DiskFault::SyncError(draw.target()))),
     Kind::new(|draw| Fault::Disk(DiskFault::WriteError(draw.target()))),
     Kind::new(|draw| Fault::Disk(DiskFault::ReadError(draw.target()))),
@@ -98,6 +101,13 @@ impl DiskFault {
                 let disk = machines.disk(strike.resolve(target));
                 disk.set_speed(slow(ms));
                 tokio::time::sleep(strike.lasts).await;
+                disk.set_speed(DiskSpeed::default());
+            }
+            Self::HangingSync(target) => {
+                let disk = machines.disk(strike.resolve(target));
+                let hangs = strike.lasts + strike.world.timing().lag_max() * 2;
+                disk.set_speed(DiskSpeed { sync: (hangs, hangs) });
+                tokio::time::sleep(hangs).await;
                 disk.set_speed(DiskSpeed::default());
             }
             Self::SlowStorage(first, second) => {

@@ -70,6 +70,10 @@ pub enum NetworkFault {
     PortClosed(Target),
     /// Messages between a node and the other nodes are lost if they have more bytes than this.
     Mtu(Target, usize),
+    /// A round trip between any two nodes takes this many milliseconds longer.
+    RoundTrip(u64),
+    /// Each connection between a node and the other nodes carries at most this many bytes a second.
+    SlowLink(Target, u64),
 }
 
 pub(super) const KINDS: &[Kind] = &[
@@ -101,6 +105,10 @@ pub(super) const KINDS: &[Kind] = &[
     Kind::silencing(|draw| Fault::Network(NetworkFault::PortClosed(draw.target()))),
     Kind::silencing(|draw| {
         Fault::Network(NetworkFault::Mtu(draw.target(), draw.rng.random_range(250..1_500)))
+    }),
+    Kind::new(|draw| Fault::Network(NetworkFault::RoundTrip(draw.rng.random_range(50..=300)))),
+    Kind::new(|draw| {
+        Fault::Network(NetworkFault::SlowLink(draw.target(), draw.log_uniform(2_000.0, 1e6) as u64))
     }),
 ];
 
@@ -166,6 +174,14 @@ impl NetworkFault {
                 let node = strike.resolve(target);
                 let both = |other| [Rule::Mtu(node, other, bytes), Rule::Mtu(other, node, bytes)];
                 strike.others(node).flat_map(both).collect()
+            }
+            Self::RoundTrip(ms) => {
+                let nodes: Vec<Place> = strike.world.machines.net.nodes().collect();
+                Rule::round_trips(&nodes, Duration::from_millis(ms))
+            }
+            Self::SlowLink(target, bytes) => {
+                let node = strike.resolve(target);
+                Rule::slow_link(node, strike.others(node), bytes)
             }
         };
         strike.during(rules, longer).await;

@@ -159,7 +159,7 @@ impl Net {
                         bytes: bytes.len(),
                         copies_max: u32::MAX,
                     };
-                    inner.post.send(way, Parcel::Reply { call, from: to, to: from, bytes });
+                    inner.send_for_call(call, way, Parcel::Reply { call, from: to, to: from, bytes });
                 });
             })
         });

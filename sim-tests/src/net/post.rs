@@ -36,8 +36,10 @@ pub(super) struct Post {
     in_order: BTreeMap<(Place, Place, Channel, Leg), Instant>,
     /// Messages that wait for the end of a rule, oldest first.
     held: Vec<(Way, Parcel)>,
-    /// The time at which a narrow connection is free again.
+    /// The time at which a narrow way is free again.
     free_at: BTreeMap<(Place, Place), Instant>,
+    /// The same for a connection with its own rate.
+    connection_free_at: BTreeMap<(Place, Place, Option<Channel>), Instant>,
     next: u64,
 }
 
@@ -50,6 +52,7 @@ impl Post {
             in_order: BTreeMap::new(),
             held: Vec::new(),
             free_at: BTreeMap::new(),
+            connection_free_at: BTreeMap::new(),
             next: 0,
         }
     }
@@ -83,8 +86,11 @@ impl Post {
         let mut at = Instant::now() + fate.takes;
         if let Some(bandwidth) = fate.bandwidth {
             let free_at = self.free_at.entry((way.from, way.to)).or_insert(at);
-            *free_at = at.max(*free_at) + Duration::from_secs_f64(way.bytes as f64 / bandwidth as f64);
-            at = *free_at;
+            at = transmit(free_at, at, way.bytes, bandwidth);
+        }
+        if let Some(rate) = fate.rate {
+            let free_at = self.connection_free_at.entry((way.from, way.to, way.channel)).or_insert(at);
+            at = transmit(free_at, at, way.bytes, rate);
         }
         let copies = fate.copies.min(way.copies_max);
         for copy in 1..=copies {
@@ -124,6 +130,11 @@ impl Post {
         self.free_at.get(&(from, to)).is_some_and(|free_at| *free_at > Instant::now() + BACKLOG_MAX)
     }
 
+    /// The time at which the last message on a connection with a rate arrives.
+    pub(super) fn connection_free_at(&self, way: &Way) -> Option<Instant> {
+        self.connection_free_at.get(&(way.from, way.to, way.channel)).copied()
+    }
+
     /// The time of the next arrival.
     pub(super) fn next_at(&self) -> Option<Instant> {
         self.parcels.first_key_value().map(|((at, _), _)| *at)
@@ -140,6 +151,7 @@ impl Post {
     fn release(&mut self) {
         let now = Instant::now();
         self.free_at.clear();
+        self.connection_free_at.clear();
         self.in_order.clear();
         let (late, fixed): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.parcels).into_iter().partition(|(_, (way, _))| way.is_some());
@@ -183,6 +195,12 @@ impl Post {
     pub(super) fn moment(&mut self, most: Duration) -> Duration {
         self.rng.random_range(Duration::ZERO..=most)
     }
+}
+
+/// Queues bytes that are ready at some time on a link, and returns the time of their arrival.
+fn transmit(free_at: &mut Instant, ready_at: Instant, bytes: usize, bytes_per_second: u64) -> Instant {
+    *free_at = ready_at.max(*free_at) + Duration::from_secs_f64(bytes as f64 / bytes_per_second as f64);
+    *free_at
 }
 
 /// Whether a second copy may come long after the first, because a sender without a response repeats this call.

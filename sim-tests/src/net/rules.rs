@@ -52,8 +52,12 @@ pub enum Rule {
     Truncate(f64),
     /// A piece of a snapshot has one flipped bit.
     Damage(f64),
-    /// Each connection carries at most this many bytes a second.
+    /// All connections between two places together carry at most this many bytes a second, in one queue.
     Bandwidth(u64),
+    /// Each connection from the first place to the second carries at most this many bytes a second.
+    Rate(Place, Place, u64),
+    /// Each message from the first place to the second takes exactly this much longer.
+    Distance(Place, Place, Duration),
     /// Another node responds to the first place at the address of the second.
     Misroute(Place, Place, Stranger),
 }
@@ -102,6 +106,8 @@ pub(super) struct Fate {
     pub(super) is_held: bool,
     /// The smallest bandwidth on its way, in bytes a second.
     pub(super) bandwidth: Option<u64>,
+    /// The rate of its own connection, in bytes a second.
+    pub(super) rate: Option<u64>,
 }
 
 impl Rules {
@@ -152,7 +158,8 @@ impl Rules {
     /// Decides on a message. The number of random draws does not depend on the decision, so one more rule
     /// changes little else.
     pub(super) fn decide(&self, way: &Way, rng: &mut SmallRng) -> Fate {
-        let mut fate = Fate { copies: 1, takes: self.latency(rng), is_held: false, bandwidth: None };
+        let mut fate =
+            Fate { copies: 1, takes: self.latency(rng), is_held: false, bandwidth: None, rate: None };
         let mut is_lost = false;
         let link = (way.from, way.to);
         for rule in self.all() {
@@ -181,7 +188,11 @@ impl Rules {
                 Rule::Bandwidth(bytes) => {
                     fate.bandwidth = Some(fate.bandwidth.map_or(*bytes, |least| least.min(*bytes)));
                 }
-                Rule::Replay(_)
+                Rule::Rate(a, b, bytes) if (*a, *b) == link => fate.rate = Some(*bytes),
+                Rule::Distance(a, b, delay) if (*a, *b) == link => fate.takes += *delay,
+                Rule::Rate(..)
+                | Rule::Distance(..)
+                | Rule::Replay(_)
                 | Rule::Break(_)
                 | Rule::Truncate(_)
                 | Rule::Damage(_)
@@ -224,6 +235,18 @@ impl Rules {
 }
 
 impl Rule {
+    /// Makes the round trip between any two of these nodes so much longer.
+    pub fn round_trips(nodes: &[Place], longer: Duration) -> Vec<Self> {
+        let pairs = nodes.iter().flat_map(|from| nodes.iter().map(move |to| (*from, *to)));
+        let links = pairs.filter(|(from, to)| from != to);
+        links.map(|(from, to)| Self::Distance(from, to, longer / 2)).collect()
+    }
+
+    /// Limits the connections between a node and the others to so many bytes a second.
+    pub fn slow_link(node: Place, others: impl Iterator<Item = Place>, bytes: u64) -> Vec<Self> {
+        others.flat_map(|other| [Self::Rate(node, other, bytes), Self::Rate(other, node, bytes)]).collect()
+    }
+
     fn affects(&self, one: Place, other: Place) -> bool {
         match *self {
             Self::Cut(from, to)
@@ -231,6 +254,8 @@ impl Rule {
             | Self::Clog(from, to)
             | Self::Mtu(from, to, _)
             | Self::Lag(from, to, _)
+            | Self::Rate(from, to, _)
+            | Self::Distance(from, to, _)
             | Self::Misroute(from, to, _) => (from, to) == (one, other) || (to, from) == (one, other),
             Self::HalfOpen(node) | Self::PortClosed(node) => node == one || node == other,
             Self::Loss(_)

@@ -144,7 +144,7 @@ impl NodeTransport {
     ) -> BoxFuture<'static, Result<PeerReply, PeerError>> {
         let (net, from, from_incarnation) = (Arc::clone(&self.net), self.node, self.incarnation_no);
         Box::pin(async move {
-            let (answer, reply) = oneshot::channel();
+            let (answer, mut reply) = oneshot::channel();
             if deadline > DEADLINE_MAX {
                 let found = format!("node {from} gives node {to} {deadline:?} for an answer");
                 net.oracle.violated("every call to a peer has a deadline", found);
@@ -156,7 +156,8 @@ impl NodeTransport {
                 if let Some(Dialled::Failed(reason)) = dialled {
                     return Err(PeerError::Unreachable { node: to, reason: reason.into() });
                 }
-                let call = inner.expect(Waiting::Peer(PeerWaiting { from, to: to.0, channel, answer }));
+                let waiting = PeerWaiting { from, to: to.0, channel, answer, moves_until: None };
+                let call = inner.expect(Waiting::Peer(waiting));
                 if inner.waiting_for(from, to.0) > WAITING_MAX {
                     let found = format!("{WAITING_MAX} calls of node {from} wait for node {to} already");
                     net.oracle.violated("calls that wait for a peer are bounded", found);
@@ -188,13 +189,19 @@ impl NodeTransport {
             };
             net.posted.notify_one();
             let _waiting = Expected { net: &net, call };
-            match tokio::time::timeout(deadline, reply).await {
-                Ok(Ok(reply)) => reply,
-                Ok(Err(_)) | Err(_) => Err(PeerError::NoAnswer {
-                    node: to,
-                    reason: format!("nothing came back within {deadline:?}"),
-                }),
+            let mut until = Instant::now() + deadline;
+            loop {
+                match tokio::time::timeout_at(until, &mut reply).await {
+                    Ok(Ok(reply)) => return reply,
+                    Ok(Err(_dropped)) => break,
+                    Err(_late) => {}
+                }
+                match net.lock().moves_until(call) {
+                    Some(moved_at) if moved_at + deadline > until => until = moved_at + deadline,
+                    _ => break,
+                }
             }
+            Err(PeerError::NoAnswer { node: to, reason: format!("nothing came back within {deadline:?}") })
         })
     }
 }

@@ -3,9 +3,12 @@
 use bytes::Bytes;
 use capstan_raft_store::peer::{Channel, PeerError, PeerReply};
 use http::Response;
-use tokio::sync::oneshot;
+use tokio::{sync::oneshot, time::Instant};
 
-use super::{Inner, Net, NoResponse, rules::Place};
+use super::{
+    Inner, Net, NoResponse, Parcel,
+    rules::{Place, Way},
+};
 
 /// The caller that waits.
 pub(super) enum Waiting {
@@ -19,9 +22,28 @@ pub(super) struct PeerWaiting {
     pub(super) to: Place,
     pub(super) channel: Channel,
     pub(super) answer: oneshot::Sender<Result<PeerReply, PeerError>>,
+    /// The call or its reply crosses a slow link until then, which a node counts as progress.
+    pub(super) moves_until: Option<Instant>,
 }
 
 impl Inner {
+    /// Sends a call between nodes, or its reply.
+    pub(super) fn send_for_call(&mut self, call: u64, way: Way, parcel: Parcel) {
+        self.post.send(way, parcel);
+        if let Some(arrival) = self.post.connection_free_at(&way)
+            && let Some(Waiting::Peer(waiting)) = self.waiting.get_mut(&call)
+        {
+            waiting.moves_until = waiting.moves_until.max(Some(arrival));
+        }
+    }
+
+    pub(super) fn moves_until(&self, call: u64) -> Option<Instant> {
+        match self.waiting.get(&call)? {
+            Waiting::Peer(waiting) => waiting.moves_until,
+            Waiting::Client(_) => None,
+        }
+    }
+
     /// Adds a call, and returns its number.
     pub(super) fn expect(&mut self, waiting: Waiting) -> u64 {
         self.next_call += 1;

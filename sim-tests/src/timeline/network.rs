@@ -16,6 +16,8 @@ pub(crate) fn describe_rules(rules: &[Rule]) -> Option<String> {
             Rule::Clog(from, to) => ("are held back".to_owned(), from, to),
             Rule::Mtu(from, to, bytes) => (format!("are lost above {bytes} bytes"), from, to),
             Rule::Lag(from, to, most) => (format!("take up to {most:?} longer"), from, to),
+            Rule::Distance(from, to, delay) => (format!("take {delay:?} longer"), from, to),
+            Rule::Rate(from, to, bytes) => (format!("move at {bytes} bytes a second"), from, to),
             Rule::Misroute(from, to, _) => ("reach a stranger".to_owned(), from, to),
             Rule::HalfOpen(node) | Rule::PortClosed(node) => {
                 sentences.push(format!("node {node} receives no RPCs"));

@@ -7,6 +7,7 @@ mod corpus;
 mod damage;
 mod determinism;
 mod disk;
+mod links;
 mod liveness;
 mod members;
 mod mutants;

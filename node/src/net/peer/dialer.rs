@@ -16,6 +16,7 @@ use super::{
     join::{self, AttemptError},
     link::Link,
     message::{Message, PeerMessage},
+    progress::PartialFrame,
     proof::TlsFacts,
 };
 use crate::net::{
@@ -124,13 +125,18 @@ async fn carry<S: AsyncRead + AsyncWrite + Unpin>(
     mut frames: Frames,
 ) -> Result<Never, EndOfLink> {
     let mut out = BytesMut::new();
+    let mut partial = PartialFrame::default();
     loop {
         while let Some(PeerMessage::V1(message)) = frames.take().map_err(ConnectionError::Read)? {
+            partial.complete();
             match message {
                 Message::Reply { id, reply } => link.answer(id, reply),
                 Message::Refused { reason } => return Err(HelloError::RefusedByPeer { reason }.into()),
                 _ => return Err(EndOfLink::OutOfTurn),
             }
+        }
+        if partial.has_grown(frames.buffered()) {
+            link.note_progress();
         }
         // Calls that are queued during one write leave together with the next.
         if out.is_empty() {

@@ -23,6 +23,7 @@ use tokio::{
 use super::{
     log_limit::LogLimit,
     message::{Message, PeerMessage},
+    progress::NOTICE_ID,
 };
 use crate::net::frame;
 
@@ -51,11 +52,12 @@ struct Calls {
     phase: Phase,
     /// Attempts to connect since the last response.
     failures: u32,
-    last_response: Option<Instant>,
     queue: VecDeque<QueuedCall>,
     queue_bytes: usize,
     /// The calls without a response whose callers still wait.
     waiting: HashMap<u64, PendingReply>,
+    /// The id of the last reply or notice, and its time. It is progress for all calls with a higher id.
+    last_reply: Option<(u64, Instant)>,
 }
 
 #[derive(Debug, Default)]
@@ -102,7 +104,7 @@ impl Link {
             peer,
             channel,
             log_limit: LogLimit::default(),
-            next_id: AtomicU64::new(1),
+            next_id: AtomicU64::new(NOTICE_ID + 1),
             calls: Mutex::default(),
             queued: Notify::new(),
         }
@@ -125,13 +127,7 @@ impl Link {
             .map_err(|error| self.unreachable(error.to_string()))?;
 
         let mut calls = self.lock();
-        let needs = match &calls.phase {
-            Phase::Dialled => DialNeed::Nothing,
-            Phase::Pausing { until, reason } if Instant::now() < *until => {
-                return Err(self.unreachable(reason.clone()));
-            }
-            Phase::Idle | Phase::Pausing { .. } => DialNeed::Dialler,
-        };
+        let needs = self.dial_need(&calls.phase)?;
         if calls.queue_bytes + frame.len() > QUEUE_BYTES_MAX {
             return Err(self.unreachable(format!("the queue is full with {} bytes", calls.queue_bytes)));
         }
@@ -143,6 +139,27 @@ impl Link {
         drop(calls);
         self.queued.notify_one();
         Ok((CallHandle { link: Arc::clone(self), id, reply }, needs))
+    }
+
+    /// Asks for a connection without a call.
+    ///
+    /// # Errors
+    /// `Unreachable`: the last attempt to connect has just failed.
+    pub(super) fn dial(&self) -> Result<DialNeed, PeerError> {
+        let mut calls = self.lock();
+        let needs = self.dial_need(&calls.phase)?;
+        calls.phase = Phase::Dialled;
+        Ok(needs)
+    }
+
+    fn dial_need(&self, phase: &Phase) -> Result<DialNeed, PeerError> {
+        match phase {
+            Phase::Dialled => Ok(DialNeed::Nothing),
+            Phase::Pausing { until, reason } if Instant::now() < *until => {
+                Err(self.unreachable(reason.clone()))
+            }
+            Phase::Idle | Phase::Pausing { .. } => Ok(DialNeed::Dialler),
+        }
     }
 
     /// Moves queued frames to the end of `out`, in order, until it has enough for one write. Their calls
@@ -168,7 +185,7 @@ impl Link {
     pub(super) fn answer(&self, id: u64, reply: PeerReply) {
         let mut calls = self.lock();
         calls.failures = 0;
-        calls.last_response = Some(Instant::now());
+        calls.last_reply = Some((id, Instant::now()));
         if let Some(waiting) = calls.waiting.remove(&id) {
             drop(calls);
             // The caller may have given up just now.
@@ -178,7 +195,18 @@ impl Link {
 
     /// Whether a response has arrived within this time, even one that was too late for its caller.
     pub(super) fn has_responded_within(&self, time: Duration) -> bool {
-        self.lock().last_response.is_some_and(|at| at.elapsed() < time)
+        self.lock().last_reply.is_some_and(|(_, at)| at.elapsed() < time)
+    }
+
+    /// Resets the deadlines of all calls, because a part of a large reply has arrived.
+    pub(super) fn note_progress(&self) {
+        self.lock().last_reply = Some((NOTICE_ID, Instant::now()));
+    }
+
+    /// The last time at which something ahead of this call moved.
+    fn progress_of(&self, call: u64) -> Option<Instant> {
+        let (id, at) = self.lock().last_reply?;
+        (id < call).then_some(at)
     }
 
     /// Fails all calls when the connection has ended. The next calls fail at once until a pause is over.
@@ -227,23 +255,25 @@ impl Link {
 }
 
 impl CallHandle {
-    /// Waits for the response, at most until `deadline` has passed.
+    /// Waits for the response, until the call has made no progress for `deadline`.
     ///
     /// # Errors
     /// `Unreachable` when the call's bytes never left, `NoAnswer` when they may have.
     pub(super) async fn answer(mut self, deadline: Duration) -> Result<PeerReply, PeerError> {
-        match tokio::time::timeout(deadline, &mut self.reply).await {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(_dropped)) => Err(self.link.no_response("the connection was dropped".to_owned())),
-            Err(_late) => {
-                let reason = format!("no response within {:.1} s", deadline.as_secs_f64());
-                if self.link.forget(self.id) {
-                    Err(self.link.no_response(reason))
-                } else {
-                    Err(self.link.unreachable(reason))
-                }
+        let mut until = Instant::now() + deadline;
+        loop {
+            if let Ok(reply) = tokio::time::timeout_at(until, &mut self.reply).await {
+                let dropped = |_| Err(self.link.no_response("the connection was dropped".to_owned()));
+                return reply.unwrap_or_else(dropped);
+            }
+            match self.link.progress_of(self.id) {
+                Some(moved_at) if moved_at + deadline > until => until = moved_at + deadline,
+                _ => break,
             }
         }
+        let reason = format!("no response within {:.1} s", deadline.as_secs_f64());
+        let was_sent = self.link.forget(self.id);
+        Err(if was_sent { self.link.no_response(reason) } else { self.link.unreachable(reason) })
     }
 }
 
@@ -314,6 +344,35 @@ mod tests {
         let mut out = BytesMut::new();
         link.take(&mut out);
         assert!(out.is_empty());
+    }
+
+    /// The seconds after which the second of three calls times out, if half a second apart these ids get replies.
+    async fn timeout_after(replies: &[u64]) -> f64 {
+        let link = link();
+        let [_first, second, _third] = [(); 3].map(|()| link.start(append(1), SECOND).unwrap().0);
+        let began = Instant::now();
+        let waiting = async {
+            second.answer(SECOND).await.unwrap_err();
+            began.elapsed().as_secs_f64()
+        };
+        let replying = async {
+            for id in replies {
+                tokio::time::sleep(SECOND / 2).await;
+                link.answer(*id, PeerReply::IsEmpty(true));
+            }
+        };
+        tokio::join!(waiting, replying).0
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_waits_as_long_as_something_ahead_of_it_moves() {
+        let waited = [
+            timeout_after(&[]).await,
+            timeout_after(&[1]).await,
+            timeout_after(&[NOTICE_ID; 6]).await,
+            timeout_after(&[3]).await,
+        ];
+        assert_eq!(waited.map(|seconds| format!("{seconds:.1}")), ["1.0", "1.5", "4.0", "1.0"]);
     }
 
     #[tokio::test]

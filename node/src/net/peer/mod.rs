@@ -15,7 +15,7 @@
 //! * `connect`: opens connections. `secure`: encrypts them. `socket`: their options.
 //! * `hello`: the handshake of nodes. `join`: that of a new machine. `proof`: proofs of a common secret.
 //! * `workers`: the connections of workers to the same port.
-//! * `message`: the messages.
+//! * `message`: the messages. `progress`: notices large ones on a slow link.
 //! * `log_limit`: limits repeated log lines.
 //!
 //! Some modules are public for the fuzzer.
@@ -30,6 +30,7 @@ mod listener;
 pub(crate) mod log_limit;
 #[doc(hidden)]
 pub mod message;
+mod progress;
 #[doc(hidden)]
 pub mod proof;
 mod secure;
@@ -209,6 +210,14 @@ impl Transport for PeerNet {
             Ok(response)
         }
         .boxed()
+    }
+
+    fn connect(&self, to: NodeId, channel: Channel) {
+        let Ok(this) = self.0.running() else { return };
+        let link = self.0.link(to, channel);
+        if link.dial() == Ok(DialNeed::Dialler) {
+            self.0.runtime.spawn(dialer::run(link, Arc::clone(&self.0), this));
+        }
     }
 
     fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, SeedError>> {

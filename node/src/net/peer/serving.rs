@@ -27,6 +27,7 @@ use tracing::error;
 use super::{
     hello::{self, ThisNode},
     message::{Message, PeerMessage},
+    progress::{self, PartialFrame},
 };
 use crate::net::{
     exchange::{ConnectionError, exchange},
@@ -99,9 +100,11 @@ async fn serve_calls<S: AsyncRead + AsyncWrite + Unpin, F: Future<Output = Handl
     handle: impl Fn(u64, u32, PeerRequest) -> F,
 ) -> Result<std::convert::Infallible, EndOfService> {
     let mut admitted = Instant::now();
+    let mut partial = PartialFrame::default();
     loop {
         while running.len() < RUNNING_MAX && out.len() < UNWRITTEN_BYTES_MAX {
             let Some(PeerMessage::V1(message)) = frames.take().map_err(ConnectionError::Read)? else { break };
+            partial.complete();
             let (id, deadline_ms, request) = match message {
                 Message::Call { id, deadline_ms, request } => (id, deadline_ms, request),
                 // The peer checks the hello of this node only after this node has accepted its own.
@@ -119,6 +122,9 @@ async fn serve_calls<S: AsyncRead + AsyncWrite + Unpin, F: Future<Output = Handl
                 Poll::Ready(served) => encode(served, out),
                 Poll::Pending => running.push(handler),
             }
+        }
+        if partial.has_grown(frames.buffered()) {
+            frame::encode(&progress::notice(), out).expect("a notice fits a frame");
         }
         while let Poll::Ready(Some(served)) = poll!(running.next()) {
             encode(served, out);

@@ -80,6 +80,7 @@ impl Leader {
             timing,
             ballots,
             send_errors: Arc::default(),
+            acknowledgements: Arc::default(),
         };
         let raft = Raft::new(node, config, network, opened.log, opened.machine).await.unwrap();
         raft.initialize(BTreeMap::from([1_u64, 2, 3].map(|id| (id, EmptyNode::default())))).await.unwrap();
