@@ -5,6 +5,8 @@
 //! because a torn tail looks like that. If a log ends too early, `storage.rs` notices it by the durable index
 //! that the state has recorded.
 
+mod filler;
+
 use std::{
     io,
     path::Path,
@@ -19,6 +21,7 @@ use rocksdb::{
     Options, ReadOptions, WriteBatch, checkpoint::Checkpoint,
 };
 
+use self::filler::{FillPlan, Filler};
 use super::{
     Batch, Change, Direction, Disk, Engine, EngineKind, Row, Space, SyncDone, TakeRow,
     files::{self, HostFiles},
@@ -30,6 +33,9 @@ use crate::timing::SYNC_MAX;
 const BLOCK_CACHE_BYTES: usize = 64 << 20;
 /// Writes that an engine collects in memory before it writes a file. Sizes from 4 to 64 MiB are equally fast.
 const WRITE_BUFFER_BYTES: usize = 16 << 20;
+/// A record delays the next sync by about a millisecond on a local disk.
+const FILL_PLAN: FillPlan =
+    FillPlan { idle_syncs: 128, record_bytes: WRITE_BUFFER_BYTES / 32, records_per_file: 32 };
 /// The first size of a write batch: enough for an entry with one small command.
 const SMALL_BATCH_BYTES: usize = 1 << 10;
 /// Makes the kernel write back in steps of this size instead of everything at the next sync.
@@ -69,6 +75,7 @@ pub struct RocksDisk {
     cache: Cache,
     /// The table files that each engine may hold open; `None` for no limit.
     tables_max: Option<i32>,
+    fill_plan: FillPlan,
 }
 
 impl RocksDisk {
@@ -79,6 +86,7 @@ impl RocksDisk {
             env: Env::new().map_err(to_io)?,
             cache: Cache::new_lru_cache(BLOCK_CACHE_BYTES),
             tables_max: None,
+            fill_plan: FILL_PLAN,
         })
     }
 
@@ -87,6 +95,12 @@ impl RocksDisk {
     #[must_use]
     pub fn with_tables_max(self, tables_max: Option<i32>) -> Self {
         Self { tables_max, ..self }
+    }
+
+    /// Makes the log reuse its files after a few syncs.
+    #[cfg(test)]
+    pub(crate) fn with_small_log_files(self) -> Self {
+        Self { fill_plan: FillPlan { idle_syncs: 0, record_bytes: 40 << 10, records_per_file: 2 }, ..self }
     }
 
     fn options(&self, kind: EngineKind) -> Options {
@@ -108,6 +122,7 @@ impl RocksDisk {
         match kind {
             EngineKind::Log => {
                 options.set_compression_type(DBCompressionType::None);
+                options.set_recycle_log_file_num(1);
                 options.set_level_zero_file_num_compaction_trigger(LOG_FILES_BEFORE_MERGE);
                 options.set_level_zero_slowdown_writes_trigger(LOG_FILES_BEFORE_SLOWDOWN);
                 options.set_level_zero_stop_writes_trigger(LOG_FILES_BEFORE_STOP);
@@ -146,10 +161,12 @@ impl RocksDisk {
 /// Logs a message of RocksDB. By default, RocksDB writes its messages to files beside the data.
 fn report(level: LogLevel, message: &str) {
     let message = message.trim_end();
+    // A reused file ends with old records, which RocksDB reports as a corruption at each start.
+    let is_end_of_log = message.contains(".log: dropping ");
     match level {
         LogLevel::Error | LogLevel::Fatal => tracing::error!(target: "capstan::rocksdb", "{message}"),
-        LogLevel::Warn => tracing::warn!(target: "capstan::rocksdb", "{message}"),
-        LogLevel::Debug | LogLevel::Info | LogLevel::Header => {
+        LogLevel::Warn if !is_end_of_log => tracing::warn!(target: "capstan::rocksdb", "{message}"),
+        LogLevel::Warn | LogLevel::Debug | LogLevel::Info | LogLevel::Header => {
             tracing::debug!(target: "capstan::rocksdb", "{message}");
         }
     }
@@ -158,7 +175,8 @@ fn report(level: LogLevel, message: &str) {
 impl Disk for RocksDisk {
     fn open_engine(&self, path: &str, kind: EngineKind) -> io::Result<Arc<dyn Engine>> {
         let db = DB::open(&self.options(kind), self.files.path(path)).map_err(to_io)?;
-        Ok(Arc::new(RocksEngine::start(Arc::new(db), kind, self.files.path(""))?))
+        let filler = (kind == EngineKind::Log).then(|| Filler::new(self.fill_plan));
+        Ok(Arc::new(RocksEngine::start(Arc::new(db), kind, self.files.path(""), filler)?))
     }
 
     fn read_closed(&self, path: &str, keys: &[&[u8]]) -> io::Result<Vec<Option<Bytes>>> {
@@ -237,27 +255,39 @@ struct RocksEngine {
 }
 
 impl RocksEngine {
-    fn start(db: Arc<DB>, kind: EngineKind, root: std::path::PathBuf) -> io::Result<Self> {
+    fn start(
+        db: Arc<DB>,
+        kind: EngineKind,
+        root: std::path::PathBuf,
+        filler: Option<Filler>,
+    ) -> io::Result<Self> {
         let (syncs, queue) = mpsc::channel();
         let flushed = Arc::clone(&db);
         let flusher = thread::Builder::new()
             .name(format!("flush-{}", name_of(kind)))
-            .spawn(move || flush_until_closed(&flushed, kind, &queue))?;
+            .spawn(move || flush_until_closed(&flushed, kind, &queue, filler))?;
         Ok(Self { db, root, syncs: Some(syncs), flusher: Some(flusher) })
     }
 }
 
 /// Group commit: takes all waiting syncs, syncs the write-ahead log once, and completes them in order.
-fn flush_until_closed(db: &DB, kind: EngineKind, queue: &mpsc::Receiver<SyncDone>) {
+fn flush_until_closed(
+    db: &DB,
+    kind: EngineKind,
+    queue: &mpsc::Receiver<SyncDone>,
+    mut filler: Option<Filler>,
+) {
     let names = kind.fsync_metrics();
     let fsyncs = metrics::counter!(names.fsyncs);
     let grouped = metrics::counter!(names.writes);
     let took = metrics::histogram!(names.seconds);
     let mut warned: Option<Instant> = None;
+    let mut filled = Ok(());
     while let Ok(first) = queue.recv() {
         let drained: Vec<SyncDone> = std::iter::once(first).chain(queue.try_iter()).collect();
         let start = Instant::now();
-        let result = db.flush_wal(true).map_err(to_io);
+        // A failed write of the filler counts like any other.
+        let result = filled.clone().and_then(|()| db.flush_wal(true)).map_err(to_io);
         let fsync = start.elapsed();
         took.record(fsync);
         if fsync > SYNC_MAX && warned.is_none_or(|at| at.elapsed() > WARN_EVERY) {
@@ -275,6 +305,11 @@ fn flush_until_closed(db: &DB, kind: EngineKind, queue: &mpsc::Receiver<SyncDone
                 Ok(()) => Ok(()),
                 Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
             });
+        }
+        if let Some(filler) = &mut filler
+            && result.is_ok()
+        {
+            filled = filler.after_sync(db);
         }
     }
 }

@@ -17,7 +17,7 @@ use rand::{Rng, RngExt, SeedableRng, rngs::SmallRng};
 
 use super::{
     found::{Found, found},
-    harness::{Directory, history, log_id, put, vote},
+    harness::{Directory, history, log_id, open_on, put, rocks_that_reuse_files, vote},
     writer::apply_to,
 };
 use crate::{storage::OpenStorage, type_config::LogId};
@@ -66,7 +66,11 @@ impl Template {
         // An opening writes the write-ahead log to table files, so that both kinds of file exist.
         drop(new.open().await);
         let old = new.copy();
-        let mut opened = new.open().await;
+        let mut opened = open_on(rocks_that_reuse_files(new.path())).await.unwrap();
+        // After these syncs the log overwrites an old file.
+        for _ in 0..64 {
+            opened.log.save_vote(&vote(1)).await.unwrap();
+        }
         opened.commit((7..=10).map(|index| put(1, index)).collect()).await;
         opened.snapshot().await;
         opened.log.purge(log_id(1, 4)).await.unwrap();

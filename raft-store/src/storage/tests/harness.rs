@@ -99,6 +99,11 @@ pub(super) fn rocks(path: &Path) -> Arc<dyn Disk> {
     Arc::new(RocksDisk::open(path).unwrap())
 }
 
+/// A disk whose log overwrites old files after a few syncs.
+pub(super) fn rocks_that_reuse_files(path: &Path) -> Arc<dyn Disk> {
+    Arc::new(RocksDisk::open(path).unwrap().with_small_log_files())
+}
+
 pub(super) async fn open_on(disk: Arc<dyn Disk>) -> Result<OpenStorage, OpenError> {
     open_with(disk, Arc::default()).await
 }

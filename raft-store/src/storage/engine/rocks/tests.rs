@@ -54,6 +54,39 @@ fn the_last_change_of_a_row_counts_in_any_order_of_keys() {
     assert_eq!(in_key_order(&changes), changes.iter().collect::<Vec<_>>());
 }
 
+/// The name and the size of the write-ahead log that is being written.
+fn live_log(disk: &RocksDisk) -> (String, u64) {
+    let is_log = |name: &String| Path::new(name).extension().is_some_and(|end| end == "log");
+    let name = disk.list("db").unwrap().into_iter().filter(is_log).max().expect("there is one");
+    let bytes = disk.file_len(&format!("db/{name}")).unwrap();
+    (name, bytes)
+}
+
+fn sync(engine: &dyn Engine) {
+    let (done, synced) = mpsc::channel();
+    engine.sync(Box::new(move |result| done.send(result).unwrap()));
+    synced.recv().unwrap().unwrap();
+}
+
+#[test]
+fn the_file_of_a_busy_log_stops_growing() {
+    let root = tempfile::tempdir().unwrap();
+    let disk = RocksDisk::open(root.path()).unwrap();
+    let engine = disk.open_engine("db", EngineKind::Log).unwrap();
+    let mut unchanged = 0;
+    // Without the filler, these writes fill no file.
+    for _ in 0..20_000 {
+        let before = live_log(&disk);
+        put(&*engine, "entry").unwrap();
+        sync(&*engine);
+        unchanged = if live_log(&disk) == before { unchanged + 1 } else { 0 };
+        if unchanged == 100 {
+            return;
+        }
+    }
+    panic!("the file still grows: {:?}", live_log(&disk));
+}
+
 #[test]
 fn a_file_is_not_a_directory() {
     let root = tempfile::tempdir().unwrap();

@@ -27,7 +27,7 @@ use self::{
     machine::{Inside, Machine},
 };
 use super::{
-    harness::{open_on, rocks},
+    harness::{open_on, rocks, rocks_that_reuse_files},
     writer::{Crash, Directory, Reports, write_until_killed},
 };
 use crate::storage::engine::testing::TestDisk;
@@ -64,7 +64,7 @@ async fn machine() {
         "write" => {
             let random = SmallRng::seed_from_u64(words.next().unwrap().parse().unwrap());
             inside.mount().unwrap();
-            let (disk, controls) = TestDisk::new(rocks(Path::new(".")));
+            let (disk, controls) = TestDisk::new(rocks_that_reuse_files(Path::new(".")));
             let left_out = words.collect::<Vec<_>>().join(" ");
             if !left_out.is_empty() {
                 controls.leave_out(left_out.leak());
