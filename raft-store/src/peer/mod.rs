@@ -7,9 +7,9 @@ pub(crate) mod incoming_snapshot;
 pub(crate) mod late_replies;
 pub(crate) mod network;
 pub(crate) mod outgoing_snapshot;
+pub mod progress;
 pub(crate) mod raft_wire;
 mod refusal;
-pub(crate) mod retry;
 pub(crate) mod service;
 mod wire;
 

@@ -12,8 +12,8 @@ use crate::{
     peer::{
         Channel, PeerError, PeerReply, PeerRequest, SnapshotStep, Transport,
         late_replies::LateReplies,
+        progress,
         raft_wire::{self, AppendReply, Message},
-        retry,
     },
     storage::snapshot::SnapshotHandle,
     timing::{SYNC_MAX, Timing},
@@ -191,7 +191,7 @@ impl PeerNetwork {
         let timeout = self.shared.timing.snapshot_step;
         let send = || self.send(PeerRequest::Snapshot(step.clone()), timeout);
         let response = match step {
-            SnapshotStep::Chunk { .. } => retry::until_answered(timeout, send).await,
+            SnapshotStep::Chunk { .. } => progress::until_answered(timeout, send).await,
             SnapshotStep::Begin { .. } | SnapshotStep::End { .. } => send().await,
         };
         match response {

@@ -29,7 +29,7 @@ use crate::{
     peer::{
         Channel, FetchStep, Introduction, JoinRefusal, JoinRequest, JoinResult, PeerError, PeerIdentity,
         PeerRefusal, PeerReply, PeerRequest, PeerService, SnapshotStep, Transport, network::unexpected,
-        retry,
+        progress,
     },
     runtime,
     storage::{
@@ -185,7 +185,7 @@ impl Member<'_> {
         let call = || self.transport.call(self.node, Channel::Snapshot, request.clone(), self.step_timeout);
         let response = match step {
             FetchStep::Begin { .. } => call().await,
-            FetchStep::Chunk { .. } => retry::until_answered(self.step_timeout, call).await,
+            FetchStep::Chunk { .. } => progress::until_answered(self.step_timeout, call).await,
         };
         match response {
             Ok(PeerReply::FetchedSnapshot(response)) => response,

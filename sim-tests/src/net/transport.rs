@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use capstan_model::ids::{ClusterId, DiskId, Incarnation, NodeId};
 use capstan_raft_store::peer::{
     Channel, Introduction, KnownPeer, PeerError, PeerIdentity, PeerReply, PeerRequest, PeerService,
-    SeedError, Transport,
+    SeedError, Transport, progress,
 };
 use futures::future::{self, BoxFuture};
 use rand::RngExt;
@@ -144,7 +144,7 @@ impl NodeTransport {
     ) -> BoxFuture<'static, Result<PeerReply, PeerError>> {
         let (net, from, from_incarnation) = (Arc::clone(&self.net), self.node, self.incarnation_no);
         Box::pin(async move {
-            let (answer, mut reply) = oneshot::channel();
+            let (answer, reply) = oneshot::channel();
             if deadline > DEADLINE_MAX {
                 let found = format!("node {from} gives node {to} {deadline:?} for an answer");
                 net.oracle.violated("every call to a peer has a deadline", found);
@@ -189,17 +189,9 @@ impl NodeTransport {
             };
             net.posted.notify_one();
             let _waiting = Expected { net: &net, call };
-            let mut until = Instant::now() + deadline;
-            loop {
-                match tokio::time::timeout_at(until, &mut reply).await {
-                    Ok(Ok(reply)) => return reply,
-                    Ok(Err(_dropped)) => break,
-                    Err(_late) => {}
-                }
-                match net.lock().moves_until(call) {
-                    Some(moved_at) if moved_at + deadline > until => until = moved_at + deadline,
-                    _ => break,
-                }
+            if let Some(Ok(reply)) = progress::timeout(deadline, || net.lock().moves_until(call), reply).await
+            {
+                return reply;
             }
             Err(PeerError::NoAnswer { node: to, reason: format!("nothing came back within {deadline:?}") })
         })

@@ -14,7 +14,7 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use capstan_model::ids::NodeId;
-use capstan_raft_store::peer::{Channel, PeerError, PeerReply, PeerRequest};
+use capstan_raft_store::peer::{Channel, PeerError, PeerReply, PeerRequest, progress};
 use tokio::{
     sync::{Notify, oneshot},
     time::Instant,
@@ -260,16 +260,10 @@ impl CallHandle {
     /// # Errors
     /// `Unreachable` when the call's bytes never left, `NoAnswer` when they may have.
     pub(super) async fn answer(mut self, deadline: Duration) -> Result<PeerReply, PeerError> {
-        let mut until = Instant::now() + deadline;
-        loop {
-            if let Ok(reply) = tokio::time::timeout_at(until, &mut self.reply).await {
-                let dropped = |_| Err(self.link.no_response("the connection was dropped".to_owned()));
-                return reply.unwrap_or_else(dropped);
-            }
-            match self.link.progress_of(self.id) {
-                Some(moved_at) if moved_at + deadline > until => until = moved_at + deadline,
-                _ => break,
-            }
+        let last_progress = || self.link.progress_of(self.id);
+        if let Some(reply) = progress::timeout(deadline, last_progress, &mut self.reply).await {
+            let dropped = |_| Err(self.link.no_response("the connection was dropped".to_owned()));
+            return reply.unwrap_or_else(dropped);
         }
         let reason = format!("no response within {:.1} s", deadline.as_secs_f64());
         let was_sent = self.link.forget(self.id);

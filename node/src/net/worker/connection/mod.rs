@@ -27,14 +27,14 @@ use capstan_model::{
     secrets::SecretName,
 };
 use capstan_raft_store::{
-    peer::{KnownPeer, NodeFacts, Opaque, PeerReply},
+    peer::{KnownPeer, NodeFacts, Opaque, PeerReply, progress},
     ports::{Clock, Entropy},
     timing::{Timing, WorkerTiming},
 };
 use futures::future::{BoxFuture, FutureExt};
 use tokio::{
     sync::{Semaphore, mpsc, oneshot, watch},
-    time::timeout,
+    time::Instant,
 };
 
 use self::endpoints::Cache;
@@ -47,7 +47,7 @@ use crate::net::{
     link::{Link, LinkError, ReportOutcome},
 };
 
-/// The time limit of a request, including the wait for a connection. A gateway proposes for 10 s.
+/// The time limit of a request without progress, including the wait for a connection. A gateway proposes for 10 s.
 const REQUEST_MAX: Duration = Duration::from_secs(15);
 /// The calls about blobs in flight. Reports wait behind their chunks; heartbeats overtake them.
 const BLOB_CALLS: usize = 3;
@@ -107,6 +107,8 @@ struct ConnectionState {
     servers: watch::Sender<Vec<KnownPeer>>,
     is_connected: watch::Sender<bool>,
     has_alarm: AtomicBool,
+    /// When a piece of a large message was last sent or received. Responses wait behind such messages.
+    last_piece: watch::Sender<Option<Instant>>,
     requests: mpsc::Sender<(Box<Request>, Responder)>,
     endpoints: Cache,
     blob_calls: Semaphore,
@@ -137,6 +139,7 @@ impl WorkerLink {
             servers: watch::Sender::new(parts.servers.clone()),
             is_connected: watch::Sender::new(false),
             has_alarm: AtomicBool::new(false),
+            last_piece: watch::Sender::new(None),
             requests,
             endpoints: Cache::default(),
             blob_calls: Semaphore::new(BLOB_CALLS),
@@ -176,7 +179,8 @@ impl WorkerLink {
             }
             response.await.map_err(|_dropped| LinkError::Disconnected)
         };
-        match *timeout(REQUEST_MAX, responded).await.unwrap_or(Err(LinkError::NoServer))? {
+        let response = progress::timeout(REQUEST_MAX, || *self.0.last_piece.borrow(), responded).await;
+        match *response.unwrap_or(Err(LinkError::NoServer))? {
             Response::Failed(reason) => Err(LinkError::Failed(reason)),
             response => Ok(response),
         }

@@ -99,6 +99,7 @@ impl<'a> Session<'a> {
                 received = self.wire.advance() => match received.map_err(retry)? {
                     Some((message, _)) => self.receive(message)?,
                     None if self.wire.is_within_message() => self.continue_message(),
+                    None if self.wire.is_busy() => self.note_piece(),
                     None => {}
                 },
                 () = sleep_until(due), if due != next => return Err(retry("the server does not respond")),
@@ -139,9 +140,14 @@ impl<'a> Session<'a> {
         self.assignment().index
     }
 
+    fn note_piece(&self) {
+        self.connection.shared.last_piece.send_replace(Some(Instant::now()));
+    }
+
     /// On a slow link, acknowledgements wait behind the bytes in the network. Starting again would not help.
     fn continue_message(&mut self) {
         self.waits_since = self.waits_since.map(|_| Instant::now());
+        self.note_piece();
         if mutant!("half-assignment-used") {
             let half = Assignment { instances: Default::default(), ..Assignment::clone(&self.assignment()) };
             self.publish(half);

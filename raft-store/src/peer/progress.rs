@@ -1,13 +1,29 @@
-//! Lets the transfer of a snapshot continue after a broken connection.
+//! Lets large transfers outlast slow links and broken connections.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
 use capstan_model::sometimes;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::peer::{PeerError, PeerReply};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// Waits for `work`, and returns `None` if it has made no progress for `limit`. `progress` returns when it last has.
+pub async fn timeout<T>(
+    limit: Duration,
+    progress: impl Fn() -> Option<Instant>,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    let mut work = pin!(work);
+    let mut until = Instant::now() + limit;
+    loop {
+        if let Ok(result) = timeout_at(until, &mut work).await {
+            return Some(result);
+        }
+        until = progress().map(|moved_at| moved_at + limit).filter(|later| *later > until)?;
+    }
+}
 
 /// Repeats a call until it gets a response, for at most `patience`. The call must be idempotent.
 pub(crate) async fn until_answered<F>(
