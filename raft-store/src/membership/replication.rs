@@ -36,7 +36,7 @@ impl CommitHistory {
     }
 }
 
-/// The last error of each peer that has taken no entries since.
+/// The last error of each peer that has not begun to take entries since.
 #[derive(Default)]
 pub(crate) struct SendErrors(Mutex<BTreeMap<NodeId, PeerError>>);
 

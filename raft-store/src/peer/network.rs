@@ -106,14 +106,20 @@ impl PeerNetwork {
         request: PeerRequest,
         timeout: Duration,
     ) -> impl Future<Output = Result<PeerReply, PeerError>> + Send + use<> {
-        let call = self.shared.transport.call(self.to, self.channel, request, timeout);
+        let mut call = self.shared.transport.call(self.to, self.channel, request, timeout);
         let (to, channel, errors) = (self.to, self.channel, Arc::clone(&self.shared.send_errors));
         async move {
-            call.await.inspect_err(|error| {
-                if channel != Channel::Heartbeat {
-                    errors.set(to, error);
+            if channel == Channel::Heartbeat {
+                return call.await;
+            }
+            if errors.get(to).is_some() {
+                match tokio::time::timeout(timeout, &mut call).await {
+                    Ok(reply) => return reply.inspect_err(|error| errors.set(to, error)),
+                    // Only a call whose bytes move outlasts its time limit.
+                    Err(_elapsed) => errors.clear(to),
                 }
-            })
+            }
+            call.await.inspect_err(|error| errors.set(to, error))
         }
     }
 

@@ -120,6 +120,25 @@ impl Post {
         }
     }
 
+    /// Drops a call that still waits for a connection with a rate, as a node does once nobody waits for its reply.
+    pub(super) fn withdraw(&mut self, call: u64) {
+        if self.connection_free_at.is_empty() {
+            return;
+        }
+        let is_call = |parcel: &Parcel| matches!(parcel, Parcel::Call(arrived) if arrived.call == call);
+        let found = self.parcels.iter().find(|(_, (_, parcel))| is_call(parcel));
+        let Some((&key, &(Some(way), _))) = found else { return };
+        let connection_of = |way: Way| (way.from, way.to, way.channel);
+        let Some(free_at) = self.connection_free_at.get_mut(&connection_of(way)) else { return };
+        self.parcels.remove(&key);
+        let mut newest_first = self.parcels.iter().rev();
+        let last = newest_first.find(|(_, (other, _))| other.map(connection_of) == Some(connection_of(way)));
+        *free_at = last.map_or_else(Instant::now, |((at, _), _)| *at);
+        if let Some(channel) = way.channel {
+            self.in_order.insert((way.from, way.to, channel, way.leg), *free_at);
+        }
+    }
+
     /// Delivers something after a while. No rule affects it.
     pub(super) fn send_late(&mut self, after: Duration, parcel: Parcel) {
         self.insert(Instant::now() + after, None, parcel);

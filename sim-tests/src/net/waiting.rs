@@ -104,5 +104,6 @@ pub(super) struct Expected<'a> {
 impl Drop for Expected<'_> {
     fn drop(&mut self) {
         drop(self.net.take_waiting(self.call));
+        self.net.lock().post.withdraw(self.call);
     }
 }

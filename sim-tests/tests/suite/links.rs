@@ -70,18 +70,21 @@ async fn put(node: &ClusterHandle, number: usize, bytes: usize) -> bool {
     node.propose(command, ProposeOptions::client()).await.is_ok_and(|committed| committed.reply.is_ok())
 }
 
-/// Lets a follower miss many variables, and starts it behind a slow link. Returns the leader and the follower.
-async fn return_behind_slow_link(world: &World) -> (Place, Place) {
+/// Lets a follower miss many variables. Returns the leader and the follower.
+async fn miss_variables(world: &World) -> (Place, Place) {
     let leads = leader(world).await;
     let away = followers(world, leads)[0];
     world.machines.strike(away, Loss::Power);
     for number in 0..MISSED {
         assert!(put(&handle(world, leads), number, VALUE_BYTES).await);
     }
-    let others = followers(world, away).into_iter();
-    world.machines.net.begin(1, Rule::slow_link(away, others, BYTES_PER_SECOND));
-    world.boot(away);
     (leads, away)
+}
+
+fn boot_behind_slow_link(world: &World, node: Place, bytes_per_second: u64) {
+    let others = followers(world, node).into_iter();
+    world.machines.net.begin(1, Rule::slow_link(node, others, bytes_per_second));
+    world.boot(node);
 }
 
 /// Waits until a node has what the leader has now.
@@ -141,11 +144,28 @@ fn a_leader_that_is_too_distant_for_leases_makes_way() {
 
 #[test]
 fn a_server_behind_a_slow_link_catches_up_and_completes_a_majority() {
+    for seed in 1..=5 {
+        run(&quiet(seed), async |world| {
+            let (leads, away) = miss_variables(world).await;
+            boot_behind_slow_link(world, away, BYTES_PER_SECOND);
+            world.machines.strike(followers(world, leads)[1], Loss::Power);
+            catch_up(world, leads, away, TRANSFER * 5 / 4).await;
+            assert!(put(&handle(world, leads), 0, 1).await);
+        });
+    }
+}
+
+#[test]
+fn a_leader_stays_while_its_first_append_to_a_returned_server_is_under_way() {
     run(&quiet(1), async |world| {
-        let (leads, away) = return_behind_slow_link(world).await;
+        let (leads, away) = miss_variables(world).await;
+        // The leader's calls to it fail meanwhile.
+        sleep(10 * SECOND).await;
+        let term = handle(world, leads).status().term;
+        boot_behind_slow_link(world, away, BYTES_PER_SECOND / 4);
         world.machines.strike(followers(world, leads)[1], Loss::Power);
-        catch_up(world, leads, away, TRANSFER * 5 / 4).await;
-        assert!(put(&handle(world, leads), 0, 1).await);
+        catch_up(world, leads, away, TRANSFER * 5).await;
+        assert_eq!(handle(world, leads).status().term, term);
     });
 }
 
@@ -155,8 +175,10 @@ fn a_snapshot_continues_after_a_broken_connection() {
     plan.timing.snapshot_bytes = (MISSED * VALUE_BYTES * 9 / 10) as u64;
     plan.timing.log_kept = 0;
     run(&plan, async |world| {
-        let (leads, away) = return_behind_slow_link(world).await;
-        assert!(handle(world, leads).status().purged > 0, "the follower needs a snapshot");
+        let (leads, away) = miss_variables(world).await;
+        let is_purged = || handle(world, leads).status().purged > 0;
+        assert!(timeout(10 * SECOND, until(is_purged)).await.is_ok(), "the follower needs no snapshot");
+        boot_behind_slow_link(world, away, BYTES_PER_SECOND);
         let breaking = async {
             // Each connection lasts for a third of the transfer.
             loop {
