@@ -7,6 +7,7 @@ mod rest;
 use std::{
     cell::RefCell,
     fmt,
+    panic::AssertUnwindSafe,
     path::PathBuf,
     rc::Rc,
     sync::{Arc, Once},
@@ -14,7 +15,7 @@ use std::{
 };
 
 use capstan_raft_store::{runtime, witness};
-use futures::future::Either;
+use futures::future::{Either, FutureExt};
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use tokio::{
     runtime::{Builder, RngSeed},
@@ -246,7 +247,8 @@ where
         // Later violations would only hide it.
         () = panicked.notified() => {}
         () = oracle.first_violation(), if options.ends_at_violation => {}
-        () = playing => {}
+        // The hook has kept the message of a scenario's failed assertion, and the report shows it.
+        _ = AssertUnwindSafe(playing).catch_unwind() => {}
     }
 
     let history = workload.history();
