@@ -164,10 +164,12 @@ impl<'a> ServiceTrial<'a> {
         let is_wanted = state.lrps.desired(service.guid()).is_some_and(|desired| desired.instances() > 0);
         // Without a health check, an update may be complete before its new instances serve.
         let has_unhealthy = healthy < processes.len();
+        // Between a crash and its record, or between a placement and its start, an instance has no process.
+        let lacks_process = healthy < records(state, service).filter(|record| has_machine(record)).count();
         let backs_off = records(state, service).any(|record| record.phase == InstancePhase::Crashed);
         if is_wanted && healthy == 0 {
             ServiceHealth::Down
-        } else if has_unhealthy || backs_off || is_updating(state, service) {
+        } else if has_unhealthy || lacks_process || backs_off || is_updating(state, service) {
             ServiceHealth::Changing
         } else {
             ServiceHealth::Settled
@@ -216,6 +218,11 @@ fn records<'a>(state: &'a State, service: &Service) -> impl Iterator<Item = &'a 
     let desired = state.lrps.desired(service.guid());
     let groups = desired.into_iter().flat_map(|desired| state.lrps.groups_of(&desired.guid));
     groups.filter_map(|(_, group)| group.instance.as_deref())
+}
+
+/// Whether it is placed, or is about to be.
+fn has_machine(record: &ActualRecord) -> bool {
+    !matches!(&record.phase, InstancePhase::Unclaimed { placement_error } if !placement_error.is_empty())
 }
 
 fn is_updating(state: &State, service: &Service) -> bool {
