@@ -35,6 +35,8 @@ const NODES: RangeInclusive<u64> = 1..=3;
 const SPECS: &str = include_str!("../../../tools/bench/src/requests.yaml");
 /// As long as the values of `bench writes`.
 const VALUE: &[u8] = &[b'v'; 256];
+/// Enough for the log to fill its files, which a busy node does once after its start.
+const WARM_UP_WRITES: usize = 300;
 
 pub(super) struct Nodes {
     apis: Vec<Api>,
@@ -71,8 +73,8 @@ impl Nodes {
 
     /// Does a little of all work, because the first time needs more instructions.
     pub(super) async fn warm_up(&self) -> anyhow::Result<()> {
-        for number in 0..self.apis.len() {
-            self.write(number).await?;
+        for number in 0..WARM_UP_WRITES {
+            self.write(number % self.apis.len()).await?;
         }
         self.finish(self.apis.len(), "one-sleep", json!({})).await?;
         self.finish(1, "many-in-parallel", json!({ "durations": ["0", "0"] })).await.map(drop)
