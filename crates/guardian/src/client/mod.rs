@@ -12,10 +12,11 @@ pub mod reach;
 mod refused;
 mod reports;
 pub mod start_failure;
+mod writer;
 
 use std::{
     collections::BTreeMap,
-    fs, io, mem,
+    fs, io,
     os::unix,
     path::{Path, PathBuf},
     sync::{
@@ -26,13 +27,9 @@ use std::{
 };
 
 use capstan_base::{ids::Incarnation, isolation::Unlimited};
-use tokio::{
-    io::AsyncWriteExt,
-    net::{UnixStream, unix::OwnedWriteHalf},
-    sync::{mpsc, oneshot},
-};
+use tokio::{net::UnixStream, sync::oneshot};
 
-use self::instances::Watcher;
+use self::{instances::Watcher, writer::FrameWriter};
 pub use self::{
     instances::{InstanceClient, InstanceRefused, InstanceStarted},
     refused::{GuardianGone, StartRefused},
@@ -57,9 +54,8 @@ pub struct Client(Arc<ClientState>);
 #[derive(Debug)]
 struct ClientState {
     last_question: AtomicU64,
-    /// Encoded frames on their way to the guardian. Unbounded: it always reads, and callers wait for their
-    /// responses.
-    outgoing: Mutex<Option<mpsc::UnboundedSender<Vec<u8>>>>,
+    /// `None` after [`Client::hang_up`].
+    writer: Mutex<Option<FrameWriter>>,
     waiting: Mutex<PendingCalls>,
 }
 
@@ -96,11 +92,9 @@ impl Client {
     pub fn connect(socket: unix::net::UnixStream) -> io::Result<(Self, Reports)> {
         socket.set_nonblocking(true)?;
         let (reader, writer) = UnixStream::from_std(socket)?.into_split();
-        let (outgoing, frames) = mpsc::unbounded_channel();
-        tokio::spawn(write_frames(writer, frames));
         let client = Self(Arc::new(ClientState {
             last_question: AtomicU64::new(0),
-            outgoing: Mutex::new(Some(outgoing)),
+            writer: Mutex::new(Some(FrameWriter::start(writer))),
             waiting: Mutex::default(),
         }));
         let reports = Reports::new(client.clone(), reader);
@@ -277,7 +271,7 @@ impl Client {
     /// a service, it kills only the jobs without a grace period.
     /// In both cases [`Reports`] ends when nothing of them is left.
     pub fn hang_up(&self) {
-        self.0.outgoing.lock().expect("no holder panics").take();
+        self.writer().take();
     }
 
     /// Starts a process with this order, which has the question `id`.
@@ -308,27 +302,32 @@ impl Client {
     /// Sends a question and waits for its response.
     async fn answer_to(&self, id: QuestionId, frame: Vec<u8>) -> Result<GuardianReply, GuardianGone> {
         let (sender, receiver) = oneshot::channel();
-        {
+        let is_only_question = {
             let mut waiting = self.waiting();
             if waiting.gone {
                 return Err(GuardianGone);
             }
             waiting.answers.insert(id, sender);
+            waiting.answers.len() == 1
+        };
+        match &*self.writer() {
+            Some(writer) if is_only_question => writer.write(&frame),
+            Some(writer) => writer.queue(&frame),
+            None => {}
         }
-        self.send(frame);
         receiver.await.map_err(|_| GuardianGone)
     }
 
     /// Sends a message that has no response. Without a guardian it has no effect.
     fn order(&self, message: &ToGuardian) {
-        self.send(encode(message).expect("only the description of a process can be too large"));
+        let frame = encode(message).expect("only the description of a process can be too large");
+        if let Some(writer) = &*self.writer() {
+            writer.queue(&frame);
+        }
     }
 
-    fn send(&self, frame: Vec<u8>) {
-        if let Some(outgoing) = &*self.0.outgoing.lock().expect("no holder panics") {
-            // It fails once the writer has seen the end of the socket. The reader sees it too.
-            let _ = outgoing.send(frame);
-        }
+    fn writer(&self) -> MutexGuard<'_, Option<FrameWriter>> {
+        self.0.writer.lock().expect("no holder panics")
     }
 
     fn next_question(&self) -> QuestionId {
@@ -337,18 +336,6 @@ impl Client {
 
     fn waiting(&self) -> MutexGuard<'_, PendingCalls> {
         self.0.waiting.lock().expect("no holder panics")
-    }
-}
-
-/// Writes the frames that wait together, because each write wakes the guardian.
-async fn write_frames(mut writer: OwnedWriteHalf, mut frames: mpsc::UnboundedReceiver<Vec<u8>>) {
-    const FRAMES_AT_ONCE: usize = 32;
-    let mut waiting = Vec::new();
-    while frames.recv_many(&mut waiting, FRAMES_AT_ONCE).await > 0 {
-        if writer.write_all(&mem::take(&mut waiting).concat()).await.is_err() {
-            // The reader sees the end of the socket and reports it.
-            return;
-        }
     }
 }
 
