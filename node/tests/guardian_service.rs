@@ -124,6 +124,26 @@ async fn a_node_controls_a_process_of_an_earlier_one() {
 }
 
 #[tokio::test]
+async fn a_process_gets_no_second_sigterm_from_a_restarted_node() {
+    let service = Service::patient();
+    let cleans_up = "trap - TERM; touch ../../stopping";
+    let text = format!("trap '{cleans_up}' TERM; echo $$ > ../../pid; while :; do sleep 0.01; done");
+    let node = service.node(1, true).await;
+    node.start(service.script(1, step(1), &text)).await;
+    pid_in(&service.file("pid")).await;
+    node.instances.signal(InstanceProcess { instance: ID, number: 1 }, InstanceSignal::Terminate);
+    until("the cleanup", || service.file("stopping").exists()).await;
+    node.leave().await;
+
+    let node = service.node(2, true).await;
+    let continued = node.start(service.script(2, step(1), &text)).await;
+    for signal in [InstanceSignal::Terminate, InstanceSignal::Kill] {
+        node.instances.signal(InstanceProcess { instance: ID, number: 2 }, signal);
+    }
+    assert_eq!(end_of(continued).await.end, End::Signalled(9));
+}
+
+#[tokio::test]
 async fn a_node_can_stop_an_instance_that_it_never_started() {
     let service = Service::patient();
     let waits = |number: u32, on_sigterm: &str| {

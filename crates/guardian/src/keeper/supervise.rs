@@ -232,7 +232,8 @@ impl Tree<'_> {
         }
         // A program that has ended by now was not stopped.
         let Some(main) = self.main.as_mut().filter(|main| !has_ended(main.pid)) else { return };
-        if signal == KeeperOrder::Stop.signal() {
+        // A restarted node repeats its order, and many programs give up their cleanup at a second SIGTERM.
+        if signal == KeeperOrder::Stop.signal() && !main.got_sigterm {
             main.got_sigterm = true;
             if main.stops_all {
                 main.waits_until = Some(Instant::now() + STOP_WAIT);
