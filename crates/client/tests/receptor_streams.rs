@@ -38,7 +38,8 @@ async fn node(responses: &[Answer]) -> (String, Arc<Mutex<Vec<String>>>) {
             let (mut stream, _) = listener.accept().await.unwrap();
             let call = head(&mut stream).await;
             seen.lock().unwrap().push(call);
-            let head = format!("HTTP/1.1 {status}\r\nTransfer-Encoding: chunked\r\n\r\n");
+            let head =
+                format!("HTTP/1.1 {status}\r\nX-Capstan-Index: 6\r\nTransfer-Encoding: chunked\r\n\r\n");
             stream.write_all(head.as_bytes()).await.unwrap();
             for chunk in chunks {
                 let framed = format!("{:x}\r\n{chunk}\r\n", chunk.len());
@@ -111,6 +112,17 @@ async fn an_ended_stream_resumes_even_at_the_same_node() {
     for (call, id) in calls.iter().zip(ids) {
         assert!(call.contains(id), "{call}");
     }
+}
+
+#[tokio::test]
+async fn a_stream_that_breaks_before_its_first_event_resumes_where_it_began() {
+    let idle: Answer = ("200 OK", &[": ping\n\n"], End::Abrupt);
+    let again: Answer = ("200 OK", &["id: 7-0\nevent: a\ndata: 1\n\n"], End::Never);
+    let (node, calls) = node(&[idle, again]).await;
+    let mut events = client(&[&node]).lrp_events(None).await.unwrap();
+    assert_eq!(events.next().await.unwrap().id, "7-0");
+    let second_call = calls.lock().unwrap()[1].clone();
+    assert!(second_call.contains("last-event-id: 6-4294967295\r\n"), "{second_call}");
 }
 
 #[tokio::test]

@@ -436,7 +436,7 @@ fn root_cause(error: &reqwest::Error) -> String {
     text
 }
 
-fn index_header() -> HeaderName {
+pub(super) fn index_header() -> HeaderName {
     HeaderName::from_static("x-capstan-index")
 }
 

@@ -11,7 +11,7 @@ use super::{
     address::shown,
     call::{
         Attempts, HttpRequest, HttpResponse, NoResponse, PAUSE_MAX, PAUSE_MIN, TOO_LATE, Verdict,
-        no_response, verdict,
+        index_header, no_response, verdict,
     },
     error::{CallError, Tried},
 };
@@ -36,6 +36,11 @@ impl OpenResponse {
     /// For a stream in which the node sends pings while it has no news.
     pub(super) fn with_pings(self) -> Self {
         Self { silence_max: PINGED_SILENCE_MAX, ..self }
+    }
+
+    /// The log index at which the stream starts.
+    pub(super) fn index(&self) -> Option<u64> {
+        self.response.headers().get(index_header())?.to_str().ok()?.parse().ok()
     }
 
     /// Waits for the next piece of the response; `None` at its end.

@@ -97,6 +97,12 @@ impl EventStream {
         }
         let opened = self.client.open(&call, self.last_place).await?.with_pings();
         self.frames.restart();
+        // The connection may break before its first event. The stream then resumes after all events of this entry.
+        if self.frames.last_id().is_empty()
+            && let Some(index) = opened.index()
+        {
+            self.frames.resume_after(format!("{index}-{}", u32::MAX));
+        }
         self.last_place = Some(opened.place);
         self.connection = Some(opened);
         Ok(())
