@@ -37,15 +37,15 @@ pub(crate) async fn watch_disk(shared: Arc<NodeCore>) {
     }
 }
 
-/// Notices an fsync that does not return, as on a lost network disk. The other disks would commit all writes, so the
-/// cluster would seem whole until it loses a second node. This node hands leadership over, and stops its heartbeats.
+/// Notices a write or an fsync that does not return, as on a lost network disk. The other disks would commit all writes,
+/// so the cluster would seem whole until it loses a second node. This node hands leadership over, and stops its heartbeats.
 pub(crate) async fn watch_syncs(shared: Arc<NodeCore>) {
     let mut watched = None;
     // Checks are counted instead of time, because the whole process may have been paused.
     let mut open_for = Duration::ZERO;
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
-        let oldest = shared.store.meter().oldest_open_sync();
+        let oldest = shared.store.meter().open_call();
         open_for =
             if oldest.is_some() && oldest == watched { open_for + CHECK_EVERY } else { Duration::ZERO };
         watched = oldest;

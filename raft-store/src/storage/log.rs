@@ -163,7 +163,7 @@ impl LogStore {
         batch.delete_range(rows::entry_key(0), rows::entries_end());
         // New entries will replace the flushed ones after `applied`.
         self.shared.flushed.truncated(Some(applied.index()));
-        self.shared.engine.write(batch)?;
+        self.write(batch)?;
         #[cfg(feature = "simulation")]
         witness::report(&StorageChange::Restarted(witness::position(applied)));
         {
@@ -180,6 +180,10 @@ impl LogStore {
     #[cfg(test)]
     pub(crate) fn allow_any_purge(&self) {
         self.shared.snapshot.raise(u64::MAX);
+    }
+
+    fn write(&self, batch: Batch) -> io::Result<()> {
+        self.shared.meter.writing(|| self.shared.engine.write(batch))
     }
 
     /// Waits until everything written before is durable.

@@ -34,7 +34,7 @@ fn of_store(readiness: &Readiness) -> Vec<String> {
         (readiness.joined, "this node has not joined the cluster yet"),
         (readiness.clock_sane, "this node's clock is more than 2 s from the median"),
         (readiness.disk_ok, "this node's disk is nearly full"),
-        (readiness.disk_responds, "this node's disk hangs: an fsync has not returned for seconds"),
+        (readiness.disk_responds, "this node's disk hangs: a write has not returned for seconds"),
         (readiness.state_agrees, "this node's state differs from the majority's"),
         (readiness.free_of_bugs, "a command has failed in apply because of a bug"),
     ];

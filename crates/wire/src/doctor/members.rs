@@ -45,7 +45,7 @@ fn hanging_disks(seen: &Observations<'_>) -> BTreeMap<u64, Finding> {
         Some(Finding::new(
             Problem::SlowDisk,
             format!("the disk of node {name} hangs, so the node counts as down"),
-            format!("an fsync has not returned for {hang}"),
+            format!("a write has not returned for {hang}"),
             NextStep::run(format!("capstan node invite --replaces {name}")).after(format!(
                 "restart no other server, and check the storage of node {name}; if that is lost"
             )),

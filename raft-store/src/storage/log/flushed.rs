@@ -62,6 +62,15 @@ pub(crate) struct LogMeter {
     fsync_us: AtomicU64,
     syncs_started: AtomicU64,
     syncs_ended: AtomicU64,
+    /// Counts the start and the end of each write, so it is odd during one.
+    write_steps: AtomicU64,
+}
+
+/// A call to the disk, by its number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DiskCall {
+    Sync(u64),
+    Write(u64),
 }
 
 impl LogMeter {
@@ -75,10 +84,22 @@ impl LogMeter {
         (average > 0).then(|| Duration::from_micros(average))
     }
 
-    /// The number of the oldest sync that has not ended, if there is one.
-    pub(crate) fn oldest_open_sync(&self) -> Option<u64> {
+    /// The oldest sync that has not ended, or else the write under way.
+    pub(crate) fn open_call(&self) -> Option<DiskCall> {
         let ended = self.syncs_ended.load(Ordering::Relaxed);
-        (ended < self.syncs_started.load(Ordering::Relaxed)).then_some(ended)
+        if ended < self.syncs_started.load(Ordering::Relaxed) {
+            return Some(DiskCall::Sync(ended));
+        }
+        let steps = self.write_steps.load(Ordering::Relaxed);
+        (!steps.is_multiple_of(2)).then_some(DiskCall::Write(steps))
+    }
+
+    /// Runs a write. On a frozen file system it hangs before any sync does.
+    pub(super) fn writing<T>(&self, write: impl FnOnce() -> T) -> T {
+        self.write_steps.fetch_add(1, Ordering::Relaxed);
+        let result = write();
+        self.write_steps.fetch_add(1, Ordering::Relaxed);
+        result
     }
 
     pub(super) fn sync_started(&self) {
@@ -104,6 +125,17 @@ impl LogMeter {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_write_is_open_until_it_returns_and_hides_no_open_sync() {
+        let meter = LogMeter::default();
+        let first = meter.writing(|| meter.open_call());
+        let second = meter.writing(|| meter.open_call());
+        assert!(first.is_some() && second.is_some() && first != second);
+        assert_eq!(meter.open_call(), None);
+        meter.sync_started();
+        assert_eq!(meter.writing(|| meter.open_call()), Some(DiskCall::Sync(0)));
+    }
 
     #[test]
     fn one_slow_fsync_is_not_usual_but_many_are() {

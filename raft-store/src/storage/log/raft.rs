@@ -110,7 +110,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         batch.put(rows::VOTE_KEY, rows::encode_vote(vote));
         self.tail().put_committed(&mut batch);
         failpoint!("vote: not written");
-        self.shared.engine.write(batch)?;
+        self.write(batch)?;
         #[cfg(feature = "simulation")]
         witness::report(&StorageChange::VoteWritten(witness::ballot(vote)));
         failpoint!("vote: not durable");
@@ -166,7 +166,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         }
         self.tail().put_committed(&mut batch);
         failpoint!("append: not written");
-        self.shared.engine.write(batch)?;
+        self.write(batch)?;
         #[cfg(feature = "simulation")]
         witness::report(&StorageChange::Appended(&shown));
         failpoint!("append: not durable");
@@ -203,7 +203,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut batch = Batch::default();
         batch.delete_range(rows::entry_key(from), rows::entries_end());
         capstan_model::mutant!("truncated-in-memory-only", batch = Batch::default());
-        self.shared.engine.write(batch)?;
+        self.write(batch)?;
         {
             let mut tail = self.tail();
             tail.cache.truncate_from(from);
@@ -229,7 +229,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         batch.delete_range(rows::entry_key(0), rows::entry_key(log_id.index() + 1));
         self.tail().put_committed(&mut batch);
         failpoint!("purge: not written");
-        self.shared.engine.write(batch)?;
+        self.write(batch)?;
         #[cfg(feature = "simulation")]
         witness::report(&StorageChange::Purged(witness::position(log_id)));
         failpoint!("purge: done");
