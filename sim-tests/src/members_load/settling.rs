@@ -114,7 +114,10 @@ fn difference(world: &World, state: &State, raft: &RaftMembers) -> Option<String
     if let Some(odd) = voters.difference(&fit).next() {
         return Some(format!("node {odd} votes, and should not"));
     }
-    let most = fit.len().min(state.settings.voters_max());
+    // A replaced server stays a member while it has a volume, but gets no vote again.
+    let has_heir = |node: NodeId| state.members.present().any(|(_, heir)| heir.replaces == Some(node));
+    let candidates = fit.iter().filter(|node| voters.contains(node) || !has_heir(**node));
+    let most = candidates.count().min(state.settings.voters_max());
     let wanted = if most.is_multiple_of(2) { most.saturating_sub(1) } else { most };
     // Two voters stay two after a loss, because both disks then have every write.
     if voters.len() == wanted || (voters.len(), fit.len()) == (2, 2) {

@@ -53,8 +53,7 @@ impl Invariant for EndsFollowJobs {
                         return Err(format!("index {}: a job is complete by {ended:?}", committed.index));
                     }
                     let counts = self.claims.terms(request).frame.as_ref().is_some_and(|frame| {
-                        let is_item = matches!(frame.shape, FrameShape::Each { .. } | FrameShape::Single);
-                        is_item && committed.after.allows(versions::V5)
+                        is_of_items(&frame.shape)
                             || matches!(frame.shape, FrameShape::Guarded | FrameShape::Finally)
                                 && frame.step(ended.job).is_some_and(|step| !step.continue_on_error)
                     });
@@ -78,9 +77,12 @@ impl Invariant for EndsFollowJobs {
                 WorkflowEvent::RequestTimedOut { .. } => jobs.is_out_of_time = true,
                 WorkflowEvent::RequestEnded { state, .. } => {
                     let Jobs { complete, failed, passed_over, is_stopped, is_out_of_time } = &*jobs;
+                    let frame = self.claims.terms(request).frame.as_ref();
+                    let has_items = frame.is_some_and(|frame| is_of_items(&frame.shape));
                     let end = if complete.len() == self.claims.created(request).chain.len() {
                         match &passed_over[..] {
                             [] => RequestState::Complete,
+                            _ if has_items && !committed.after.allows(versions::V5) => RequestState::Complete,
                             ends if ends.contains(&AfterTry::Failed) => RequestState::Failed,
                             _ => RequestState::Stopped,
                         }
@@ -103,4 +105,8 @@ impl Invariant for EndsFollowJobs {
         }
         Ok(())
     }
+}
+
+fn is_of_items(shape: &FrameShape) -> bool {
+    matches!(shape, FrameShape::Each { .. } | FrameShape::Single)
 }
