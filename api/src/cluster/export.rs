@@ -66,7 +66,9 @@ impl Reader {
         while let Some(page) = part.filter(|_| lines.len() < PIECE_BYTES) {
             let permit = self.memory.wait(self.account.clone(), Work::Response, LOGS_BYTES).await;
             self.open.may_finish(Operation::ReadRequests)?;
-            let (view, filter, with_logs) = (self.view.clone(), self.filter.clone(), self.with_logs);
+            let view = self.view.clone();
+            let filter = self.filter.clone();
+            let with_logs = self.with_logs;
             let read = move || (step(&view, &filter, page, with_logs, lines), permit);
             let (stepped, _permit) = busy::run_blocking(read).await?;
             (lines, part) = stepped.map_err(ArchiveError::from)?;

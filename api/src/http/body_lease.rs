@@ -133,7 +133,8 @@ mod tests {
 
     #[tokio::test]
     async fn slow_callers_delay_others_only_once_they_have_filled_the_memory() {
-        let (memory, headers) = (Memory::default(), HeaderMap::new());
+        let memory = Memory::default();
+        let headers = HeaderMap::new();
         let is_read =
             || read(&memory, BodyFormat::Json, &headers, chunk(vec![0; MIB])).now_or_never().is_some();
         let mut slow = Vec::new();
@@ -153,7 +154,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_bodies_that_grow_large_wait_for_a_body_that_is_in_use() {
-        let (memory, plain) = (Memory::default(), HeaderMap::new());
+        let memory = Memory::default();
+        let plain = HeaderMap::new();
         let gzip = HeaderMap::from_iter([(CONTENT_ENCODING, HeaderValue::from_static("gzip"))]);
         let in_use = read(&memory, BodyFormat::Json, &plain, chunk(vec![0; 4 * MIB])).await.unwrap();
         let cases = [

@@ -126,7 +126,8 @@ impl Memory {
             Body::Whole(bytes) if bytes.len() <= SMALL_BYTES_MAX => Body::Whole(bytes),
             Body::Whole(bytes) => Body::Whole(self.reservation(account()).hold(bytes)?),
             Body::Pieces(pieces) => {
-                let (memory, account) = (self.clone(), account());
+                let memory = self.clone();
+                let account = account();
                 let counted =
                     pieces.map(move |piece| Ok(memory.reservation(account.clone()).hold(piece?)?));
                 Body::Pieces(Pieces::new(counted))

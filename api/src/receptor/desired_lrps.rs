@@ -53,7 +53,8 @@ pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
 pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let wanted = PageQuery::of(head.query)?;
     let view = read::view(&api.parts.cluster, head).await?;
-    let (visible, caller) = (VisibleObjects::objects(&view, head), head.caller());
+    let visible = VisibleObjects::objects(&view, head);
+    let caller = head.caller();
     api.build_list(head, view, StatePart::Lrps, move |view| page(view, &wanted, &visible, &caller)).await?
 }
 

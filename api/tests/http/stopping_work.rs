@@ -46,7 +46,8 @@ struct World {
 
 impl World {
     async fn start(version: u32) -> Self {
-        let (node, units) = (TestNode::start().await, Arc::new(Units::default()));
+        let node = TestNode::start().await;
+        let units = Arc::new(Units::default());
         node.raise_to(version).await;
         step(&node.cluster, "announce", None, "").await.unwrap();
         let api = Api::new(ApiParts { instance_usage: Arc::clone(&units) as _, ..parts(&node.cluster) });

@@ -319,7 +319,8 @@ fn setting_header(name: &str, value: &str) -> Value {
 
 /// All that belongs to no site.
 fn shared(inputs: &ProxyInputs) -> Http<'_> {
-    let (config, mut http) = (&inputs.config, Http::default());
+    let config = &inputs.config;
+    let mut http = Http::default();
     let nodes = Vec::from_iter(inputs.server_urls.iter().map(|url| json!({ "url": url })));
     http.routers.set(
         "challenge",

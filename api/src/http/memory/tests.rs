@@ -22,7 +22,8 @@ fn start(memory: &Memory, name: &str, work: Work) -> Option<WorkPermit> {
 
 #[test]
 fn one_caller_leaves_room_for_others_and_a_sent_body_frees_its_share() {
-    let (memory, half) = (Memory::default(), Bytes::from(vec![0; HALF]));
+    let memory = Memory::default();
+    let half = Bytes::from(vec![0; HALF]);
     let count =
         |name: &str, body: Bytes| memory.count(|| caller(name), Response::new(Body::Whole(body))).ok();
     let hold = |name: &str| count(name, half.clone());
@@ -71,11 +72,13 @@ fn slow_clients_leave_one_call_of_each_kind() {
 
 #[tokio::test(start_paused = true)]
 async fn work_waits_in_order_and_is_refused_after_a_short_time() {
-    let (memory, started) = (Memory::default(), Instant::now());
+    let memory = Memory::default();
+    let started = Instant::now();
     let admit = || memory.admit(caller("a"), Work::Response, usize::MAX);
     let first = admit().await.unwrap();
     assert!(admit().now_or_never().is_none(), "this caller leaves the queue");
-    let (mut second, mut third) = (pin!(admit()), pin!(admit()));
+    let mut second = pin!(admit());
+    let mut third = pin!(admit());
     assert!(second.as_mut().now_or_never().is_none());
     assert!(third.as_mut().now_or_never().is_none());
 

@@ -98,7 +98,8 @@ impl Fleet {
     }
 
     async fn join(&self, token: &JoinToken, number: usize) -> anyhow::Result<Worker> {
-        let (dialer, begun) = (TlsDialer::new(&NodeKey::generate()?, Resolver::default()), Instant::now());
+        let dialer = TlsDialer::new(&NodeKey::generate()?, Resolver::default());
+        let begun = Instant::now();
         loop {
             match dialer.join(token, &format!("worker-{number}")).await {
                 Ok((joined, _)) => return Ok(self.start(dialer, joined)),
