@@ -115,7 +115,7 @@ impl PeerNetwork {
             if errors.get(to).is_some() {
                 match tokio::time::timeout(timeout, &mut call).await {
                     Ok(reply) => return reply.inspect_err(|error| errors.set(to, error)),
-                    // Only a call whose bytes move outlasts its time limit.
+                    // The transport extends the deadline only on progress, so the old error no longer applies.
                     Err(_elapsed) => errors.clear(to),
                 }
             }
