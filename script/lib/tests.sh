@@ -138,7 +138,8 @@ check_compose() {
   local binary
   binary=$(build_for_tests capstan "${OPTIMISED[@]}")
   "$ROOT/tools/compose/compare" "$binary"
-  run_sequences "$binary" 1 2 12
+  run_sequences "$binary" data 1 2 12
+  run_sequences "$binary" releases 1 1 12
 }
 
 # Runs tools/sequences on the engine $1. The output of the commands is shown only after a failure.
@@ -157,8 +158,9 @@ check_docker() {
   "$ROOT/tools/compose/compare" docker
   local engine
   for engine in docker "$(build_for_tests capstan "${OPTIMISED[@]}")"; do
-    run_sequences "$engine" "$(date +%Y%m%d00)" "$COMPOSE_SEQUENCES" 25
+    run_sequences "$engine" data "$(date +%Y%m%d00)" "$COMPOSE_SEQUENCES" 25
   done
+  run_sequences "$engine" releases "$(date +%Y%m%d00)" "$COMPOSE_SEQUENCES" 25
 }
 
 # Arguments go to nextest, which gives each test a process and a time limit.

@@ -1,10 +1,13 @@
 //! Generates sequences of ordinary actions on two compose stacks, and checks that none loses data (ADR 70).
 //!
 //! Services append *marks* to the files in their mounts. After each action `oracle` looks for all of them. An [`Engine`]
-//! carries the actions out: the planner in the tests of `capstan-compose`, or real programs in `main.rs`.
+//! carries the actions out: the planner in the tests of `capstan-compose`, or real programs in `real/`.
+//!
+//! [`releases`] generates other sequences, which are about deployments and rollbacks.
 
 mod checkout;
 mod oracle;
+pub mod releases;
 
 use std::{
     collections::BTreeMap,
@@ -90,6 +93,10 @@ pub trait Engine {
 struct Dice(u64);
 
 impl Dice {
+    fn new(seed: u64) -> Self {
+        Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15))
+    }
+
     fn below(&mut self, bound: usize) -> usize {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) as usize % bound
@@ -105,8 +112,9 @@ impl Dice {
 /// # Errors
 /// A rule is broken. The message lists the actions.
 pub fn run(seed: u64, length: usize, image: &str, top: &Path, engine: &mut dyn Engine) -> io::Result<usize> {
-    let (mut dice, mut oracle, mut log) =
-        (Dice(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15)), Oracle::new(engine.is_docker()), Vec::new());
+    let mut dice = Dice::new(seed);
+    let mut oracle = Oracle::new(engine.is_docker());
+    let mut log = Vec::new();
     let mut checkouts = Vec::new();
     for project in PROJECTS {
         let first = Checkout::generate(project, top.join(project), &mut dice);

@@ -1,50 +1,20 @@
-//! `sequences FIRST_SEED COUNT LENGTH`: runs sequences on the engine of `tools/compose/compare`, which sets the variables.
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "it is a command")]
+//! Carries out the actions on data with the command line of Capstan or Docker.
 
-use std::{
-    collections::BTreeMap,
-    env, fs, io,
-    path::Path,
-    process::{Command, ExitCode, Stdio},
-    thread,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, env, io, process::Stdio, thread, time::Duration};
 
 use capstan_sequences::{Action, Call, Engine, PATHS, PROJECTS, Verb, View};
 
+use crate::shell::{output, retried, shell};
+
 const MACHINES: [&str; 2] = ["m1", "m2"];
-const PATIENCE: Duration = Duration::from_secs(120);
 /// About a tenth of an `up`.
 const TENTH: Duration = Duration::from_millis(100);
 
 /// The command line of Capstan or Docker.
-struct Programs {
+pub(crate) struct Programs {
     is_docker: bool,
     /// 0.4.0 lacks `--replace-data`.
     knows_replace: bool,
-}
-
-/// Runs a script in which `$COMPOSE` is the compose command, and `$CAPSTAN` the program.
-fn shell(script: &str) -> Command {
-    let mut command = Command::new("bash");
-    command.args(["-euo", "pipefail", "-c", script]).current_dir("/").stdin(Stdio::null());
-    command
-}
-
-fn output(script: &str) -> io::Result<String> {
-    let ended = shell(script).output()?;
-    let [out, err] = [ended.stdout, ended.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-    if ended.status.success() { Ok(out) } else { Err(io::Error::other(format!("{script}: {out}{err}"))) }
-}
-
-fn retried(script: &str) -> io::Result<String> {
-    let began = Instant::now();
-    loop {
-        match output(script) {
-            Err(_) if began.elapsed() < PATIENCE => thread::sleep(TENTH),
-            ended => return ended,
-        }
-    }
 }
 
 fn label(machine: usize) -> String {
@@ -56,6 +26,11 @@ fn label(machine: usize) -> String {
 }
 
 impl Programs {
+    pub(crate) fn new() -> io::Result<Self> {
+        let knows_replace = output("$COMPOSE up --help")?.contains("--replace-data");
+        Ok(Self { is_docker: env::var_os("DOCKER_HOST").is_some(), knows_replace })
+    }
+
     fn line(&self, call: &Call) -> String {
         let flag = |is_set: bool, flag| if is_set && !self.is_docker { flag } else { "" };
         let words = match &call.verb {
@@ -109,7 +84,7 @@ impl Programs {
     }
 
     /// Removes all that an earlier sequence has left.
-    fn reset(&self) -> io::Result<String> {
+    pub(crate) fn reset(&self) -> io::Result<String> {
         if self.is_docker {
             return output(
                 "docker ps -aq | xargs -r docker rm -f; docker volume ls -q | xargs -r docker volume rm",
@@ -197,38 +172,4 @@ impl Engine for Programs {
     fn is_docker(&self) -> bool {
         self.is_docker
     }
-}
-
-fn run() -> Result<(), Box<dyn std::error::Error>> {
-    let numbers = env::args().skip(1).map(|word| word.parse()).collect::<Result<Vec<u64>, _>>()?;
-    let [first, count, length] = numbers[..] else { return Err("expected FIRST_SEED COUNT LENGTH".into()) };
-    let knows_replace = output("$COMPOSE up --help")?.contains("--replace-data");
-    let (mut programs, mut failed) =
-        (Programs { is_docker: env::var_os("DOCKER_HOST").is_some(), knows_replace }, Vec::new());
-    let (image, mut found) = (env::var("REGISTRY")? + "/web", 0);
-    for seed in first..first + count {
-        let top = Path::new(&env::var("HOME")?).join(seed.to_string());
-        programs.reset()?;
-        match capstan_sequences::run(seed, length.try_into()?, &image, &top, &mut programs) {
-            Ok(count) => found += count,
-            Err(error) => {
-                println!("{error}");
-                failed.push(seed.to_string());
-            }
-        }
-        fs::remove_dir_all(top)?;
-    }
-    let seeds = if failed.is_empty() { "none".to_owned() } else { failed.join(", ") };
-    println!("{count} sequences of {length} actions have found {found} marks; failed seeds: {seeds}");
-    if failed.is_empty() && found > 0 { Ok(()) } else { Err("the sequences have failed".into()) }
-}
-
-fn main() -> ExitCode {
-    run().map_or_else(
-        |error| {
-            eprintln!("error: {error}");
-            ExitCode::FAILURE
-        },
-        |()| ExitCode::SUCCESS,
-    )
 }
