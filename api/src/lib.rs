@@ -41,6 +41,7 @@ pub use self::{
     http::{
         browsers::HostNames,
         error::SpecsError,
+        request::ReleaseAttempt,
         request_id::HttpRequestId,
         response_body::{ResponseBody, ResponseBroken},
     },

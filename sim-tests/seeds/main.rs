@@ -56,6 +56,7 @@ seeds! {
     volumes: Volumes 43,
     workers: Workers 7,
     blobs: Blobs 69,
+    stacks: Stacks 5,
     scenarios: Scenarios 2,
     faulty_scenarios: FaultyScenarios 13,
 }

@@ -94,11 +94,12 @@ impl Coverage {
     /// Those among them that only these areas reach, if enough of the seeds belong to them.
     pub fn missed_in(&self, areas: &[Area], seeds: u64) -> Vec<&'static str> {
         let pipelines = [Area::Steps, Area::Locks, Area::Secrets, Area::Triggers];
-        let groups: [(&[Area], u64, Vec<&str>); 4] = [
+        let groups: [(&[Area], u64, Vec<&str>); 5] = [
             (&pipelines, 200, [OF_PIPELINES, faults::OF_PIPELINES].concat()),
             (&[Area::Workers], 200, OF_WORKERS.iter().copied().chain(faults::names_of_workers()).collect()),
             (&[Area::Volumes], 100, OF_VOLUMES.to_vec()),
             (&[Area::Blobs], 100, OF_BLOBS.to_vec()),
+            (&[Area::Stacks], 100, OF_STACKS.to_vec()),
         ];
         let share = |areas: &[Area]| areas.iter().map(|area| area.share() as u64).sum::<u64>();
         let due = groups.into_iter().filter(|(own, seeds_min, _)| {
@@ -117,7 +118,7 @@ impl Coverage {
 }
 
 fn expected() -> impl Iterator<Item = &'static str> {
-    let places = [EXPECTED, OF_PIPELINES, faults::OF_PIPELINES, OF_VOLUMES, OF_BLOBS, OF_WORKERS];
+    let places = [EXPECTED, OF_PIPELINES, faults::OF_PIPELINES, OF_VOLUMES, OF_BLOBS, OF_WORKERS, OF_STACKS];
     places.into_iter().flatten().copied().chain(faults::names()).chain(faults::names_of_workers())
 }
 
@@ -186,6 +187,18 @@ const OF_VOLUMES: &[&str] = &[
     "an instance waits for the end of one with its volume or its port",
     "the directory of a used volume is missing",
     "the usual address of an index is taken",
+];
+
+/// Only runs with a compose stack reach these.
+const OF_STACKS: &[&str] = &[
+    "a command supersedes a running release",
+    "a command takes the expired lock of a stack",
+    "a failed release is undone",
+    "a rollback of a stack succeeds",
+    "a running release is cancelled",
+    "a volume of a stack changes hands",
+    "an attempt continues a release that another one has begun",
+    "the caller of a running release vanishes",
 ];
 
 /// Runs with the clients of blobs and logs reach these.

@@ -41,7 +41,7 @@ use tokio::{
 pub(crate) use self::{
     driver::SimDrivers,
     executor::SimExecutor,
-    images::{MISSING_IMAGE, SimContainers},
+    images::{MISSING_IMAGE, SimContainers, SimRegistry},
     stand_in::EXIT_FAILED,
 };
 use self::{

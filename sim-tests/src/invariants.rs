@@ -58,6 +58,7 @@ mod orders_are_timely;
 mod pauses_last;
 mod positions_in_order;
 pub(crate) mod ready_nodes_replicate;
+mod releases;
 mod requests_end;
 mod requests_keep_their_specs;
 mod schedules_fire_once;
@@ -131,13 +132,14 @@ pub(crate) fn of_any_run() -> Vec<Box<dyn Invariant>> {
 
 /// Those that rely on the names and arguments that the random loads use. Scenarios use others.
 pub(crate) fn of_loads() -> Vec<Box<dyn Invariant>> {
-    vec![
+    let of_others: Vec<Box<dyn Invariant>> = vec![
         Box::<steps_see_their_inputs::StepsSeeTheirInputs>::default(),
         Box::<secrets_stay_secret::SecretsStaySecret>::default(),
         Box::<schedules_fire_once::SchedulesFireOnce>::default(),
         Box::<ends_fire_once::EndsFireOnce>::default(),
         Box::<wishes_are_done_once::WishesAreDoneOnce>::default(),
-    ]
+    ];
+    of_others.into_iter().chain(releases::all()).collect()
 }
 
 /// The invariants for a cluster that was made of another one. Many others compare with the calls, the nodes

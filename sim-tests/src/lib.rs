@@ -61,6 +61,7 @@ mod scenario;
 mod secret_load;
 pub mod shrink;
 pub mod specs_load;
+pub mod stack_load;
 mod steps_load;
 pub mod sweep;
 pub mod tally;

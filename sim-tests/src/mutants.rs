@@ -426,6 +426,17 @@ const TABLE: &[Group] = &[
         ("next-not-moved", "A schedule keeps its due time after the start."),
         ("pending-trigger-lost", "The entry with an end does not store the triggers that wait for it."),
     ]),
+    // Releases of compose stacks
+    (&[Area::Stacks], &[
+        ("good-releases-displaced", "Only the newest releases are kept, even if none of them is good."),
+        ("stack-lock-ignored", "A second `up` ends the running release instead of waiting."),
+        ("cancelled-attempt-continues", "The attempt that deploys a release may still report during its undo."),
+        ("task-start-not-recorded", "The start of a task is not stored, so the next leader starts it again."),
+        ("giver-keeps-running", "A service keeps running while another one starts with its volume."),
+        ("dependencies-ignored", "A release starts all services at once."),
+        ("undo-does-not-wait", "An undo begins while the migration still runs."),
+        ("first-start-has-no-deadline", "A release waits for ever for a new service that never becomes healthy."),
+    ]),
     // Images, volumes, pins and fixed ports
     (&[Area::Volumes], &[
         ("pinned-replaced", "A pinned instance is replaced when its cell is silent."),

@@ -8,6 +8,7 @@ mod durations;
 mod narrow;
 mod pipelines;
 mod scenarios;
+mod stacks;
 mod swarm;
 mod volumes;
 mod workers;
@@ -39,6 +40,7 @@ use crate::{
     rollout_load::RolloutLoad,
     scenario,
     specs_load::SpecLoad,
+    stack_load::StackLoad,
     versions_load::VersionsLoad,
     volume_load::VolumeLoad,
     worker_load::WorkerLoad,
@@ -116,6 +118,9 @@ pub struct Plan {
     /// The load of the clients that read long output.
     #[serde(default)]
     pub logs: LogLoad,
+    /// The load of the clients of a compose stack.
+    #[serde(default)]
+    pub stacks: StackLoad,
     /// The name of a file in `scenarios/`, which runs before the healing. If the plan has faults, its
     /// expectations do not count.
     #[serde(default)]

@@ -195,6 +195,7 @@ where
         budget: plan.budget,
         volumes: plan.volumes,
         logs: plan.logs,
+        has_registry: plan.stacks.clients > 0,
         restarts: plan.restarts.clone(),
         latency: plan.latency,
         timing: plan.timing.clone(),

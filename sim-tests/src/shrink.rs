@@ -71,6 +71,7 @@ impl<T: FnMut(&Plan)> Search<'_, T> {
         is_smaller |= self.try_plan(|plan| plan.pipelines.locks = 0);
         is_smaller |= self.try_plan(|plan| plan.blobs.clients = 0);
         is_smaller |= self.try_plan(|plan| plan.logs.clients = 0);
+        is_smaller |= self.try_plan(|plan| plan.stacks.clients = plan.stacks.clients.min(1));
         is_smaller |= self.try_plan(|plan| plan.pipelines.secrets = 0);
         is_smaller |= self.try_plan(|plan| plan.pipelines.triggers = 0);
         is_smaller |= self.try_plan(|plan| plan.volumes.clients = 0);

@@ -145,6 +145,8 @@ pub struct Ground {
     pub volumes: VolumeLoad,
     /// Without these clients, servers neither read output nor prune logs.
     pub logs: LogLoad,
+    /// Whether the tags of images have digests.
+    pub has_registry: bool,
     /// The guardians that outlive their nodes.
     pub restarts: RestartLoad,
     pub latency: Latency,

@@ -9,7 +9,7 @@ use capstan_model::{
         guid::ProcessGuid,
     },
 };
-use capstan_raft_store::handle::Consistency;
+use capstan_raft_store::handle::{Consistency, ProposeOptions};
 use capstan_types::{
     cluster::{EXEC_BYTES_MAX, ExecInput, ExecRead, ExecStart, ExecStarted},
     input::search::quoted,
@@ -51,7 +51,9 @@ pub(crate) async fn start(
     let record = Command::Auth(AuthCommand::RecordExec(Box::new(record)));
     auth::commands::check(api, head, &record, None).await?;
     let number = api.parts.exec.create(node, head.author(None), instance.instance_guid, start).await?;
-    let log_index = api.commit(record, auth::options_for(head, None, None)).await?;
+    // A command in an instance is the way to delete files in a volume.
+    let options = ProposeOptions { frees_space: true, ..auth::options_for(head, None, None) };
+    let log_index = api.commit(record, options).await?;
     let started = ExecStarted { session: session_id(node, number), index };
     Ok(at_index(response::json(StatusCode::CREATED, &started), log_index))
 }

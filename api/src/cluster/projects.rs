@@ -34,6 +34,7 @@ pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Respon
             (entry.name, entry.allow_host) = (name.to_string(), project.allow_host);
             entry.hosts = project.hosts.iter().map(ToString::to_string).collect();
             entry.sources = project.sources.iter().map(ToString::to_string).collect();
+            entry.allow_volume_removal = project.allow_volume_removal;
             list.projects.push(entry);
         }
     }
@@ -51,8 +52,9 @@ pub(crate) async fn update(
     name: &str,
     body: &[u8],
 ) -> Result<Response, ApiError> {
-    let ProjectUpdate { allow_host, add_hosts, remove_hosts, sources, .. } = json_body::read(body)?;
-    let action = ProjectAction::Update { allow_host, add_hosts, remove_hosts, sources };
+    let ProjectUpdate { allow_host, add_hosts, remove_hosts, sources, allow_volume_removal, .. } =
+        json_body::read(body)?;
+    let action = ProjectAction::Update { allow_host, add_hosts, remove_hosts, sources, allow_volume_removal };
     change(api, head, body, &decode_segment(name)?, action).await
 }
 

@@ -28,12 +28,17 @@ pub(crate) struct RequestHead<'a> {
     pub(crate) headers: &'a HeaderMap,
     /// The caller; `None` until identified.
     pub(crate) by: Option<&'a Identity>,
+    pub(crate) release: Option<ReleaseAttempt>,
 }
+
+/// As an extension of an HTTP request, it makes the attempt with this id the caller. Only the node itself can add one.
+#[derive(Debug, Clone, Copy)]
+pub struct ReleaseAttempt(pub u128);
 
 impl<'a> RequestHead<'a> {
     /// An HTTP request whose caller is not identified yet.
     pub(crate) fn new(method: &'a Method, path: &'a str, query: &'a str, headers: &'a HeaderMap) -> Self {
-        Self { method, path, query, headers, by: None }
+        Self { method, path, query, headers, by: None, release: None }
     }
 
     /// The caller; anonymous until identified.
@@ -60,7 +65,7 @@ impl<'a> RequestHead<'a> {
     pub(crate) fn token(&self) -> Option<TokenId> {
         match self.by?.credential {
             Credential::Token(id) => Some(id),
-            Credential::None | Credential::Receptor => None,
+            Credential::None | Credential::Receptor | Credential::Release(_) => None,
         }
     }
 }

@@ -7,7 +7,7 @@ use capstan_model::{
     ids::NodeId,
     ingress::{PROXY, is_proxy, routes},
     machine::state::State,
-    processes::lrp::desired::DesiredRecord,
+    processes::{compose::service_of, lrp::desired::DesiredRecord},
     requests::triggers::{CLUSTER_PROBLEMS, IncidentReason, Problems},
     time::Timestamp,
 };
@@ -50,7 +50,8 @@ pub(crate) fn sites_down(state: &State, is_visible: impl Fn(&str) -> bool, wall:
 /// The proxy, which lacks no instance once its machines are gone, and the other LRPs that lack one.
 fn suspects(state: &State) -> impl Iterator<Item = &Arc<DesiredRecord>> {
     let proxy = state.lrps.desired(PROXY).filter(|lrp| is_proxy(state, &lrp.guid));
-    proxy.into_iter().chain(state.lrps.down_after(None).filter(|lrp| !is_proxy(state, &lrp.guid)))
+    let others = state.lrps.down_after(None).chain(state.lrps.idle_sites());
+    proxy.into_iter().chain(others.filter(|lrp| !is_proxy(state, &lrp.guid)))
 }
 
 /// The sites that need an LRP. All of them need the proxy.
@@ -74,11 +75,13 @@ fn outage(
     wall: Timestamp,
 ) -> Option<Outage> {
     let counted = summary::to_wire(state, desired, &state.lrps.summary(desired, state.log_time().max(wall)));
-    if counted.running > 0 || counted.wanted == 0 && !is_proxy(state, &desired.guid) {
+    let exited = state.lrps.exited_of_site(desired);
+    if counted.running > exited || counted.wanted == 0 && !is_proxy(state, &desired.guid) {
         return None;
     }
     let (rollout, name) = (state.lrps.rollout(desired.guid.as_str()), incident_name(desired));
-    let is_starting = counted.problem.is_empty() && rollout.is_none_or(|rollout| rollout.good.is_none());
+    let is_starting =
+        counted.problem.is_empty() && exited == 0 && rollout.is_none_or(|rollout| rollout.good.is_none());
     if is_starting && state.triggers.incidents().all(|(open, _)| **open != *name) {
         return None;
     }
@@ -86,6 +89,13 @@ fn outage(
     (outage.process_guid, outage.reason) = (counted.process_guid, counted.problem);
     if counted.wanted == 0 {
         outage.reason = why_no_proxy(state);
+    } else if exited == counted.wanted {
+        outage.reason = "its program has exited with status 0, and is not restarted after that".to_owned();
+        outage.has_exited = true;
+    }
+    if let Some(service) = service_of(desired) {
+        outage.stack = counted.domain;
+        outage.service = service;
     }
     outage.sites = hosts(state, desired, is_visible).into_iter().take(HOSTS_MAX).collect();
     outage.is_updating =

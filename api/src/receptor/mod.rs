@@ -22,7 +22,7 @@ mod page;
 mod placement_tags;
 pub(crate) mod tag;
 
-use capstan_model::machine::command::Command;
+use capstan_model::{machine::command::Command, processes::lrp::command::LrpCommand};
 
 use crate::{
     context::{Context, auth},
@@ -42,7 +42,11 @@ async fn propose(
     done: Response,
 ) -> Result<Response, ApiError> {
     auth::commands::check(api, head, &command, None).await?;
-    let committed = api.parts.cluster.propose(command, auth::options(head, body)?).await?;
+    let mut options = auth::options(head, body)?;
+    // Stopping a writer is the way to keep it from filling the disk.
+    options.frees_space |=
+        matches!(&command, Command::Lrp(LrpCommand::Update(it)) if it.update.instances == Some(0));
+    let committed = api.parts.cluster.propose(command, options).await?;
     Ok(at_index(
         match committed.reply {
             Ok(_) => done,

@@ -5,17 +5,40 @@
 
 use std::{cmp::Reverse, convert::Infallible, sync::Arc};
 
+use capstan_model::{
+    auth::{Operation, projects::ObjectKind},
+    machine::state::State,
+};
 use http::{HeaderValue, Method};
 use warp::{Filter, Rejection, filters::BoxedFilter, path::FullPath};
 
 use super::{Route, RouteWork, all};
-use crate::http::{error::InputError, request::ApiFamily};
+use crate::{
+    context::auth::{permission::Permission, scoped::ProjectAccess},
+    http::{
+        error::InputError,
+        request::{ApiFamily, decode_segment},
+    },
+};
 
 /// The route of an HTTP request, with the parameters in its path.
 pub(crate) struct RouteMatch {
     pub(crate) route: &'static Route,
     /// As sent. Unused ones are empty.
     pub(crate) params: [String; 2],
+}
+
+impl RouteMatch {
+    /// That of the route, unless the project of a volume lets more callers remove it.
+    pub(crate) fn permission(&self, state: &State) -> Permission {
+        match (self.route.permission, self.route.scoped) {
+            (Permission::Granted(Operation::Administer), ProjectAccess::Path(ObjectKind::Volume)) => {
+                let volume = decode_segment(&self.params[0]).unwrap_or_default();
+                Permission::Granted(Operation::to_remove_volume(state, &volume))
+            }
+            (permission, _) => permission,
+        }
+    }
 }
 
 /// The route that an HTTP request matches, or why none does. The errors are [`InputError::UnknownRoute`] and

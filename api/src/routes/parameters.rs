@@ -75,12 +75,14 @@ pub(crate) const SEGMENTS: &[Segment] = &[
     segment("index", "The index of the instance, counted from 0", "0"),
     segment("invitation_id", "The invitation: 16 hexadecimal digits", "0000000000000000"),
     segment("job_id", "The job: four characters", "abcd"),
+    segment("manifest", "The id of a manifest, as a release names it", "0"),
     segment("machine", "The machine: its name, node id or cell id", "9"),
     segment("name", "The variable: 1 to 256 characters of A-Z a-z 0-9 . _ -", "a"),
     segment("node_id", "The machine: its name, node id or cell id", "9"),
     segment("object", "An object of the page, such as the id of a request", "x"),
     segment("page", "The page, such as `requests`", "requests"),
     segment("process_guid", "The LRP", "p"),
+    segment("release", "The number of the release", "1"),
     segment("request_id", "The request: 20 characters", "9m4e2mr0ui3e8a215n4g"),
     segment("request_type", "The type of a request", "backup"),
     segment("secret", "The secret, with %2F for each / in its name", "db"),
@@ -93,6 +95,7 @@ pub(crate) const SEGMENTS: &[Segment] = &[
     segment("session", "The session, from the response that created it", "1-0"),
     segment("setting", "The setting, as GET /cluster/v1/settings names it", "archive_days"),
     segment("task_guid", "The task", "t"),
+    segment("ticket", "The caller's random name for its lock: 1 to 64 letters and digits", "a1"),
     segment("token_id", "The token: 16 hexadecimal digits", "0000000000000000"),
     segment("trigger", "The name of the trigger in its spec", "nightly"),
     segment("version", "The version: its first four digits or more, or `current`", "current"),
@@ -164,6 +167,12 @@ pub(super) const FOR_REQUEST: Parameter = query(
     Form::Matching("^[0-9a-v]{20}$"),
     "The request whose job makes this call, for the history",
 );
+
+pub(super) const REMOVED_STACKS: Parameter =
+    query("all", Form::Flag, "Include the stacks of which only the releases are left");
+
+pub(super) const FROM_LINE: Parameter =
+    query("from_line", Form::From(0), "The first line of the log: `next_line` of an earlier response");
 
 pub(super) const FOR_JOB: Parameter = query(
     "job",

@@ -26,7 +26,7 @@ use crate::{
     context::{ApiParts, Context, access::Access, endpoints::Tables},
     http::{
         browsers::HostNames,
-        request::RequestHead,
+        request::{ReleaseAttempt, RequestHead},
         request_id::{self, RequestIds},
         response_body::{self, ResponseBody},
     },
@@ -169,20 +169,23 @@ fn log_access(response: &warp::reply::Response, client: Option<SocketAddr>, star
 /// Matches the route, extracts the rest of the HTTP request, and passes both to the pipeline.
 fn filter(pipeline: Arc<Pipeline>) -> BoxedFilter<(warp::reply::Response,)> {
     let query = warp::query::raw().or(warp::any().map(String::new)).unify();
-    let serve = move |matched, method: Method, path: FullPath, query: String, headers: HeaderMap, body| {
-        let pipeline = Arc::clone(&pipeline);
-        // In a box, because warp moves this future several times, and it is large.
-        async move {
-            let head = RequestHead::new(&method, path.as_str(), &query, &headers);
-            response_body::for_warp(pipeline.serve(matched, &head, body).await)
-        }
-        .boxed()
-    };
+    let serve =
+        move |matched, method: Method, path: FullPath, query: String, headers: HeaderMap, release, body| {
+            let pipeline = Arc::clone(&pipeline);
+            // In a box, because warp moves this future several times, and it is large.
+            async move {
+                let head =
+                    RequestHead { release, ..RequestHead::new(&method, path.as_str(), &query, &headers) };
+                response_body::for_warp(pipeline.serve(matched, &head, body).await)
+            }
+            .boxed()
+        };
     routes::filter()
         .and(warp::method())
         .and(warp::path::full())
         .and(query)
         .and(warp::header::headers_cloned())
+        .and(warp::ext::optional::<ReleaseAttempt>())
         .and(warp::body::stream())
         .then(serve)
         .boxed()

@@ -167,7 +167,7 @@ impl Pipeline {
     {
         // As in Diego, unknown paths under `/v1` need no credentials. Other unknown paths do.
         let permission = match &found {
-            Ok(found) => found.route.permission,
+            Ok(found) => found.permission(self.cluster().view().state()),
             Err(_) if api_family == ApiFamily::Receptor => Permission::Open,
             Err(_) => Permission::Known,
         };
@@ -190,7 +190,8 @@ impl Pipeline {
                     self.cluster().read(Consistency::Linearizable).await?
                 };
                 sometimes!("a denied caller is checked against the newest state");
-                match check(&newest) {
+                let permission = found.as_ref().map_or(permission, |found| found.permission(newest.state()));
+                match self.check_caller(&newest, api_family, permission, scoped, head) {
                     // It may have an empty disk. A 401 would make the caller give up a good token.
                     Err(ApiError::Input(InputError::NotAuthenticated(NotAuthenticated::NoSuchToken)))
                         if is_local && !self.cluster().readiness().joined =>
@@ -247,12 +248,13 @@ impl Pipeline {
         S: Stream<Item = Result<B, E>>,
         B: Buf,
     {
+        let permission = found.permission(self.cluster().view().state());
         let RouteMatch { route, params } = found;
         let params = params.each_ref().map(String::as_str);
         // An overloaded node must still serve calls about its health and status.
         let _admitted = if route.work == RouteWork::Local { None } else { Some(self.calls.admit()?) };
         if let (ProjectAccess::Path(kind), Permission::Granted(operation), Some(by)) =
-            (route.scoped, route.permission, head.by)
+            (route.scoped, permission, head.by)
             && self.cluster().view().state().auth.policy().has_scoped_role(&by.caller)
         {
             Box::pin(check_path(&self.handlers.context, &by.caller, operation, kind, params)).await?;

@@ -2,14 +2,14 @@
 
 use capstan_model::{
     auth::{Operation, projects::ObjectKind},
-    machine::rejection::Rejection,
+    machine::{rejection::Rejection, state::State},
     processes::{
-        compose::releases,
-        lrp::{actual::ActualKey, cell::parse_cell_id},
+        compose::{Stack, releases, service_of},
+        lrp::{actual::ActualKey, cell::parse_cell_id, desired::DesiredRecord},
     },
     time::Timestamp,
 };
-use capstan_types::cluster::ComposeTask;
+use capstan_types::cluster::{ComposeRelease, ComposeTask, ReleaseResult};
 use capstan_ui::{
     page::Page,
     pages::compose::{self as ui, ComposeDetail, TaskOutput},
@@ -28,7 +28,11 @@ const TASKS_SHOWN: usize = 16;
 
 pub(super) fn list(reading: &PageInput) -> Page {
     let all = releases::projects(reading.view.state(), |name| reading.objects.has(ObjectKind::Domain, name));
-    ui::list(&named::select(reading, all.iter().map(releases::Project::summary), |project| &project.name))
+    ui::list(&named::select(
+        reading,
+        all.iter().filter(|it| !it.is_removed()).map(releases::Project::summary),
+        |project| &project.name,
+    ))
 }
 
 pub(super) async fn one(reading: &PageInput, name: &str) -> Result<Page, ApiError> {
@@ -87,4 +91,17 @@ async fn output(reading: &PageInput, project: &str, service: &str, task: &Compos
     };
     let lines = read.await;
     TaskOutput { service: service.to_owned(), guid, failure: task.failure.clone(), lines }
+}
+
+/// `None` for an LRP that belongs to no stack.
+pub(super) fn stack_service(state: &State, desired: &DesiredRecord) -> Option<ui::StackService> {
+    let service = service_of(desired)?;
+    let version = state.lrps.rollout(desired.guid.as_str()).map(|rollout| rollout.wanted);
+    let releases = state.compose.get(&desired.definition.domain).map(Stack::entries).unwrap_or_default();
+    let has_version = |release: &&ComposeRelease| {
+        release.result == ReleaseResult::Succeeded
+            && release.services.get(&service).map(|it| it.version) == version
+    };
+    let release = releases.into_iter().rfind(has_version).map(|release| release.number);
+    Some(ui::StackService { service, release })
 }

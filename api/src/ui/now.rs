@@ -36,7 +36,9 @@ use capstan_ui::{
 use futures::future::{join, join_all};
 
 use super::{
-    PageInput, failed_version,
+    PageInput,
+    compose::stack_service,
+    failed_version,
     listed::{self, RequestCache, RequestMatches, find},
     request::{acl, format_of},
 };
@@ -129,9 +131,9 @@ async fn findings(reading: &PageInput) -> Vec<Finding> {
 }
 
 fn listed_lrp(state: &State, summary: LrpSummary) -> Option<ListedLrp> {
-    let epoch = state.lrps.desired(&summary.process_guid)?.tag.epoch;
+    let desired = state.lrps.desired(&summary.process_guid)?;
     let version = state.lrps.rollout(&summary.process_guid).map_or(version::FIRST, |rollout| rollout.wanted);
-    Some(ListedLrp { summary, version, epoch })
+    Some(ListedLrp { summary, service: stack_service(state, desired), version, epoch: desired.tag.epoch })
 }
 
 /// Adds the last output of the newest failures.
@@ -154,6 +156,7 @@ async fn open_updates(
     let listed = open.into_iter().map(|(desired, update, lrp)| ListedUpdate {
         process_guid: desired.guid.to_string(),
         domain: desired.definition.domain.to_string(),
+        service: stack_service(state, desired),
         update,
         lrp: lrp.and_then(|lrp| listed_lrp(state, lrp)),
         last_lines: last_lines.next().unwrap_or_default(),

@@ -30,7 +30,7 @@ use capstan_ui::{
 };
 use futures::future::{join_all, join4, try_join};
 
-use super::{PageInput, failed_version};
+use super::{PageInput, compose::stack_service, failed_version};
 use crate::{
     context::busy,
     http::{
@@ -77,6 +77,7 @@ pub(super) async fn page(reading: &PageInput, guid: &str) -> Result<Page, ApiErr
     Ok(ui::page(&Process {
         explanation,
         desired: state.lrps.desired(guid.as_str()).map(|desired| shapes::desired(desired)),
+        service: state.lrps.desired(guid.as_str()).and_then(|desired| stack_service(state, desired)),
         index,
         reachable: reachable(state, &guid, &indices),
         cells: cells::statuses(state, nodes),

@@ -9,7 +9,7 @@ use capstan_ui::{
     pages::processes::{self as ui, Details, Filter, Processes, ROWS_MAX},
 };
 
-use super::PageInput;
+use super::{PageInput, compose::stack_service};
 use crate::{
     http::{error::ApiError, query, times::timestamp},
     ops::{
@@ -61,6 +61,7 @@ fn details(state: &State, guid: &str) -> Option<(String, Details)> {
     let desired = state.lrps.desired(guid)?;
     let details = Details {
         project: state.auth.policy().projects.owner(&ObjectKind::Lrp.named(guid)).map(str::to_owned),
+        service: stack_service(state, desired),
         version: state.lrps.rollout(guid).map(|rollout| rollout.wanted),
         image: Image::from_rootfs(&desired.definition.rootfs).and_then(Result::ok),
         urls: ingress::routes_of(state, desired).into_iter().filter_map(|route| route.url).collect(),

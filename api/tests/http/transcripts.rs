@@ -180,6 +180,11 @@ fn placement() {
 }
 
 #[test]
+fn releases() {
+    run("releases");
+}
+
+#[test]
 fn lrp_versions() {
     run("lrp_versions");
 }

@@ -18,7 +18,7 @@ use crate::{
 pub enum ProjectCommand {
     /// Create a project; asks first if it takes over objects, or gives rights to tokens or grants
     Create(Create),
-    /// Change the host names, the host access or the sources of a project
+    /// Change the host names, the permissions or the sources of a project
     Set(Set),
     /// List projects
     Ls,
@@ -68,6 +68,9 @@ pub struct Set {
     /// All projects whose images it may run, and whose requests its triggers may follow; '' for none
     #[arg(long, group = "change", value_name = "PROJECT", value_delimiter = ',')]
     sources: Option<Vec<String>>,
+    /// Let everybody who may deploy its stacks also delete their volumes, as compose down --volumes does
+    #[arg(long, group = "change", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    allow_volume_removal: Option<bool>,
 }
 
 pub(crate) async fn run(
@@ -88,10 +91,18 @@ pub(crate) async fn run(
             }
             ("created", name, client.create_project(&create, false).await?)
         }
-        ProjectCommand::Set(Set { name, allow_host, add_host, remove_host, sources }) => {
+        ProjectCommand::Set(Set {
+            name,
+            allow_host,
+            add_host,
+            remove_host,
+            sources,
+            allow_volume_removal,
+        }) => {
             let mut update = ProjectUpdate::default();
             (update.allow_host, update.add_hosts, update.remove_hosts) = (allow_host, add_host, remove_host);
             update.sources = sources.map(|all| all.into_iter().filter(|name| !name.is_empty()).collect());
+            update.allow_volume_removal = allow_volume_removal;
             let effect = client.update_project(&name, &update).await?;
             note_handovers(&effect, console)?;
             ("changed", name, effect)
@@ -165,5 +176,7 @@ fn show(
     })?;
     let sources =
         (!project.sources.is_empty()).then(|| ("SOURCES", escape::line(&project.sources.join(","))));
-    options.output.print(project, facts(COLUMNS.into_iter().zip(values(project)).chain(sources)), console)
+    let removal = project.allow_volume_removal.then(|| ("VOLUME REMOVAL", "yes".to_owned()));
+    let shown = COLUMNS.into_iter().zip(values(project)).chain(sources).chain(removal);
+    options.output.print(project, facts(shown), console)
 }

@@ -21,5 +21,6 @@ pub use http::{
     Consistency, EndpointQuery, EventQuery, EventStream, ExportStream, InvalidToken, JobOutputQuery,
     JobOutputStream, LogQuery, LogStream, LrpOutputQuery, LrpOutputStream, MachineQuery, Notice, Poller,
     Precondition, PushError, ReadOptions, Ready, RequestPage, StopOutcome, StopSubject, StopWait, Stream,
-    Tried, Variable, VariableQuery, Written, is_on_this_machine, presented_certificate,
+    Transport, TransportBody, TransportError, Tried, Variable, VariableQuery, Written, is_on_this_machine,
+    presented_certificate,
 };

@@ -17,9 +17,9 @@ use crate::{
     image::{self, Builder, PackedImage, is_platform, stored_name, with_tag},
     load::{Selection, is_remote},
     pack::pack,
-    place::Survey,
-    planner::{read_tag, without_digest},
+    plan::planner::{read_tag, without_digest},
     record,
+    survey::Survey,
 };
 
 /// Which images `up` and `run` build.
@@ -231,15 +231,22 @@ impl Uploads {
         }
         check(builds).report(observer)?;
         let (usual, builder) = (image::platform(client).await?, Builder::find(choice).await?);
-        for Build { tag, name, platforms, recipe, .. } in builds {
+        for (at, Build { tag, name, platforms, recipe, .. }) in builds.iter().enumerate() {
             if built.contains_key(tag) {
+                continue;
+            }
+            // A second build could give another image, as with `no_cache` or a base image that has just changed.
+            if let Some(same) =
+                builds[..at].iter().find(|it| it.recipe == *recipe && it.platforms == *platforms)
+            {
+                let packed = Rc::clone(&self.0[&built[&same.tag]]);
+                builder.tag(&local_name(&same.tag), &local_name(tag))?;
+                built.insert(tag.clone(), self.add(name, packed));
                 continue;
             }
             let platform =
                 platforms.iter().find(|it| is_platform(it, &usual)).or(platforms.first()).unwrap_or(&usual);
-            let id = builder
-                .build(recipe, &with_tag(tag.without_digest()).to_string(), platform, observer)
-                .await?;
+            let id = builder.build(recipe, &local_name(tag), platform, observer).await?;
             let packed = match exported.get(&id) {
                 Some(same) => Rc::clone(same),
                 None => Rc::new(builder.export(&id, platform)?),
@@ -256,6 +263,11 @@ impl Uploads {
         }
         Ok(())
     }
+}
+
+/// The name of an image in the builder, where the Dockerfiles of other services may refer to it.
+fn local_name(tag: &Image) -> String {
+    with_tag(tag.without_digest()).to_string()
 }
 
 /// The cluster cannot read `VOLUME`, `EXPOSE` and `HEALTHCHECK` before the upload.

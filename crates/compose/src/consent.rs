@@ -2,26 +2,27 @@
 //!
 //! Only the cell of a volume knows its content. It reports that from a task whose launcher runs no program.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use capstan_client::{
     Client, Container, Extended, Extras, LogQuery, Mount, OneOff, Poller, VolumeComparison,
-    cluster::ComposeVolume,
+    cluster::{ComposeVolume, ReleaseFailureKind},
     input::search::quoted,
     receptor::{DesiredLrpCreate, TaskCreate},
 };
 use futures::{StreamExt, stream};
 
 use crate::{
-    Error, Observer,
+    ConsentReply, Error, Event, Observer, classic,
     convert::VolumeKind,
     data::{self, VolumePart},
     deployed::{DeployedLrp, Marker},
     due::ServiceAction,
     output,
-    place::Survey,
     plan::{ProjectPlan, UpOptions},
     record,
+    release::lock::StackLock,
+    survey::Survey,
 };
 
 /// The path at which a comparison mounts the volume for the copy.
@@ -38,6 +39,15 @@ pub(crate) struct Risk {
     pub(crate) part: VolumePart,
 }
 
+/// The third stage: a plan that keeps all data in sight, or has the user's consent.
+pub(crate) struct ApprovedPlan {
+    pub(crate) plan: ProjectPlan,
+    /// The data that local files may overwrite.
+    pub(crate) conflicts: Vec<Risk>,
+    /// All data beside which new local files are copied.
+    pub(crate) copies: Vec<Risk>,
+}
+
 /// Asks the machines (cells) that hold volumes about their content, before a deployment changes it.
 pub(crate) struct Inspector<'a> {
     pub(crate) client: &'a Client,
@@ -46,8 +56,65 @@ pub(crate) struct Inspector<'a> {
 }
 
 impl ProjectPlan {
+    /// It needs the lock, because another comparison would withdraw the consent to replace data.
+    pub(crate) async fn approve(
+        mut self,
+        options: &UpOptions,
+        lock: Option<&StackLock<'_>>,
+        client: &Client,
+        observer: &mut dyn Observer,
+    ) -> Result<ApprovedPlan, Error> {
+        let mut asker = Asker { observer, has_asked: false };
+        self.confirm_rivals(&mut asker)?;
+        self.warn_of_detached(&mut asker);
+        classic::confirm_loss(client, &self.replaced(), &mut asker).await?;
+        let approved = Box::pin(self.check_data(options, client, &mut asker)).await?;
+        if let Some(lock) = lock.filter(|_| asker.has_asked) {
+            lock.renew().await?;
+        }
+        Ok(approved)
+    }
+
+    /// Asks before a service starts to write to the volume of one that the plan leaves alone.
+    fn confirm_rivals(&mut self, observer: &mut dyn Observer) -> Result<(), Error> {
+        let mut stops = BTreeSet::new();
+        for rival in self.rivals() {
+            let old = &rival.deployed.marker.service;
+            let new = &rival.newcomer.name;
+            if !rival.deployed.is_stopped() && !stops.contains(old) {
+                observer.warn(rival.to_string());
+                observer.confirm(&match rival.is_renamed {
+                    true => format!("Stop {old} before {new} starts?"),
+                    false => format!("Start {new} beside {old}?"),
+                })?;
+            }
+            stops.extend(rival.is_renamed.then(|| old.clone()));
+        }
+        self.stops.append(&mut stops);
+        Ok(())
+    }
+
+    /// Names the volumes in which a service that was down had the data of its image's `VOLUME`.
+    fn warn_of_detached(&self, observer: &mut dyn Observer) {
+        let new = self.actions().filter(|(it, _)| !it.is_task && self.survey.lrp(it.guid()).is_none());
+        for (service, _) in new {
+            let is_own =
+                |volume: &ComposeVolume| volume.kind == VolumeKind::Instance && volume.source == service.name;
+            let recorded = self.survey.record.volumes.iter().filter(|(_, volume)| is_own(volume));
+            let used =
+                recorded.map(|(name, _)| name.as_str()).filter(|name| self.survey.used(name).is_some());
+            if let Some(newest) = used.max_by_key(|name| (name.len(), *name)) {
+                observer.warn(format!(
+                    "{} starts without its earlier data, which had no named volume and is in the volume {newest}; \
+                     capstan volume export and import move data",
+                    service.name
+                ));
+            }
+        }
+    }
+
     /// The parts of volumes that their services would no longer see, whether or not they have data.
-    pub(crate) fn hidden_parts(&self, options: &UpOptions) -> Vec<Risk> {
+    pub(crate) fn hidden_parts(&self) -> Vec<Risk> {
         let (planned, mut risks) = (Vec::from_iter(self.actions().map(|(service, _)| service)), Vec::new());
         for service in &planned {
             let (lrp, deployed) = (&service.manifest.lrp, self.survey.lrp(service.guid()));
@@ -64,7 +131,7 @@ impl ProjectPlan {
                     .map(|part| Risk { lrp: lrp.clone(), part }),
             );
         }
-        for orphan in self.orphans.iter().filter(|_| options.remove_orphans) {
+        for orphan in self.survey.lrps.iter().filter(|it| self.removals.contains(&it.marker.service)) {
             risks.extend(
                 data::to_orphan(orphan, &self.survey)
                     .into_iter()
@@ -98,27 +165,13 @@ impl ProjectPlan {
         )
     }
 
-    /// The running services that would still write to a volume while another one copies and replaces it.
-    pub(crate) fn other_writers(&self, conflicts: &[Risk]) -> Vec<DeployedLrp> {
-        let writes = |lrp: &DesiredLrpCreate, risk: &Risk| {
-            lrp.process_guid != risk.lrp.process_guid
-                && lrp.volumes.iter().any(|it| it.name == risk.part.mount.volume && !it.read_only)
-        };
-        self.survey
-            .lrps
-            .iter()
-            .filter(|it| it.lrp.instances > 0 && conflicts.iter().any(|risk| writes(&it.lrp, risk)))
-            .cloned()
-            .collect()
-    }
-
-    /// Fails unless the deployment keeps all data in sight, or has consent. Returns the conflicts that it may overwrite.
-    pub(crate) async fn check_data(
-        &mut self,
+    /// Fails unless the deployment keeps all data in sight, or has consent.
+    async fn check_data(
+        mut self,
         options: &UpOptions,
         client: &Client,
         observer: &mut dyn Observer,
-    ) -> Result<Vec<Risk>, Error> {
+    ) -> Result<ApprovedPlan, Error> {
         let inspector = Inspector { client, survey: &self.survey, wait_max: options.wait_max };
         let (mut copies, mut behind) = (Vec::new(), Vec::new());
         for (service, action) in
@@ -127,6 +180,7 @@ impl ProjectPlan {
             // An earlier start may have left out files that the deployed manifest has.
             let is_behind = match self.effects[&service.name].replaces {
                 _ if self.survey.lrp(service.guid()).is_some_and(|it| it.marker.has_other_files) => true,
+                _ if self.has_missed_copy(&service.name) => true,
                 Some(version) if !data::to_copy(service, &self.survey, true).is_empty() => {
                     output::skipped_copy(client, service.guid(), version).await.is_some()
                 }
@@ -138,9 +192,11 @@ impl ProjectPlan {
         }
         let conflicts = inspector.conflicts(&copies, options.replace_data, observer).await?;
 
-        let is_planned = |it: &DeployedLrp| self.decisions.actions.contains_key(&it.marker.service);
+        let is_planned = |it: &DeployedLrp| {
+            self.decisions.actions.contains_key(&it.marker.service) || self.stops.contains(&it.marker.service)
+        };
         if let Some(DeployedLrp { marker, .. }) =
-            self.other_writers(&conflicts).iter().find(|it| !is_planned(it))
+            self.survey.other_writers(&conflicts).iter().find(|it| !is_planned(it))
         {
             return Err(Error::refused(
                 format!("{} writes to a volume whose data would be replaced", marker.service),
@@ -148,7 +204,7 @@ impl ProjectPlan {
             ));
         }
         let mut hidden = Vec::new();
-        for (risk, found) in inspector.compare_all(&self.hidden_parts(options)).await {
+        for (risk, found) in inspector.compare_all(&self.hidden_parts()).await {
             if self.drops_image_volume(risk) || !found.is_ok_and(|found| !found.is_written) {
                 observer.warn(self.describe_hidden(risk));
                 // Most writable single files are settings that only lack `:ro`.
@@ -168,7 +224,42 @@ impl ProjectPlan {
         for guid in behind.iter().chain(conflicts.iter().map(|risk| &risk.lrp.process_guid)) {
             self.recreate(guid);
         }
-        Ok(conflicts)
+        Ok(ApprovedPlan { plan: self, conflicts, copies })
+    }
+
+    /// Whether the last release has failed because the cell of a service has left out its local files.
+    fn has_missed_copy(&self, service: &str) -> bool {
+        let failure = self.survey.shown.record.releases.last().and_then(|last| last.failure.as_ref());
+        failure.is_some_and(|it| it.kind == ReleaseFailureKind::Conflict && it.service == service)
+    }
+}
+
+impl Survey {
+    /// The running services that would still write to a volume while another one copies and replaces it.
+    pub(crate) fn other_writers(&self, conflicts: &[Risk]) -> Vec<DeployedLrp> {
+        let writes = |lrp: &DesiredLrpCreate, risk: &Risk| {
+            lrp.process_guid != risk.lrp.process_guid
+                && lrp.volumes.iter().any(|it| it.name == risk.part.mount.volume && !it.read_only)
+        };
+        let running = self.lrps.iter().filter(|it| it.lrp.instances > 0);
+        running.filter(|it| conflicts.iter().any(|risk| writes(&it.lrp, risk))).cloned().collect()
+    }
+}
+
+/// Notes whether there was a question, during which the lock may have expired.
+struct Asker<'a> {
+    observer: &'a mut dyn Observer,
+    has_asked: bool,
+}
+
+impl Observer for Asker<'_> {
+    fn event(&mut self, event: Event) {
+        self.observer.event(event);
+    }
+
+    fn ask(&mut self, question: &str) -> ConsentReply {
+        self.has_asked = true;
+        self.observer.ask(question)
     }
 }
 
@@ -184,16 +275,21 @@ impl Inspector<'_> {
         for (risk, found) in self.compare_all(copies).await {
             let (guid, volume) = (&risk.lrp.process_guid, &risk.part.mount.volume);
             match found {
-Err(error) if may_replace || !error.is_refusal() => return Err(error),
-Err(error) => observer.warn(error.to_string()),
-Ok(found) if !found.conflicts.is_empty() => {
-lines.push(format!("{guid}, in the volume {volume}: {}", found.conflicts.join(", ")));
-conflicts.push(risk.clone());
-}
-Ok(found) if !found.surplus.is_empty() => observer.warn(format!(
-"{guid} keeps files that the local directory no longer has; capstan exec can remove them: {}", found.surplus.join(", "))),
-Ok(_) => {}
-}
+                Err(error) if may_replace || !error.is_refusal() => return Err(error),
+                Err(error) => observer.warn(error.to_string()),
+                Ok(found) if !found.conflicts.is_empty() => {
+                    lines.push(format!("{guid}, in the volume {volume}: {}", found.conflicts.join(", ")));
+                    conflicts.push(risk.clone());
+                }
+                Ok(found) if !found.surplus.is_empty() => {
+                    let files = found.surplus.join(", ");
+                    observer.warn(format!(
+                        "{guid} keeps files that the local directory no longer has; \
+                         capstan exec can remove them: {files}"
+                    ));
+                }
+                Ok(_) => {}
+            }
         }
         if lines.is_empty() || may_replace { Ok(conflicts) } else { Err(Error::Conflicts(lines)) }
     }
@@ -204,7 +300,7 @@ Ok(_) => {}
         conflicts: &[Risk],
         observer: &mut dyn Observer,
     ) -> Result<(), Error> {
-        let suffix = rand::random::<u32>();
+        let suffix = self.client.random() as u32;
         for risk in conflicts {
             let Some(volume) = self.survey.used(&risk.part.mount.volume) else { continue };
             let backup = format!("{:.100}-before-{suffix:08x}", volume.name);
@@ -243,7 +339,7 @@ Ok(_) => {}
             let reason = "that needs cluster version 6 and an upgraded cell; a cell of 0.4.0 overwrites data with changed local files";
             return Err(failed(reason, "upgrade all machines, and run capstan cluster finalize"));
         }
-        let mut task = risk.task(backup);
+        let mut task = risk.task(backup, client.random() as u32);
         // The volume pins it, also where the labels no longer match. Only a reserved machine demands them.
         if self
             .survey
@@ -271,7 +367,7 @@ Ok(_) => {}
 }
 
 impl Risk {
-    fn task(&self, backup: Option<&str>) -> Extended<TaskCreate> {
+    fn task(&self, backup: Option<&str>, suffix: u32) -> Extended<TaskCreate> {
         let Self { lrp, part: VolumePart { mount, files, image, directories, covered } } = self;
         let (mut extras, mut one_off) = (Extras::default(), OneOff::default());
         one_off.compare = true;
@@ -280,7 +376,7 @@ impl Risk {
         let options = extras.paths.entry(mount.path.clone()).or_default();
         (options.subpath, options.image) = (mount.subpath.clone(), image.clone());
         let volumes = [(&*mount.volume, &*mount.path)].into_iter().chain(backup.map(|name| (name, BACKUP)));
-        let task_guid = format!("{}-check-{:08x}", lrp.process_guid, rand::random::<u32>());
+        let task_guid = format!("{}-check-{suffix:08x}", lrp.process_guid);
         let task = TaskCreate {
             annotation: Marker::of_one_off(task_guid.clone()),
             task_guid,

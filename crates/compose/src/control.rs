@@ -4,20 +4,24 @@ use std::{collections::BTreeMap, mem, time::Duration};
 
 use capstan_client::{
     Client,
-    cluster::{LrpVersion, LrpVersions},
+    cluster::{LrpVersion, LrpVersions, ReleaseAction, ReleasePlan, ReleaseStep, StackOperation},
     receptor::Task,
 };
+
+use capstan_model::processes::compose::run::Progress;
 
 use crate::{
     Error, Observer,
     builds::read_unless_built,
     classic,
-    convert::{Project, StartCondition},
+    convert::Project,
     deployed::{self, DeployedLrp, Marker},
-    down, files,
+    down,
+    execute::{Execution, Manifests},
+    files,
     load::Selection,
     record,
-    starter::{self, Start, StartKind},
+    release::lock::StackLock,
 };
 
 /// The options of `stop`, `start` and `restart`.
@@ -87,8 +91,21 @@ pub async fn stop(
         return Err(Error::refused(text, next));
     }
     classic::confirm_loss(client, &lrps, observer).await?;
-    with_timeout(targets.timeout, &lrps, client, stop_all(lrps.clone(), targets.wait_max, client, observer))
+    let lock =
+        StackLock::acquire(client, project, StackOperation::Stop, None, targets.wait_max, observer).await?;
+    let stop = async {
+        // A release may have added services until now.
+        let mut lrps = targets.select(client, project).await?;
+        lrps.retain(|deployed| deployed.lrp.everywhere.is_none());
+        with_timeout(
+            targets.timeout,
+            &lrps,
+            client,
+            stop_all(lrps.clone(), targets.wait_max, client, observer),
+        )
         .await
+    };
+    lock.hold(Box::pin(stop)).await
 }
 
 /// Stops each service before those that it depends on.
@@ -116,6 +133,18 @@ pub(crate) async fn stop_all(
 }
 
 pub async fn start(
+    targets: &Targets,
+    restarts: bool,
+    project: &str,
+    client: &Client,
+    observer: &mut dyn Observer,
+) -> Result<(), Error> {
+    let operation = if restarts { StackOperation::Restart } else { StackOperation::Start };
+    let lock = StackLock::acquire(client, project, operation, None, targets.wait_max, observer).await?;
+    lock.hold(Box::pin(start_locked(targets, restarts, project, client, observer))).await
+}
+
+async fn start_locked(
     targets: &Targets,
     restarts: bool,
     project: &str,
@@ -150,26 +179,27 @@ pub async fn start(
     } else {
         check_tasks(&lrps, &deployed::tasks(client, project).await?)?;
     }
-    let starts = lrps.iter().rev().map(|lrp| {
-        let condition = |name| {
-            if lrp.marker.healthy.contains(name) { StartCondition::Healthy } else { StartCondition::Started }
-        };
-        Start {
-            name: &lrp.marker.service,
-            guid: &lrp.lrp.process_guid,
-            after: lrp.marker.depends_on.iter().map(|name| (name.as_str(), condition(name))).collect(),
-            is_classic: lrp.is_classic,
-            kind: StartKind::Stored(lrp, restarts),
-        }
-    });
-    let starts: Vec<_> = starts.collect();
-    with_timeout(
-        targets.timeout,
-        &lrps,
+    let mut plan = ReleasePlan::default();
+    for DeployedLrp { marker, lrp, is_classic, .. } in lrps.iter().rev() {
+        let mut step = ReleaseStep::default();
+        step.service.clone_from(&marker.service);
+        step.guid.clone_from(&lrp.process_guid);
+        step.action = if restarts { ReleaseAction::Restart } else { ReleaseAction::Start };
+        step.after = marker.conditions();
+        step.deadline_secs = u64::MAX;
+        step.is_classic = *is_classic;
+        plan.steps.push(step);
+    }
+    let manifests = &Manifests::new();
+    let execution = Execution {
         client,
-        starter::run(client, &starts, targets.wait_max, &mut BTreeMap::new(), observer),
-    )
-    .await
+        stack: project,
+        plan: &plan,
+        manifests,
+        request: None,
+        wait_max: targets.wait_max,
+    };
+    with_timeout(targets.timeout, &lrps, client, execution.start(&mut Progress::default(), observer)).await
 }
 
 /// `start` reads no file, so it cannot run a task that is due.

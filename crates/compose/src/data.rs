@@ -8,7 +8,7 @@ use capstan_model::processes::volumes::instance;
 use crate::{
     convert::{Service, VolumeKind},
     deployed::DeployedLrp,
-    place::Survey,
+    survey::Survey,
 };
 
 /// A part of a volume, with the local files that a service copies there.

@@ -4,9 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_client::{
-    CallError, Client, Extras,
-    cluster::{ExplainedRecord, VolumeEntry, VolumeState},
-    receptor::{ActualLrpState, DesiredLrp, DesiredLrpCreate, DesiredLrpUpdate, Task, TaskState},
+    CallError, Client, Extended, Extras,
+    cluster::{ExplainedRecord, LrpManifest, StartCondition, VolumeEntry, VolumeState},
+    receptor::{
+        ActualLrp, ActualLrpState, DesiredLrp, DesiredLrpCreate, DesiredLrpUpdate, Routes, Task, TaskState,
+    },
 };
 use capstan_model::processes::volumes::instance;
 use serde::{Deserialize, Serialize};
@@ -28,6 +30,9 @@ pub struct Marker {
     /// Those of `depends_on` that must be healthy before it starts.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) healthy: BTreeSet<String>,
+    /// Those that it waits for in the same way, but does not require.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) healthy_if_possible: BTreeSet<String>,
     /// Those of `depends_on` whose restart restarts it.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) follows: BTreeSet<String>,
@@ -73,16 +78,28 @@ pub(crate) async fn change(
     guid: &str,
     mut edit: impl FnMut(&mut Marker, &mut i64),
 ) -> Result<(), CallError> {
+    change_with_routes(client, guid, |marker, count, _| edit(marker, count)).await
+}
+
+/// The same with an edit that may also remove routes.
+pub(crate) async fn change_with_routes(
+    client: &Client,
+    guid: &str,
+    mut edit: impl FnMut(&mut Marker, &mut i64, &mut Routes),
+) -> Result<(), CallError> {
     loop {
         let read = client.desired_lrp(guid).await?;
         let Some(before) = Marker::of(&read.manifest.annotation) else { return Ok(()) };
-        let (mut marker, mut count) = (before.clone(), read.manifest.instances);
-        edit(&mut marker, &mut count);
+        let mut marker = before.clone();
+        let mut count = read.manifest.instances;
+        let mut routes = read.manifest.routes.clone();
+        edit(&mut marker, &mut count, &mut routes);
+        let routes = (routes.len() != read.manifest.routes.len()).then_some(routes);
         let instances = (count != read.manifest.instances).then_some(count);
-        if marker == before && instances.is_none() {
+        if marker == before && instances.is_none() && routes.is_none() {
             return Ok(());
         }
-        let update = DesiredLrpUpdate { instances, annotation: Some(marker.annotation()), routes: None };
+        let update = DesiredLrpUpdate { instances, annotation: Some(marker.annotation()), routes };
         match client.update_unchanged_lrp(&read, &update).await {
             Err(error) if error.status() == Some(412) => {}
             updated => return updated,
@@ -121,6 +138,12 @@ pub(crate) fn activity(records: &[ExplainedRecord]) -> Activity {
     }
 }
 
+impl DeployedLrp {
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.lrp.instances == 0 && self.lrp.everywhere.is_none()
+    }
+}
+
 impl Marker {
     /// The annotation of a container that is not a service.
     pub(crate) fn of_one_off(name: String) -> String {
@@ -132,7 +155,25 @@ impl Marker {
         self.tasks.iter_mut().filter(|(name, _)| is_stale(name)).for_each(|(_, task)| task.sha256.clear());
     }
 
-    fn of(annotation: &str) -> Option<Self> {
+    /// Takes what belongs to no release from the marker that the LRP has now. Without an LRP, all tasks are due.
+    pub(crate) fn keep_state_of(&mut self, present: Option<&Self>) {
+        let Some(present) = present else { return self.forget(|_| true) };
+        self.tasks.clone_from(&present.tasks);
+        self.pulled.clone_from(&present.pulled);
+        self.has_other_files = present.has_other_files;
+    }
+
+    /// What it waits for before it starts, by dependency.
+    pub(crate) fn conditions(&self) -> BTreeMap<String, StartCondition> {
+        let condition = |name| match (self.healthy.contains(name), self.healthy_if_possible.contains(name)) {
+            (true, _) => StartCondition::Healthy,
+            (_, true) => StartCondition::HealthyIfPossible,
+            _ => StartCondition::Started,
+        };
+        self.depends_on.iter().map(|name| (name.clone(), condition(name))).collect()
+    }
+
+    pub(crate) fn of(annotation: &str) -> Option<Self> {
         serde_json::from_str(annotation).ok()
     }
 
@@ -164,11 +205,36 @@ pub fn no_service(project: &str, name: &str) -> Error {
 
 /// Takes the LRPs that none of the others depends on.
 pub(crate) fn next_to_stop(lrps: &mut Vec<DeployedLrp>) -> Vec<DeployedLrp> {
-    let needed: BTreeSet<String> = lrps.iter().flat_map(|lrp| lrp.marker.depends_on.clone()).collect();
-    let is_free = |lrp: &DeployedLrp| !needed.contains(&lrp.marker.service);
+    take_unneeded(lrps, |lrp| &lrp.marker)
+}
+
+/// The manifests of services with their markers, each after its dependencies.
+pub(crate) fn in_start_order(manifests: Vec<Extended<LrpManifest>>) -> Vec<(Marker, Extended<LrpManifest>)> {
+    let marked =
+        manifests.into_iter().filter_map(|manifest| Some((Marker::of(&manifest.lrp.annotation)?, manifest)));
+    let mut waiting = Vec::from_iter(marked);
+    let mut ordered = Vec::new();
+    while !waiting.is_empty() {
+        ordered.splice(..0, take_unneeded(&mut waiting, |(marker, _)| marker));
+    }
+    ordered
+}
+
+fn take_unneeded<T>(services: &mut Vec<T>, marker: fn(&T) -> &Marker) -> Vec<T> {
+    let needed: BTreeSet<String> = services.iter().flat_map(|it| marker(it).depends_on.clone()).collect();
+    let is_free = |service: &T| !needed.contains(&marker(service).service);
     // Markers of different runs of `up` can form a cycle.
-    let is_cycle = !lrps.iter().any(is_free);
-    lrps.extract_if(.., |lrp| is_cycle || is_free(lrp)).collect()
+    let is_cycle = !services.iter().any(is_free);
+    services.extract_if(.., |service| is_cycle || is_free(service)).collect()
+}
+
+/// The instances of a stack's removed LRPs, which are still stopping.
+pub(crate) async fn of_removed_lrps(client: &Client, project: &str) -> Result<Vec<ActualLrp>, Error> {
+    let mut instances = client.actual_lrps(Some(project)).await?;
+    let desired = client.desired_lrps(Some(project)).await?;
+    let desired = BTreeSet::from_iter(desired.iter().map(|lrp| &lrp.manifest.process_guid));
+    instances.retain(|instance| !desired.contains(&instance.process_guid));
+    Ok(instances)
 }
 
 /// The tasks, each with the name of its service.

@@ -1,10 +1,10 @@
 //! Removes services, each before those that it depends on, and with consent their volumes.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, mem, time::Duration};
 
 use capstan_client::{
     Client, Poller, ReadOptions, StopSubject, StopWait,
-    cluster::{ComposeProject, ComposeRecord, VolumeEntry},
+    cluster::{ComposeProject, ComposeRecord, StackOperation, VolumeEntry},
     receptor::Task,
     words::{self, machine},
 };
@@ -12,14 +12,15 @@ use capstan_model::{auth::projects::ObjectKind, processes::volumes::instance};
 use serde::Serialize;
 
 use crate::{
-    Error, Event, Observer, Selection, control,
+    ConsentReply, Error, Event, Observer, Selection, control,
     convert::{Project, VolumeKind, secret_prefix},
     deployed::{self, DeployedLrp},
     files,
     finding::Findings,
     ownership,
     record::{self, ExistingData, or_default},
-    removal::{self, Inventory},
+    release::lock::StackLock,
+    removal::{self, Inventory, Removal},
 };
 
 /// The options of `compose down`.
@@ -33,6 +34,9 @@ pub struct DownOptions {
     /// Replaces `stop_grace_period`.
     pub timeout: Option<Duration>,
     pub wait_max: Duration,
+    /// Whether only the record says which volumes are the stack's, as in a step.
+    pub ignores_files: bool,
+    pub request: Option<String>,
 }
 
 /// What `compose down` has removed, and the volumes that it has kept.
@@ -45,6 +49,32 @@ pub struct DownReport {
     pub kept_volumes: BTreeSet<String>,
 }
 
+impl DownReport {
+    pub fn lines(&self) -> Vec<String> {
+        let results = [
+            ("removed", &self.removed),
+            ("deleted volumes:", &self.deleted_volumes),
+            ("kept volumes:", &self.kept_volumes),
+        ];
+        let listed = results.into_iter().filter(|(_, names)| !names.is_empty());
+        listed
+            .map(|(result, names)| format!("{result} {}", Vec::from_iter(names.clone()).join(", ")))
+            .collect()
+    }
+}
+
+/// What `down` has found, and what it will remove.
+struct DownPlan {
+    /// All LRPs of the stack.
+    lrps: Vec<DeployedLrp>,
+    tasks: Vec<(String, Task)>,
+    existing: ExistingData,
+    record: ComposeRecord,
+    removed_lrps: Vec<DeployedLrp>,
+    deleted_volumes: Vec<VolumeEntry>,
+    notes: Vec<String>,
+}
+
 pub async fn down(
     options: &DownOptions,
     selection: &Selection,
@@ -52,78 +82,142 @@ pub async fn down(
     observer: &mut dyn Observer,
 ) -> Result<DownReport, Error> {
     let name = &files::project_name(selection, observer)?;
-    let (lrps, mut tasks) = (deployed::lrps(client, name).await?, deployed::tasks(client, name).await?);
-    let (existing, mut record) =
-        (ExistingData::read(client).await?, record::read(client, name).await?.record);
-    record::adopt(&mut record, &lrps, &existing);
-    let is_known = |service: &&String| {
-        record.services.contains_key(*service)
-            || lrps.iter().any(|it| it.marker.service == **service)
-            || tasks.iter().any(|(task, _)| task == *service)
-    };
-    if let Some(unknown) = options.services.iter().find(|service| !is_known(service)) {
-        return Err(deployed::no_service(name, unknown));
-    }
-    tasks.retain(|(service, _)| options.services.is_empty() || options.services.contains(service));
+    let first = DownPlan::make(name, options, selection, client, observer).await?;
+    first.notes.iter().for_each(|note| observer.warn(note));
+    // The lock ends a running release, so the question comes first.
+    confirm(&first.deleted_volumes, &(&first.guids() | &stopping(client, name).await?), client, observer)
+        .await?;
 
-    let (file, is_file_doubtful) = if options.volumes {
-        read_file(options, selection, &record, &existing, observer)?
-    } else {
-        (None, false)
-    };
-    let (volumes, projects) = (client.volumes().await?, ownership::projects(client).await?);
-    let removal = Inventory {
-        options,
-        name,
-        file: file.as_ref(),
-        is_file_doubtful,
-        profiles: &selection.profiles,
-        record: &record,
-        lrps: &lrps,
-        volumes: &volumes,
-        existing: &existing,
-        projects: &projects,
-    }
-    .removal();
-    let guids = removal.lrps.iter().map(|deployed| &deployed.lrp.process_guid);
-    let removed: BTreeSet<String> =
-        guids.chain(tasks.iter().map(|(_, task)| &task.manifest.task_guid)).cloned().collect();
-    removal.notes.iter().for_each(|note| observer.warn(note));
-    confirm(&removal.volumes, &(&removed | &stopping(client, name).await?), client, observer).await?;
-
-    // Afterwards no LRP says whose the volumes are. A full state must not keep anybody from making room.
-    match record::update(client, name, None, |shown| record::adopt(&mut shown.record, &lrps, &existing)).await
-    {
-        Err(error) if error.code() == Some("state_full") => {
-            observer.warn(format!("cannot record the volumes: {error}"));
+    let request = options.request.as_deref();
+    let lock =
+        StackLock::acquire(client, name, StackOperation::Down, request, options.wait_max, observer).await?;
+    let remove = async {
+        if lock.ticket().is_none() {
+            return first.execute(name, options, client, observer).await;
         }
-        stored => drop(stored?),
-    }
-    remove_tasks(&tasks, options.wait_max, client, observer).await?;
-    if options.timeout.is_some() {
-        let counted = Vec::from_iter(removal.lrps.iter().filter(|it| it.lrp.everywhere.is_none()).cloned());
-        let stop = async {
-            control::stop_all(counted, options.wait_max, client, observer).await?;
-            remove(client, name, removal.lrps.clone(), options.wait_max, observer).await
-        };
-        control::with_timeout(options.timeout, &removal.lrps, client, stop).await?;
-    } else {
-        remove(client, name, removal.lrps.clone(), options.wait_max, observer).await?;
-    }
-    let deleted_volumes = BTreeSet::from_iter(removal.volumes.iter().map(|volume| volume.name.clone()));
-    clean_up(name, &deleted_volumes, removal.lrps.len() == lrps.len(), client).await?;
+        // That release may have added services and volumes. Nobody has agreed to delete those volumes.
+        let mut plan = DownPlan::make(name, options, selection, client, &mut Silent).await?;
+        plan.deleted_volumes.retain(|volume| first.deleted_volumes.iter().any(|it| it.name == volume.name));
+        plan.execute(name, options, client, observer).await
+    };
+    lock.hold(Box::pin(remove)).await
+}
 
-    let mounted = lrps.iter().flat_map(|deployed| &deployed.lrp.volumes).map(|mount| &mount.name);
-    let own = existing.volumes.iter().filter(|name| {
-        instance::owner(name).is_some_and(|owner| removed.contains(owner.guid.as_str()))
-            || (options.volumes || options.services.is_empty()) && record.volumes.contains_key(*name)
-    });
-    let kept_volumes = mounted
-        .chain(own)
-        .filter(|name| !name.is_empty() && !deleted_volumes.contains(*name))
-        .cloned()
-        .collect();
-    Ok(DownReport { project: name.clone(), removed, deleted_volumes, kept_volumes })
+/// For a second plan, whose notes the first one has shown.
+struct Silent;
+
+impl Observer for Silent {
+    fn event(&mut self, _: Event) {}
+
+    fn ask(&mut self, _: &str) -> ConsentReply {
+        ConsentReply::Absent
+    }
+}
+
+impl DownPlan {
+    async fn make(
+        name: &str,
+        options: &DownOptions,
+        selection: &Selection,
+        client: &Client,
+        observer: &mut dyn Observer,
+    ) -> Result<Self, Error> {
+        let lrps = deployed::lrps(client, name).await?;
+        let mut tasks = deployed::tasks(client, name).await?;
+        let existing = ExistingData::read(client).await?;
+        let mut record = record::read(client, name).await?.record;
+        record::adopt(&mut record, &lrps, &existing);
+        let is_known = |service: &&String| {
+            record.services.contains_key(*service)
+                || lrps.iter().any(|it| it.marker.service == **service)
+                || tasks.iter().any(|(task, _)| task == *service)
+        };
+        if let Some(unknown) = options.services.iter().find(|service| !is_known(service)) {
+            return Err(deployed::no_service(name, unknown));
+        }
+        tasks.retain(|(service, _)| options.services.is_empty() || options.services.contains(service));
+
+        let (file, is_file_doubtful) = match options.volumes && !options.ignores_files {
+            true => read_file(options, selection, &record, &existing, observer)?,
+            false => (None, false),
+        };
+        let volumes = client.volumes().await?;
+        let projects = ownership::projects(client).await?;
+        let inventory = Inventory {
+            options,
+            name,
+            file: file.as_ref(),
+            is_file_doubtful,
+            profiles: &selection.profiles,
+            record: &record,
+            lrps: &lrps,
+            volumes: &volumes,
+            existing: &existing,
+            projects: &projects,
+        };
+        let Removal { lrps: removed_lrps, volumes: deleted, mut notes } = inventory.removal();
+        let deleted_volumes = Vec::from_iter(deleted.into_iter().cloned());
+        for DeployedLrp { marker, lrp, extras, .. } in removed_lrps.iter().filter(|it| !it.marker.one_off) {
+            let paths = Vec::from_iter(extras.kept_paths(&lrp.volumes, lrp.container.as_ref())).join(", ");
+            let own = deployed::own_volumes(lrp, extras, &volumes);
+            let kept =
+                own.into_iter().filter(|volume| !paths.is_empty() && !deleted_volumes.contains(volume));
+            notes.extend(kept.map(|volume| {
+                format!(
+                    "{} has no named volume at {paths}, so the next up starts it without the data in the volume {}",
+                    marker.service, volume.name
+                )
+            }));
+        }
+        Ok(Self { lrps, tasks, existing, record, removed_lrps, deleted_volumes, notes })
+    }
+
+    /// Those of the LRPs and tasks to remove.
+    fn guids(&self) -> BTreeSet<String> {
+        let lrps = self.removed_lrps.iter().map(|deployed| &deployed.lrp.process_guid);
+        lrps.chain(self.tasks.iter().map(|(_, task)| &task.manifest.task_guid)).cloned().collect()
+    }
+
+    async fn execute(
+        &self,
+        name: &str,
+        options: &DownOptions,
+        client: &Client,
+        observer: &mut dyn Observer,
+    ) -> Result<DownReport, Error> {
+        // Afterwards no LRP says whose the volumes are. A full state must not keep anybody from making room.
+        let adopted = record::update(client, name, None, |it| {
+            record::adopt(&mut it.record, &self.lrps, &self.existing);
+        });
+        match adopted.await {
+            Err(error) if error.code() == Some("state_full") => {
+                observer.warn(format!("cannot record the volumes: {error}"));
+            }
+            stored => drop(stored?),
+        }
+        remove_tasks(&self.tasks, options.wait_max, client, observer).await?;
+        let counted =
+            self.removed_lrps.iter().filter(|it| options.timeout.is_some() && it.lrp.everywhere.is_none());
+        let stop = async {
+            control::stop_all(counted.cloned().collect(), options.wait_max, client, observer).await?;
+            remove(client, name, self.removed_lrps.clone(), options.wait_max, observer).await
+        };
+        control::with_timeout(options.timeout, &self.removed_lrps, client, stop).await?;
+        let deleted_volumes =
+            BTreeSet::from_iter(self.deleted_volumes.iter().map(|volume| volume.name.clone()));
+        let is_last = self.removed_lrps.len() == self.lrps.len();
+        clean_up(name, &deleted_volumes, is_last, options.volumes, client).await?;
+
+        let removed = self.guids();
+        let mounted = self.lrps.iter().flat_map(|deployed| &deployed.lrp.volumes).map(|mount| &mount.name);
+        let own = self.existing.volumes.iter().filter(|name| {
+            instance::owner(name).is_some_and(|owner| removed.contains(owner.guid.as_str()))
+                || (options.volumes || options.services.is_empty()) && self.record.volumes.contains_key(*name)
+        });
+        let kept = mounted.chain(own).filter(|name| !name.is_empty() && !deleted_volumes.contains(*name));
+        let kept_volumes = kept.cloned().collect();
+        Ok(DownReport { project: name.to_owned(), removed, deleted_volumes, kept_volumes })
+    }
 }
 
 /// Returns the stack, and whether it has errors. With `-p`, the record makes up for missing variables or files.
@@ -176,7 +270,7 @@ fn read_file(
 
 /// Asks before anything is removed. `own` has the guids of the work that ends first.
 async fn confirm(
-    volumes: &[&VolumeEntry],
+    volumes: &[VolumeEntry],
     own: &BTreeSet<String>,
     client: &Client,
     observer: &mut dyn Observer,
@@ -191,7 +285,7 @@ async fn confirm(
     if volumes.is_empty() {
         return Ok(());
     }
-    check_admin(client, volumes.iter().map(|volume| &*volume.name)).await?;
+    check_permission(client, volumes.iter().map(|volume| &*volume.name)).await?;
     let listed =
         volumes.iter().map(|it| format!("{} on {}", it.name, machine(&it.cell, it.cell_name.as_deref())));
     observer
@@ -199,15 +293,21 @@ async fn confirm(
 }
 
 /// The cluster would refuse too, but only after the services are gone.
-async fn check_admin(client: &Client, volumes: impl Iterator<Item = &str>) -> Result<(), Error> {
-    let (auth, projects) = (client.auth().await?, ownership::projects(client).await?);
+async fn check_permission(client: &Client, volumes: impl Iterator<Item = &str>) -> Result<(), Error> {
+    let auth = client.auth().await?;
+    let projects = ownership::projects(client).await?;
     for volume in volumes.filter(|_| auth.required) {
         let owner = projects.owner(&ObjectKind::Volume.named(volume));
+        let is_allowed = owner.and_then(|name| projects.get(name)).is_some_and(|it| it.allow_volume_removal);
         let scoped = auth.admin_roles.iter().filter_map(|admin| Some(format!("{admin}@{}", owner?)));
         let sufficient: Vec<_> = scoped.chain(auth.admin_roles.iter().cloned()).collect();
-        if !sufficient.iter().any(|role| auth.caller.roles.contains(role)) {
+        if !is_allowed && !sufficient.iter().any(|role| auth.caller.roles.contains(role)) {
             let text = format!("deleting the volume {volume} takes the role {}", sufficient.join(" or "));
-            return Err(Error::refused(text, "leave out --volumes, or ask an admin"));
+            let remedy = owner.map(|name| format!(" for capstan project set {name} --allow-volume-removal"));
+            return Err(Error::refused(
+                text,
+                format!("leave out --volumes, or ask an admin{}", remedy.unwrap_or_default()),
+            ));
         }
     }
     Ok(())
@@ -217,6 +317,7 @@ async fn clean_up(
     project: &str,
     volumes: &BTreeSet<String>,
     is_last: bool,
+    forgets_releases: bool,
     client: &Client,
 ) -> Result<(), Error> {
     for secret in client.secrets(ReadOptions::default()).await?.secrets {
@@ -229,7 +330,13 @@ async fn clean_up(
     }
     let existing = ExistingData::read(client).await?;
     let forget = |ComposeProject { record, running, .. }: &mut ComposeProject| {
+        // Only stored manifests can bring a removed service back.
+        let has_manifests =
+            record.releases.iter().flat_map(|it| it.services.values()).any(|it| !it.manifest.is_empty());
+        let releases =
+            if has_manifests && !forgets_releases { mem::take(&mut record.releases) } else { Vec::new() };
         removal::forget(record, |name| running.contains_key(name), &existing);
+        record.releases.extend(releases);
     };
     Ok(record::update(client, project, None, forget).await.map(drop)?)
 }
@@ -254,14 +361,12 @@ async fn remove_tasks(
 
 /// The removed LRPs of a stack that still have instances.
 async fn stopping(client: &Client, project: &str) -> Result<BTreeSet<String>, Error> {
-    let (actual, desired) =
-        (client.actual_lrps(Some(project)).await?, client.desired_lrps(Some(project)).await?);
-    let guids = actual.into_iter().map(|instance| instance.process_guid);
-    Ok(guids.filter(|guid| desired.iter().all(|lrp| lrp.manifest.process_guid != *guid)).collect())
+    let instances = deployed::of_removed_lrps(client, project).await?;
+    Ok(instances.into_iter().map(|instance| instance.process_guid).collect())
 }
 
 /// Removes LRPs in waves, and waits until their instances have stopped, and those of an interrupted command.
-pub(crate) async fn remove(
+async fn remove(
     client: &Client,
     project: &str,
     mut lrps: Vec<DeployedLrp>,

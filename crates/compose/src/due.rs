@@ -111,7 +111,7 @@ pub(crate) fn decide(
         }
         fresh.extend(is_fresh.then(|| name.clone()));
         marker.forget(|task| fresh.contains(task) && !facts.contains_key(task));
-        service.manifest.lrp.annotation = marker.annotation();
+        service.manifest.lrp.annotation = service.stored_marker.as_ref().unwrap_or(&marker).annotation();
     }
     Decisions { actions, fresh }
 }
@@ -132,6 +132,10 @@ fn mark(
             marker.depends_on.extend(inherited.depends_on.clone());
             marker.tasks.extend(inherited.tasks.clone());
         }
+        // A rollback runs no task, so a service waits for what its tasks have waited for.
+        let inherited = service.dependencies.iter().filter_map(|on| passed_on.get(&on.service));
+        let healthy =
+            inherited.flat_map(|it| &it.healthy).chain(service.awaited_healthy()).cloned().collect();
         let mut own_part = Marker { depends_on: [name.clone()].into(), ..Marker::default() };
         if service.is_task {
             // Nothing records which tasks have run for another task.
@@ -144,7 +148,7 @@ fn mark(
             marker
                 .tasks
                 .insert(name.clone(), TaskVersion { rootfs: service.manifest.lrp.rootfs.clone(), sha256 });
-            own_part = marker.clone();
+            own_part = Marker { healthy, ..marker.clone() };
         } else if let Some(own) = facts.get(&name) {
             let stays = !own.changes && !has_old_secrets(service, secrets);
             for (task, version) in &mut marker.tasks {
@@ -156,8 +160,10 @@ fn mark(
                     due.insert(task.clone());
                 }
             }
-            let healthy = service.dependencies.iter().filter(|on| on.condition == StartCondition::Healthy);
-            marker.healthy = healthy.map(|on| on.service.clone()).collect();
+            marker.healthy = healthy;
+            let optional =
+                service.dependencies.iter().filter(|on| on.condition == StartCondition::HealthyIfPossible);
+            marker.healthy_if_possible = optional.map(|on| on.service.clone()).collect();
             let followed = service.dependencies.iter().filter(|on| on.restarts);
             marker.follows = followed.map(|on| on.service.clone()).collect();
             marker.one_network = own.marker.one_network;

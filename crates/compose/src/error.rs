@@ -1,10 +1,17 @@
 //! Why a command has failed, and what to do about it.
 
-use std::io;
+use std::{io, time::Duration};
 
-use capstan_client::{CallError, words};
+use capstan_client::{
+    CallError,
+    cluster::{ReleaseFailure, ReleaseFailureKind},
+    words,
+};
 
 use crate::Finding;
+
+/// The history keeps so many characters of a failure.
+const FAILURE_CHARS_MAX: usize = 4_000;
 
 /// The error of a compose command.
 #[derive(Debug, thiserror::Error)]
@@ -19,15 +26,21 @@ pub enum Error {
     /// The command cannot be carried out, or a service has failed.
     #[error("{text}")]
     Refused { text: String, next: String },
+    /// The cause of a failed release.
+    #[error("{}", .0.message)]
+    Release(ReleaseFailure),
+    /// The task of this service is gone, and this process has not seen its end.
+    #[error("the task {0} was removed before its result was read")]
+    TaskLost(String),
     /// The cluster continues.
     #[error("{text}")]
     TimedOut { text: String, next: String },
     /// The failure of the loser of two concurrent deployments.
     #[error(
-        "another deployment has changed {guid} at the same time: {change}\n  \
-         this command has stopped and reverts nothing, so the project may have services of both"
+        "another deployment has changed {service} at the same time: {change}\n  \
+         this command has stopped and reverts nothing, so the stack may have services of both"
     )]
-    Overtaken { guid: String, change: String },
+    Overtaken { service: String, change: String },
     /// Both the stack and a program have changed files. Each line names a volume and its files.
     #[error("local files would replace data that a program has written\n  {}", .0.join("\n  "))]
     Conflicts(Vec<String>),
@@ -49,8 +62,60 @@ impl Error {
         Self::TimedOut { text: text.into(), next: next.into() }
     }
 
-    pub(crate) fn overtaken(guid: &str, change: &str) -> Self {
-        Self::Overtaken { guid: guid.to_owned(), change: change.to_owned() }
+    pub(crate) fn overtaken(service: &str, change: &str) -> Self {
+        Self::Overtaken { service: service.to_owned(), change: change.to_owned() }
+    }
+
+    /// The end of a caller's time. A service that keeps crashing has failed by then.
+    pub(crate) fn of_timeout(wait_max: Duration, obstacle: &ReleaseFailure) -> Self {
+        if obstacle.kind != ReleaseFailureKind::Slow {
+            return Self::Release(obstacle.clone());
+        }
+        Self::timed_out(
+            format!("timed out after {}: {}", humantime::format_duration(wait_max), obstacle.message),
+            &obstacle.next,
+        )
+    }
+
+    /// Makes a refusal the failure of a service.
+    pub(crate) fn of_service(self, service: &str) -> Self {
+        let mut failure = self.to_failure().of(service);
+        match self {
+            Self::Call(_) if self.is_refusal() && !self.is_transient() => {
+                failure.message = format!("{service}: {}", failure.message);
+            }
+            Self::Refused { .. } => {}
+            other => return other,
+        }
+        Self::Release(failure)
+    }
+
+    /// The form that the history keeps.
+    pub fn to_failure(&self) -> ReleaseFailure {
+        let (kind, message) = match self {
+            Self::Release(failure) => {
+                return ReleaseFailure::new(failure.kind, shortened(&failure.message), &failure.next)
+                    .of(&failure.service);
+            }
+            // The address of the node says nothing about a release.
+            Self::Call(CallError::Refused { message, .. }) => (ReleaseFailureKind::Failed, message.clone()),
+            Self::TimedOut { .. } => (ReleaseFailureKind::Slow, self.to_string()),
+            Self::Overtaken { .. } => (ReleaseFailureKind::Overtaken, self.to_string()),
+            Self::Conflicts(_) => (ReleaseFailureKind::Conflict, self.to_string()),
+            _ => (ReleaseFailureKind::Failed, self.to_string()),
+        };
+        ReleaseFailure::new(kind, shortened(&message), self.next_step())
+    }
+
+    /// Whether another attempt, with the progress that the cluster has recorded, may get further.
+    pub fn is_transient(&self) -> bool {
+        match self {
+            Self::Call(CallError::UnknownOutcome { .. } | CallError::Refused { status: 502 | 504, .. }) => {
+                true
+            }
+            Self::TaskLost(_) => true,
+            _ => self.is_unavailable(),
+        }
     }
 
     pub(crate) fn is_unavailable(&self) -> bool {
@@ -69,6 +134,8 @@ impl Error {
             Self::Io(_) => "check the input and the output of the command",
             Self::Files(finding) => finding.next_step().unwrap_or_default(),
             Self::Refused { next, .. } | Self::TimedOut { next, .. } => next,
+            Self::Release(failure) => &failure.next,
+            Self::TaskLost(_) => "check its effects before you run capstan compose up again",
             Self::Overtaken { .. } => {
                 "let the other one finish; then capstan compose plan shows how your files differ, \
                  and capstan compose up overwrites its changes with yours"
@@ -82,4 +149,8 @@ impl Error {
             Self::NoCommand => "add one after the name of the service",
         }
     }
+}
+
+fn shortened(message: &str) -> String {
+    message.chars().take(FAILURE_CHARS_MAX).collect()
 }

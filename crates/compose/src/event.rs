@@ -1,6 +1,13 @@
 //! What a command tells its caller, and what it asks.
 
-use capstan_client::words::escape;
+use capstan_client::{
+    cluster::{ReleaseFailure, ReleaseLine, ReleaseLineKind, ReleaseStatus},
+    words::escape,
+};
+use futures::{
+    StreamExt,
+    stream::{self, LocalBoxStream},
+};
 
 use crate::{Error, Finding};
 
@@ -15,11 +22,8 @@ pub enum Event {
     Status(String),
     /// The reason of a wait. It repeats with each poll, as the next two do.
     Waiting(String),
-    /// The number of services that are ready.
-    Ready {
-        count: u32,
-        of: u32,
-    },
+    /// The number of services that are ready, and what holds the others up.
+    Steps(ReleaseStatus),
     Unreachable,
     /// The progress of an image, in bytes.
     Upload {
@@ -34,6 +38,8 @@ pub enum Event {
         service: String,
         text: String,
     },
+    /// Such a service has ended.
+    TaskEnded(String),
     /// The line of an instance, after a warning about it.
     Excerpt(String),
 }
@@ -52,12 +58,56 @@ pub trait Observer {
     fn event(&mut self, event: Event);
     /// Asks before data is hidden or deleted.
     fn ask(&mut self, question: &str) -> ConsentReply;
+
+    /// Takes over the signals that would end the process. A command calls this just before it changes services.
+    fn signals(&mut self) -> Signals {
+        no_signals()
+    }
+}
+
+/// The user's demands to stop. The first cancels a release, and the second ends the wait for its undo.
+pub type Signals = LocalBoxStream<'static, ()>;
+
+pub(crate) fn no_signals() -> Signals {
+    stream::pending().boxed_local()
+}
+
+impl From<ReleaseLine> for Event {
+    fn from(line: ReleaseLine) -> Self {
+        match line.kind {
+            ReleaseLineKind::Note => Self::Note(line.text),
+            ReleaseLineKind::Warning => Self::Warning(line.text),
+            ReleaseLineKind::Waiting => Self::Waiting(line.text),
+            ReleaseLineKind::Excerpt => Self::Excerpt(line.text),
+            ReleaseLineKind::TaskEnded => Self::TaskEnded(line.text),
+            _ => Self::Status(line.text),
+        }
+    }
 }
 
 impl Event {
     /// Whether each poll sends it again, so that a log should have its line only once.
     pub fn repeats(&self) -> bool {
         matches!(self, Self::Waiting(_) | Self::Unreachable)
+    }
+
+    /// The event in the stored log of a release. The output of tasks stays on their cells.
+    pub(crate) fn into_release_line(self) -> Option<ReleaseLine> {
+        let (kind, text) = match self {
+            Self::Finding(finding) => (ReleaseLineKind::Status, finding.lines().join("; ")),
+            Self::Note(text) => (ReleaseLineKind::Note, text),
+            Self::Warning(text) => (ReleaseLineKind::Warning, text),
+            Self::Status(text) => (ReleaseLineKind::Status, text),
+            Self::Waiting(text) => (ReleaseLineKind::Waiting, text),
+            Self::TaskEnded(service) => (ReleaseLineKind::TaskEnded, service),
+            Self::Excerpt(text) => (ReleaseLineKind::Excerpt, text),
+            Self::Steps(_)
+            | Self::Unreachable
+            | Self::Upload { .. }
+            | Self::Idle
+            | Self::TaskOutput { .. } => return None,
+        };
+        Some(ReleaseLine::new(kind, text))
     }
 
     /// The event in a log; `None` if it only shows progress.
@@ -72,7 +122,7 @@ impl Event {
                 return Some(escape::output(&format!("{service} | {text}")));
             }
             Self::Excerpt(text) => format!("  | {text}"),
-            Self::Ready { .. } | Self::Upload { .. } | Self::Idle => return None,
+            Self::Steps(_) | Self::TaskEnded(_) | Self::Upload { .. } | Self::Idle => return None,
         }))
     }
 }
@@ -88,6 +138,14 @@ impl dyn Observer + '_ {
 
     pub(crate) fn status(&mut self, text: impl Into<String>) {
         self.event(Event::Status(text.into()));
+    }
+
+    pub(crate) fn obstacle(&mut self, ready: usize, steps: usize, obstacle: ReleaseFailure) {
+        let mut status = ReleaseStatus::default();
+        status.ready = ready.try_into().unwrap_or(u32::MAX);
+        status.steps = steps.try_into().unwrap_or(u32::MAX);
+        status.obstacle = Some(obstacle);
+        self.event(Event::Steps(status));
     }
 
     pub(crate) fn confirm(&mut self, question: &str) -> Result<(), Error> {

@@ -24,6 +24,9 @@ pub(crate) fn local_loader<'a>(
     if let Some(step) = selection.step.as_deref() {
         return Ok(Loader::new(step, findings, step.variables.clone(), &step.dir));
     }
+    if let Some(files) = &selection.in_memory {
+        return Ok(Loader::new(files, findings, Default::default(), "/".as_ref()));
+    }
     let variables =
         env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
     Ok(Loader::new(&LocalDisk, findings, variables.collect(), &env::current_dir()?))

@@ -1,14 +1,16 @@
 //! Runs the services of a compose file (compose-spec.io) as LRPs and tasks. The CLI and the `compose` step call this.
 //!
-//! | stage | modules |
-//! |---|---|
-//! | load | `load` merges the files |
-//! | convert | `convert` makes manifests of them |
-//! | plan | [`plan`] compares them with the cluster; `place` chooses cells, `due` tasks, and `data` finds what is at risk |
-//! | execute | [`up`], [`down`], [`control`], [`one_off`] and [`releases`]; `starter` orders the services |
+//! [`up`] takes a stack through four stages. A rollback begins at the second, with stored manifests.
 //!
-//! The LRPs are the truth about what runs ([`deployed`]). The cluster's [`record`] of a stack has what outlives them:
-//! the origins of its volumes, its finished tasks and its releases (ADR 69).
+//! | stage | result | modules |
+//! |---|---|---|
+//! | load | `LoadedStack` | `load` merges the files, and `convert` makes manifests of them |
+//! | plan | `ProjectPlan` | [`plan`] compares them with a `survey`; `place` chooses cells, `due` tasks, `handover` writers |
+//! | consent | `ApprovedPlan` | `data` finds what is at risk, and `consent` asks the cells and the user |
+//! | execute | `PreparedRelease` | [`release`] submits and follows it; the leader calls `execute` (ADR 76) |
+//!
+//! [`down`], [`control`] and [`one_off`] are the other commands. The LRPs are the truth about what runs ([`deployed`]).
+//! The cluster's [`record`] of a stack has what outlives them: the origins of its volumes, and its finished tasks (ADR 69).
 
 pub mod builds;
 pub mod certificates;
@@ -22,8 +24,10 @@ pub mod down;
 mod due;
 mod error;
 mod event;
+mod execute;
 pub mod files;
 mod finding;
+mod handover;
 pub mod image;
 mod load;
 pub mod one_off;
@@ -32,23 +36,24 @@ pub mod ownership;
 mod pack;
 mod place;
 pub mod plan;
-mod planner;
 pub mod record;
-pub mod releases;
+pub mod release;
 mod removal;
-mod starter;
 mod step;
+mod survey;
 #[cfg(test)]
 mod tests;
 pub mod up;
-mod watch;
 
 pub use self::{
     convert::split_words,
     due::ServiceAction,
     error::Error,
-    event::{ConsentReply, Event, Observer},
+    event::{ConsentReply, Event, Observer, Signals},
     finding::Finding,
     load::Selection,
-    step::{ComposeStep, ComposeStepError},
+    step::{ComposeStep, ComposeStepError, StepCommand},
 };
+
+/// A command makes so many API calls about single services at a time.
+const CALLS_AT_ONCE: usize = 16;

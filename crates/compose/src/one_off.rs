@@ -21,9 +21,9 @@ use crate::{
     data::{self, VolumePart},
     deployed::{self, DeployedLrp, Marker},
     down, files, output,
-    place::Survey,
-    plan::{self, UpOptions},
+    plan::UpOptions,
     record::{ExistingData, or_default},
+    survey::Survey,
     up,
 };
 
@@ -72,11 +72,11 @@ impl<'a> OneOffContainer<'a> {
         client: &'a Client,
         observer: &mut dyn Observer,
     ) -> Result<Self, Error> {
-        let (suffix, wait_max) = (format!("{:08x}", rand::random::<u32>()), options.wait_max);
+        let (suffix, wait_max) = (format!("{:08x}", client.random() as u32), options.wait_max);
         let mut secrets = BTreeMap::new();
         let (mut manifest, anonymous, survey) = if options.deployed || files::is_absent(selection)? {
             let project = files::project_name(selection, observer)?;
-            let survey = plan::survey(client, &project, &ExistingData::default()).await?;
+            let survey = Survey::read(client, &project, &ExistingData::default()).await?;
             let anonymous = survey.record.volumes.iter().filter(|(_, it)| it.kind == VolumeKind::Anonymous);
             let anonymous: Vec<String> = anonymous.map(|(name, _)| name.clone()).collect();
             (deployed_manifest(&project, &options.service, client).await?, anonymous, survey)
@@ -91,7 +91,7 @@ impl<'a> OneOffContainer<'a> {
                 only_prepares: true,
                 ..UpOptions::default()
             };
-            let project = Box::pin(up::execute(&up, selection, client, observer)).await?.project;
+            let project = Box::pin(up::deploy(&up, selection, client, observer)).await?.1;
             let mut manifest = project.service(&options.service)?.manifest.clone();
             for name in manifest.lrp.secret_files.values_mut() {
                 if let Some(value) = project.secrets.get(name).and_then(|secret| secret.value.clone()) {
@@ -102,7 +102,7 @@ impl<'a> OneOffContainer<'a> {
             }
             let anonymous = project.volumes.iter().filter(|(_, it)| it.kind == VolumeKind::Anonymous);
             let anonymous = anonymous.map(|(name, _)| name.clone()).collect();
-            (manifest, anonymous, plan::survey(client, &project.name, &ExistingData::default()).await?)
+            (manifest, anonymous, Survey::read(client, &project.name, &ExistingData::default()).await?)
         };
         let anonymous = share_data(&mut manifest, &anonymous, &survey, observer);
         options.rename(&mut manifest, &format!("-run-{suffix}"));

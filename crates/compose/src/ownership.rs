@@ -1,6 +1,8 @@
 //! Checks a stack against the projects of the cluster, before anything is built or stored.
 
-use capstan_client::{CallError, Client};
+use std::sync::Arc;
+
+use capstan_client::{CallError, Client, cluster::ProjectEntry};
 use capstan_model::auth::projects::{self, ObjectKind, Projects};
 
 use crate::{
@@ -52,12 +54,15 @@ pub(crate) fn check_generated(project: &Project, projects: &Projects, findings: 
     }
 }
 
-/// The projects that the caller may read, without their settings. Nodes of 0.3.0 have none.
+/// The projects that the caller may read, without their hosts and sources. Nodes of 0.3.0 have none.
 pub async fn projects(client: &Client) -> Result<Projects, CallError> {
     match client.projects().await {
         Err(error) if error.is_not_found() => Ok(Projects::default()),
-        listed => {
-            Ok(listed?.into_iter().map(|entry| (entry.name.into(), projects::Project::default())).collect())
-        }
+        listed => Ok(listed?.into_iter().map(with_permissions).collect()),
     }
+}
+
+fn with_permissions(entry: ProjectEntry) -> (Arc<str>, projects::Project) {
+    let ProjectEntry { name, allow_host, allow_volume_removal, .. } = entry;
+    (name.into(), projects::Project { allow_host, allow_volume_removal, ..projects::Project::default() })
 }

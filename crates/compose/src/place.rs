@@ -5,41 +5,19 @@
 
 use std::{cmp::Reverse, collections::BTreeMap, path::Path};
 
-use capstan_client::{
-    cluster::{
-        CellState, CellStatus, ComposeRecord, ExplainedRecord, Machine, MachineState, VolumeEntry,
-        VolumeState,
-    },
-    words::{self, escape},
-};
+use capstan_client::cluster::{CellState, CellStatus, MachineState, VolumeState};
 use capstan_model::{
     ids::NodeId,
-    machine::versions,
-    processes::lrp::cell::{cell_id, parse_cell_id, resolve},
+    processes::lrp::cell::{cell_id, resolve},
 };
 
 use crate::{
     convert::{Pin, Project, Service, VolumeKind},
-    deployed::{self, DeployedLrp},
     finding::{Findings, KeyLocation},
+    survey::Survey,
 };
 
 const ENABLE_IMAGES: &str = "capstan cell ls; docs/guides/containers.md shows how to enable images on a cell";
-
-/// A snapshot of the cluster's machines, volumes and other state, from which a stack's deployment is planned.
-#[derive(Default)]
-pub(crate) struct Survey {
-    pub(crate) version: u32,
-    /// The record of the stack, with what its LRPs add to it.
-    pub(crate) record: ComposeRecord,
-    pub(crate) cells: Vec<CellStatus>,
-    /// Also those that are down, which have no cell.
-    pub(crate) machines: Vec<Machine>,
-    pub(crate) volumes: Vec<VolumeEntry>,
-    pub(crate) lrps: Vec<DeployedLrp>,
-    /// The instances of these LRPs, by guid.
-    pub(crate) records: BTreeMap<String, Vec<ExplainedRecord>>,
-}
 
 /// The cells chosen for the volumes and services of a stack.
 #[derive(Debug, Default)]
@@ -51,38 +29,6 @@ pub(crate) struct Placement {
 }
 
 impl Survey {
-    pub(crate) fn lrp(&self, guid: &str) -> Option<&DeployedLrp> {
-        self.lrps.iter().find(|deployed| deployed.lrp.process_guid == guid)
-    }
-
-    /// The name of a cell's machine, for a message.
-    pub(crate) fn name_of(&self, id: &str) -> String {
-        escape::line(&words::machine(id, self.machine(id).map(|machine| &*machine.name)))
-    }
-
-    /// A volume that may have data.
-    pub(crate) fn used(&self, name: &str) -> Option<&VolumeEntry> {
-        self.volumes.iter().find(|volume| volume.name == name && volume.state == VolumeState::Used)
-    }
-
-    /// The volumes of the instances of a deployed service.
-    pub(crate) fn own_volumes(&self, guid: &str) -> Vec<&VolumeEntry> {
-        self.lrp(guid)
-            .map(|lrp| deployed::own_volumes(&lrp.lrp, &lrp.extras, &self.volumes))
-            .unwrap_or_default()
-    }
-
-    /// Whether a cell knows the field `one_off`.
-    pub(crate) fn runs_one_offs(&self, cell: &str) -> bool {
-        self.machine(cell).and_then(|machine| machine.known_version).unwrap_or(self.version).min(self.version)
-            >= versions::V6
-    }
-
-    pub(crate) fn machine(&self, id: &str) -> Option<&Machine> {
-        let node = parse_cell_id(id)?;
-        self.machines.iter().find(|machine| machine.id == node.0)
-    }
-
     fn named(&self, name: &str) -> Option<NodeId> {
         self.machines.iter().find(|machine| machine.name == name).map(|machine| NodeId(machine.id))
     }

@@ -8,7 +8,7 @@ use std::{
 
 use capstan_client::{
     CallError, Client, Extras,
-    cluster::{ComposeProject, ComposeRecord, ComposeVolume, VolumeEntry, VolumeState},
+    cluster::{ComposeProject, ComposeRecord, ComposeRelease, ComposeVolume, VolumeEntry, VolumeState},
     receptor::DesiredLrpCreate,
 };
 use capstan_model::processes::volumes::instance;
@@ -123,11 +123,19 @@ pub(crate) fn adopt(record: &mut ComposeRecord, lrps: &[DeployedLrp], existing: 
 }
 
 /// Adds what the files say about the volumes of a service.
-pub(crate) fn declare_volumes(record: &mut ComposeRecord, project: &Project, service: &Service) {
+pub(crate) fn declare_volumes(
+    record: &mut ComposeRecord,
+    project: &Project,
+    service: &Service,
+    existing: &ExistingData,
+) {
+    let is_new = |name| !existing.volumes.contains::<String>(name);
     for (name, volume) in service.volumes().filter_map(|name| project.volumes.get_key_value(name)) {
         match (volume.kind, record.volumes.get(name).map(|known| known.kind)) {
             // A file in another directory has another path for it, and no later declaration makes it deletable.
             (_, Some(VolumeKind::Directory)) | (VolumeKind::External, None) => {}
+            // A rollback knows no file. Only the volumes that it creates are its stack's.
+            (VolumeKind::Unknown, None) if !is_new(name) => {}
             (VolumeKind::External, Some(VolumeKind::Unknown)) => drop(record.volumes.remove(name)),
             (kind, _) => drop(record.volumes.insert(name.clone(), ComposeVolume::new(kind, &volume.source))),
         }
@@ -172,9 +180,16 @@ pub(crate) async fn update<T>(
     loop {
         let mut shown = read(client, project).await?;
         let (before, result) = (shown.record.clone(), edit(&mut shown));
-        // The server only infers the result of a rollback, until a write stores it.
-        if shown.record == before && before.releases.last().is_none_or(|last| last.rollback_to.is_none()) {
+        // The server only infers the result of a rollback without manifests, until a write stores it.
+        let is_inferred = |it: &ComposeRelease| {
+            it.rollback_to.is_some() && it.services.values().any(|it| it.manifest.is_empty())
+        };
+        if shown.record == before && before.releases.last().is_none_or(|last| !is_inferred(last)) {
             return Ok(Some(result));
+        }
+        // The cluster has the services of its own releases.
+        for release in &mut shown.record.releases {
+            release.services.retain(|_, service| service.manifest.is_empty());
         }
         match client.put_compose_record(project, &shown.record, request).await {
             Err(error) if error.code() == Some("compose_changed") => {}

@@ -12,6 +12,7 @@ use std::{
     os::{fd::AsFd, unix::net::UnixStream},
     path::Path,
     process::ExitCode,
+    thread,
     time::Duration,
 };
 
@@ -35,8 +36,11 @@ use crate::{
         NODE_WAIT, Service,
         upgrade::{self, CAN_READ, DROPS_CAPABILITIES, RESUME},
     },
-    signals,
+    signals, socket,
 };
+
+/// The time between two attempts to start on a full disk.
+const ROOM_POLL: Duration = Duration::from_secs(5);
 
 /// The exit code of a guardian that failed.
 const FAILED: u8 = 70;
@@ -108,11 +112,18 @@ fn serve_with(data: &Path, node_wait: Duration) -> io::Result<()> {
 }
 
 /// Takes over a data directory. Waits as long as processes of an earlier guardian do not end, for example
-/// because their disk is dead. After a failed start, systemd would not start the node either. Signals still
-/// end this process meanwhile, because nothing depends on it yet.
+/// because their disk is dead, and as long as the disk has no room for the lock and the socket. After a failed
+/// start, systemd would not start the node either. Signals still end this process meanwhile, because nothing depends
+/// on it yet.
 fn claim(data: &Path) -> io::Result<Lock> {
     loop {
-        match cleanup::claim(data) {
+        match cleanup::claim(data).and_then(|lock| socket::listen(data).map(|_| lock)) {
+            Err(error)
+                if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) =>
+            {
+                log_line(format_args!("waiting for room in {}: {error}", data.display()));
+                thread::sleep(ROOM_POLL);
+            }
             Err(error) if error.kind() == io::ErrorKind::TimedOut => {
                 log_line(format_args!("waiting: {error}"));
             }

@@ -168,6 +168,11 @@ impl Instances {
         usages.collect()
     }
 
+    /// The keepers of each instance, below which all its processes are.
+    pub(crate) fn keepers_by_id(&self) -> impl Iterator<Item = (InstanceId, Vec<Pid>)> {
+        self.all.iter().map(|(id, instance)| (*id, instance.keepers().collect()))
+    }
+
     pub(crate) fn signal(&self, process: InstanceProcess, signal: InstanceSignal) {
         if let Some(instance) = self.all.get(&process.instance) {
             instance.signal(process.number, signal);

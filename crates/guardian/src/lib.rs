@@ -62,6 +62,7 @@ mod clock;
 pub mod command;
 mod containers;
 mod defaults;
+mod deleted_files;
 mod drain;
 mod environment;
 mod event_loop;

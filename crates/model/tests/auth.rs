@@ -543,6 +543,7 @@ fn stored_bytes_of_projects_are_as_shipped() {
         (
             "shop",
             ProjectAction::Update {
+                allow_volume_removal: None,
                 allow_host: Some(true),
                 add_hosts: hosts(),
                 remove_hosts: hosts(),

@@ -91,6 +91,8 @@ fn sample_compose() -> Command {
         project: "shop".into(),
         by: "ann".into(),
         record: serde_json::from_value(record).unwrap(),
+        forgets_releases: false,
+        found_by: None,
     })
 }
 
@@ -144,6 +146,7 @@ fn command_after(command: &Command) -> Option<Command> {
         | Command::Secrets(_)
         | Command::Certificates(_)
         | Command::PutCompose(_)
+        | Command::Stack(_)
         | Command::Trigger(_)
         | Command::Volume(_)
         | Command::Workers(_)

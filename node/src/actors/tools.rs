@@ -38,7 +38,7 @@ pub struct Tools {
     pub specs: Arc<SpecsInUse>,
     pub secret_keys: Arc<dyn SecretKeys>,
     pub blobs: BlobStore,
-    /// Finds problems, once this node serves HTTP.
+    /// Finds problems and serves the calls of releases, once this node serves HTTP.
     pub api: Arc<OnceLock<Api>>,
     /// For waits, and for the times in reports.
     pub clock: Arc<dyn Clock>,

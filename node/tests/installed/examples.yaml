@@ -15,6 +15,34 @@
 #$ (cd "$DIR"; capstan request download "$second" test)
 #$ grep -r --include=report.xml 'sum 5' "$DIR"
 
+--- # preview/pull.yaml
+#$ mkdir "$DIR/shop"
+#$ printf '%s\n' 'FROM busybox' 'COPY Dockerfile /' >"$DIR/shop/Dockerfile"
+#$ echo '{services: {web: {build: ., command: sleep 600, stop_signal: KILL, environment: [HOST], volumes: ["data:/data"],
+#$   deploy: {update_config: {monitor: 1s}}}}, volumes: {data: {}}}' >"$DIR/shop/compose.yaml"
+#$ commit_all "$DIR/shop"
+#$ cp "$DIR"/shop/.git/info/refs{,'?service=git-upload-pack'}
+#$ capstan project create preview --yes
+#$ printf correct-horse | capstan secret put preview/hook
+#$ capstan spec push --yes --project preview examples/preview
+#$ await prints preview-pull/changed capstan trigger ls
+#$ body() { jq -n --arg action "$1" --arg sha "$(cut -f1 "$DIR/shop/.git/info/refs")" --arg url "http://10.0.0.1:8000/$ID/shop/.git" \
+#$   '{$action, number: 7, repository: {id: 1, clone_url: $url}, pull_request: {head: {$sha, repo: {id: 1}}}}'; }
+#$ event() { id=$(get --insecure -H 'Authorization: Bearer correct-horse' -H 'X-GitHub-Event: pull_request' -d "$(body "$1")" \
+#$   https://10.0.0.13:8641/cluster/v1/hooks/preview-pull/changed | jq -er .id); capstan request wait "$id" || { capstan request log "$id"; false; }; }
+#$ event opened
+#$ prints '^7.preview.example.com$' capstan exec preview-7-web -- sh -c 'echo "$HOST"'
+#$ fails 'preview --allow-volume-removal' event closed
+#$ capstan lrp show preview-7-web
+#$ capstan project set preview --allow-volume-removal
+#$ capstan volume create preview-other --cell s2
+#$ token=$(capstan token create --name previewer --role operator@preview -o json | jq -r .token)
+#$ CAPSTAN_TOKEN=$token fails admin@preview capstan volume rm --yes preview-other
+#$ event closed
+#$ event closed
+#$ await not prints preview-7 capstan volume ls
+#$ not prints preview-7 capstan lrp ls
+
 --- # specs/test.yaml
 #$ request test sleepTime=10
 

@@ -625,6 +625,19 @@ steps:
 #$ prints '^test hello 644 correct-horse$' capstan exec "$ID-web" -- sh -c 'echo $STAGE $(cat /page; stat -c %a /page; cat /run/secrets/password)'
 #$ capstan compose -p "$ID" down
 
+--- # compose rollback and down
+workspace: true
+steps:
+  write: |
+    echo 'services: {web: {image: busybox, command: sleep 1000, init: true, environment: [WORD], deploy: {update_config: {monitor: 1s}}}}' >compose.yaml
+  first: {compose: {project: $ID}, env: {WORD: one}}
+  second: {compose: {project: $ID}, env: {WORD: two}}
+  back: {compose: {project: $ID, rollback: true}}
+  look: {compose: {project: $ID, run: [web, sh, -c, 'echo "word $WORD"']}}
+  gone: {compose: {project: $ID, down: true, volumes: true}}
+#$ prints 'web \| word one' start
+#$ not prints "$ID" capstan lrp ls
+
 --- # network, needs an image
 network: rows
 steps:

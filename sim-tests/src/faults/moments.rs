@@ -59,6 +59,8 @@ pub(crate) enum Moment {
     Pipeline,
     /// The cell of a pinned instance is silent, lost, drained or restarted.
     Volumes,
+    /// The leader executes a release of a stack.
+    Stacks,
     /// A worker or its gateway fails while it has work.
     Workers,
 }
@@ -108,6 +110,9 @@ impl Moment {
                 (&[restart, restart, restart, stays_away, away, killed, deposed, unreachable_cell], 7_000)
             }
             Self::Updates => (&[killed, deposed, long_drain, long_drain, unreachable_cell, restart], 8_000),
+            Self::Stacks => {
+                (&[killed, killed, deposed, deposed, powerless, restart, unreachable_cell, drained], 14_000)
+            }
             Self::Volumes => (
                 &[
                     unreachable_cell,

@@ -2,11 +2,17 @@
 
 use std::{path::PathBuf, time::Duration};
 
+use capstan_api::ports::{ImageTags, ResolveError};
+use capstan_client::cluster::ImageDefaults;
 use capstan_container::request::{Launch, Store};
-use capstan_model::{blobs::ImageId, machine::sha256, requests::steps::JobImage, sometimes};
+use capstan_model::{blobs::ImageId, ids::hex, machine::sha256, requests::steps::JobImage, sometimes};
 use capstan_node::{
     net::blobs::ImageFiles,
     work::{executor::TryKey, instance::driver::DriverError, jobs::container::Containers},
+};
+use futures::{
+    FutureExt,
+    future::{BoxFuture, ready},
 };
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -52,6 +58,27 @@ impl Containers for SimContainers {
             link_local: false,
             range: Default::default(),
         }
+    }
+}
+
+/// Has every image. None has volumes or ports.
+pub(crate) struct SimRegistry;
+
+impl ImageTags for SimRegistry {
+    fn resolve(&self, image: String) -> BoxFuture<'static, Result<String, ResolveError>> {
+        ready(Ok(Self::defaults(&image).digest)).boxed()
+    }
+
+    fn inspect(&self, image: String) -> BoxFuture<'static, Result<ImageDefaults, ResolveError>> {
+        ready(Ok(Self::defaults(&image))).boxed()
+    }
+}
+
+impl SimRegistry {
+    pub(crate) fn defaults(image: &str) -> ImageDefaults {
+        let mut defaults = ImageDefaults::default();
+        defaults.digest = format!("sha256:{}", hex(sha256::of(image)));
+        defaults
     }
 }
 

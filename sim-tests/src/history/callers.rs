@@ -217,7 +217,7 @@ impl Callers {
             }
             Credential::None => (!self.is_required).then_some(&[]),
             // Simulated nodes have no name and password for the Receptor.
-            Credential::Receptor => None,
+            Credential::Receptor | Credential::Release(_) => None,
         }
     }
 
@@ -466,7 +466,7 @@ fn right(command: &Command) -> Option<&'static str> {
         Command::StopRequest(_) | Command::PauseRequest(_) | Command::ResumeRequest(_) => "requests:stop",
         Command::PushSpecs(_) | Command::RevertSpecs(_) => "specs:write",
         Command::Secrets(_) => "secrets:write",
-        Command::PutCompose(_) => "lrps:write",
+        Command::PutCompose(_) | Command::Stack(_) => "lrps:write",
         Command::Certificates(command) if matches!(**command, CertificateCommand::Retry { .. }) => {
             "lrps:write"
         }

@@ -20,6 +20,7 @@ use crate::{
     ledger::Committed,
     lrps::{Asked, Called, Outcome},
     oracle::Observation,
+    stack_load::STACK,
 };
 
 /// The shortest time for which idempotency keys are remembered, in log time.
@@ -72,7 +73,10 @@ impl WishesAreDoneOnce {
                 {
                     &after.changeable.annotation
                 }
-                Event::Task(TaskEvent::Created(task)) => &task.definition.annotation,
+                // Several releases may run the same task. `releases/tasks_run_once.rs` judges those.
+                Event::Task(TaskEvent::Created(task)) if *task.definition.domain != *STACK => {
+                    &task.definition.annotation
+                }
                 _ => continue,
             };
             if self.undone.contains(&**mark) && !self.is_off {

@@ -5,7 +5,7 @@ use std::{fmt, iter};
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
-use super::{Plan, aimed, blobs, narrow, pipelines, scenarios, swarm, volumes, workers};
+use super::{Plan, aimed, blobs, narrow, pipelines, scenarios, stacks, swarm, volumes, workers};
 use crate::{faults::Moment, pipelines::Kind, scenario};
 
 /// Any run of this many consecutive seeds has all areas. It is a prime, so that the seeds of one area have all
@@ -74,6 +74,8 @@ pub enum Area {
     Workers,
     /// The blob store, and the logs of tries
     Blobs,
+    /// Releases and rollbacks of a compose stack
+    Stacks,
     /// The files in scenarios/, which demand the exact results and times of the manual
     Scenarios,
     /// The calls of those files under random faults and settings, judged only by the invariants
@@ -90,7 +92,7 @@ impl Area {
     pub(crate) fn share(self) -> usize {
         match self {
             Self::Scenarios | Self::FaultyScenarios => scenario::NAMES.len(),
-            Self::Mixed => 10,
+            Self::Mixed => 8,
             Self::Steps => 5,
             Self::Members | Self::Volumes | Self::Workers | Self::Blobs => 3,
             Self::Leases
@@ -99,7 +101,8 @@ impl Area {
             | Self::Backups
             | Self::Restarts
             | Self::Updates
-            | Self::Secrets => 2,
+            | Self::Secrets
+            | Self::Stacks => 2,
             _ => 1,
         }
     }
@@ -138,6 +141,7 @@ impl Area {
             Self::Volumes => aimed::add(workers::add(volumes::draw(seed))),
             Self::Workers => aimed::add(workers::draw(seed)),
             Self::Blobs => blobs::draw(seed),
+            Self::Stacks => aimed::add(stacks::draw(seed)),
             Self::Scenarios => scenarios::exact(seed, scenario),
             Self::FaultyScenarios => scenarios::faulty(seed, scenario),
         }

@@ -31,6 +31,7 @@ use crate::{
     retention::RetentionLoad,
     rollout_load::RolloutLoad,
     specs_load::SpecLoad,
+    stack_load::StackLoad,
     versions_load::VersionsLoad,
     volume_load::VolumeLoad,
     worker_load::WorkerLoad,
@@ -46,6 +47,8 @@ pub(super) fn draw(seed: u64, moment: Moment) -> Plan {
         Moment::Silence => rng.random_range(80..=90),
         // A guardian waits for its node for a minute.
         Moment::Restarts | Moment::Volumes => rng.random_range(40..=90),
+        // A release takes up to a minute.
+        Moment::Stacks => rng.random_range(100..=160),
         // The first votes come after about half a minute.
         Moment::Growth => rng.random_range(45..=50),
         _ => rng.random_range(25..=45),
@@ -101,6 +104,7 @@ pub(super) fn draw(seed: u64, moment: Moment) -> Plan {
         workers: WorkerLoad::default(),
         blobs: BlobLoad::default(),
         logs: LogLoad::default(),
+        stacks: StackLoad::default(),
         scenario: None,
         specs_seed: rng.random(),
         timing,
@@ -194,6 +198,7 @@ fn requests(rng: &mut SmallRng, moment: Moment) -> RequestLoad {
         | Moment::Silence
         | Moment::Updates
         | Moment::Pipeline
+        | Moment::Stacks
         | Moment::Volumes => (0, 1_000, 500, 0.0),
         Moment::Restarts | Moment::Workers => (1, 4_000, 3_000, 0.3),
         Moment::Decision | Moment::Pause => (0, 1_000, 800, 0.0),
@@ -230,6 +235,7 @@ fn control(moment: Moment) -> ControlLoad {
         | Moment::Restarts
         | Moment::Updates
         | Moment::Pipeline
+        | Moment::Stacks
         | Moment::Volumes
         | Moment::Workers => return ControlLoad::default(),
     };
@@ -247,7 +253,7 @@ fn lrps(moment: Moment) -> LrpLoad {
         Moment::Workers => {
             (1, lrps::Mix { desire: 4, scale: 4, kill: 4, remove: 1, domain: 1, task: 4, look: 1 })
         }
-        Moment::Updates => {
+        Moment::Updates | Moment::Stacks => {
             let cells = CellLoad { zones: 2, memory_mb: 1_024, disk_mb: 1_024, containers: 6 };
             return LrpLoad { cells, ..LrpLoad::default() };
         }

@@ -29,6 +29,7 @@ use crate::{
     retention::{self, Readers},
     rollout_load::Rollouts,
     specs_load::SpecClients,
+    stack_load,
     trace::Trace,
     versions_load::{self, NeverUpgraded},
     volume_load, worker_load,
@@ -66,6 +67,8 @@ const WORKERS: u64 = 0x3013;
 const BLOBS: u64 = 0xb10b;
 /// The same for the readers of logs.
 const LOGS: u64 = 0x1065;
+/// The same for the clients of a stack.
+const STACKS: u64 = 0x57ac;
 /// Every request of a healed cluster must end within this time. The longest has three jobs in a row with
 /// eight retries, and may wait for slots behind many others.
 const SETTLED_WITHIN: Duration = Duration::from_secs(600);
@@ -222,6 +225,7 @@ impl Participants<'_> {
         }
         self.demand_progress(&world.serving(), self.elections(), CHECKER, rng.random()).await;
         self.read_everything(&plan.load, rng.random()).await;
+        stack_load::settle(world).await;
         let cleaning = tokio::task::spawn_local(cleaner::clean(world.clone()));
         let deciding = tokio::task::spawn_local(control::cleaner::clean(world.clone()));
         trigger_load::settle(&mut self.pipelines.client(plan.seed)).await;
@@ -300,6 +304,7 @@ impl Participants<'_> {
             operators.spawn_local(log_load::operate(world.clone(), seed));
         }
         blob_load::operate(&mut operators, world, plan, plan.seed ^ BLOBS);
+        stack_load::operate(&mut operators, world, plan.stacks, plan.seed ^ STACKS);
         worker_load::operate(&mut operators, world, plan.workers, plan.seed ^ WORKERS);
         for number in 0..plan.restarts.operators {
             let seed = plan.seed ^ RESTARTERS ^ number;

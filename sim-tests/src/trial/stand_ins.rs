@@ -13,13 +13,9 @@ use std::{
 use capstan_api::ports::{ImageTags, ResolveError};
 use capstan_client::cluster::ImageDefaults;
 use capstan_formats::spec::JobSignature;
-use capstan_model::{
-    ids::hex,
-    machine::sha256,
-    requests::{
-        build::graph::{CreateError, CreateOutput},
-        json::JsonMap,
-    },
+use capstan_model::requests::{
+    build::graph::{CreateError, CreateOutput},
+    json::JsonMap,
 };
 use capstan_node::work::{
     executor::StartSpec,
@@ -29,7 +25,7 @@ use futures::future::{BoxFuture, FutureExt, ready};
 use rand::{RngExt, rngs::SmallRng};
 use tokio::sync::watch;
 
-use crate::guardian::SimContainers;
+use crate::guardian::{SimContainers, SimRegistry};
 
 /// The port that every image exposes.
 const IMAGE_PORT: u16 = 80;
@@ -102,19 +98,14 @@ impl StandIns {
 /// A registry that has every image. None has a `VOLUME` or a `HEALTHCHECK`.
 impl ImageTags for StandIns {
     fn resolve(&self, image: String) -> BoxFuture<'static, Result<String, ResolveError>> {
-        ready(Ok(digest_of(&image))).boxed()
+        SimRegistry.resolve(image)
     }
 
     fn inspect(&self, image: String) -> BoxFuture<'static, Result<ImageDefaults, ResolveError>> {
-        let mut defaults = ImageDefaults::default();
-        defaults.digest = digest_of(&image);
+        let mut defaults = SimRegistry::defaults(&image);
         defaults.ports = vec![IMAGE_PORT];
         ready(Ok(defaults)).boxed()
     }
-}
-
-fn digest_of(image: &str) -> String {
-    format!("sha256:{}", hex(sha256::of(image)))
 }
 
 /// A plugin that accepts all args.

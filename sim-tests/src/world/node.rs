@@ -72,7 +72,7 @@ use crate::{
     blob_load,
     certificate_load::SimIssuer,
     disk::Loss,
-    guardian::{SimContainers, SimDrivers, SimExecutor},
+    guardian::{SimContainers, SimDrivers, SimExecutor, SimRegistry},
     invariants::ready_nodes_replicate,
     log_load,
     net::{Job, Place, Services},
@@ -194,6 +194,8 @@ impl NodeParts {
             ApiParts { secret_keys: Arc::new(keyring.clone()), blobs: Arc::new(blobs.clone()), ..api_parts };
         if let Some(stand_ins) = &self.ground.stand_ins {
             api_parts.image_tags = Arc::clone(stand_ins) as _;
+        } else if self.ground.has_registry {
+            api_parts.image_tags = Arc::new(SimRegistry);
         }
         let gateway = Gateway::start(GatewayParts {
             cluster: handle.clone(),

@@ -29,6 +29,7 @@ const STEPS: &[Area] = &[Area::Steps];
 const PIPELINES: &[Area] = &[Area::Locks, Area::Secrets, Area::Triggers];
 const VOLUMES: &[Area] = &[Area::Volumes];
 const WORKERS: &[Area] = &[Area::Workers];
+const STACKS: &[Area] = &[Area::Stacks];
 const BLOBS: &[Area] = &[Area::Blobs];
 
 #[test]
@@ -57,8 +58,13 @@ fn blobs() {
 }
 
 #[test]
+fn stacks() {
+    check_areas(STACKS, 6);
+}
+
+#[test]
 fn all_other_areas() {
-    let tested = [STEPS, PIPELINES, VOLUMES, WORKERS, BLOBS].concat();
+    let tested = [STEPS, PIPELINES, VOLUMES, WORKERS, BLOBS, STACKS].concat();
     let controls = Controls::default();
     check_catches(&controls, |area| !tested.contains(&area));
     for (name, times, seeds_max) in RATES {

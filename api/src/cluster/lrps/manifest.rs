@@ -37,6 +37,20 @@ const GROUPS: [(&str, Names); 3] = [
 /// # Errors
 /// [`InputError::Body`], which names the field.
 pub(super) fn read(guid: &str, body: &[u8]) -> Result<Extended<LrpManifest>, InputError> {
+    let mut manifest = read_unnamed(body)?;
+    let named = &mut manifest.lrp.process_guid;
+    if named.is_empty() {
+        guid.clone_into(named);
+    } else if *named != guid {
+        let (named, guid) = (quoted(&excerpt(named)), quoted(&excerpt(guid)));
+        let reason = format!("the manifest has the process_guid {named}, but the path names {guid}");
+        return Err(InputError::Body { reason });
+    }
+    Ok(manifest)
+}
+
+/// The same for a path that names no LRP.
+pub(crate) fn read_unnamed(body: &[u8]) -> Result<Extended<LrpManifest>, InputError> {
     let short: ShortForms = json_body::read(body)?;
     let mut manifest: LrpManifest = json_body::read(&without_env_map(json_body::text(body)?))?;
     let members: Members = json_body::read(body)?;
@@ -47,14 +61,6 @@ pub(super) fn read(guid: &str, body: &[u8]) -> Result<Extended<LrpManifest>, Inp
         check(name, &inner.unwrap_or_default(), known())?;
     }
     short.expand_lrp(&mut manifest.lrp).map_err(|error| InputError::Body { reason: error.to_string() })?;
-    let named = &mut manifest.lrp.process_guid;
-    if named.is_empty() {
-        guid.clone_into(named);
-    } else if *named != guid {
-        let (named, guid) = (quoted(&excerpt(named)), quoted(&excerpt(guid)));
-        let reason = format!("the manifest has the process_guid {named}, but the path names {guid}");
-        return Err(InputError::Body { reason });
-    }
     Ok(Extended::new(manifest, json_body::read(body)?))
 }
 

@@ -8,7 +8,7 @@
 //! * [`versions`] shows the versions and the last update.
 
 pub(crate) mod changes;
-mod manifest;
+pub(super) mod manifest;
 pub(crate) mod output;
 mod plan;
 pub(crate) mod rebalance;

@@ -28,7 +28,7 @@ use crate::{
     http::{
         error::InputError,
         headers,
-        request::{ApiFamily, Identity, RequestHead},
+        request::{ApiFamily, Identity, ReleaseAttempt, RequestHead},
     },
 };
 
@@ -42,6 +42,9 @@ pub(crate) fn identify(
     api_family: ApiFamily,
     head: &RequestHead<'_>,
 ) -> Result<Identity, InputError> {
+    if let Some(ReleaseAttempt(attempt)) = head.release {
+        return known(state, head, "", Credential::Release(attempt));
+    }
     let is_receptor = api_family == ApiFamily::Receptor;
     if is_receptor && let Some(name) = access.configured_caller(head) {
         return known(state, head, name, Credential::Receptor);
@@ -72,7 +75,7 @@ fn known(
 ) -> Result<Identity, InputError> {
     let project = headers::project(head.headers)?;
     let author = Author { name: name.into(), credential, acl: None, project: project.map(Into::into) };
-    let caller = state.auth.caller(&author, state.log_time())?;
+    let caller = state.caller(&author)?;
     if let Some(project) = project {
         let policy = state.auth.policy();
         if policy.projects.get(project).is_none() {

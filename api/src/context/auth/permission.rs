@@ -70,7 +70,7 @@ pub(crate) fn may_continue(
     operation: Operation,
     accepts_scoped: bool,
 ) -> Result<(), Denial> {
-    let caller = state.auth.caller(author, state.log_time()).map_err(|_| Denial {
+    let caller = state.caller(author).map_err(|_| Denial {
         caller: author.name.clone().into(),
         operation,
         because: DeniedBecause::Anonymous,

@@ -231,9 +231,16 @@ impl ApiError {
                 Rejection::Compose(refusal) => match refusal {
                     ComposeRefusal::NoSuchProject(_) => (S::NOT_FOUND, "no_such_compose_project"),
                     ComposeRefusal::Changed(_) => (S::PRECONDITION_FAILED, "compose_changed"),
-                    ComposeRefusal::Invalid => INVALID_BODY,
+                    ComposeRefusal::Invalid | ComposeRefusal::InvalidStep(_) => INVALID_BODY,
                     ComposeRefusal::VolumeTaken { .. } => (S::CONFLICT, "volume_taken"),
                     ComposeRefusal::Rollback { .. } => (S::CONFLICT, "cannot_roll_back"),
+                    ComposeRefusal::Running { .. } | ComposeRefusal::Locked { .. } => {
+                        (S::CONFLICT, "stack_busy")
+                    }
+                    ComposeRefusal::LockLost(_) | ComposeRefusal::StaleAttempt => (S::CONFLICT, "lock_lost"),
+                    ComposeRefusal::NoSuchRelease(_) => (S::NOT_FOUND, "no_such_release"),
+                    ComposeRefusal::NoSuchManifest(_) => (S::NOT_FOUND, "no_such_manifest"),
+                    ComposeRefusal::TaskStarted(_) => (S::CONFLICT, "task_started"),
                 },
                 Rejection::NoSuchProject { .. } => (S::NOT_FOUND, "no_such_project"),
                 Rejection::ProjectExists { .. } => (S::CONFLICT, "project_exists"),

@@ -87,6 +87,6 @@ pub(crate) async fn key_of_job(
     Ok(Some(Idempotency { scope, body_hash: 0 }))
 }
 
-fn request_of(head: &RequestHead<'_>) -> Result<Option<RequestId>, InputError> {
+pub(crate) fn request_of(head: &RequestHead<'_>) -> Result<Option<RequestId>, InputError> {
     query::parsed(head.query, "request", "is not a request id")
 }

@@ -49,6 +49,7 @@ pub(super) async fn run(
         remove_orphans,
         timeout: timeout.map(Duration::from_secs),
         wait_max,
+        ..DownOptions::default()
     };
     let report =
         down(&wanted, selection, &options.client()?, &mut Reporter::with_consent(console, consent)).await?;
@@ -58,13 +59,8 @@ pub(super) async fn run(
     if report.removed.is_empty() {
         console.note(&format!("{} has no services", report.project))?;
     }
-    let results = [
-        ("removed", report.removed),
-        ("deleted volumes:", report.deleted_volumes),
-        ("kept volumes:", report.kept_volumes),
-    ];
-    for (result, names) in results.into_iter().filter(|(_, names)| !names.is_empty()) {
-        console.line(format!("{result} {}", Vec::from_iter(names).join(", ")))?;
+    for line in report.lines() {
+        console.line(line)?;
     }
     Ok(())
 }

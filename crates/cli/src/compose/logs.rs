@@ -1,5 +1,6 @@
 //! `capstan compose logs`: the output of all instances, each line with the name of its service.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use capstan_client::{
@@ -74,6 +75,8 @@ struct Writer {
     has_several: bool,
     /// The versions of an LRP, at the start of the command.
     versions: Option<LrpVersions>,
+    /// The numbers of the releases that have made them.
+    releases: BTreeMap<u64, u32>,
 }
 
 enum ServiceStream {
@@ -143,7 +146,15 @@ pub(super) async fn run(
 impl Writer {
     /// A service with one instance.
     fn new(service: String, guid: String, since: Option<UtcTime>) -> Self {
-        Self { service, guid, is_task: false, since, has_several: false, versions: None }
+        Self {
+            service,
+            guid,
+            is_task: false,
+            since,
+            has_several: false,
+            versions: None,
+            releases: BTreeMap::new(),
+        }
     }
 
     /// The mark of a line whose version did not succeed. The cluster remembers only the last failure, so a
@@ -188,10 +199,14 @@ async fn writers(
         writers.push(Writer { is_task: true, ..Writer::new(service, task.manifest.task_guid, since) });
     }
     // The cluster forgets a task soon, but its cell keeps the output, also that of earlier runs.
-    for (service, run) in record::read(client, project).await?.record.tasks {
-        if writers.iter().all(|writer| writer.service != service) {
-            let (guid, since) = (guid_of(project, &service), since.max(run.output_since));
-            writers.push(Writer { is_task: true, ..Writer::new(service, guid, since) });
+    let record = record::read(client, project).await?.record;
+    for (service, run) in &record.tasks {
+        if writers.iter().all(|writer| writer.service != *service) {
+            let since = since.max(run.output_since);
+            writers.push(Writer {
+                is_task: true,
+                ..Writer::new(service.clone(), guid_of(project, service), since)
+            });
         }
     }
     let missing = wanted.iter().find(|name| writers.iter().all(|writer| writer.service != **name));
@@ -207,6 +222,11 @@ async fn writers(
     for writer in writers.iter_mut().filter(|writer| !writer.is_task) {
         // The output is useful without the marks.
         writer.versions = client.lrp_versions(&writer.guid, None).await.ok();
+        for version in writer.versions.iter().flat_map(|it| &it.versions) {
+            writer
+                .releases
+                .extend(record.release_at(version.created_at).map(|it| (version.version.into(), it.number)));
+        }
     }
     Ok(writers)
 }
@@ -267,7 +287,11 @@ fn show(
         // One object on each line, because the output may not end.
         return Ok(console.line(fields)?);
     }
-    let mark = fields["version_outcome"].as_str().map(|it| format!("[version {} {it}] ", fields["version"]));
+    let release = fields["version"].as_u64().and_then(|version| writer.releases.get(&version));
+    let mark = fields["version_outcome"].as_str().map(|outcome| match release {
+        Some(number) => format!("[release {number} {outcome}] "),
+        None => format!("[{outcome}] "),
+    });
     let time = fields["at"].as_str().filter(|_| logs.timestamps).map(|at| format!("{at} "));
     let text = String::from_iter(time.into_iter().chain(mark)) + fields["text"].as_str().unwrap_or_default();
     if logs.no_log_prefix {

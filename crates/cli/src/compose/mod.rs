@@ -70,6 +70,12 @@ enum ComposeCommand {
     /// Return all services to an earlier release; changes no data and no secrets
     #[command(after_help = crate::EXIT_CODES)]
     Rollback(releases::Rollback),
+    /// Wait for the newest release, and fail if it fails
+    #[command(after_help = crate::EXIT_CODES)]
+    Wait(up::WaitOptions),
+    /// Let the running release start nothing further, and undo it if it is atomic
+    #[command(after_help = crate::EXIT_CODES)]
+    Cancel(up::WaitOptions),
     /// Print the address at which a port of a service is open
     Port(ps::Port),
     /// List the images that the services run
@@ -153,6 +159,8 @@ pub(crate) async fn run(
         ComposeCommand::Ls(args) => releases::list(&args, options, console).await,
         ComposeCommand::History => releases::history(&name(console)?, options, console).await,
         ComposeCommand::Rollback(args) => releases::rollback(&args, &name(console)?, options, console).await,
+        ComposeCommand::Wait(args) => releases::wait(args, &name(console)?, options, console).await,
+        ComposeCommand::Cancel(args) => releases::cancel(args, &name(console)?, options, console).await,
         ComposeCommand::Config(args) => config::run(&args, selection, options.output, console),
         ComposeCommand::Convert => {
             let (json, yaml) = files::manifests(selection, &mut Reporter::new(console))?;

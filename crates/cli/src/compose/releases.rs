@@ -1,4 +1,4 @@
-//! `capstan compose ls`, `history` and `rollback`.
+//! `capstan compose ls`, `history`, `rollback`, `wait` and `cancel`.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,10 @@ use capstan_client::{
     cluster::{ComposeProject, ComposeRelease, ReleaseResult},
     words::ago,
 };
-use capstan_compose::releases::{self, RollbackOptions};
+use capstan_compose::release::{
+    follow,
+    rollback::{self, RollbackOptions},
+};
 
 use super::{Reporter, ps, up::WaitOptions};
 use crate::{
@@ -25,15 +28,18 @@ pub(super) struct Ls {
     /// Print only the names
     #[arg(short, long)]
     quiet: bool,
-    /// Accepted as in Docker; the list always includes stacks that have only volumes left
-    #[arg(short = 'a', long = "all")]
-    _all: bool,
+    /// Include the stacks of which only the releases are left
+    #[arg(short, long)]
+    all: bool,
 }
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Rollback {
     /// Number of the release [default: the last good one before the present one]
     release: Option<u32>,
+    /// Let the local files of that release overwrite what programs have written; keeps a copy of each such volume
+    #[arg(long)]
+    replace_data: bool,
     #[command(flatten)]
     patience: WaitOptions,
     #[command(flatten)]
@@ -41,11 +47,16 @@ pub(super) struct Rollback {
 }
 
 pub(super) async fn list(args: &Ls, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
-    let projects = options.client()?.compose_projects().await?;
+    let client = options.client()?;
+    let projects =
+        if args.all { client.all_compose_projects().await? } else { client.compose_projects().await? };
     let mut table = Table::new(&["NAME", "SERVICES", "RELEASE", "RESULT", "DEPLOYED", "BY"]);
-    for ComposeProject { name, record, running, unready, stopped, .. } in &projects {
+    for ComposeProject { name, record, running, unready, stopped, mixed, .. } in &projects {
         let services = match (running.len(), unready.len() + stopped.len()) {
             (0, _) => Cell::text("down").shaded(Shade::Dim),
+            (all, late) if *mixed => {
+                Cell::text(format!("{} of {all} ready, mixed", all - late)).shaded(Shade::Bad)
+            }
             (all, late) => Cell::text(format!("{} of {all} ready", all - late)).shaded(if late == 0 {
                 Shade::Good
             } else {
@@ -88,10 +99,15 @@ pub(super) async fn history(name: &str, options: &CallOptions, console: &mut Con
         before = &release.services;
     }
     console.line(table.render(console))?;
+    if let Some((number, failure)) =
+        project.record.releases.iter().rev().find_map(|it| Some((it.number, it.failure.as_ref()?)))
+    {
+        console.line(escape::line(&format!("release {number} has failed: {}", failure.headline())))?;
+    }
     for plan in project.rollbacks.iter().filter(|plan| !plan.obstacles.is_empty()) {
         console.line(escape::line(&format!("no rollback to {}: {}", plan.to, plan.obstacles.join("; "))))?;
     }
-    if !project.differences.is_empty() {
+    if !project.differences.is_empty() && project.running_release.is_none() {
         let services = Vec::from_iter(project.differences).join(", ");
         console.line(escape::line(&format!("changed since release {}: {services}", newest.number)))?;
     }
@@ -104,9 +120,13 @@ pub(super) async fn rollback(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let wanted =
-        RollbackOptions { to: args.release, wait_max: args.patience.limit(), ..RollbackOptions::default() };
-    releases::rollback(
+    let wanted = RollbackOptions {
+        to: args.release,
+        replace_data: args.replace_data,
+        wait_max: args.patience.limit(),
+        request: None,
+    };
+    rollback::rollback(
         project,
         &wanted,
         &options.client()?,
@@ -114,6 +134,26 @@ pub(super) async fn rollback(
     )
     .await?;
     ps::run(project, options, console).await
+}
+
+pub(super) async fn wait(
+    args: WaitOptions,
+    stack: &str,
+    options: &CallOptions,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    follow::wait(stack, args.limit(), &options.client()?, &mut Reporter::new(console)).await?;
+    ps::run(stack, options, console).await
+}
+
+pub(super) async fn cancel(
+    args: WaitOptions,
+    stack: &str,
+    options: &CallOptions,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    follow::cancel(stack, args.limit(), &options.client()?, &mut Reporter::new(console)).await?;
+    ps::run(stack, options, console).await
 }
 
 /// The number, the result, the time and the caller.

@@ -2,10 +2,14 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use capstan_client::words::size;
-use capstan_compose::{ConsentReply, Event, Observer};
+use capstan_client::{cluster::ReleaseStatus, words::size};
+use capstan_compose::{ConsentReply, Event, Observer, Signals};
+use futures::{StreamExt, stream};
 use indicatif::ProgressBar;
-use tokio::time::Instant;
+use tokio::{
+    signal::unix::{SignalKind, signal},
+    time::Instant,
+};
 
 use crate::{
     confirm::{self, Consent},
@@ -70,7 +74,7 @@ impl Observer for Reporter<'_> {
                     self.say(&format!("{} {text}", self.console.painted_for_error(shade, word)));
                 }
             }
-            Event::Ready { count, of } => {
+            Event::Steps(ReleaseStatus { ready: count, steps: of @ 1.., .. }) => {
                 let state = format!("{count} of {of} services are ready");
                 if let Some(waited) =
                     self.advance("starting".to_owned(), (*count).into(), (*of).into(), "services")
@@ -108,5 +112,25 @@ impl Observer for Reporter<'_> {
             Err(Failure::Message(refusal)) if refusal.exit == Exit::Refused => ConsentReply::No,
             Err(_) => ConsentReply::Absent,
         }
+    }
+
+    /// Only ctrl-C counts a second time, because `timeout` sends its signal twice.
+    fn signals(&mut self) -> Signals {
+        let (Ok(interrupts), Ok(terminations)) =
+            (signal(SignalKind::interrupt()), signal(SignalKind::terminate()))
+        else {
+            return stream::pending().boxed_local();
+        };
+        let all = stream::unfold((interrupts, Some(terminations)), async |(mut interrupts, terminations)| {
+            match terminations {
+                Some(mut terminations) => tokio::select! {
+                    _ = interrupts.recv() => {}
+                    _ = terminations.recv() => {}
+                },
+                None => interrupts.recv().await?,
+            }
+            Some(((), (interrupts, None)))
+        });
+        all.boxed_local()
     }
 }

@@ -130,6 +130,11 @@ async fn compose_and_lrp_commands_come_to_the_common_verdict() {
         let (targets, console) =
             (Targets { wait_max: Duration::from_secs(60), ..Targets::default() }, &mut Console::of_process());
         let ended = control::start(&targets, true, "shop", &client, &mut Reporter::new(console)).await;
-        case.check(ended.err().map(|error| error.to_string()).as_deref());
+        // A stack has no numbers of versions.
+        let in_words_of_lrps = |text: String| {
+            text.replace("its earlier version", "version 7")
+                .replace("it has replaced", "version 9 has replaced")
+        };
+        case.check(ended.err().map(|error| in_words_of_lrps(error.to_string())).as_deref());
     }
 }

@@ -2,16 +2,22 @@
 
 use std::time::Duration;
 
-use capstan_compose::{Selection, certificates, plan::UpOptions, up::up};
+use capstan_compose::{Observer, Selection, certificates, plan::UpOptions, up::up};
+use futures::StreamExt;
 
 use super::{Reporter, plan::PlanArgs, ps};
-use crate::{confirm::Consent, console::Console, failure::Failure, options::CallOptions};
+use crate::{
+    confirm::Consent,
+    console::Console,
+    failure::{Exit, Failure},
+    options::CallOptions,
+};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Up {
     #[command(flatten)]
     plan: PlanArgs,
-    /// Roll all services back if one fails
+    /// Undo the changes if a service fails, or if the command is interrupted or times out
     #[arg(long)]
     atomic: bool,
     /// Describe the release in the history
@@ -34,7 +40,7 @@ pub(super) struct Up {
 
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub(super) struct WaitOptions {
-    /// Time limit for all services, with the pulls of their images
+    /// Time to wait for all services; a release continues in the cluster after it
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = humantime::parse_duration)]
     wait_max: Duration,
     /// Time limit for all services in seconds, as in Docker
@@ -60,6 +66,14 @@ pub(super) async fn run(
         UpOptions { atomic, replace_data, message: message.unwrap_or_default(), wait_max, ..plan.into() };
     let reporter = &mut Reporter::with_consent(console, consent);
     let deployed = up(&wanted, selection, &client, reporter).await?;
-    let certified = certificates::wait(&deployed.sites, wait_max, &client, reporter).await;
-    certified.map_err(Failure::from).and(ps::run(&deployed.project, options, console).await)
+    // `up` has taken the signals over, so they no longer end the process.
+    let mut signals = reporter.signals();
+    let certified = tokio::select! {
+        certified = certificates::wait(&deployed.sites, wait_max, &client, reporter) => certified.map_err(Failure::from),
+        _ = signals.next() => {
+            let text = "the services are deployed, but the wait for their certificates was interrupted";
+            Err(Failure::new(Exit::Unknown, text, "capstan ingress ls"))
+        }
+    };
+    certified.and(ps::run(&deployed.project, options, console).await)
 }

@@ -29,7 +29,7 @@ impl InProject {
         let steps = sequences.flat_map(|it| &it.frame).flat_map(|frame| frame.all_steps());
         let targets = Vec::from_iter(
             steps
-                .filter(|step| step.compose_arg("run").is_none())
+                .filter(|step| step.deploys_stack())
                 .filter_map(|step| Some((step.output_name(), step.compose_arg("project")?))),
         );
         if self.project.is_some() || targets.is_empty() {

@@ -1,7 +1,9 @@
 //! A sentence and a next command for each thing that needs a person.
 
 use capstan_client::{
-    cluster::{LrpSummary, OpenUpdate, PendingApproval, RequestDetail, TriggerEntry, UpdateStage},
+    cluster::{
+        ComposeProject, LrpSummary, OpenUpdate, PendingApproval, RequestDetail, TriggerEntry, UpdateStage,
+    },
     doctor::{Finding, Problem},
     spin_cycle::UtcTime,
 };
@@ -32,8 +34,36 @@ pub(super) fn approval(approval: &PendingApproval, now: UtcTime) -> Item {
     }
 }
 
-pub(super) fn update(open: &OpenUpdate, now: UtcTime) -> Item {
+/// The stack that has an LRP, and the name of the service there.
+fn service_of<'a>(guid: &str, stacks: &'a [ComposeProject]) -> Option<(&'a ComposeProject, &'a str)> {
+    stacks.iter().find_map(|stack| {
+        let (service, _) = stack.running.iter().find(|(_, it)| it.process_guid == guid)?;
+        Some((stack, service.as_str()))
+    })
+}
+
+pub(super) fn update(open: &OpenUpdate, stacks: &[ComposeProject], now: UtcTime) -> Item {
     let OpenUpdate { process_guid: guid, update } = open;
+    if let Some(((stack, service), failed)) = service_of(guid, stacks).zip(update.failed.as_ref()) {
+        let release = stack
+            .record
+            .release_at(failed.at)
+            .map_or("a release".to_owned(), |it| format!("release {}", it.number));
+        let outcome = match update.stage {
+            UpdateStage::Halted => "its update has stopped",
+            UpdateStage::Complete => "it runs as before",
+            _ => "it goes back",
+        };
+        let when = ago(failed.at, now);
+        return Item {
+            part: Part::Updates,
+            problem: format!(
+                "service {service} of {}: {release} failed {when}, {outcome}: {}",
+                stack.name, failed.reason
+            ),
+            next: format!("capstan compose -p {} logs {}", stack.name, quoted(service)),
+        };
+    }
     let (what, command) = match &update.failed {
         _ if update.stage == UpdateStage::Waiting => (update.to_string(), "promote"),
         Some(failed) => {
@@ -51,13 +81,16 @@ pub(super) fn update(open: &OpenUpdate, now: UtcTime) -> Item {
     Item { part: Part::Updates, problem: format!("process {guid}: {what}"), next }
 }
 
-pub(super) fn process(lrp: &LrpSummary) -> Item {
+pub(super) fn process(lrp: &LrpSummary, stacks: &[ComposeProject]) -> Item {
     let LrpSummary { process_guid: guid, running, wanted, problem, .. } = lrp;
-    Item {
-        part: Part::Processes,
-        problem: format!("process {guid} runs {running} of {wanted}: {problem}"),
-        next: format!("capstan lrp explain {}", quoted(guid)),
-    }
+    let (name, next) = match service_of(guid, stacks) {
+        Some((ComposeProject { name, .. }, service)) => (
+            format!("service {service} of {name}"),
+            format!("capstan compose -p {name} ps {}", quoted(service)),
+        ),
+        None => (format!("process {guid}"), format!("capstan lrp explain {}", quoted(guid))),
+    };
+    Item { part: Part::Processes, problem: format!("{name} runs {running} of {wanted}: {problem}"), next }
 }
 
 pub(super) fn failure(request: &RequestDetail, now: UtcTime) -> Item {

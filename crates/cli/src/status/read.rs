@@ -3,7 +3,7 @@
 use capstan_client::{
     CallError, Client, ReadOptions,
     attention::FAILED_WITHIN,
-    cluster::{ApprovalList, LrpSummary, OpenUpdateList, RequestDetail, TriggerList},
+    cluster::{ApprovalList, ComposeProject, LrpSummary, OpenUpdateList, RequestDetail, TriggerList},
     spin_cycle::{RequestFilter, State, UtcTime},
 };
 use futures::{StreamExt, stream};
@@ -31,6 +31,8 @@ pub(super) struct Responses {
     pub(super) approvals: Result<ApprovalList, CallError>,
     pub(super) failures: Result<Failures, CallError>,
     pub(super) triggers: Result<TriggerList, CallError>,
+    /// They only give names to processes with problems, so an error leaves this empty.
+    pub(super) stacks: Vec<ComposeProject>,
 }
 
 /// The type and the state of each request that has not ended, the newest first.
@@ -58,7 +60,10 @@ pub(super) async fn all(options: &CallOptions, now: UtcTime) -> Result<Responses
         client.triggers(ReadOptions::default()),
     );
     let cluster = cluster?.or_error();
-    Ok(Responses { cluster, processes, updates, requests, approvals, failures, triggers })
+    let has_problems = processes.iter().flatten().any(|lrp| !lrp.problem.is_empty())
+        || updates.iter().any(|list| !list.updates.is_empty());
+    let stacks = if has_problems { client.compose_projects().await.unwrap_or_default() } else { Vec::new() };
+    Ok(Responses { cluster, processes, updates, requests, approvals, failures, triggers, stacks })
 }
 
 async fn unfinished(client: &Client) -> Result<UnfinishedRequests, CallError> {

@@ -85,7 +85,8 @@ pub(super) struct UncheckedPart {
 impl Report {
     /// Fails if every API call has failed.
     pub(super) fn of(responses: Responses, now: UtcTime) -> Result<Self, CallError> {
-        let Responses { cluster, processes, updates, requests, approvals, failures, triggers } = responses;
+        let Responses { cluster, processes, updates, requests, approvals, failures, triggers, stacks } =
+            responses;
         let has_response = cluster.is_ok()
             || processes.is_ok()
             || updates.is_ok()
@@ -121,8 +122,8 @@ impl Report {
         let found = Attention::of(findings, updates.updates, processes.unwrap_or_default(), triggers);
         report.attention.extend(found.findings.iter().map(finding));
         report.attention.extend(approvals.approvals.iter().map(|awaited| approval(awaited, now)));
-        report.attention.extend(found.updates.iter().map(|(open, _)| update(open, now)));
-        report.attention.extend(found.processes.iter().map(process));
+        report.attention.extend(found.updates.iter().map(|(open, _)| update(open, &stacks, now)));
+        report.attention.extend(found.processes.iter().map(|lrp| process(lrp, &stacks)));
         let failed = failures.iter().flat_map(|failures| &failures.requests);
         report.attention.extend(failed.map(|request| failure(request, now)));
         let stalled =

@@ -196,7 +196,7 @@ impl Client {
             if started.elapsed() + pause >= patience {
                 return None;
             }
-            tokio::time::sleep(rand::random_range(pause / 2..=pause)).await;
+            tokio::time::sleep(self.jittered(pause)).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }
     }
@@ -273,11 +273,13 @@ impl Client {
         node: Node<'_>,
         timeout: Duration,
     ) -> Result<HttpResponse, NoResponse> {
-        let request = self.prepared(call, node).timeout(timeout);
-        let response = request.send().await.map_err(|e| no_response(&e))?;
-        let (status, headers) = (response.status(), response.headers().clone());
-        let body = response.bytes().await.map_err(|e| no_response(&e))?;
-        Ok(HttpResponse { status, headers, body, address: shown(node.url) })
+        let exchange = async {
+            let response = self.begin(call, node).await?;
+            let status = response.status();
+            let headers = response.headers().clone();
+            Ok(HttpResponse { status, headers, body: response.body().await?, address: shown(node.url) })
+        };
+        tokio::time::timeout(timeout, exchange).await?
     }
 
     /// The HTTP request for one node, without a timeout.
@@ -301,7 +303,7 @@ impl Client {
     pub(super) fn keyed(&self, method: Method, path: String) -> HttpRequest {
         let mut call = HttpRequest::new(method, path, Repeat::Harmful);
         if self.options.idempotency_keys {
-            let key = format!("{:032x}", rand::random::<u128>());
+            let key = format!("{:032x}", self.random());
             let key = HeaderValue::try_from(key).expect("hexadecimal digits are legal");
             call.headers.insert(HeaderName::from_static("idempotency-key"), key);
             call.repeat = Repeat::Harmless;

@@ -14,9 +14,16 @@ impl Client {
         Ok(list.projects)
     }
 
+    /// The same with the stacks of which `down` has left only the releases.
+    pub async fn all_compose_projects(&self) -> Result<Vec<ComposeProject>, CallError> {
+        let list: ComposeList =
+            self.read_json(COMPOSE.to_owned(), vec![("all", "true".to_owned())], newest()).await?;
+        Ok(list.projects)
+    }
+
     /// Reads a compose stack. The status is 404 if it has neither a record nor a service.
     pub async fn compose_project(&self, name: &str) -> Result<ComposeProject, CallError> {
-        self.read_json(format!("{COMPOSE}/{}", segment(name)?), Vec::new(), newest()).await
+        self.read_json(stack_path(name)?, Vec::new(), newest()).await
     }
 
     /// Replaces a record. The status is 412 if the stored one has another revision. New releases name `request`.
@@ -26,26 +33,29 @@ impl Client {
         record: &ComposeRecord,
         request: Option<&str>,
     ) -> Result<(), CallError> {
-        let mut call = self.keyed(Method::PUT, format!("{COMPOSE}/{}", segment(name)?)).with_json(record);
+        let mut call = self.keyed(Method::PUT, stack_path(name)?).with_json(record);
         call.query.extend(request.map(|id| ("request", id.to_owned())));
         self.call(&call).await.map(drop)
     }
 
-    /// Begins to return all services to a release. The status is 412 if the record has another revision.
+    /// Returns all services to a release at once, unlike [`Self::begin_rollback`]. The status is 412 if the record has another revision.
     pub async fn roll_back_compose_project(
         &self,
         name: &str,
         rollback: &ComposeRollback,
         request: Option<&str>,
     ) -> Result<(), CallError> {
-        let mut call =
-            self.keyed(Method::POST, format!("{COMPOSE}/{}/rollback", segment(name)?)).with_json(rollback);
+        let mut call = self.keyed(Method::POST, stack_path(name)? + "/rollback").with_json(rollback);
         call.query.extend(request.map(|id| ("request", id.to_owned())));
         self.call(&call).await.map(drop)
     }
 }
 
+pub(super) fn stack_path(name: &str) -> Result<String, CallError> {
+    Ok(format!("{COMPOSE}/{}", segment(name)?))
+}
+
 /// Callers decide about data, so the setting `read_consistency` must not apply.
-fn newest() -> ReadOptions {
+pub(super) fn newest() -> ReadOptions {
     ReadOptions { consistency: Consistency::Linearizable, ..ReadOptions::default() }
 }

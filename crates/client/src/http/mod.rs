@@ -26,11 +26,13 @@ mod pipelines;
 mod poller;
 mod projects;
 mod receptor;
+mod releases;
 mod requests;
 mod settings;
 mod specs;
 mod stop_wait;
 mod tls;
+mod transport;
 mod updates;
 mod variables;
 mod volumes;
@@ -63,6 +65,7 @@ pub use requests::RequestPage;
 use rustls::ClientConfig;
 pub use stop_wait::{StopOutcome, StopSubject, StopWait};
 pub use tls::Ca;
+pub use transport::{Transport, TransportBody, TransportError};
 pub use variables::{Precondition, Variable, VariableQuery, Written};
 
 /// Calls the nodes of one cluster over HTTP.
@@ -82,6 +85,8 @@ pub struct Client {
     project: Option<String>,
     /// See [`Client::waiting_for_slow_calls`].
     waits_for_slow_calls: bool,
+    /// Replaces the network.
+    transport: Option<Arc<dyn Transport>>,
 }
 
 /// The time limits of a [`Client`], its trust, and whether its writes are safe to repeat.
@@ -170,7 +175,19 @@ impl Client {
             token: None,
             project: None,
             waits_for_slow_calls: false,
+            transport: None,
         })
+    }
+
+    /// Makes a client of the one node behind a transport.
+    pub fn over(transport: Arc<dyn Transport>) -> Self {
+        Self::new(vec!["localhost:80".to_owned()]).expect("the address is valid").with_transport(transport)
+    }
+
+    /// Sends all calls through a transport instead of the network.
+    pub fn with_transport(mut self, transport: Arc<dyn Transport>) -> Self {
+        self.transport = Some(transport);
+        self
     }
 
     /// Lets an attempt outlast [`ClientOptions::attempt_timeout`] for as long as its node says that it is ready. So a

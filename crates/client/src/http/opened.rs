@@ -10,10 +10,10 @@ use super::{
     Client,
     address::shown,
     call::{
-        Attempts, HttpRequest, HttpResponse, NoResponse, PAUSE_MAX, PAUSE_MIN, TOO_LATE, Verdict,
-        index_header, no_response, verdict,
+        Attempts, HttpRequest, HttpResponse, NoResponse, PAUSE_MAX, PAUSE_MIN, Verdict, index_header, verdict,
     },
     error::{CallError, Tried},
+    transport::Incoming,
 };
 
 /// A download that is idle for longer counts as broken, because a machine that fails sends no end.
@@ -24,7 +24,7 @@ const PINGED_SILENCE_MAX: Duration = Duration::from_secs(22);
 /// A streaming HTTP response whose body is still to be read.
 #[derive(Debug)]
 pub(super) struct OpenResponse {
-    pub(super) response: reqwest::Response,
+    pub(super) response: Incoming,
     /// The index of the node in the address book.
     pub(super) place: usize,
     /// The node's address, for messages.
@@ -48,7 +48,7 @@ impl OpenResponse {
     /// # Errors
     /// The connection broke, or the node is unresponsive.
     pub(super) async fn piece(&mut self) -> Result<Option<Bytes>, CallError> {
-        match tokio::time::timeout(self.silence_max, self.response.chunk()).await {
+        match tokio::time::timeout(self.silence_max, self.response.piece()).await {
             Ok(Ok(piece)) => Ok(piece),
             Ok(Err(error)) => Err(self.broken(format!("the connection broke: {error}"))),
             Err(_) => Err(self.broken("no more data arrived".to_owned())),
@@ -98,15 +98,11 @@ impl Client {
                 }
                 let address = shown(node.url);
                 let patience = call.begins_within.unwrap_or(left.min(self.options.attempt_timeout));
-                let sent = tokio::time::timeout(patience, self.prepared(call, node).send()).await;
-                let response = match sent {
-                    Ok(Ok(response)) => response,
-                    Ok(Err(error)) => {
-                        attempts.note_no_response(address, no_response(&error));
-                        continue;
-                    }
-                    Err(_) => {
-                        attempts.note_no_response(address, NoResponse::AfterSending(TOO_LATE.to_owned()));
+                let sent = tokio::time::timeout(patience, self.begin(call, node)).await;
+                let response = match sent.map_err(NoResponse::from).flatten() {
+                    Ok(response) => response,
+                    Err(no_response) => {
+                        attempts.note_no_response(address, no_response);
                         continue;
                     }
                 };
@@ -130,16 +126,16 @@ impl Client {
             if started.elapsed() + pause >= patience {
                 return Err(attempts.into_error(call, started.elapsed()));
             }
-            tokio::time::sleep(rand::random_range(pause / 2..=pause)).await;
+            tokio::time::sleep(self.jittered(pause)).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }
     }
 }
 
 /// Reads a refusal. The body is empty if it does not arrive in time.
-async fn refusal(response: reqwest::Response, address: String, patience: Duration) -> HttpResponse {
+async fn refusal(response: Incoming, address: String, patience: Duration) -> HttpResponse {
     let (status, headers) = (response.status(), response.headers().clone());
-    let body = tokio::time::timeout(patience, response.bytes()).await;
+    let body = tokio::time::timeout(patience, response.body()).await;
     let body = body.ok().and_then(Result::ok).unwrap_or_default();
     HttpResponse { status, headers, body, address }
 }

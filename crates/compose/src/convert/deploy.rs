@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use capstan_client::{
     Extended, Selector,
-    cluster::{LrpManifest, UpdateRules},
+    cluster::{Health, LrpManifest, UpdateRules},
 };
 use capstan_model::{
-    processes::lrp::{desired::INSTANCES_MAX, rollout::Rules},
+    processes::lrp::{desired::INSTANCES_MAX, rollout::Rules, version},
     requests::spec::Wait,
 };
 
@@ -124,25 +124,22 @@ impl Converter<'_> {
         let own = |key| node.get("x-capstan")?.get(key);
         let order = node.get("deploy").and_then(|deploy| deploy.get("update_config")?.get("order"));
         let starts_first = order.filter(|order| order.text() == Ok("start-first"));
-        if let Some(field) = own("overlap").or(own("healthy_within")).filter(|_| service.is_task) {
-            return Err(field.at.note("has no effect, because the service runs as a task"));
-        }
         let has_volumes = service.volumes().next().is_some();
         let manifest = &mut service.manifest;
-        if let Some(field) = own("healthy_within") {
-            let (within, rules) = (duration(field)?, manifest.own.update.get_or_insert_default());
-            let millis =
-                |text: &str| Wait::try_from(Arc::from(text)).ok().map(|wait| wait.duration().as_millis());
-            let monitor = rules
-                .healthy_for
-                .clone()
-                .unwrap_or_else(|| format!("{}s", Rules::default().healthy_for_ms / 1_000));
-            if millis(&within) <= millis(&monitor) {
-                return Err(field.must_be(&format!("longer than deploy.update_config.monitor ({monitor})")));
-            } else if millis(&within).is_none_or(|ms| !Rules::WITHIN_MS.contains(&(ms as u64))) {
-                return Err(field.must_be("from 1s to 24h"));
+        let no_effect_on_task =
+            |field: &Node| field.at.note("has no effect, because the service runs as a task");
+        if service.is_task {
+            // 0.5.0 ignored this key of a task, so a wrong value is no error.
+            if let Some(field) = own("healthy_within") {
+                set_deadline(field, manifest.own.update.get_or_insert_default())
+                    .map_err(|_| no_effect_on_task(field))?;
             }
-            rules.within = Some(within);
+            return own("overlap").map_or(Ok(()), |field| Err(no_effect_on_task(field)));
+        }
+        if let Some(field) = own("healthy_within") {
+            set_deadline(field, manifest.own.update.get_or_insert_default())?;
+        } else if let Some(secs) = allowed_start_secs(node, manifest.own.health.as_ref()) {
+            manifest.own.update.get_or_insert_default().within = Some(format!("{secs}s"));
         }
         let has_fixed_port = !manifest.lrp.publish.is_empty();
         let has_data = has_volumes
@@ -196,6 +193,35 @@ impl Converter<'_> {
             Ok(())
         })
     }
+}
+
+fn set_deadline(field: &Node, rules: &mut UpdateRules) -> KeyResult {
+    let within = duration(field)?;
+    let monitor =
+        rules.healthy_for.clone().unwrap_or_else(|| format!("{}s", Rules::default().healthy_for_ms / 1_000));
+    if millis(&within) <= millis(&monitor) {
+        return Err(field.must_be(&format!("longer than deploy.update_config.monitor ({monitor})")));
+    } else if millis(&within).is_none_or(|ms| !Rules::WITHIN_MS.contains(&ms)) {
+        return Err(field.must_be("from 1s to 24h"));
+    }
+    rules.within = Some(within);
+    Ok(())
+}
+
+/// The time after which Docker would call a starting container unhealthy, if that is longer than the usual deadline.
+fn allowed_start_secs(service: &Node, health: Option<&Health>) -> Option<u64> {
+    let start_period = service.get("healthcheck")?.get("start_period").and_then(|it| millis(it.text().ok()?));
+    let check = health.cloned().unwrap_or_default();
+    let every = check.every.as_deref().and_then(millis).unwrap_or(version::Health::EVERY_MS);
+    let timeout = check.timeout.as_deref().and_then(millis).unwrap_or(version::Health::TIMEOUT_MS);
+    let retries = check.retries.unwrap_or(version::Health::RETRIES);
+    let checks = every.saturating_add(timeout).saturating_mul(retries.into());
+    let allowed = start_period.unwrap_or(0).saturating_add(checks).min(*Rules::WITHIN_MS.end());
+    (allowed > Rules::default().within_ms).then(|| allowed.div_ceil(1_000))
+}
+
+fn millis(text: &str) -> Option<u64> {
+    Wait::try_from(Arc::from(text)).ok()?.duration().as_millis().try_into().ok()
 }
 
 /// Reads one of Swarm's placement constraints as a label.

@@ -29,11 +29,11 @@ use capstan_model::{
 };
 
 use self::order::Dependency;
-use crate::Error;
-pub(crate) use capstan_client::cluster::ComposeVolumeKind as VolumeKind;
+use crate::{Error, deployed::Marker};
+pub(crate) use capstan_client::cluster::{ComposeVolumeKind as VolumeKind, StartCondition};
 
 pub use self::values::split_words;
-pub(crate) use self::{build::Build, mounts::LocalEntry, order::StartCondition};
+pub(crate) use self::{build::Build, mounts::LocalEntry};
 use super::{
     finding::{Finding, KeyLocation, KeyResult},
     load::{Document, Loader, Node},
@@ -77,6 +77,8 @@ pub(crate) struct Service {
     pub(crate) build: Option<Build>,
     /// The local files that do not fit into the manifest, by path in the container.
     pub(crate) packed: BTreeMap<String, Vec<LocalEntry>>,
+    /// Set if the manifest comes from a release instead of a file.
+    pub(crate) stored_marker: Option<Marker>,
 }
 
 /// The constraint that pins a service to one machine (cell): its `x-capstan.cell`.
@@ -252,6 +254,7 @@ impl<'a> Converter<'a> {
             profiles: node.get("profiles").and_then(|it| it.strings().ok()).unwrap_or_default(),
             build: None,
             packed: BTreeMap::new(),
+            stored_marker: None,
         };
         service.add_name(&node.name);
         service
@@ -304,6 +307,24 @@ impl Project {
 }
 
 impl Service {
+    /// A service of an earlier release. Its manifest has its pin already.
+    pub(crate) fn of_stored(marker: Marker, manifest: Extended<LrpManifest>, at: KeyLocation) -> Self {
+        let cell = manifest.lrp.cell.clone();
+        Self {
+            name: marker.service.clone(),
+            manifest,
+            has_errors: false,
+            is_task: false,
+            dependencies: Dependency::all_of(&marker, &at),
+            at,
+            pin: if cell.is_empty() { Pin::Any } else { Pin::Cell(cell) },
+            profiles: Vec::new(),
+            build: None,
+            packed: BTreeMap::new(),
+            stored_marker: Some(marker),
+        }
+    }
+
     pub(crate) fn guid(&self) -> &str {
         &self.manifest.lrp.process_guid
     }
@@ -313,10 +334,8 @@ impl Service {
         self.manifest.lrp.volumes.iter().map(|mount| &mount.name).filter(|name| !name.is_empty())
     }
 
-    /// Its mounts of paths that differ from cell to cell.
     pub(crate) fn host_paths(&self) -> impl Iterator<Item = &Mount> {
-        let all = self.manifest.lrp.volumes.iter().filter(|mount| !mount.host.is_empty());
-        all.filter(|mount| !mounts::TIME_ZONE_PATHS.iter().any(|path| mount.host.starts_with(path)))
+        host_paths(&self.manifest.lrp)
     }
 
     pub(crate) fn has_replicas(&self) -> bool {
@@ -418,6 +437,12 @@ pub(crate) fn as_task(manifest: &Extended<LrpManifest>) -> Extended<TaskCreate> 
         ..TaskCreate::default()
     };
     Extended::new(task, extras)
+}
+
+/// The mounts of paths that differ from cell to cell.
+pub(crate) fn host_paths(lrp: &DesiredLrpCreate) -> impl Iterator<Item = &Mount> {
+    let all = lrp.volumes.iter().filter(|mount| !mount.host.is_empty());
+    all.filter(|mount| !mounts::TIME_ZONE_PATHS.iter().any(|path| mount.host.starts_with(path)))
 }
 
 /// The fixed host ports that an LRP publishes.

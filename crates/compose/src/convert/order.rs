@@ -1,9 +1,10 @@
 //! `depends_on` and `profiles`: which services run, in which order, and which of them are tasks.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Converter, Service, unsupported};
+use super::{Converter, Service, StartCondition, unsupported};
 use crate::{
+    deployed::Marker,
     finding::KeyLocation,
     load::{Node, Value},
 };
@@ -18,14 +19,34 @@ pub(crate) struct Dependency {
     at: KeyLocation,
 }
 
-/// What a dependant waits for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum StartCondition {
-    Started,
-    /// With `required: false`.
-    HealthyIfPossible,
-    Healthy,
-    Completed,
+impl Service {
+    /// What it waits for before it starts, by dependency.
+    pub(crate) fn conditions(&self) -> BTreeMap<String, StartCondition> {
+        let mut conditions = BTreeMap::new();
+        for on in &self.dependencies {
+            let strictest = conditions.entry(on.service.clone()).or_insert(on.condition);
+            *strictest = on.condition.max(*strictest);
+        }
+        conditions
+    }
+
+    /// The dependencies that must be healthy first.
+    pub(crate) fn awaited_healthy(&self) -> impl Iterator<Item = &String> {
+        self.dependencies.iter().filter(|on| on.condition == StartCondition::Healthy).map(|on| &on.service)
+    }
+}
+
+impl Dependency {
+    /// Those that a marker has recorded.
+    pub(super) fn all_of(marker: &Marker, at: &KeyLocation) -> Vec<Self> {
+        let dependency = |(service, condition)| Self {
+            restarts: marker.follows.contains(&service),
+            service,
+            condition,
+            at: at.clone(),
+        };
+        marker.conditions().into_iter().map(dependency).collect()
+    }
 }
 
 impl Converter<'_> {

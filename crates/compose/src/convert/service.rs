@@ -280,12 +280,8 @@ impl Converter<'_> {
                 "interval" => health.every = Some(duration(field)?),
                 "timeout" => health.timeout = Some(duration(field)?),
                 "retries" => health.retries = Some(field.number()?),
-                "start_period" => {
-                    duration(field)?;
-                    return Err(field
-                        .at
-                        .note("has no effect; failed checks count only after the first success"));
-                }
+                // `update_keys` makes it a part of the deadline.
+                "start_period" => drop(duration(field)?),
                 "start_interval" => return Err(no_effect(field)),
                 _ => return Err(unsupported(field)),
             }

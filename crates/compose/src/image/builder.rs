@@ -113,6 +113,17 @@ impl Builder {
         Ok(if is_docker { tag.to_owned() } else { fs::read_to_string(id)?.trim().to_owned() })
     }
 
+    /// Gives a built image a further name.
+    pub(crate) fn tag(self, image: &str, name: &str) -> Result<(), Error> {
+        let output = self.command(&["tag", image, name]).output()?;
+        if output.status.success() {
+            return Ok(());
+        }
+        let reason = String::from_utf8_lossy(&output.stderr);
+        let text = format!("{} could not give {image} the name {name}: {}", self.name(), reason.trim());
+        Err(Error::refused(text, "correct the image of the service"))
+    }
+
     pub fn export(self, image: &str, platform: &str) -> Result<PackedImage, Error> {
         let mut command = match self {
             Self::Docker | Self::Podman => self.command(&["save", "--", image]),

@@ -45,6 +45,16 @@ pub struct Selection {
     pub(crate) existing: ExistingData,
     /// Replaces the disk and the environment of this process.
     pub(crate) step: Option<Arc<StepFiles>>,
+    /// So do these files, by their absolute paths.
+    pub(crate) in_memory: Option<BTreeMap<PathBuf, Vec<u8>>>,
+}
+
+impl Selection {
+    /// A stack that has only this compose file, and no variables.
+    pub fn of_text(name: &str, text: &str) -> Self {
+        let files = BTreeMap::from([(Path::new("/").join(FILE_NAMES[0]), text.into())]);
+        Self { project_name: Some(name.to_owned()), in_memory: Some(files), ..Self::default() }
+    }
 }
 
 /// Loads the files of a compose stack, and collects notes and errors about them.

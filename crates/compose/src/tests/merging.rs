@@ -15,6 +15,7 @@ fn after(steps: &str, volume: &Path) -> String {
         let (verb, files) = (words.next().unwrap(), words.map(|word| word.split_once('=').unwrap()));
         match verb {
             "write" => files.for_each(|(name, text)| fs::write(volume.join(name), text).unwrap()),
+            "take" => files.for_each(|(name, _)| fs::remove_file(volume.join(name)).unwrap()),
             "import" => {
                 fs::write(record_of(volume), record_after_import(b"", &fs::read(record_of(volume)).unwrap()))
                     .unwrap();
@@ -48,6 +49,8 @@ fn local_files_change_only_what_no_program_has_changed() {
         ("up a=1 b=1; write b=own; up a=2 b=1", "a=2 b=own"),
         ("up a=1 b=1; write b=own; up a=2 b=2", "a=1 b=own"),
         ("up a=1; write b=own; up a=2 b=2", "a=1 b=own"),
+        ("up a=1 b=1; take a= b=; up a=1 b=1", ""),
+        ("up a=1; take a=; up a=1 b=1", "b=1"),
         ("up a=1; import; up a=2", "a=1"),
         ("up a=1; up b=1", "b=1"),
         ("up a=1; up", "a=1"),

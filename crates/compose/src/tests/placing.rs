@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use super::{Findings, sample};
 use crate::{
     deployed::{DeployedLrp, Marker},
-    place::{Survey, place},
+    place::place,
+    survey::Survey,
 };
 
 const FILE: &str = "services:

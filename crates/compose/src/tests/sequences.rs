@@ -27,10 +27,10 @@ use crate::{
     files,
     load::LocalDisk,
     one_off::share_data,
-    place::Survey,
     plan::UpOptions,
     record::{self, ExistingData},
     removal::{self, Inventory},
+    survey::Survey,
 };
 
 #[derive(Default)]
@@ -169,7 +169,7 @@ impl Cluster {
         }
         let mut record = survey.record.clone();
         for service in chosen() {
-            record::declare_volumes(&mut record, &project, service);
+            record::declare_volumes(&mut record, &project, service, &ExistingData::default());
             record::declare_service(&mut record, service, survey.lrp(service.guid()).is_some());
             service.volumes().try_for_each(|name| self.create(name).map(drop))?;
         }

@@ -9,7 +9,10 @@ use std::{
 
 use capstan_os::path_of;
 use capstan_types::{PathOptions, VolumeComparison};
-use rustix::{fs::OFlags, mount::mount_bind_recursive};
+use rustix::{
+    fs::OFlags,
+    mount::{UnmountFlags, mount_bind_recursive, unmount},
+};
 
 use super::{
     INIT, Plan, access,
@@ -147,6 +150,12 @@ impl Launch {
     }
 }
 
+/// Where a path of the container is in the image, without symlinks.
+fn path_in_image(path: &str) -> io::Result<Option<PathBuf>> {
+    let found = open_in_root(&File::open(ROOT)?, path, OFlags::PATH)?;
+    found.map(|opened| fs::read_link(path_of(&opened))).transpose()
+}
+
 impl<'a> Bundle<'a> {
     fn mount(&mut self, mount: &Bind) -> io::Result<()> {
         let Bind { source, path, read_only } = mount;
@@ -192,8 +201,7 @@ impl<'a> Bundle<'a> {
     fn volume(&mut self, dir: &Path, mount: &Bind) -> io::Result<()> {
         let (launch, options) = (self.launch, self.launch.options(&mount.path));
         let subpath = Path::new(&options.subpath);
-        let in_image = open_in_root(&File::open(ROOT)?, &mount.path, OFlags::PATH)?;
-        let in_image = in_image.map(|dir| fs::read_link(path_of(&dir))).transpose()?;
+        let in_image = path_in_image(&mount.path)?;
         // A local directory belongs to the user who runs in it. Only root can use one with the owner from the image.
         let is_of_user = launch.extras.like_docker && options.nocopy && self.owner.0 != CONTAINER_ROOT;
         let seed = Seed {
@@ -226,7 +234,31 @@ impl<'a> Bundle<'a> {
             chown(&staged, Some(seed.user.0), Some(seed.user.1))?;
         }
         access::warn(&staged, dir, self.owner, mount.read_only);
+        let nested = launch.extras.image_volumes.iter().flatten().filter(|_| !mount.read_only);
+        for path in nested.filter(|path| **path != mount.path) {
+            if let Some((_, rest)) = launch.holder(path.as_ref()).filter(|(top, _)| *top == mount.path) {
+                self.seed_image_volume(dir, &subpath.join(rest), path)?;
+            }
+        }
         Ok(())
+    }
+
+    /// Gives the image's files to a `VOLUME` that lies inside another volume. Docker would mount a further volume there,
+    /// which would hide the data of earlier deployments.
+    fn seed_image_volume(&mut self, dir: &Path, subpath: &Path, path: &str) -> io::Result<()> {
+        let Some(source) = path_in_image(path)?.filter(|source| source.is_dir()) else { return Ok(()) };
+        // A program may have put a symlink or a file there.
+        let opened = volume::open_below(dir, subpath, 0o755).ok().filter(|opened| path_of(opened).is_dir());
+        let Some(opened) = opened else { return Ok(()) };
+        let mut options = PathOptions::default();
+        options.subpath = subpath.to_string_lossy().into_owned();
+        let seed = Seed { source: Some(&source), user: self.owner, read_only: false, options: &options };
+        // `cp` needs a path that no other container can redirect. The container itself does not get this mount.
+        let staged = self.bind(&path_of(&opened), path, false)?;
+        self.staged.pop();
+        seed.apply(dir, &staged)?;
+        unmount(&staged, UnmountFlags::DETACH)?;
+        fs::remove_dir(staged)
     }
 
     fn copy(&self, offer: &Offer) -> io::Result<()> {

@@ -198,14 +198,15 @@ fn is_empty(dir: &Path) -> io::Result<bool> {
     Ok(fs::read_dir(dir).cannot(format_args!("read {}", dir.display()))?.next().is_none())
 }
 
-/// Locks the record until its file is dropped. An empty volume has got nothing, whatever the record says.
+/// Locks the record until its file is dropped. An empty volume that is younger than its record has got nothing.
 fn open_record(volume: &Path) -> io::Result<(File, Record)> {
     let path = record_of(volume);
     let file = File::options().read(true).write(true).create(true).truncate(false).mode(0o600).open(&path);
     let file = file.cannot(format_args!("open {}", path.display()))?;
     file.lock()?;
-    let record =
-        if is_empty(volume)? { None } else { serde_json::from_reader(io::BufReader::new(&file)).ok() };
+    let saved_at = file.metadata()?.modified()?;
+    let is_new = is_empty(volume)? && volume.metadata()?.created().is_ok_and(|at| at > saved_at);
+    let record = if is_new { None } else { serde_json::from_reader(io::BufReader::new(&file)).ok() };
     Ok((file, record.unwrap_or_default()))
 }
 

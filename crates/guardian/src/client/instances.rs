@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 
 use super::{Client, GuardianGone, GuardianReply, StartRefused};
 use crate::protocol::{
-    StartResponse, ToGuardian,
+    DeletedFiles, StartResponse, ToGuardian,
     instance::{
         InstanceEnd, InstanceId, InstanceProcess, InstanceSignal, InstanceSpec, KeptInstance, OwnLines,
         StepId, Usage,
@@ -150,6 +150,17 @@ impl InstanceClient {
         match self.0.ask(|id| ToGuardian::Measure { id, instances }).await? {
             GuardianReply::Usages(usages) => Ok(usages),
             other => unreachable!("asked to measure, answered {other:?}"),
+        }
+    }
+
+    /// The deleted files that instances and tries have open on a disk of this size.
+    ///
+    /// # Errors
+    /// The guardian is gone.
+    pub async fn deleted_files(&self, disk_bytes: u64) -> Result<Vec<DeletedFiles>, GuardianGone> {
+        match self.0.ask(|id| ToGuardian::FindDeleted { id, disk_bytes }).await? {
+            GuardianReply::Deleted(found) => Ok(found),
+            other => unreachable!("asked for deleted files, answered {other:?}"),
         }
     }
 

@@ -38,8 +38,8 @@ pub use self::{
 use crate::{
     clock::BootTime,
     protocol::{
-        NotIsolated, OutputPiece, OutputPlace, ProcessStage, QuestionId, StartResponse, StartSpec,
-        ToGuardian,
+        DeletedFiles, NotIsolated, OutputPiece, OutputPlace, ProcessStage, QuestionId, StartResponse,
+        StartSpec, ToGuardian,
         frame::{self, FRAME_BYTES_MAX, FrameError},
         instance::{InstanceId, InstanceProcess, KeptInstance, Usage},
         key::ProcessKey,
@@ -78,6 +78,7 @@ enum GuardianReply {
     Output(Option<Vec<OutputPiece>>),
     LogsFlushed,
     Usages(Vec<(InstanceId, Usage)>),
+    Deleted(Vec<DeletedFiles>),
     Kept(Vec<KeptInstance>),
     Since(Duration),
     AllEnded,

@@ -12,10 +12,11 @@ use crate::{
     cgroup::Cgroup,
     child::{self, Child},
     clock::BootTime,
+    deleted_files,
     kept_tries::KeptTries,
     log::log_line,
     protocol::{
-        StartResponse, StartSpec, StartStep, ToGuardian, ToNode,
+        Holder, StartResponse, StartSpec, StartStep, ToGuardian, ToNode,
         instance::{InstanceSpec, ProcessPlacement},
     },
     work::WorkIdentity,
@@ -90,6 +91,16 @@ impl EventLoop {
             ToGuardian::Measure { id, instances } => {
                 let usages = self.instances.measure(&instances);
                 self.send(&ToNode::Usages { id, usages });
+            }
+            ToGuardian::FindDeleted { id, disk_bytes } => {
+                let of_tries = self
+                    .register
+                    .running()
+                    .map(|(key, child)| (Holder::Process(key), Vec::from_iter(child.pid())));
+                let of_instances =
+                    self.instances.keepers_by_id().map(|(id, keepers)| (Holder::Instance(id), keepers));
+                let found = deleted_files::of(of_tries.chain(of_instances).collect(), disk_bytes);
+                self.send(&ToNode::Deleted { id, found });
             }
             ToGuardian::OpenInstance { instance, note } => {
                 if self.incarnation.is_some() {

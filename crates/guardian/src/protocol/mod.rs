@@ -101,6 +101,8 @@ pub enum ToGuardian {
     AwaitSuccessor,
     /// The node cannot begin before its disk has room. A service starts its wait for a node again.
     ExtendWait,
+    /// Asks for the deleted files that work has open on a disk of this size. [`ToNode::Deleted`] is the reply.
+    FindDeleted { id: QuestionId, disk_bytes: u64 },
 }
 
 /// A message from the guardian to the node. New variants go at the end. An `id` is that of the question.
@@ -174,6 +176,25 @@ pub enum ToNode {
     LogsFlushed {
         id: QuestionId,
     },
+    Deleted {
+        id: QuestionId,
+        found: Vec<DeletedFiles>,
+    },
+}
+
+/// The deleted files that the processes of one piece of work have open.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeletedFiles {
+    pub holder: Holder,
+    pub bytes: u64,
+    pub files: u64,
+}
+
+/// A piece of work that has files open.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Holder {
+    Instance(InstanceId),
+    Process(ProcessKey),
 }
 
 /// The reason that a guardian cannot run work as another user.

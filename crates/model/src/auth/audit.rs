@@ -138,8 +138,11 @@ impl Auth {
         let (Some(operation), false) = (Operation::of(command), author.name.is_empty()) else { return };
         let token = match author.credential {
             Credential::Token(id) => Some(id),
-            Credential::None | Credential::Receptor => None,
+            Credential::None | Credential::Receptor | Credential::Release(_) => None,
         };
+        if matches!(command, Command::Stack(command) if command.describe().is_empty()) {
+            return;
+        }
         let [what, shown] =
             [&MachineNames::default(), names].map(|names| Arc::<str>::from(cut(subject(command, names))));
         let with_names = (shown != what).then_some(shown);

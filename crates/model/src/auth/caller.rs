@@ -47,6 +47,8 @@ pub enum Credential {
     Token(TokenId),
     /// With the name and password of Diego's API, from the configuration of the node that was called.
     Receptor,
+    /// By this attempt of the leader to execute a release of a stack. No connection can carry it.
+    Release(u128),
 }
 
 /// The client behind a command, as determined by the node that read the call. Commands of the cluster itself
@@ -65,6 +67,14 @@ pub struct Author {
 }
 
 impl Author {
+    /// `None` unless the leader sends the command for a release.
+    pub fn release_attempt(&self) -> Option<u128> {
+        match self.credential {
+            Credential::Release(attempt) => Some(attempt),
+            Credential::None | Credential::Token(_) | Credential::Receptor => None,
+        }
+    }
+
     /// A call without credentials.
     pub fn anonymous() -> Self {
         Self { name: "".into(), credential: Credential::None, acl: None, project: None }

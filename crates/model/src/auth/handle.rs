@@ -22,14 +22,14 @@ use crate::{
 /// Accepts a command if its author still has the permission for it.
 pub(crate) fn admit(state: &State, author: &Author, command: &Command) -> Result<(), Rejection> {
     let auth = &state.auth;
-    let caller = auth.caller(author, state.log_time());
+    let caller = state.caller(author);
     sometimes!("a caller is unknown when the command is applied", caller.is_err());
     let caller = caller?;
     // Narrowed roles would count as ordinary ones.
     if let Some(name) = author.project.clone().filter(|name| auth.policy().projects.get(name).is_none()) {
         return Err(Rejection::NoSuchProject { name });
     }
-    let Some(operation) = Operation::of(command) else {
+    let Some(operation) = Operation::needed(state, command) else {
         let because = DeniedBecause::Internal;
         return Err(Denial { caller: caller.name, operation: Operation::Administer, because }.into());
     };

@@ -117,6 +117,8 @@ impl Auth {
                 }
                 Some(token) => check_expiry(token, now).map(|()| token.caller()),
             },
+            // Only `State::caller` knows releases.
+            Credential::Release(_) => Err(NotAuthenticated::NoSuchToken),
             // These credentials are valid for everything under `/v1`.
             Credential::Receptor => {
                 let roles = [Operation::Read, Operation::WriteLrps].map(|operation| operation.name().into());

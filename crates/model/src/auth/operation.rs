@@ -5,11 +5,11 @@ use std::sync::Arc;
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
-use super::{AuthCommand, acl::AclOperation};
+use super::{AuthCommand, acl::AclOperation, projects::ObjectKind};
 use crate::{
     certificates::CertificateCommand,
     cluster::{members::MembersCommand, workers::WorkersCommand},
-    machine::command::Command,
+    machine::{command::Command, state::State},
     processes::{
         lrp::command::LrpCommand,
         task::command::TaskCommand,
@@ -145,7 +145,32 @@ impl Operation {
         }
     }
 
-    /// The operation that a command needs; `None` if only the cluster itself proposes it.
+    /// The operation that a command needs in this state.
+    pub fn needed(state: &State, command: &Command) -> Option<Self> {
+        match command {
+            Command::Volume(VolumeCommand::Remove { name }) => {
+                Some(Self::to_remove_volume(state, name.as_str()))
+            }
+            _ => Self::of(command),
+        }
+    }
+
+    /// An admin may let everybody who deploys the stacks of a project remove their volumes.
+    pub fn to_remove_volume(state: &State, volume: &str) -> Self {
+        let projects = &state.auth.policy().projects;
+        let owner = projects.owner(&ObjectKind::Volume.named(volume));
+        let is_allowed = owner.and_then(|name| projects.get(name)).is_some_and(|it| it.allow_volume_removal);
+        // The records forget a removed volume, and its removal may be repeated.
+        let is_gone = state.volumes.get(volume).is_none_or(|it| it.is_removing);
+        let is_of_project = |stack: &str| projects.owner(&ObjectKind::Domain.named(stack)) == owner;
+        if is_allowed && (is_gone || state.compose.owners_of(volume).any(is_of_project)) {
+            Self::WriteLrps
+        } else {
+            Self::Administer
+        }
+    }
+
+    /// The operation that a command needs by default; `None` if only the cluster itself proposes it.
     pub fn of(command: &Command) -> Option<Self> {
         Some(match command {
             Command::PutVariable { .. } | Command::DeleteVariable { .. } => Self::WriteVariables,
@@ -163,6 +188,7 @@ impl Operation {
             Command::Auth(command) => return of_auth(command),
             Command::Members(command) => return of_members(command),
             Command::Workers(command) => return of_workers(command),
+            Command::Stack(command) => return command.operation(),
             Command::Blobs(command) if command.is_of_user() => Self::WriteLrps,
             Command::Release => Self::Administer,
             Command::Secrets(_) => Self::WriteSecrets,

@@ -74,6 +74,7 @@ pub(crate) fn subject(command: &Command, names: &MachineNames) -> String {
         Command::Blobs(BlobCommand::DeclareImage(new)) => format!("pushed image {}", new.id),
         Command::Blobs(BlobCommand::RemoveImage(id)) => format!("removed image {id}"),
         Command::PutCompose(put) => format!("changed compose stack {:.256}", put.project),
+        Command::Stack(command) => command.describe(),
         Command::Release => "released the cluster".to_owned(),
         Command::Certificates(command) => match &**command {
             CertificateCommand::Configure { config: Some(_), .. } => "configured the ingress".to_owned(),

@@ -58,7 +58,7 @@ pub(super) fn declare(state: &State, at: Timestamp, new: &NewImage) -> Result<Ve
 /// An image without its blobs may go despite its users, because nobody may be able to build the same digest again.
 pub(super) fn remove(state: &State, id: &ImageId) -> Result<Vec<BlobEvent>, BlobError> {
     let is_whole = state.blobs.missing(state.blobs.image(id)?).next().is_none();
-    match image_users::all(state).get(id).filter(|_| is_whole) {
+    match image_users::blocking(state).get(id).filter(|_| is_whole) {
         Some(users) => Err(BlobError::ImageInUse(users.join(", "))),
         None => Ok(removal(state, &BTreeSet::from([id]))),
     }

@@ -13,6 +13,7 @@ use crate::{
     ids,
     machine::{command::Command, encoding, state::State, versions},
     processes::{
+        compose::Stack,
         lrp::{command::LrpCommand, sandbox::Sandbox},
         task::command::TaskCommand,
     },
@@ -48,6 +49,17 @@ fn hashes_of(live: &LiveRequest) -> BTreeSet<[u8; 32]> {
 
 /// The images that have users, with the first of those. It reads all work of the cluster.
 pub fn all(state: &State) -> BTreeMap<ImageId, Vec<String>> {
+    find(state, |_| true)
+}
+
+/// The same without the releases of stacks that are down. Those keep an image only until a caller removes it.
+pub(super) fn blocking(state: &State) -> BTreeMap<ImageId, Vec<String>> {
+    find(state, |stack| {
+        stack.manifests().any(|manifest| state.lrps.desired(manifest.guid.as_str()).is_some())
+    })
+}
+
+fn find(state: &State, counts: impl Fn(&Stack) -> bool) -> BTreeMap<ImageId, Vec<String>> {
     let mut users = BTreeMap::<ImageId, Vec<String>>::new();
     let projects = &state.auth.policy().projects;
     let mut add = |image: &ImageId, project: Option<&str>, user: String| {
@@ -67,6 +79,13 @@ pub fn all(state: &State) -> BTreeMap<ImageId, Vec<String>> {
         {
             let project = projects.owner(&ObjectKind::Lrp.named(lrp.guid.as_str()));
             add(&image, project, format!("lrp {}", lrp.guid));
+        }
+    }
+    for (name, stack) in state.compose.iter().filter(|(_, stack)| counts(stack)) {
+        let project = projects.owner(&ObjectKind::Domain.named(&**name));
+        let named = stack.manifests().flat_map(|it| named_by(&it.definition.rootfs, &it.definition.sandbox));
+        for image in named.flatten() {
+            add(&image, project, format!("stack {name}"));
         }
     }
     for task in state.tasks.iter().filter(|task| task.completed().is_none()) {

@@ -18,6 +18,7 @@ use crate::{
         command::Command, encoding, event::Event, rejection::Rejection, rows::Table, state::State, versions,
     },
     processes::{
+        compose::Stack,
         lrp::{command::LrpCommand, definition::MutableFields, event::LrpEvent},
         task::command::TaskCommand,
         volumes::VolumeCommand,
@@ -110,6 +111,7 @@ impl StatePart {
             | T::ActualLrp
             | T::StrandedLrp
             | T::LrpVersion
+            | T::Manifest
             | T::Rollout => Self::Lrps,
             T::TaskDefinition | T::Task => Self::Tasks,
             T::SpecVersion | T::SpecText => Self::Specs,
@@ -257,9 +259,11 @@ fn grows(state: &State, command: &Command, events: &[Event]) -> bool {
         Command::Secrets(SecretsCommand::Put { name, .. }) => state.secrets.get(name.as_str()).is_none(),
         // A rollback and a `down` must still work, and add little.
         Command::PutCompose(put) => {
-            let stored = state.compose.get(&put.project).map_or(0, |record| encoding::encode(record).len());
+            let stored = state.compose.get(&put.project).and_then(Stack::record);
+            let stored = stored.map_or(0, |record| encoding::encode(record).len());
             encoding::encode(&put.record).len() > stored.max(SMALL_RECORD_BYTES)
         }
+        Command::Stack(command) => command.grows(state),
         // A blob outlives its request.
         Command::Blobs(BlobCommand::Reserve { blob }) => state.blobs.get(*blob).is_none(),
         Command::Blobs(BlobCommand::DeclareImage(new)) => state.blobs.image(&new.id).is_err(),

@@ -25,7 +25,7 @@ use crate::{
         versions,
     },
     processes::{
-        compose::PutCompose,
+        compose::{PutCompose, command::StackCommand},
         lrp::{action::Action, command::LrpCommand},
         task::command::TaskCommand,
         volumes::VolumeCommand,
@@ -172,6 +172,7 @@ pub enum Command {
     Adoption(AdoptionCommand),
     Certificates(Box<CertificateCommand>),
     PutCompose(PutCompose),
+    Stack(Box<StackCommand>),
 }
 
 /// A condition that a variable must meet for a write.
@@ -401,6 +402,7 @@ impl Command {
             | Self::Secrets(_)
             | Self::Certificates(_)
             | Self::PutCompose(_)
+            | Self::Stack(_)
             | Self::Release => false,
             Self::Trigger(command) => command.has_natural_key(),
             Self::Blobs(command) => !command.is_of_user(),

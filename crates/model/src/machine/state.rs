@@ -9,7 +9,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    auth::Auth,
+    auth::{Auth, Author, Caller, Credential, NotAuthenticated},
     blobs::Blobs,
     certificates::Certificates,
     cluster::{
@@ -32,7 +32,7 @@ use crate::{
         versions,
     },
     processes::{
-        compose::ComposeRecords,
+        compose::Stacks,
         lrp::{Lrps, cell::UsedResources},
         task::{Task, Tasks},
         volumes::Volumes,
@@ -84,7 +84,7 @@ pub struct State {
     pub certificates: Certificates,
     pub triggers: Triggers,
     pub volumes: Volumes,
-    pub compose: ComposeRecords,
+    pub compose: Stacks,
     pub blobs: Blobs,
     /// The range of public events that are kept as rows.
     pub history: History,
@@ -161,6 +161,14 @@ impl State {
     pub fn callbacks(&self) -> impl Iterator<Item = &Arc<Task>> {
         let is_held = self.is_held();
         self.tasks.callbacks().filter(move |_| !is_held)
+    }
+
+    /// The caller behind a command or an API call. A release has the rights that its caller had when it began.
+    pub fn caller(&self, author: &Author) -> Result<Caller, NotAuthenticated> {
+        let Credential::Release(attempt) = author.credential else {
+            return self.auth.caller(author, self.log_time);
+        };
+        self.compose.run_of(attempt).map(|(_, run)| run.caller()).ok_or(NotAuthenticated::NoSuchToken)
     }
 
     /// The record of a server or a worker that has started.
@@ -338,7 +346,9 @@ impl State {
             }
             Table::Image => self.blobs.load_image(key, value)?,
             Table::Blob => self.blobs.load_row(key, value)?,
-            Table::Compose => self.compose.load_row(key, value)?,
+            Table::Compose | Table::Release | Table::Manifest | Table::StackHolder => {
+                self.compose.load_row(table, key, value)?;
+            }
             Table::Volume => self.volumes.load_row(key, value)?,
             Table::Worker | Table::HighestWorker => self.workers.load_row(table, key, value)?,
             Table::Labels => self.labels.load_row(key, value)?,

@@ -25,7 +25,8 @@ pub const V5: u32 = 5;
 /// The records and releases of stacks, the sources of projects, options of routes, incidents, stranded instances, and
 /// instances that stay with their own volumes.
 pub const V6: u32 = 6;
-/// Pauses of triggers that a push has removed, and alerts for stopped nodes whose instances still have their records.
+/// Releases that the cluster executes, the permission of projects to remove volumes, pauses of triggers that a push has
+/// removed, and alerts for stopped nodes whose instances still have their records.
 pub const V7: u32 = 7;
 /// The newest version that this binary knows.
 pub const NEWEST: u32 = V7;

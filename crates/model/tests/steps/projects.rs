@@ -182,6 +182,7 @@ fn the_host_needs_a_permission_also_in_a_child_and_a_retry() {
                 &mut world,
                 "shop",
                 ProjectAction::Update {
+                    allow_volume_removal: None,
                     allow_host: Some(is_allowed),
                     add_hosts,
                     remove_hosts,

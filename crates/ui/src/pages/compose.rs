@@ -23,6 +23,25 @@ use crate::{
     parts::{Action, OutputLine, StatusStyle, at, badge, command, empty, failure, head, output, problem},
 };
 
+/// The place of a process in its stack, which is its domain.
+#[derive(Debug, Clone, Default)]
+pub struct StackService {
+    pub service: String,
+    /// The newest release with the version that the process should run.
+    pub release: Option<u32>,
+}
+
+/// Where a process belongs: to a stack, or else to a domain.
+pub(super) fn belonging(domain: &str, service: Option<&StackService>) -> Markup {
+    let Some(StackService { service, release }) = service else {
+        return html! { "domain " a href={ "/ui/processes?domain=" (encoded(domain)) } { (domain) } };
+    };
+    html! {
+        "service " (service) " of the stack " a href={ "/ui/compose/" (encoded(domain)) } { (domain) }
+        @if let Some(number) = release { ", release " (number) }
+    }
+}
+
 /// Longer lines of output and longer messages are shortened to so many characters.
 const LINE_CHARS: usize = 1_000;
 
@@ -100,7 +119,9 @@ pub fn page(shown: &ComposeDetail) -> Page {
 
 fn state(project: &ComposeProject) -> Markup {
     match project.unready.len() {
+        _ if project.running_release.is_some() => badge(StatusStyle::Runs, "deploying"),
         _ if project.running.is_empty() => badge(StatusStyle::Stopped, "down"),
+        _ if project.mixed => badge(StatusStyle::Bad, "mixed"),
         0 if !project.stopped.is_empty() => {
             badge(StatusStyle::Stopped, &format!("{} stopped", project.stopped.len()))
         }
@@ -172,6 +193,7 @@ fn releases(shown: &ComposeDetail) -> Markup {
                 td {
                     (commit(release)) " " (shortened(&release.description(), LINE_CHARS))
                     @if !changed.is_empty() { div.dim { "changed " (listed(&changed)) } }
+                    @if let Some(cause) = &release.failure { (failure(&shortened(cause.headline(), LINE_CHARS))) }
                     @if !release.tasks.is_empty() { div.dim { "ran " (listed(&release.tasks)) } }
                 }
                 td {
@@ -199,7 +221,7 @@ fn rollback(ComposeDetail { project, refused, .. }: &ComposeDetail, plan: &Rollb
         (!plan.migrations.is_empty()).then(|| format!("It does not undo {}.", listed(&plan.migrations))),
     );
     sentences.extend(plan.warnings.iter().map(|warning| format!("Warning: {warning}.")));
-    let path = format!("/cluster/v1/compose/{}/rollback", encoded(&project.name));
+    let path = format!("/cluster/v1/compose/{}/rollbacks", encoded(&project.name));
     Action {
         body: Some(serde_json::json!(ComposeRollback::new(
             plan.to,

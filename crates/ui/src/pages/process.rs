@@ -37,7 +37,8 @@ pub use self::{
 };
 use super::{
     amounts::size,
-    text::{address, encoded, shortened},
+    compose::{StackService, belonging},
+    text::{address, shortened},
     updates,
 };
 use crate::{
@@ -54,6 +55,7 @@ pub struct Process {
     pub explanation: LrpExplanation,
     /// `None` after its deletion, while its last instances stop.
     pub desired: Option<DesiredLrp>,
+    pub service: Option<StackService>,
     /// The index whose output the page shows.
     pub index: u32,
     /// The instances of [`indices_around`] that have an address.
@@ -258,8 +260,8 @@ fn facts(shown: &Process, desired: &DesiredLrp) -> Vec<Markup> {
     let routes: Vec<String> = routes.collect();
     let has_image = matches!(Image::from_rootfs(&lrp.rootfs), Some(Ok(_)));
     let facts = [
-        update.map(|update| html! { a href="#versions" { (updates::version(update.version, update.label.as_deref())) } }),
-        Some(html! { "domain " a href={ "/ui/processes?domain=" (encoded(&lrp.domain)) } { (lrp.domain) } }),
+        update.filter(|_| shown.service.is_none()).map(|update| html! { a href="#versions" { (updates::version(update.version, update.label.as_deref())) } }),
+        Some(belonging(&lrp.domain, shown.service.as_ref())),
         shown.explanation.desired.as_ref().and_then(placement),
         each(lrp.memory_mb, "memory"),
         each(lrp.disk_mb, "disk"),

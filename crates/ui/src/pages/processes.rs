@@ -14,6 +14,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     amounts::{amount, count},
+    compose::StackService,
     text::{address, encoded},
     updates,
 };
@@ -53,6 +54,7 @@ pub struct Processes {
 #[derive(Debug, Clone, Default)]
 pub struct Details {
     pub project: Option<String>,
+    pub service: Option<StackService>,
     /// The wanted version; `None` if no manifest was applied yet.
     pub version: Option<u32>,
     pub image: Option<Image>,
@@ -231,8 +233,12 @@ fn domain(name: &str) -> Markup {
 /// The row above the processes of a domain.
 fn heading(shown: &Processes, name: &str) -> Row {
     let id = format!("d-{:016x}", xxh3_64(name.as_bytes()));
+    let mut own = shown.list.iter().filter(|lrp| lrp.domain == name);
+    let is_stack = own.all(|lrp| shown.details.get(&lrp.process_guid).is_some_and(|it| it.service.is_some()));
     let markup = html! {
-        tr.domain id=(id) { th colspan=(3 + shown.columns().count()) scope="rowgroup" { "Domain " (domain(name)) } }
+        tr.domain id=(id) { th colspan=(3 + shown.columns().count()) scope="rowgroup" {
+            @if is_stack { "Stack " a href={ "/ui/compose/" (encoded(name)) } { (name) } } @else { "Domain " (domain(name)) }
+        } }
     };
     Row::new(id, markup)
 }

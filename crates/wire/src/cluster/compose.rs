@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::ReleaseFailure;
 use crate::spin_cycle::UtcTime;
 
 /// The body of `GET /cluster/v1/compose`.
@@ -38,6 +39,10 @@ pub struct ComposeProject {
     pub differences: BTreeSet<String>,
     /// The effect of a rollback to each release that has succeeded, the oldest first.
     pub rollbacks: Vec<RollbackPlan>,
+    /// The release that the cluster executes or undoes now.
+    pub running_release: Option<u32>,
+    /// Whether the newest release has not succeeded, and some services differ from the last good one.
+    pub mixed: bool,
 }
 
 /// The stored state of a compose stack, which its commands need between runs. It is the body of
@@ -177,6 +182,9 @@ pub struct ComposeRelease {
     pub services: BTreeMap<String, ReleasedService>,
     /// The services that ran to completion, such as migrations.
     pub tasks: BTreeSet<String>,
+    /// Why it has failed; absent if the cluster has not executed it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failure: Option<ReleaseFailure>,
 }
 
 /// The outcome of a release.
@@ -187,15 +195,15 @@ pub struct ComposeRelease {
 pub enum ReleaseResult {
     /// All its services became healthy.
     Succeeded,
-    /// A service or a task has failed, or the command has timed out.
+    /// A service or a task has failed, or the release was cancelled or superseded.
     Failed,
-    /// Its command still runs, or was interrupted.
+    /// It still runs. Before cluster version 7, its command may also have been killed.
     #[default]
     #[serde(other)]
     Unfinished,
 }
 
-/// A service in a release. The manifest is among the versions of its LRP.
+/// A service in a release.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -213,6 +221,9 @@ pub struct ReleasedService {
     pub instances: Option<u32>,
     /// The JSON of `routes.hosts`.
     pub hosts: Option<String>,
+    /// The id of its stored manifest. Without one, only the versions of its LRP may still have the manifest.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub manifest: String,
 }
 
 /// What a rollback would do now.
@@ -250,8 +261,13 @@ pub struct ComposeRollback {
 }
 
 impl ComposeRecord {
-    /// The most releases in a record.
+    /// So many of the newest releases are kept. From cluster version 7 on, some older good ones are too.
     pub const RELEASES_MAX: usize = 10;
+
+    /// The last release that had begun at this time, if it is still kept.
+    pub fn release_at(&self, time: UtcTime) -> Option<&ComposeRelease> {
+        self.releases.iter().rfind(|release| release.at.is_some_and(|at| at <= time))
+    }
 
     /// The release with this number, if it is still kept.
     pub fn release(&self, number: u32) -> Option<&ComposeRelease> {
@@ -289,6 +305,22 @@ impl ComposeRecord {
 }
 
 impl ComposeRelease {
+    /// The message of a release that records what another program has deployed.
+    pub const FOUND_RUNNING: &str = "found running";
+
+    /// Sets the message and the commit, within their bounds.
+    pub fn describe(&mut self, message: &str, commit: &str) {
+        let first_line =
+            |text: &str, chars_max| text.lines().next().unwrap_or_default().chars().take(chars_max).collect();
+        self.message = first_line(message, 500);
+        self.commit = first_line(commit, 128);
+    }
+
+    /// Whether it has exactly these services, with equal versions.
+    pub fn has_versions(&self, others: &BTreeMap<String, ReleasedService>) -> bool {
+        self.services.values().map(|it| &it.fingerprint).eq(others.values().map(|it| &it.fingerprint))
+    }
+
     /// Its message, or what a rollback returns to.
     pub fn description(&self) -> String {
         self.rollback_to.map_or_else(|| self.message.clone(), |to| format!("rollback to {to}"))
@@ -296,12 +328,44 @@ impl ComposeRelease {
 
     /// The services that differ from these, or that only one side has.
     pub fn differences(&self, others: &BTreeMap<String, ReleasedService>) -> BTreeSet<String> {
-        let content = |it: &ReleasedService| ReleasedService { version: 0, ..it.clone() };
+        let content =
+            |it: &ReleasedService| ReleasedService { version: 0, manifest: String::new(), ..it.clone() };
         let names = self.services.keys().chain(others.keys());
         names
             .filter(|name| self.services.get(*name).map(content) != others.get(*name).map(content))
             .cloned()
             .collect()
+    }
+}
+
+impl ComposeProject {
+    /// The default target of a rollback. That is the newest release if the stack is down, or if another program has
+    /// deployed since.
+    pub fn rollback_target(&self) -> Option<u32> {
+        let is_replaced = |last: &&ComposeRelease| {
+            let differs = |(name, now): (&String, &ReleasedService)| {
+                last.services.get(name).is_some_and(|it| it.fingerprint != now.fingerprint)
+            };
+            last.result == ReleaseResult::Succeeded
+                && (self.running.is_empty() || self.running.iter().any(differs))
+        };
+        self.record
+            .releases
+            .last()
+            .filter(is_replaced)
+            .or(self.record.previous())
+            .map(|release| release.number)
+    }
+
+    /// Whether the services need a release of their own before the next one, because another program has deployed
+    /// them. An atomic release returns to what it finds, so there the remains of a failed release count too.
+    pub fn has_unknown_release(&self, is_atomic: bool) -> bool {
+        let is_recorded =
+            self.record.good_before(u32::MAX).is_some_and(|good| good.has_versions(&self.running));
+        let is_unknown = |last: &ComposeRelease| {
+            (is_atomic || last.result == ReleaseResult::Succeeded) && self.unready.is_empty() && !is_recorded
+        };
+        !self.running.is_empty() && self.record.releases.last().is_none_or(is_unknown)
     }
 }
 

@@ -144,6 +144,15 @@ pub struct Outage {
     pub reason: String,
     /// Whether an update is under way that could be reverted.
     pub is_updating: bool,
+    /// Whether all its instances have exited with status 0; absent if not.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_exited: bool,
+    /// Its compose stack; absent if it has none.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub stack: String,
+    /// Its name in that stack.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub service: String,
 }
 
 /// What only a machine itself can see.

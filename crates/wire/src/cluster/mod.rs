@@ -23,6 +23,7 @@ mod members;
 mod outline;
 mod overview;
 mod projects;
+mod releases;
 mod requests;
 mod secrets;
 mod settings;
@@ -84,6 +85,11 @@ pub use overview::{
     PendingApproval, SessionCode, SessionCreate, SessionCreated,
 };
 pub use projects::{ProjectCreate, ProjectEffect, ProjectEntry, ProjectHandover, ProjectList, ProjectUpdate};
+pub use releases::{
+    ManifestReceipt, ReleaseAction, ReleaseCancellation, ReleaseFailure, ReleaseFailureKind, ReleaseLine,
+    ReleaseLineKind, ReleasePlan, ReleaseProgress, ReleaseStage, ReleaseStatus, ReleaseStep,
+    ReleaseSubmission, ReleaseUndo, StackLock, StackOperation, StartCondition,
+};
 pub use requests::{
     ApprovalDecision, AwaitedApproval, Decide, JobState, PlannedJob, RequestDetail, RequestPause,
     RequestPlan, RetryRequest, RunFile, ScheduleRequest,

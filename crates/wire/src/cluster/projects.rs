@@ -27,6 +27,9 @@ pub struct ProjectEntry {
     /// The projects whose images it may run, and whose requests its triggers may follow; absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sources: Vec<String>,
+    /// Whether those who may deploy its stacks may also remove the volumes of these; absent if not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_volume_removal: bool,
 }
 
 /// The body of `POST /cluster/v1/projects`.
@@ -58,6 +61,9 @@ pub struct ProjectUpdate {
     /// Replaces the projects whose images it may run, and whose requests its triggers may follow.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sources: Option<Vec<String>>,
+    /// Whether those who may deploy its stacks may also remove the volumes of these. Null keeps the value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub allow_volume_removal: Option<bool>,
 }
 
 /// The effect of a change of a project.

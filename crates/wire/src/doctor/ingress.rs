@@ -36,20 +36,34 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
 impl Outage {
     /// Describes it for people.
     pub fn finding(&self) -> Finding {
-        let Self { process_guid: guid, sites, reason, is_updating } = self;
+        let Self { process_guid: guid, sites, reason, stack, service, .. } = self;
+        let name = if stack.is_empty() { guid.clone() } else { format!("service {service} of {stack}") };
         let problem = match &sites[..] {
-            [] => format!("{guid} is down"),
+            [] => format!("{name} is down"),
             [site] => format!("{site} is down"),
             [site, others @ ..] => format!("{site} and {} more are down", others.len()),
         };
         let evidence =
-            format!("{guid} has no healthy instance{}{reason}", if reason.is_empty() { "" } else { ": " });
-        let next = if *is_updating {
-            NextStep::run(format!("capstan lrp revert {guid}")).after("wait for its update, or go back")
-        } else {
-            NextStep::run(format!("capstan lrp explain {guid}"))
-        };
+            format!("{name} has no healthy instance{}{reason}", if reason.is_empty() { "" } else { ": " });
+        let next = self.next_step();
         Finding { outage_of: Some(guid.clone()), ..Finding::new(Problem::Alarm, problem, evidence, next) }
+    }
+
+    fn next_step(&self) -> NextStep {
+        let Self { process_guid: guid, stack, service, .. } = self;
+        let command = |of_lrp: &str, of_stack: &str| match stack.is_empty() {
+            true => NextStep::run(format!("capstan lrp {of_lrp} {guid}")),
+            false => NextStep::run(format!("capstan compose -p {stack} {of_stack}")),
+        };
+        if self.is_updating {
+            let noun = if stack.is_empty() { "update" } else { "release" };
+            command("revert", "rollback").after(format!("wait for its {noun}, or go back"))
+        } else if self.has_exited {
+            command("restart", &format!("restart {service}"))
+                .after("give it restart: always, and start it again")
+        } else {
+            command("explain", &format!("ps {service}"))
+        }
     }
 }
 

@@ -11,6 +11,7 @@ pub mod liveness;
 mod placer;
 pub(super) mod proposals;
 mod reconciler;
+mod releaser;
 pub mod resolver;
 mod scheduler;
 pub mod steward;
@@ -38,6 +39,7 @@ struct LeaderActors {
     expirer: JoinHandle<()>,
     incidents: JoinHandle<()>,
     certifier: JoinHandle<()>,
+    releaser: JoinHandle<()>,
     resolver: Addr<Resolver>,
     scheduler: JoinHandle<()>,
     steward: Addr<Steward>,
@@ -55,6 +57,7 @@ impl LeaderActors {
             expirer: actix::spawn(expirer::run(tools.clone())),
             incidents: actix::spawn(incidents::run(term, tools.clone())),
             certifier: actix::spawn(certifier::run(tools.clone())),
+            releaser: actix::spawn(releaser::run(term, tools.clone())),
             resolver: Resolver::new(tools.clone(), changes.clone()).start(),
             scheduler: actix::spawn(scheduler::run(tools.clone())),
             steward: Steward::new(term, tools.clone()).start(),
@@ -70,6 +73,7 @@ impl LeaderActors {
         self.expirer.abort();
         self.incidents.abort();
         self.certifier.abort();
+        self.releaser.abort();
         self.resolver.do_send(ResolverMessage::TermEnded);
         self.scheduler.abort();
         self.steward.do_send(StewardMessage::TermEnded);

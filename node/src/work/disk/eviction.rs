@@ -1,8 +1,8 @@
-//! Ends the instance or the try whose own files take the reserve of the disk. Volumes do not count.
+//! Ends the instance or the try whose own files take the reserve of the disk. Of volumes, only deleted files count.
 
 use std::{collections::BTreeMap, io, path::PathBuf, time::Duration};
 
-use capstan_guardian::scratch;
+use capstan_guardian::{protocol::Holder, scratch};
 use capstan_os::{Space, bytes_per_scarce_inode};
 use capstan_types::words;
 use nix::sys::statvfs::statvfs;
@@ -146,8 +146,8 @@ impl DiskKeeper {
             kept.iter().filter_map(ResumableInstance::read).filter(|it| !it.is_irreplaceable()),
         );
         let directories = Vec::from_iter(kept.iter().map(|it| self.directories.instance(it.id)));
-        let (sizes, inode_bytes) =
-            (self.measure(&directories, COUNT_MAX).await?, bytes_per_scarce_inode(&self.work));
+        let sizes = self.measure_with_deleted(&directories, COUNT_MAX).await?;
+        let inode_bytes = bytes_per_scarce_inode(&self.work);
         let largest = kept.iter().zip(sizes).max_by_key(|(_, size)| size.weight(inode_bytes));
         if let Some((kept, size)) = largest.filter(|(_, size)| size.weight(inode_bytes) >= space.reserve()) {
             let TreeSize { bytes, files, .. } = size;
@@ -165,9 +165,31 @@ impl DiskKeeper {
         statvfs(&self.work).map_or(u64::MAX, |disk| disk.files_available())
     }
 
+    /// Counts each deleted file that work has open for the directory of that work.
+    pub(super) async fn measure_with_deleted(
+        &self,
+        directories: &[PathBuf],
+        within: Duration,
+    ) -> io::Result<Vec<TreeSize>> {
+        let mut sizes = self.measure(directories, within).await?;
+        let disk_bytes = space_at(self.work.clone()).await.map_or(0, |space| space.total);
+        for found in self.executor.instances().deleted_files(disk_bytes).await.map_err(io::Error::other)? {
+            let directory = match found.holder {
+                Holder::Instance(id) => self.directories.instance(id),
+                Holder::Process(key) => scratch::root(&self.work).join(key.to_string()),
+            };
+            if let Some((_, size)) = directories.iter().zip(&mut sizes).find(|(path, _)| **path == directory)
+            {
+                size.bytes += found.bytes;
+                size.files += found.files;
+            }
+        }
+        Ok(sizes)
+    }
+
     async fn measure_work(&self, space: Space, within: Duration) -> Measurement {
         let (running, free_inodes) = (self.running(), self.free_inodes());
-        let sizes = self.measure(&running, within).await;
+        let sizes = self.measure_with_deleted(&running, within).await;
         let mut sizes = sizes
             .inspect_err(|error| tracing::warn!(%error, "cannot measure the files of running work"))
             .into_iter()

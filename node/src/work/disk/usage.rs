@@ -49,8 +49,10 @@ impl DiskKeeper {
         let own = paths(&of_node);
         let own = spawn_blocking(move || sizes_of(&own, MEASURE_MAX));
         let work_paths = paths(&of_work);
-        let (sizes, volumes) =
-            tokio::try_join!(self.measure(&work_paths, MEASURE_MAX), self.measure_volumes(MEASURE_MAX))?;
+        let (sizes, volumes) = tokio::try_join!(
+            self.measure_with_deleted(&work_paths, MEASURE_MAX),
+            self.measure_volumes(MEASURE_MAX)
+        )?;
 
         let mut disks = Vec::new();
         for disk in self.disks() {

@@ -5,7 +5,7 @@
 
 use std::{borrow::Cow, env, fs, io, path::PathBuf, process::ExitCode};
 
-use capstan_compose::ComposeStep;
+use capstan_compose::{ComposeStep, StepCommand};
 use capstan_formats::spec::JobSignature;
 use capstan_model::{
     machine::state::State,
@@ -46,7 +46,7 @@ struct Input {
 impl JobType for ComposeJob {
     fn describe(&self) -> Description {
         let name = if matches!(self, Self::Files) { COMPOSE_FILES } else { COMPOSE_UP };
-        // A step that deploys marks its jobs as idempotent. One with `run` does not.
+        // A step marks its jobs as idempotent, unless it has `run`.
         Description { name: Cow::Borrowed(name), idempotent: false }
     }
 
@@ -108,10 +108,13 @@ fn run(input: &Input) -> Result<(), Box<dyn std::error::Error>> {
     let Some(api_config) = &input.api_config else {
         return Ok(step.pack(&top, &outputs.with_file_name(PACKED), &mut io::stderr())?);
     };
-    if step.is_run() {
-        return Ok(step.run(&api_config.client()?, &mut io::stdout())?);
-    }
-    let urls = step.deploy(&top, &api_config.client()?, &mut io::stderr())?;
+    let client = &api_config.client()?;
+    let urls = match step.command() {
+        StepCommand::Up => step.deploy(&top, client, &mut io::stderr())?,
+        StepCommand::Run => return Ok(step.run(client, &mut io::stdout())?),
+        StepCommand::Rollback => return Ok(step.roll_back(client, &mut io::stderr())?),
+        StepCommand::Down => return Ok(step.remove(client, &mut io::stderr())?),
+    };
     let first = urls.values().flatten().next().map_or("", String::as_str);
     Ok(fs::write(outputs, format!("url:={}\nurls:={}\n", json!(first), json!(urls)))?)
 }

@@ -14,7 +14,7 @@ use crate::{
 pub(super) const COMPOSE_RECIPE: &str = "write compose: {project: NAME, file: FILE}";
 
 /// The keys of `compose`.
-pub const COMPOSE_KEYS: [&str; 13] = [
+pub const COMPOSE_KEYS: [&str; 16] = [
     "project",
     "file",
     "env_file",
@@ -28,6 +28,15 @@ pub const COMPOSE_KEYS: [&str; 13] = [
     "hide_data",
     "replace_data",
     "run",
+    "rollback",
+    "down",
+    "volumes",
+];
+/// The keys that replace the deployment, each with the further keys that it takes beside `project`.
+const COMMANDS: [(&str, &[&str]); 3] = [
+    ("run", &[]),
+    ("rollback", &["hide_data", "replace_data"]),
+    ("down", &["volumes", "services", "profiles"]),
 ];
 const HABITS: [(&[&str], &str); 3] = [
     (&["name", "project_name"], "write 'project'"),
@@ -49,23 +58,29 @@ impl StepsReader<'_> {
             }
             _ => {}
         }
-        if let Some(run) = fields.get("run") {
-            if !matches!(&run.value, Value::List(words) if !words.is_empty()) {
-                self.reader.unexpected(run, "run", "a list: [SERVICE, PROGRAM, ARG, …]");
-            }
-            for key in fields.keys().filter(|key| !matches!(&*key.value, "project" | "run")) {
-                let message =
-                    format!("'{}' has no effect beside 'run', which deploys nothing; remove it", key.value);
-                self.reader.fail(Rule::P1, key.at, message);
-            }
+        let command = COMMANDS.into_iter().find(|(key, _)| fields.get(key).is_some());
+        for key in fields.keys().filter(|key| key.value != "project") {
+            let name = key.value.as_str();
+            let message = match command {
+                Some((command, further)) if name != command && !further.contains(&name) => {
+                    format!("'{name}' has no effect beside '{command}', which deploys nothing; remove it")
+                }
+                None if name == "volumes" => "'volumes' deletes volumes, and needs 'down: true'".to_owned(),
+                _ => continue,
+            };
+            self.reader.fail(Rule::P1, key.at, message);
+        }
+        if let Some((key, tree)) = command.and_then(|(key, _)| Some((key, fields.get(key)?))) {
+            self.check_command(key, tree);
         }
         let mut args = Vec::new();
         for key in COMPOSE_KEYS {
             let Some(tree) = fields.get(key) else { continue };
             let value = match (key, &tree.value) {
-                ("pull" | "remove_orphans" | "atomic" | "hide_data" | "replace_data", _) => {
-                    Data::Literal(JsonText::from(&serde_json::json!(self.reader.flag(Some(tree), key))))
-                }
+                (
+                    "pull" | "remove_orphans" | "atomic" | "hide_data" | "replace_data" | "down" | "volumes",
+                    _,
+                ) => Data::Literal(JsonText::from(&serde_json::json!(self.reader.flag(Some(tree), key)))),
                 ("images", _) => self.service_images(tree, visible),
                 (_, Value::List(list)) if !matches!(key, "project" | "message") => Data::List(
                     list.iter().map(|tree| Data::Text(self.template(tree, key, visible))).collect(),
@@ -75,6 +90,22 @@ impl StepsReader<'_> {
             args.push((key.into(), value));
         }
         Action::Job { job_type: COMPOSE_FILES.into(), args: Data::Mapping(args) }
+    }
+
+    /// `false` is no value for a command, because the step would deploy instead.
+    fn check_command(&mut self, key: &str, tree: &Tree) {
+        let is_number = |text: &str| text.parse::<u32>().is_ok_and(|number| number > 0);
+        let expected = match (key, constant(tree)) {
+            ("run", _) if !matches!(&tree.value, Value::List(words) if !words.is_empty()) => {
+                "a list: [SERVICE, PROGRAM, ARG, …]"
+            }
+            ("rollback", Some(text)) if text != "true" && !is_number(text) => {
+                "true, or the number of a release"
+            }
+            ("down", Some("false")) => "true; an 'if' beside 'compose' skips the step",
+            _ => return,
+        };
+        self.reader.unexpected(tree, key, expected);
     }
 
     fn service_images(&mut self, tree: &Tree, visible: &NamesInScope) -> Data {

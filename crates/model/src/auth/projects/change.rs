@@ -37,6 +37,8 @@ pub enum ProjectAction {
         /// Replaces [`Project::sources`].
         #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
         sources: Option<Vec<String>>,
+        #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+        allow_volume_removal: Option<bool>,
     },
     Remove,
 }
@@ -53,7 +55,10 @@ impl ProjectChange {
                 projects.insert(name, Project { allow_host: *allow_host, ..Project::default() }, hosts)?;
             }
             (_, None) => return Err(Rejection::NoSuchProject { name }),
-            (ProjectAction::Update { allow_host, add_hosts, remove_hosts, sources }, Some(mut project)) => {
+            (
+                ProjectAction::Update { allow_host, add_hosts, remove_hosts, sources, allow_volume_removal },
+                Some(mut project),
+            ) => {
                 if let Some(sources) = sources {
                     let is_other = |source: &String| projects.live.contains_key(&**source);
                     if let Some(wrong) = sources.iter().find(|source| !is_other(source)) {
@@ -65,6 +70,7 @@ impl ProjectChange {
                     project.sources = sources.iter().map(|source| source.as_str().into()).collect();
                 }
                 project.allow_host = allow_host.unwrap_or(project.allow_host);
+                project.allow_volume_removal = allow_volume_removal.unwrap_or(project.allow_volume_removal);
                 for host in remove_hosts {
                     if !project.hosts.remove(&*host.to_ascii_lowercase()) {
                         return Err(invalid_host(host, &format!("project {name} does not have it")));
@@ -104,6 +110,9 @@ impl ProjectChange {
         words.extend(removed.iter().map(|host| format!("-{host}")));
         if let ProjectAction::Update { sources: Some(sources), .. } = &self.action {
             words.push(format!("sources={}", sources.join(",")));
+        }
+        if let ProjectAction::Update { allow_volume_removal: Some(is_allowed), .. } = &self.action {
+            words.push(format!("allow_volume_removal={is_allowed}"));
         }
         words.join(" ")
     }

@@ -21,7 +21,7 @@ pub struct Footprint<'a> {
     pub references: Vec<Object<'a>>,
 }
 
-/// Refuses a command that the caller has no permission for. `operation` is [`Operation::of`] the command.
+/// Refuses a command that the caller has no permission for. `operation` is what the command [needs](Operation::needed).
 pub fn authorise_command(
     state: &State,
     caller: &Caller,
@@ -69,6 +69,7 @@ impl<'a> Footprint<'a> {
                 let volumes = put.new_volumes(state).map(|name| ObjectKind::Volume.named(name));
                 Some(Self::new(state, ObjectKind::Domain.named(&*put.project), volumes.collect()))
             }
+            Command::Stack(command) => Some(work::of_stack(state, command)),
             Command::Lrp(command) => work::of_lrps(state, command),
             Command::Task(command) => work::of_tasks(state, command),
             Command::Auth(AuthCommand::RecordExec(exec)) => work::of_exec(state, &exec.key),

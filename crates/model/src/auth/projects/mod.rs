@@ -47,6 +47,9 @@ pub struct Project {
     /// The projects whose images it may run, and whose requests its triggers may follow. Since version 6.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub sources: BTreeSet<Arc<str>>,
+    /// Whether the right to deploy its stacks includes the removal of their volumes. Since version 7.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub allow_volume_removal: bool,
 }
 
 impl FromIterator<(Arc<str>, Project)> for Projects {

@@ -192,6 +192,7 @@ fn neither_exec_nor_a_revert_reaches_a_host_process_of_an_admin() {
         |state: &State| commands.each_ref().map(|it| denial(state, "operator@shop-dev", it).is_empty());
     assert_eq!(permitted(&state), [false, false, true]);
     let allow = ProjectAction::Update {
+        allow_volume_removal: None,
         allow_host: Some(true),
         add_hosts: vec![],
         remove_hosts: vec![],

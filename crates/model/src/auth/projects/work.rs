@@ -9,6 +9,7 @@ use crate::{
     ingress::declared,
     machine::{state::State, versions},
     processes::{
+        compose::command::{StackAction, StackCommand},
         lrp::{
             action::{Action, ActionKind, EmitProgress, Timeout, Try},
             actual::ActualKey,
@@ -91,6 +92,16 @@ pub(super) fn of_tasks<'a>(state: &'a State, command: &'a TaskCommand) -> Option
         | TaskCommand::Converge => return None,
     };
     Some(found.of(ObjectKind::Task, guid.as_str()))
+}
+
+/// A stored manifest keeps its images, so it needs the same rights as an LRP.
+pub(super) fn of_stack<'a>(state: &'a State, command: &'a StackCommand) -> Footprint<'a> {
+    let mut found = References::new(state);
+    if let StackAction::Upload { manifest, .. } = &command.action {
+        found.add_lrp(&manifest.guid, &manifest.definition);
+        found.add_routes(manifest.changeable.routes.as_ref());
+    }
+    found.of(ObjectKind::Domain, &command.stack)
 }
 
 /// A command in an instance reaches all that an unscoped caller may have given to the instance.

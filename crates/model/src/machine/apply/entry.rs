@@ -18,7 +18,7 @@ use crate::{
         rows::RowSink,
         state::State,
     },
-    processes::lrp,
+    processes::{compose, lrp},
     requests::{
         placement::memory::hand_out_memory,
         triggers::{self, TriggerCommand},
@@ -106,10 +106,19 @@ where
     pub(super) fn execute(&mut self, author: Option<&Author>, command: &Command) -> Reply {
         let at = self.state.log_time;
         let (response, events) = (self.decide)(self.state, at, command)?;
-        budget::admit(self.state, self.state.usage + self.sink.usage(), command, &events)?;
+        let attempt = author.and_then(Author::release_attempt);
+        if let Some(attempt) = attempt {
+            compose::run::admit(self.state, attempt, command)?;
+        }
+        if !attempt.is_some_and(|attempt| self.state.compose.is_going_back(attempt)) {
+            budget::admit(self.state, self.state.usage + self.sink.usage(), command, &events)?;
+        }
         // A removal frees the name of its machine.
         let names = self.state.names_to_store();
         self.take(events);
+        if let Some(noted) = attempt.and_then(|attempt| compose::run::note(self.state, attempt, command)) {
+            self.evolve(noted);
+        }
         if let Command::Auth(AuthCommand::RecordDenial(denial)) = command
             && author.is_none()
         {

@@ -120,6 +120,7 @@ fn decide(state: &State, at: Timestamp, command: &Command) -> Decision {
             done_as(Event::Certificate, certificates::handle(state, at, command))
         }
         Command::PutCompose(put) => done(compose::put(state, at, put)),
+        Command::Stack(command) => done(compose::handle(state, at, command)),
         Command::Trigger(command) => triggers::handle(state, at, command),
         Command::Blobs(command) => done_as(Event::Blob, blobs::handle(state, at, command)),
         Command::Volume(command) => done_as(Event::Volume, volumes::handle(state, command)),

@@ -141,6 +141,12 @@ pub enum Table {
     Incident = 0x44,
     /// By name: the pause of a trigger that a push has removed.
     RetainedPause = 0x45,
+    /// By stack, number: a release whose manifests are stored.
+    Release = 0x46,
+    /// By stack, hash: the manifest of a service.
+    Manifest = 0x47,
+    /// By stack: its lock, and its running release.
+    StackHolder = 0x48,
     /// By request: a finished one.
     FinishedRequest = 0x80,
     /// By request: the chain of a finished one.
@@ -185,7 +191,7 @@ pub enum Table {
 pub const ARCHIVE_FROM: u8 = 0x80;
 
 impl Table {
-    const ALL: [Self; 75] = [
+    const ALL: [Self; 78] = [
         Self::Store,
         Self::Tick,
         Self::Cluster,
@@ -242,6 +248,9 @@ impl Table {
         Self::StrandedLrp,
         Self::Incident,
         Self::RetainedPause,
+        Self::Release,
+        Self::Manifest,
+        Self::StackHolder,
         Self::FinishedRequest,
         Self::FinishedChain,
         Self::FinishedJobs,

@@ -13,6 +13,7 @@ use super::{
     guid::ProcessGuid,
     tag::ModificationTag,
 };
+use crate::ingress::declared;
 
 /// Twice the 200,000 of Diego's own measurements.
 pub const DESIRED_MAX: usize = 400_000;
@@ -40,6 +41,11 @@ pub(crate) struct ChangeableRow {
 }
 
 impl DesiredRecord {
+    /// Whether visitors reach it, by a host name or a fixed port.
+    pub fn is_site(&self) -> bool {
+        !self.definition.publish.is_empty() || declared::all(&self.changeable).next().is_some()
+    }
+
     pub fn instances(&self) -> u32 {
         self.changeable.instances
     }

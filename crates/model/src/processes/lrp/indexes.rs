@@ -37,6 +37,8 @@ pub(super) struct Indexes {
     pub(super) restarts: OrdSet<(Timestamp, ActualKey)>,
     /// The number of ordinary records that do not run, by LRP; absent if there are none.
     pub(super) down: OrdMap<ProcessGuid, u32>,
+    /// The ordinary instances that have exited with 0, and stay so.
+    pub(super) idle: OrdSet<ActualKey>,
     /// The indexes of each LRP that is being updated.
     pub(super) updates: OrdMap<ProcessGuid, RolloutCounts>,
     pub(super) counts: Counts,
@@ -102,6 +104,9 @@ impl Indexes {
         if let Some((set, at)) = self.by_time(actual) {
             set.insert((at, key.clone()));
         }
+        if presence == Presence::Ordinary && actual.is_idle() {
+            self.idle.insert(key.clone());
+        }
         if is_down(presence, actual) {
             *self.down.entry(key.guid.clone()).or_default() += 1;
         }
@@ -125,6 +130,9 @@ impl Indexes {
         }
         if let Some((set, at)) = self.by_time(actual) {
             set.remove(&(at, key.clone()));
+        }
+        if presence == Presence::Ordinary {
+            self.idle.remove(key);
         }
         if is_down(presence, actual) {
             let count = self.down.get_mut(&key.guid).expect("each record that does not run was counted");

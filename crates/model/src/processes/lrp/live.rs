@@ -92,6 +92,19 @@ impl Lrps {
         guids.filter_map(|(guid, _)| self.desired.get(guid))
     }
 
+    /// The sites whose instances all count as running, although some have exited.
+    pub fn idle_sites(&self) -> impl Iterator<Item = &Arc<DesiredRecord>> {
+        let guids = BTreeSet::from_iter(self.indexes.idle.iter().map(|key| &key.guid));
+        let not_down = guids.into_iter().filter(|guid| !self.indexes.down.contains_key(*guid));
+        not_down.filter_map(|guid| self.desired.get(guid)).filter(|desired| desired.is_site())
+    }
+
+    /// The number of instances of a site that have exited with 0. For other LRPs that is a regular end.
+    pub fn exited_of_site(&self, desired: &DesiredRecord) -> u32 {
+        let is_exited = |(key, _): &(&ActualKey, _)| self.indexes.idle.contains(*key);
+        if desired.is_site() { self.desired_groups(desired).filter(is_exited).count() as u32 } else { 0 }
+    }
+
     pub(crate) fn host_claims(&self) -> &HostClaims {
         &self.indexes.hosts
     }

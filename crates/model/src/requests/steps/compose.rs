@@ -11,6 +11,8 @@ pub const COMPOSE_UP: &str = "lrp/compose";
 /// Ends the name of that job. The names of authors have no `-`.
 const UP_SUFFIX: &str = "-up";
 const PROJECT: &str = "project";
+/// A step with one of these keys reads no files, so it is a single job.
+const COMMANDS: [&str; 3] = ["run", "rollback", "down"];
 
 pub fn is_project_name(name: &str) -> bool {
     name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.chars().all(is_project_char)
@@ -35,8 +37,11 @@ impl Step {
             let name = format!("{}{suffix}", self.name).into();
             Self { idempotent: true, timeout: self.timeout.clone(), ..Self::new(name, action) }
         };
-        if args.iter().any(|(key, _)| **key == *"run") {
-            let steps = vec![Self { idempotent: false, ..job("-run", COMPOSE_UP) }];
+        if let Some(command) =
+            COMMANDS.into_iter().find(|command| args.iter().any(|(key, _)| **key == **command))
+        {
+            let steps =
+                vec![Self { idempotent: command != "run", ..job(&format!("-{command}"), COMPOSE_UP) }];
             return Self { action: Action::Group { steps, has_workspace: false }, timeout: None, ..self };
         }
         let (outputs, transfers) = ([ARTIFACT.into()].into(), self.transfers.clone());
@@ -59,6 +64,11 @@ impl Step {
     /// Whether it is the group of a `compose` step.
     pub fn is_compose(&self) -> bool {
         self.inner().last().is_some_and(|last| last.has_job_type(COMPOSE_UP))
+    }
+
+    /// Whether it is the job that deploys the files of a stack.
+    pub fn deploys_stack(&self) -> bool {
+        self.has_job_type(COMPOSE_UP) && COMMANDS.into_iter().all(|key| self.compose_arg(key).is_none())
     }
 
     /// The name under which other steps read its outputs.

@@ -1,4 +1,4 @@
-//! The keys that need cluster version 5 or 6. Before it, the cluster refuses a file that has one. After it, no worker of
+//! The keys that need cluster version 5, 6 or 7. Before it, the cluster refuses a file that has one. After it, no worker of
 //! an earlier version hosts a step or a workspace that has one. A stored image counts as a key of version 5.
 
 use capstan_types::Image;
@@ -24,15 +24,25 @@ impl Sequence {
             });
         let key = key
             .map(|key| (key, versions::V5))
-            .or_else(|| Some((self.v6_key().filter(|_| !state.allows(versions::V6))?, versions::V6)));
+            .or_else(|| Some((self.v6_key().filter(|_| !state.allows(versions::V6))?, versions::V6)))
+            .or_else(|| Some((self.v7_key().filter(|_| !state.allows(versions::V7))?, versions::V7)));
 
         key.map_or(Ok(()), |(key, version)| {
             Err(BuildError::NeedsVersion { request_type: self.name.clone(), key, version })
         })
     }
 
-    fn v6_key(&self) -> Option<&'static str> {
+    fn v7_key(&self) -> Option<&'static str> {
+        self.compose_key(&["rollback", "down"])
+    }
+
+    /// The first of these keys that a `compose` step has.
+    fn compose_key(&self, keys: &[&'static str]) -> Option<&'static str> {
         let steps = || self.frame.iter().flat_map(|frame| frame.all_steps());
+        keys.iter().copied().find(|key| steps().any(|step| step.compose_arg(key).is_some()))
+    }
+
+    fn v6_key(&self) -> Option<&'static str> {
         let of_trigger = |trigger: &TriggerSpec| match &trigger.when {
             TriggerSource::After { subject, .. } => {
                 subject.starts_with("problem/").then_some("after: problem")
@@ -43,8 +53,7 @@ impl Sequence {
             ]),
             TriggerSource::Cron { .. } => None,
         };
-        let mut keys = ["run", "atomic", "message", "hide_data", "replace_data"].into_iter();
-        keys.find(|key| steps().any(|step| step.compose_arg(key).is_some()))
+        self.compose_key(&["run", "atomic", "message", "hide_data", "replace_data"])
             .or(self.options.supersede.map(|_| "supersede"))
             .or_else(|| self.options.triggers.iter().find_map(of_trigger))
             .or_else(|| self.frame.as_ref()?.v6_key())

@@ -236,9 +236,9 @@ impl<'a> End<'a> {
         // A record can name any request, so only those of the request's own project count.
         let is_own =
             |name: &str| projects.owner(&ObjectKind::Domain.named(name)) == live.terms.project.as_deref();
-        for (_, record) in state.compose.iter().filter(|(name, _)| is_own(name)) {
+        for (_, stack) in state.compose.iter().filter(|(name, _)| is_own(name)) {
             let mut good =
-                record.releases.iter().filter(|release| release.result == ReleaseResult::Succeeded);
+                stack.entries().into_iter().filter(|release| release.result == ReleaseResult::Succeeded);
             for (name, service) in
                 good.rfind(|it| it.request.as_ref() == Some(&id)).iter().flat_map(|it| &it.services)
             {

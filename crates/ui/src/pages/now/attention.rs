@@ -13,6 +13,7 @@ use super::{
     cards::{LrpCard, UpdateCard, deploy},
     dismiss::{self, FailureKey, card},
 };
+use crate::pages::compose::belonging;
 use crate::{
     pages::{
         amounts::count,
@@ -61,7 +62,7 @@ pub(super) fn approval(approval: &Approval, now: UtcTime) -> Markup {
 }
 
 pub(super) fn update(UpdateCard { listed, requests }: &UpdateCard<'_>, now: UtcTime) -> Markup {
-    let ListedUpdate { process_guid: guid, domain, update, lrp, last_lines, refused } = listed;
+    let ListedUpdate { process_guid: guid, domain, service, update, lrp, last_lines, refused } = listed;
     let address = format!("/ui/processes/{}", encoded(guid));
     let (look, word) = updates::state(update).unwrap_or((StatusStyle::Good, "complete"));
     let failed = updates::failure(update).map(|failed| FailureKey::of_update(guid, failed));
@@ -70,7 +71,7 @@ pub(super) fn update(UpdateCard { listed, requests }: &UpdateCard<'_>, now: UtcT
     let headline = html! {
         a href=(address) { b { (guid) } } ": " (updates::sentence(update, now))
         small {
-            "domain " (domain)
+            (belonging(domain, service.as_ref()))
             @if let Some(lrp) = lrp { " · " (runs(&lrp.summary)) }
             (deployed_by(requests))
         }
@@ -126,7 +127,7 @@ pub(super) fn lrp(LrpCard { listed, requests }: &LrpCard<'_>) -> Markup {
     let headline = html! {
         a href=(address) { b { (guid) } } " " (runs(&listed.summary))
         small {
-            "domain " (domain)
+            (belonging(domain, listed.service.as_ref()))
             @if *unplaced > 0 { " · " (unplaced) " without a cell" }
             @if *crashed > 0 { " · " (crashed) " crashed" }
             (deployed_by(requests))

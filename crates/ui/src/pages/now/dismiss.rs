@@ -25,7 +25,7 @@ impl FailureKey {
     }
 
     /// It is another problem if the process also lacks a cell, or loses its last instance.
-    pub(super) fn of_lrp(ListedLrp { summary, version, epoch }: &ListedLrp) -> Self {
+    pub(super) fn of_lrp(ListedLrp { summary, version, epoch, .. }: &ListedLrp) -> Self {
         Self::hashed("~", &format!("{epoch} {version} {} {}", summary.unplaced > 0, summary.running == 0))
     }
 

@@ -18,6 +18,7 @@ use maud::{Markup, html};
 
 use self::cards::Cards;
 pub use self::day::{Day, Hour};
+use super::compose::StackService;
 use super::requests::{self, ListedRequest, table};
 use crate::{
     page::{Block, Page, Section},
@@ -82,6 +83,7 @@ pub struct Approval {
 pub struct ListedUpdate {
     pub process_guid: String,
     pub domain: String,
+    pub service: Option<StackService>,
     pub update: LrpUpdate,
     /// The process, if the failed version keeps its instances down.
     pub lrp: Option<ListedLrp>,
@@ -95,6 +97,7 @@ pub struct ListedUpdate {
 #[derive(Debug, Clone)]
 pub struct ListedLrp {
     pub summary: LrpSummary,
+    pub service: Option<StackService>,
     /// Its target version.
     pub version: u32,
     /// Distinguishes it from all other processes, also from a deleted one with the same guid.

@@ -57,13 +57,14 @@ fn lrp(guid: &str, unplaced: u32) -> ListedLrp {
         problem: format!("{guid}: insufficient resources: memory"),
         problem_index: None,
     };
-    ListedLrp { summary, version: 8, epoch: guid.len() as u128 }
+    ListedLrp { summary, service: None, version: 8, epoch: guid.len() as u128 }
 }
 
 fn listed_update(guid: &str, update: LrpUpdate, refused: Option<&str>) -> ListedUpdate {
     ListedUpdate {
         process_guid: guid.to_owned(),
         domain: guid.to_owned(),
+        service: None,
         update,
         lrp: None,
         last_lines: String::new(),

@@ -111,6 +111,7 @@ pub(super) fn process(guid: &str, records: Vec<ExplainedRecord>) -> Process {
     };
     Process {
         explanation,
+        service: None,
         desired: Some(DesiredLrp {
             manifest,
             extras: Default::default(),

@@ -73,6 +73,7 @@ fn an_update_has_a_word_until_it_is_complete() {
 fn a_row_has_the_project_the_version_and_the_url() {
     let details = Details {
         project: Some("shop".to_owned()),
+        service: None,
         version: Some(7),
         image: Image::from_rootfs("docker:///nginx#1.27").and_then(Result::ok),
         urls: ["https://shop.example.com", "https://www.example.com"].map(String::from).into(),

@@ -83,7 +83,7 @@ fn call(stored: &HttpJob, target: &AuthenticatedUrl<'_>) -> Result<Response<ureq
 }
 
 /// The first call, without its body.
-fn request(stored: &HttpJob, target: &AuthenticatedUrl<'_>) -> Result<Request<()>, ureq::http::Error> {
+fn request(stored: &HttpJob, target: &AuthenticatedUrl<'_>) -> Result<Request<()>, http::Error> {
     let mut request = Request::builder().method(stored.method.as_str()).uri(&*target.url);
     for (name, value) in &stored.headers {
         request = request.header(name, value);

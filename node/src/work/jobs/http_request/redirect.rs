@@ -3,7 +3,7 @@
 //! The HTTP client could follow redirections itself. But it treats another port of a host as the same server,
 //! and would send the password to it.
 
-use ureq::http::{
+use http::{
     Method, Request, Response, StatusCode,
     header::{AUTHORIZATION, CONTENT_TYPE, COOKIE, HOST, LOCATION, PROXY_AUTHORIZATION},
 };
@@ -12,7 +12,7 @@ use url::Url;
 use super::credentials::AuthenticatedUrl;
 
 /// The headers that are sent only to the same origin: scheme, host and port.
-const OF_ORIGIN: [ureq::http::HeaderName; 4] = [AUTHORIZATION, PROXY_AUTHORIZATION, COOKIE, HOST];
+const OF_ORIGIN: [http::HeaderName; 4] = [AUTHORIZATION, PROXY_AUTHORIZATION, COOKIE, HOST];
 
 /// Why a redirection is not followed.
 #[derive(Debug, thiserror::Error)]
@@ -20,7 +20,7 @@ pub(super) enum RedirectError {
     #[error("redirected to an invalid URL: {0}")]
     Url(#[from] url::ParseError),
     #[error("redirected to an invalid URL: {0}")]
-    Request(#[from] ureq::http::Error),
+    Request(#[from] http::Error),
     #[error(
         "got {status} with a location at {origin}; use that URL, or expect the status {} if it means success",
         .status.as_u16()

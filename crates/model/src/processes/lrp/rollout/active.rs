@@ -12,8 +12,9 @@ use super::{
 };
 use crate::{
     machine::{state::State, versions},
-    processes::lrp::{
-        Lrps, actual::ActualKey, convergence::STEPS_MAX, desired::DesiredRecord, guid::ProcessGuid,
+    processes::{
+        compose,
+        lrp::{Lrps, actual::ActualKey, convergence::STEPS_MAX, desired::DesiredRecord, guid::ProcessGuid},
     },
     time::Timestamp,
 };
@@ -47,6 +48,11 @@ impl<'a> ActiveRollout<'a> {
 
     pub(super) fn lrps(&self) -> &'a Lrps {
         &self.state.lrps
+    }
+
+    /// The service of a compose stack that the LRP runs. Messages name it from cluster version 7 on.
+    pub(super) fn service(&self) -> Option<String> {
+        compose::service_of(self.desired).filter(|_| self.state.allows(versions::V7))
     }
 
     /// The steps that are due now. A change of the whole update comes alone.
@@ -238,7 +244,10 @@ impl<'a> ActiveRollout<'a> {
         let with_deadline = |(severity, mut reason, cause): (Severity, String, _)| {
             if severity == Severity::Slow && self.state.allows(versions::V6) {
                 let within = duration(self.rollout.rules.within_ms);
-                reason += &format!(" within {within} (update.within, or healthy_within in compose)");
+                let key = self
+                    .service()
+                    .map_or("update.within, or healthy_within in compose", |_| "healthy_within");
+                reason += &format!(" within {within} ({key})");
             }
             (reason, cause)
         };

@@ -8,7 +8,7 @@ use crate::{
     processes::lrp::{
         command::Apply,
         convert::Convert,
-        definition::MutableFields,
+        definition::{MutableFields, Update},
         desired::DesiredRecord,
         guid::ProcessGuid,
         tag::ModificationTag,
@@ -31,13 +31,25 @@ pub fn manifest_after(state: &State, apply: &Apply) -> Extended<LrpManifest> {
     let Apply { guid, definition, health, changeable, rules, label, .. } = apply;
     let before = state.lrps.desired(guid.as_str()).map(|desired| desired.changeable.clone());
     let before = before.unwrap_or_else(|| MutableFields::of_new(definition));
-    let desired = DesiredRecord {
-        guid: guid.clone(),
-        definition: definition.clone(),
-        changeable: before.updated(changeable),
-        tag: ModificationTag { epoch: 0, index: 0 },
-    };
-    shown(&desired, &Program { definition: definition.clone(), health: health.clone() }, rules, label)
+    let program = Program { definition: definition.clone(), health: health.clone() };
+    shown(&untagged(guid, &program, before.updated(changeable)), &program, rules, label)
+}
+
+/// The manifest that would create an LRP from these parts.
+pub(crate) fn manifest_of_new(
+    guid: &ProcessGuid,
+    program: &Program,
+    changeable: &Update,
+    rules: &Rules,
+    label: &str,
+) -> Extended<LrpManifest> {
+    let changeable = MutableFields::of_new(&program.definition).updated(changeable);
+    shown(&untagged(guid, program, changeable), program, rules, label)
+}
+
+fn untagged(guid: &ProcessGuid, program: &Program, changeable: MutableFields) -> DesiredRecord {
+    let tag = ModificationTag { epoch: 0, index: 0 };
+    DesiredRecord { guid: guid.clone(), definition: program.definition.clone(), changeable, tag }
 }
 
 fn shown(desired: &DesiredRecord, program: &Program, rules: &Rules, label: &str) -> Extended<LrpManifest> {

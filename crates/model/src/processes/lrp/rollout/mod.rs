@@ -34,6 +34,7 @@ use crate::{machine::encoding::added, time::Timestamp};
 
 pub(crate) use self::{
     handle::{answer, earlier},
+    manifest::manifest_of_new,
     preparation::upcoming,
 };
 pub(super) use self::{

@@ -39,7 +39,7 @@ pub(super) fn worst(active: &ActiveRollout<'_>) -> Option<(Severity, String, Upd
     let has_old_copy = group.get(Presence::Evacuating).is_some();
     let actual = group.instance.as_ref()?;
     let cause = UpdateFailure::new(key.index, actual.placement_error(), has_old_copy);
-    Some((severity, describe(&key, actual, &cause), cause))
+    Some((severity, describe(active, &key, actual, &cause), cause))
 }
 
 fn severity(actual: &ActualRecord) -> Option<Severity> {
@@ -56,8 +56,17 @@ fn severity(actual: &ActualRecord) -> Option<Severity> {
     }
 }
 
-fn describe(key: &ActualKey, actual: &ActualRecord, cause: &UpdateFailure) -> String {
-    let version = actual.version;
+fn describe(
+    active: &ActiveRollout<'_>,
+    key: &ActualKey,
+    actual: &ActualRecord,
+    cause: &UpdateFailure,
+) -> String {
+    // The users of a stack know its services and releases, but not the versions of its LRPs.
+    let (key, version) = match active.service() {
+        Some(service) => (format!("{service}/{}", key.index), String::new()),
+        None => (key.to_string(), format!(" with version {}", actual.version)),
+    };
     match &actual.phase {
         InstancePhase::Unclaimed { placement_error } if !placement_error.is_empty() => {
             let beside = if cause.beside_old_copy { " beside its old copy" } else { "" };
@@ -71,9 +80,9 @@ fn describe(key: &ActualKey, actual: &ActualRecord, cause: &UpdateFailure) -> St
         _ if actual.crash_count > 0 => {
             let reason: String = actual.crash_reason.chars().take(REASON_CHARS_MAX).collect();
             let reason = if reason.is_empty() { reason } else { format!(" ({reason})") };
-            format!("{key} crashed {} with version {version}{reason}", times(actual.crash_count))
+            format!("{key} crashed {}{version}{reason}", times(actual.crash_count))
         }
-        _ => format!("{key} did not become healthy with version {version}"),
+        _ => format!("{key} did not become healthy{version}"),
     }
 }
 

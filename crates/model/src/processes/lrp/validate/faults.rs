@@ -6,12 +6,13 @@ use std::{fmt::Display, ops::RangeInclusive};
 use capstan_types::Routes;
 
 use super::{
-    ANNOTATION_BYTES_MAX, COUNT_MAX, CPU_WEIGHT_MAX, ROUTES_BYTES_MAX,
+    ANNOTATION_BYTES_MAX, COUNT_MAX, CPU_WEIGHT_MAX, HOSTS_BYTES_MAX, ROUTES_BYTES_MAX,
     action::{self, ActionProblem},
     egress, has_scheme,
     sandbox::is_image,
     variable,
 };
+use crate::ingress::declared::HOSTS;
 use crate::{
     processes::lrp::{
         action::{Action, EnvVar},
@@ -168,7 +169,10 @@ impl Faults {
             let (field, value) = (format!("routes.{}", cut(name)), value.get());
             found.must(value != "null", &field, "any value except null", value);
         }
-        let bytes: usize = routes.values().map(|value| value.get().len()).sum();
+        let hosts_bytes = routes.get(HOSTS).map_or(0, |value| value.get().len());
+        let form = format!("at most {HOSTS_BYTES_MAX} bytes, with all lists in allow,");
+        found.must(hosts_bytes <= HOSTS_BYTES_MAX, "routes.hosts", &form, format!("{hosts_bytes} bytes"));
+        let bytes = routes.values().map(|value| value.get().len()).sum::<usize>() - hosts_bytes;
         let form = format!("values of at most {ROUTES_BYTES_MAX} bytes together");
         found.must(bytes <= ROUTES_BYTES_MAX, "routes", &form, format!("{bytes} bytes"));
         match self.wording {

@@ -40,8 +40,10 @@ use super::{
 
 /// The longest annotation, in bytes.
 pub const ANNOTATION_BYTES_MAX: usize = 10 * 1024;
-/// The most bytes in the values of all routes together, as they were sent.
+/// The most bytes in the values of all routes but `hosts` together, as they were sent.
 pub const ROUTES_BYTES_MAX: usize = 4 * 1024;
+/// The most bytes of `routes.hosts`. The longest list in `allow` fits, even with IPv6 networks.
+pub const HOSTS_BYTES_MAX: usize = 64 * 1024;
 /// The largest share of the CPUs.
 pub const CPU_WEIGHT_MAX: u32 = 100;
 /// The values of `cpu_millis`. The shortest quota of Linux is a hundredth of its period.

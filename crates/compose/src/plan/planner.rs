@@ -12,7 +12,8 @@ use crate::{
     Error,
     convert::{Service, fixed_ports},
     deployed::DeployedLrp,
-    place::{Placement, Survey},
+    place::Placement,
+    survey::Survey,
 };
 
 /// The stored `rootfs` of each tag that the stack uses.
@@ -45,6 +46,8 @@ pub(crate) struct Planner<'a> {
     /// The orphans that stay.
     pub(crate) kept: &'a [DeployedLrp],
     pub(crate) pull: bool,
+    /// Whether a service without a cell is an error. A rollback cannot be corrected, and its leavers make room.
+    pub(crate) needs_room: bool,
     /// Services with one tag get one digest, so that a migration fits its application.
     pub(crate) digests: BTreeMap<String, String>,
 }
@@ -77,7 +80,9 @@ impl Planner<'_> {
     }
 
     fn with_room(&self, service: &Service, effect: LrpPlan) -> Result<LrpPlan, Error> {
-        if let Some(index) = effect.unplaced.filter(|_| !service.is_task && !self.takes_over_a_port(service))
+        if let Some(index) = effect
+            .unplaced
+            .filter(|_| self.needs_room && !service.is_task && !self.takes_over_a_port(service))
         {
             let text = format!("{}/{index} finds no cell: {}", service.guid(), effect.placement_error);
             let next = "capstan cell ls shows the cells; x-capstan: {cell: NAME} chooses one";

@@ -1,11 +1,14 @@
-//! `/cluster/v1/compose`: the records of compose stacks, and rollbacks to their releases.
+//! `/cluster/v1/compose`: the records of compose stacks, and their releases.
 
-use std::sync::Arc;
+pub(crate) mod releases;
 
 use capstan_model::{
     auth::projects::ObjectKind,
     machine::{budget::StatePart, command::Command, rejection::Rejection},
-    processes::compose::{PutCompose, releases},
+    processes::compose::{
+        PutCompose,
+        releases::{Project, project, projects},
+    },
 };
 use capstan_raft_store::handle::{Consistency, ProposeOptions};
 use capstan_types::cluster::ComposeList;
@@ -20,7 +23,7 @@ use crate::{
     },
     http::{
         error::ApiError,
-        json_body,
+        json_body, query,
         request::{RequestHead, decode_segment},
         response::{self, Response, at_index},
     },
@@ -31,15 +34,13 @@ use crate::{
 const ONE_STACK_BYTES: usize = 8 * 1024 * 1024;
 
 pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
+    let has_all = query::flag(head.query, "all")?;
     let view = read::view(&api.parts.cluster, head).await?;
     let visible = VisibleObjects::objects(&view, head);
     let listed = api.build(head, bytes_to_show(view.state(), StatePart::Other), move || {
         let mut list = ComposeList::default();
-        for project in releases::projects(view.state(), |name| visible.has(ObjectKind::Domain, name)) {
-            let mut shown = project.summary();
-            shown.record.releases = Vec::from_iter(shown.record.releases.pop());
-            list.projects.push(shown);
-        }
+        let all = projects(view.state(), |name| visible.has(ObjectKind::Domain, name));
+        list.projects = all.iter().filter(|it| has_all || !it.is_removed()).map(Project::summary).collect();
         at_index(response::json(StatusCode::OK, &list), view.index())
     });
     listed.await
@@ -48,7 +49,7 @@ pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Respon
 pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, name: &str) -> Result<Response, ApiError> {
     let (name, view) = (decode_segment(name)?.into_owned(), read::view(&api.parts.cluster, head).await?);
     let shown = api.build(head, ONE_STACK_BYTES, move || {
-        let project = releases::project(view.state(), &name)?.detail();
+        let project = project(view.state(), &name)?.detail();
         Ok::<_, Rejection>(at_index(response::json(StatusCode::OK, &project), view.index()))
     });
     Ok(shown.await??)
@@ -60,12 +61,11 @@ pub(crate) async fn put(
     name: &str,
     body: &[u8],
 ) -> Result<Response, ApiError> {
-    let record = Arc::new(json_body::read(body)?);
-    let command = Command::PutCompose(PutCompose {
-        project: decode_segment(name)?.into(),
-        by: author(api, head)?,
-        record,
-    });
+    let name = decode_segment(name)?.into();
+    let record = json_body::read(body)?;
+    // The record has the revision that its caller has read, and this node must know all releases up to that.
+    let view = api.parts.cluster.read(Consistency::Linearizable).await?;
+    let command = Command::PutCompose(PutCompose::of(view.state(), name, author(api, head)?, record));
     auth::commands::check(api, head, &command, None).await?;
     // `compose down` writes the record too.
     let options = ProposeOptions { frees_space: true, ..auth::options(head, body)? };
@@ -73,7 +73,7 @@ pub(crate) async fn put(
     Ok(at_index(response::empty(StatusCode::NO_CONTENT), index))
 }
 
-/// Each LRP gets commands of its own. If the node fails between them, the release stays unfinished, and the same
+/// For the CLI of 0.5.0. Each LRP gets commands of its own. If the node fails between them, the release stays unfinished, and the same
 /// rollback completes it.
 pub(crate) async fn rollback(
     api: &Context,
@@ -81,10 +81,12 @@ pub(crate) async fn rollback(
     name: &str,
     body: &[u8],
 ) -> Result<Response, ApiError> {
-    let (name, wish, by) = (decode_segment(name)?, json_body::read(body)?, author(api, head)?);
+    let name = decode_segment(name)?;
+    let rollback = json_body::read(body)?;
+    let by = author(api, head)?;
     let view = api.parts.cluster.read(Consistency::Linearizable).await?;
-    let commands = releases::project(view.state(), &name)
-        .and_then(|project| project.rollback(&wish, &by, || generate(&*api.parts.entropy)))
+    let commands = project(view.state(), &name)
+        .and_then(|project| project.direct_rollback(&rollback, &by, || generate(&*api.parts.entropy)))
         .map_err(Rejection::from)?;
     for command in &commands {
         auth::commands::check(api, head, command, None).await?;

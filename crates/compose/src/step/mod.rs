@@ -1,30 +1,35 @@
 //! The `compose` step of pipelines. One machine packs the files that the stack reads, and a server runs `up` on them.
 
+mod commands;
+mod log;
+
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     io::{self, Write},
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
 
-use capstan_client::{Client, Image, words::plain};
+use capstan_client::{
+    Client, Image,
+    cluster::{ReleaseFailure, ReleaseFailureKind},
+    words::plain,
+};
 use capstan_model::requests::steps::{REQUEST_ID, is_project_name};
 use capstan_os::{DraftFile, archive::Packer};
+use futures::StreamExt;
 use serde::{Deserialize, Deserializer};
-use tokio::{
-    runtime::Runtime,
-    signal::unix::{SignalKind, signal},
-};
+use tokio::runtime::Runtime;
 
+use self::log::StepLog;
 use crate::{
-    ConsentReply, Error, Event, Observer, certificates,
+    Error, Observer, certificates,
     convert::Project,
     deployed::{self, DeployedLrp},
     files,
     finding::{Findings, KeyLocation},
     load::{Disk, Selection, StepFiles, Variables, joined},
-    one_off::{OneOffContainer, RunOptions},
     plan::UpOptions,
     up,
 };
@@ -55,9 +60,23 @@ pub struct ComposeStep {
     replace_data: bool,
     /// The service, and then the command.
     run: Vec<serde_json::Value>,
+    /// `true`, or the number of a release.
+    #[serde(deserialize_with = "present")]
+    rollback: Option<serde_json::Value>,
+    down: bool,
+    volumes: bool,
     wait_secs: Option<u64>,
     dir: PathBuf,
     variables: Variables,
+}
+
+/// What a step does with its stack.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StepCommand {
+    Up,
+    Run,
+    Rollback,
+    Down,
 }
 
 /// The error of a try: its reason, and the remedy.
@@ -77,7 +96,21 @@ impl ComposeStep {
                 step.project
             )));
         }
-        step.images().map(|_| step)
+        step.images()?;
+        step.rollback_target()?;
+        Ok(step)
+    }
+
+    pub fn command(&self) -> StepCommand {
+        if !self.run.is_empty() {
+            StepCommand::Run
+        } else if self.rollback.is_some() {
+            StepCommand::Rollback
+        } else if self.down {
+            StepCommand::Down
+        } else {
+            StepCommand::Up
+        }
     }
 
     /// Writes an archive with the files below `top` that the stack reads.
@@ -90,7 +123,7 @@ impl ComposeStep {
         files::converted(files::local_loader(&selection, &findings)?, &selection, false);
         // The server prints the notes.
         if findings.has_errors() {
-            findings.report(&mut self.log(log))?;
+            findings.report(&mut StepLog::new(log, false))?;
         }
         // The node has another user. No third one can enter the directory of the archive.
         let mut draft = DraftFile::create(archive.with_extension("part"), 0o644, &[])?.ignore_umask()?;
@@ -113,10 +146,14 @@ impl ComposeStep {
         log: &mut dyn Write,
     ) -> Result<BTreeMap<String, Vec<String>>, ComposeStepError> {
         let (options, selection) = (self.options(), self.selection(&self.files(top)?));
-        let observer: &mut dyn Observer = &mut self.log(log);
+        let observer: &mut dyn Observer = &mut StepLog::new(log, self.hide_data).with_signals(client);
         let deploy = async {
             let sites = up::up(&options, &selection, client, observer).await?.sites;
-            certificates::wait(&sites, options.wait_max, client, observer).await?;
+            let mut signals = observer.signals();
+            tokio::select! {
+                certified = certificates::wait(&sites, options.wait_max, client, observer) => certified?,
+                _ = signals.next() => return Err(Error::refused("the step was stopped after its release", "capstan ingress ls")),
+            }
             let mut urls = BTreeMap::from_iter(
                 deployed::tasks(client, &self.project).await?.into_iter().map(|(name, _)| (name, Vec::new())),
             );
@@ -136,49 +173,6 @@ impl ComposeStep {
             Ok::<_, Error>(urls)
         };
         Ok(runtime()?.block_on(deploy)?)
-    }
-
-    /// Whether it has the key `run`, and so deploys nothing.
-    pub fn is_run(&self) -> bool {
-        !self.run.is_empty()
-    }
-
-    /// Runs the command as a task of the deployed service. A stop of the step cancels the task.
-    ///
-    /// # Errors
-    /// The service is not deployed, or the command has failed.
-    pub fn run(&self, client: &Client, log: &mut dyn Write) -> Result<(), ComposeStepError> {
-        let (mut words, observer) = (self.run.iter().map(plain), &mut self.log(log));
-        let options = RunOptions {
-            service: words.next().unwrap_or_default(),
-            command: words.collect(),
-            deployed: true,
-            wait_max: Duration::MAX,
-            ..RunOptions::default()
-        };
-        let selection = Selection { project_name: Some(self.project.clone()), ..Selection::default() };
-        let run = async {
-            let mut terminate = signal(SignalKind::terminate())?;
-            let container = OneOffContainer::prepare(&options, &selection, client, observer).await?;
-            container.detach(observer).await?;
-            tokio::select! {
-                ended = container.follow(&options.service, observer) => return ended,
-                _ = terminate.recv() => client.cancel_task(container.guid()).await?,
-            }
-            Err(Error::refused(
-                "the step was stopped, and has cancelled its command",
-                "check its effects before you run it again",
-            ))
-        };
-        Ok(runtime()?.block_on(run)?)
-    }
-
-    fn log<'a>(&self, to: &'a mut dyn Write) -> StepLog<'a> {
-        StepLog {
-            to,
-            answer: if self.hide_data { ConsentReply::Yes } else { ConsentReply::Absent },
-            waits: BTreeSet::new(),
-        }
     }
 
     fn images(&self) -> Result<BTreeMap<String, Image>, ComposeStepError> {
@@ -234,26 +228,6 @@ impl ComposeStep {
     }
 }
 
-/// Writes events as lines. Nobody can answer questions there.
-struct StepLog<'a> {
-    to: &'a mut dyn Write,
-    answer: ConsentReply,
-    waits: BTreeSet<String>,
-}
-
-impl Observer for StepLog<'_> {
-    fn event(&mut self, event: Event) {
-        if let Some(line) = event.line().filter(|line| !event.repeats() || self.waits.insert(line.clone())) {
-            // The deployment works without its log.
-            let _ = writeln!(self.to, "{line}");
-        }
-    }
-
-    fn ask(&mut self, _: &str) -> ConsentReply {
-        self.answer
-    }
-}
-
 fn runtime() -> io::Result<Runtime> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()
 }
@@ -293,6 +267,11 @@ pub(crate) fn replace_builds(
     }
 }
 
+/// An expression that gives null must not turn a rollback into a deployment.
+fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<serde_json::Value>, D::Error> {
+    serde_json::Value::deserialize(from).map(Some)
+}
+
 /// One string counts as a list of it.
 fn strings<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
     match serde_json::Value::deserialize(from)? {
@@ -307,7 +286,8 @@ impl From<Error> for ComposeStepError {
             Error::Unconfirmed(question) => format!(
                 "this needs consent: {question}\nnext: read the output of the step; hide_data: true agrees"
             ),
-            Error::Conflicts(_) => format!(
+            Error::Conflicts(_)
+            | Error::Release(ReleaseFailure { kind: ReleaseFailureKind::Conflict, .. }) => format!(
                 "{error}\nnext: take these files out of the checkout; replace_data: true overwrites them, and keeps a copy"
             ),
             _ => format!("{error}\nnext: {}", error.next_step()),

@@ -1,0 +1,161 @@
+//! The API calls that begin the step of an LRP, and review its start.
+
+use std::collections::BTreeSet;
+
+use capstan_client::{
+    Extended,
+    cluster::{LrpManifest, ReleaseAction, ReleaseStep},
+    legacy::output::host_path_warning,
+    receptor::OutputLine,
+};
+use capstan_model::processes::compose::run::Progress;
+
+use super::{Execution, watch::Watch};
+use crate::{
+    Error, Event, Observer,
+    convert::host_paths,
+    deployed::{self, activity},
+    due::Activity,
+    output,
+    record::or_default,
+};
+
+impl Execution<'_> {
+    /// Returns the target version of the LRP.
+    pub(super) async fn begin(&self, step: &ReleaseStep, progress: &mut Progress) -> Result<u32, Error> {
+        let is_restart = |version| step.action == ReleaseAction::Restart && Some(version) == step.version;
+        let (version, restarts) = match (progress.version(&step.service), self.manifest(step)) {
+            (Some(version), _) => (version, is_restart(version)),
+            (None, Some(manifest)) => {
+                let version = self.apply(step, manifest).await?;
+                let change = progress.change(&step.service);
+                change.version = Some(version);
+                change.instances = manifest.own.instances.and_then(|count| count.try_into().ok());
+                (version, is_restart(version))
+            }
+            (None, None) => self.resume(step, progress).await?,
+        };
+        progress.has_begun = true;
+        if !restarts {
+            return Ok(version);
+        }
+        let version = match self.client.restart_lrp(&step.guid, Some(version)).await {
+            Err(error) if error.code() == Some("version_changed") => {
+                return Err(Error::overtaken(&step.service, "it has another version now"));
+            }
+            restarted => restarted?.version,
+        };
+        progress.change(&step.service).version = Some(version);
+        Ok(version)
+    }
+
+    /// Applies a manifest, unless another deployment has changed the LRP since the plan.
+    async fn apply(&self, step: &ReleaseStep, manifest: &Extended<LrpManifest>) -> Result<u32, Error> {
+        let mut manifest = manifest.clone();
+        if step.gives_up_volume {
+            // Its earlier version would write beside the new writer.
+            manifest.own.update.get_or_insert_default().on_failure = Some("stop".to_owned());
+        }
+        let mut expected = step.version;
+        if expected.is_none() {
+            expected = self.check_unchanged(step, &manifest).await?;
+        }
+        loop {
+            match self.put(&manifest, expected).await {
+                Err(Error::Call(error)) if error.code() == Some("version_changed") => {}
+                Err(Error::Call(error))
+                    if error.is_not_found() && self.client.desired_lrp(&step.guid).await.is_err() =>
+                {
+                    return Err(Error::overtaken(&step.service, "it was removed"));
+                }
+                applied => return applied,
+            }
+            expected = self.check_unchanged(step, &manifest).await?;
+        }
+    }
+
+    /// Returns the target version of the LRP, if the plan has seen that, or the cluster has reverted to it, or it has
+    /// the same manifest.
+    async fn check_unchanged(
+        &self,
+        step: &ReleaseStep,
+        manifest: &Extended<LrpManifest>,
+    ) -> Result<Option<u32>, Error> {
+        let Some(update) =
+            or_default(self.client.lrp_versions(&step.guid, Some(1)).await.map(|it| Some(it.update)))?
+        else {
+            return Ok(None);
+        };
+        let failed = update.failed.map(|failed| failed.version);
+        if step.version.is_some_and(|planned| planned == update.version || Some(planned) == failed) {
+            return Ok(Some(update.version));
+        }
+        let effect = self.client.plan_extended_lrp(manifest, None).await?;
+        if effect.replaces == Some(effect.version) {
+            return Ok(effect.replaces);
+        }
+        Err(Error::overtaken(&step.service, "it has another version now"))
+    }
+
+    /// Gives a service that has left a volume its own rules, now that its new version is the good one.
+    pub(super) async fn allow_reverts(&self, step: &ReleaseStep, version: u32) -> Result<(), Error> {
+        let Some(manifest) = self.manifest(step) else { return Ok(()) };
+        match self.put(manifest, Some(version)).await {
+            Err(Error::Call(error)) if error.code() == Some("version_changed") => {
+                Err(Error::overtaken(&step.service, "it has another version now"))
+            }
+            applied => applied.map(drop),
+        }
+    }
+
+    async fn put(&self, manifest: &Extended<LrpManifest>, if_version: Option<u32>) -> Result<u32, Error> {
+        let origin = self.request.map(|id| (id, None));
+        Ok(self.client.apply_extended_lrp(manifest, if_version, origin).await?.0.version)
+    }
+
+    /// Starts an LRP with its deployed manifest. Returns its version, and whether it needs a restart.
+    async fn resume(&self, step: &ReleaseStep, progress: &mut Progress) -> Result<(u32, bool), Error> {
+        let mut was_stopped = false;
+        let mut instances = None;
+        let started = deployed::change(self.client, &step.guid, |marker, count| {
+            was_stopped = *count == 0;
+            let stopped = marker.stopped.take().filter(|_| was_stopped);
+            instances = step.instances.map(i64::from).or(stopped);
+            *count = instances.unwrap_or(*count);
+        });
+        started.await?;
+        if let Some(count) = instances {
+            progress.change(&step.service).instances = count.try_into().ok();
+        }
+        let has_ended = activity(&self.client.explain_lrp(&step.guid).await?.records) != Activity::Runs;
+        let version = self.client.lrp_versions(&step.guid, Some(1)).await?.update.version;
+        let is_idle = was_stopped || step.instances == Some(0);
+        Ok((version, !is_idle && (step.action == ReleaseAction::Restart || has_ended)))
+    }
+
+    /// Shows what the output of a new version says about its start.
+    pub(super) async fn review(
+        &self,
+        step: &ReleaseStep,
+        manifest: &Extended<LrpManifest>,
+        watch: &Watch,
+        observer: &mut dyn Observer,
+    ) {
+        let ReleaseStep { service, guid, .. } = step;
+        if host_paths(&manifest.lrp).next().is_some() {
+            let warning = |line: OutputLine| host_path_warning(&line.text).map(str::to_owned);
+            for line in BTreeSet::from_iter(
+                output::find_in_stderr(warning, self.client, guid, 0, Some(watch.version)).await,
+            ) {
+                observer.status(format!("{service}: {line}"));
+            }
+        }
+        // A database whose setup has failed halfway skips the rest at its next start.
+        if let Some(record) = &watch.recovered {
+            observer.warn(format!("{service} runs, but has crashed first: {}", record.crash_reason));
+            for line in output::before_crash(self.client, guid, record.index).await {
+                observer.event(Event::Excerpt(line));
+            }
+        }
+    }
+}

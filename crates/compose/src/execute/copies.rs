@@ -1,0 +1,85 @@
+//! The local files that a release brings into volumes with data. A program may write to one of them between the
+//! comparison and the start. Then its cell copies none, and the release must not look like a success.
+
+use capstan_client::cluster::{ComposeMount, ReleaseStep};
+use capstan_model::processes::compose::run::Progress;
+
+use super::Execution;
+use crate::{
+    Error, Observer,
+    consent::{Inspector, Risk},
+    data, output,
+    record::ExistingData,
+    survey::Survey,
+};
+
+impl Execution<'_> {
+    /// Lets the next starts overwrite the conflicts, after a copy of each volume that no writer disturbs.
+    pub(super) async fn replace_data(
+        &self,
+        progress: &mut Progress,
+        observer: &mut dyn Observer,
+    ) -> Result<(), Error> {
+        let survey = self.survey().await?;
+        let replaced = self.plan.replaced_data.iter();
+        let conflicts =
+            Vec::from_iter(replaced.flat_map(|(service, mounts)| self.risks(service, mounts, &survey)));
+        self.stop(survey.other_writers(&conflicts), false, progress, observer).await?;
+        self.inspector(&survey).allow_replacing(&conflicts, observer).await
+    }
+
+    /// Asks the cells whether the volumes have got their files.
+    pub(super) async fn check_copies(&self, progress: &Progress) -> Result<(), Error> {
+        let steps = Vec::from_iter(self.plan.steps.iter().filter(|step| !step.copies.is_empty()));
+        if steps.is_empty() {
+            return Ok(());
+        }
+        let survey = self.survey().await?;
+        let mut skipped = Vec::new();
+        for step in steps {
+            let reason = self.why_skipped(step, &survey, progress).await?;
+            skipped.extend(reason.map(|reason| (&step.service, reason)));
+        }
+        let Some((first, _)) = skipped.first() else { return Ok(()) };
+        let lines = skipped
+            .iter()
+            .map(|(service, reason)| format!("{service} has its new version, but its cell {reason}"));
+        Err(Error::Release(Error::Conflicts(lines.collect()).to_failure().of(first)))
+    }
+
+    async fn why_skipped(
+        &self,
+        step: &ReleaseStep,
+        survey: &Survey,
+        progress: &Progress,
+    ) -> Result<Option<String>, Error> {
+        let inspector = self.inspector(survey);
+        let mut conflicts = Vec::new();
+        for risk in self.risks(&step.service, &step.copies, survey) {
+            if !inspector.can_compare(&risk) {
+                // Before cluster version 6, only the output tells.
+                let version = progress.version(&step.service).unwrap_or_default();
+                return Ok(output::skipped_copy(self.client, &step.guid, version).await);
+            }
+            conflicts.extend(inspector.compare(&risk, None).await?.conflicts);
+        }
+        let reason =
+            format!("copied no local files, because a program has also changed {}", conflicts.join(", "));
+        Ok((!conflicts.is_empty()).then_some(reason))
+    }
+
+    fn risks(&self, service: &str, mounts: &[ComposeMount], survey: &Survey) -> Vec<Risk> {
+        let Some(manifest) = self.manifests.get(service) else { return Vec::new() };
+        let mut parts = data::parts(&manifest.lrp, &manifest.extras, survey);
+        parts.retain(|part| mounts.contains(&part.mount));
+        parts.into_iter().map(|part| Risk { lrp: manifest.lrp.clone(), part }).collect()
+    }
+
+    async fn survey(&self) -> Result<Survey, Error> {
+        Survey::read(self.client, self.stack, &ExistingData::default()).await
+    }
+
+    fn inspector<'a>(&'a self, survey: &'a Survey) -> Inspector<'a> {
+        Inspector { client: self.client, survey, wait_max: self.patience() }
+    }
+}

@@ -1,0 +1,170 @@
+//! The last stage: executes the plan of a release, on the leader or in the client.
+//!
+//! `prepare` makes room, `starter` starts the services in their order, and [`undo`] takes a failed release back by
+//! executing another plan. Each part continues from the stored [`Progress`], so that a later attempt repeats nothing.
+
+mod calls;
+mod copies;
+mod prepare;
+mod starter;
+mod tasks;
+pub(crate) mod undo;
+mod watch;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use capstan_client::{
+    Client, Extended,
+    cluster::{ComposeProject, LrpManifest, ReleaseAction, ReleasePlan, ReleaseStep},
+};
+use capstan_model::{
+    processes::{compose::run::Progress, lrp::rollout::Rules},
+    requests::spec::Wait,
+};
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    Error, Observer, deployed,
+    record::{self, ExistingData},
+};
+
+/// The deadline of a task without `healthy_within`.
+const TASK_DEADLINE: Duration = Duration::from_secs(3_600);
+
+/// The manifests of a plan, by service.
+pub(crate) type Manifests = BTreeMap<String, Extended<LrpManifest>>;
+
+/// A plan with all that it takes to execute it.
+#[derive(Clone, Copy)]
+pub(crate) struct Execution<'a> {
+    pub(crate) client: &'a Client,
+    pub(crate) stack: &'a str,
+    pub(crate) plan: &'a ReleasePlan,
+    pub(crate) manifests: &'a Manifests,
+    /// The request that the new versions name as their author.
+    pub(crate) request: Option<&'a str>,
+    /// The time limit of a client for all steps. The leader has only their deadlines.
+    pub(crate) wait_max: Duration,
+}
+
+impl Execution<'_> {
+    pub(crate) async fn run(
+        &self,
+        progress: &mut Progress,
+        observer: &mut dyn Observer,
+    ) -> Result<(), Error> {
+        if !progress.has_begun {
+            Box::pin(self.prepare(progress, observer)).await?;
+        }
+        Box::pin(self.start(progress, observer)).await?;
+        Box::pin(self.check_copies(progress)).await?;
+        Box::pin(self.finish(progress, observer)).await
+    }
+
+    async fn finish(&self, progress: &mut Progress, observer: &mut dyn Observer) -> Result<(), Error> {
+        let lrps = deployed::named(self.client, self.stack, &[]).await?;
+        let existing = ExistingData::read(self.client).await?;
+        // After a removal, no LRP says whose its volumes are.
+        let adopted = self.edit_record(observer, |shown| {
+            record::adopt(&mut shown.record, &lrps, &existing);
+            shown
+                .record
+                .tasks
+                .retain(|name, _| !shown.running.contains_key(name) || self.plan.removals.contains(name));
+            self.check_versions(shown, progress)
+        });
+        adopted.await?.transpose()?;
+        let removed = lrps.into_iter().filter(|lrp| self.plan.removals.contains(&lrp.marker.service));
+        self.stop(removed.collect(), true, progress, observer).await
+    }
+
+    /// Fails if another command has replaced a version after its step had ended.
+    fn check_versions(&self, shown: &ComposeProject, progress: &Progress) -> Result<(), Error> {
+        for (name, now) in &shown.running {
+            if progress.version(name).is_some_and(|version| version != now.version) {
+                return Err(Error::overtaken(name, "it has replaced your version"));
+            }
+        }
+        Ok(())
+    }
+
+    /// A full state must not stop a rollback.
+    async fn edit_record<T>(
+        &self,
+        observer: &mut dyn Observer,
+        edit: impl FnMut(&mut ComposeProject) -> T,
+    ) -> Result<Option<T>, Error> {
+        match record::update(self.client, self.stack, self.request, edit).await {
+            Err(error) if error.code() == Some("state_full") => {
+                observer.warn(format!("cannot update the record of the stack: {error}"));
+                Ok(None)
+            }
+            edited => Ok(edited?),
+        }
+    }
+
+    fn manifest(&self, step: &ReleaseStep) -> Option<&Extended<LrpManifest>> {
+        self.manifests.get(&step.service)
+    }
+
+    /// Whether a client executes the plan. The leader instead begins a new attempt after a failed call.
+    fn is_local(&self) -> bool {
+        self.wait_max != Duration::MAX
+    }
+
+    /// The time limit of each stop and each copy.
+    fn patience(&self) -> Duration {
+        Duration::from_secs(self.plan.wait_secs)
+    }
+}
+
+/// A step without its dependencies. A caller that waits for longer extends each deadline that no key has shortened.
+pub(crate) fn step(
+    service: &str,
+    action: ReleaseAction,
+    manifest: &Extended<LrpManifest>,
+    wait_max: Duration,
+) -> ReleaseStep {
+    let within = manifest.own.update.as_ref().and_then(|rules| duration(rules.within.as_ref()?));
+    let usual = Rules::default().within();
+    let deadline = match (action, within) {
+        (ReleaseAction::Run, within) => within.unwrap_or(TASK_DEADLINE).max(wait_max),
+        (_, Some(within)) if within < usual => within,
+        (_, within) => within.unwrap_or(usual).max(wait_max),
+    };
+    let mut step = ReleaseStep::default();
+    service.clone_into(&mut step.service);
+    step.guid.clone_from(&manifest.lrp.process_guid);
+    step.action = action;
+    step.deadline_secs = deadline.as_secs();
+    step.is_classic = manifest.extras.is_empty();
+    step
+}
+
+fn duration(text: &str) -> Option<Duration> {
+    Wait::try_from(Arc::from(text)).ok().map(|wait| wait.duration())
+}
+
+/// Spaces polls so that they delay a wait by a small part of its length.
+pub(crate) struct Pace {
+    began: Instant,
+    round_began: Instant,
+}
+
+impl Pace {
+    const PAUSE_MIN: Duration = Duration::from_millis(25);
+    const PAUSE_MAX: Duration = Duration::from_secs(1);
+    /// A pause lasts this fraction of the wait so far.
+    const SHARE: u32 = 60;
+
+    pub(crate) fn new() -> Self {
+        Self { began: Instant::now(), round_began: Instant::now() }
+    }
+
+    /// It pauses for at least as long as the last round of calls has taken.
+    pub(crate) async fn pause(&mut self) {
+        let pause = (self.began.elapsed() / Self::SHARE).max(self.round_began.elapsed());
+        sleep(pause.clamp(Self::PAUSE_MIN, Self::PAUSE_MAX)).await;
+        self.round_began = Instant::now();
+    }
+}

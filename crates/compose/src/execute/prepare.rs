@@ -1,0 +1,195 @@
+//! What a release does before its first step. All of it can be repeated.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use capstan_client::{
+    Extended, Poller, StopSubject,
+    cluster::{LrpManifest, NodeContact, ReleaseFailure, ReleaseFailureKind, StoppingWork},
+};
+use capstan_model::{
+    ids::NodeId,
+    ingress::declared::HOSTS,
+    processes::{compose::run::Progress, lrp::cell::cell_id},
+};
+
+use super::{Execution, duration};
+use crate::{
+    Error, Event, Observer,
+    deployed::{self, DeployedLrp},
+    handover::written,
+    record::or_default,
+};
+
+impl Execution<'_> {
+    pub(super) async fn prepare(
+        &self,
+        progress: &mut Progress,
+        observer: &mut dyn Observer,
+    ) -> Result<(), Error> {
+        let Self { client, plan, .. } = self;
+        let lrps = deployed::named(client, self.stack, &[]).await?;
+        let is_stale = |task: &String| plan.stale_tasks.contains(task);
+        for deployed in lrps.iter().filter(|it| it.marker.tasks.keys().any(is_stale)) {
+            or_default(
+                deployed::change(client, &deployed.lrp.process_guid, |marker, _| marker.forget(is_stale))
+                    .await,
+            )?;
+        }
+
+        let stops_first = |name: &String| plan.stops.contains(name) || self.gives_up_volume(name);
+        let stopping = lrps.iter().filter(|lrp| stops_first(&lrp.marker.service));
+        self.stop(stopping.cloned().collect(), false, progress, observer).await?;
+        self.await_removed(&lrps, observer).await?;
+
+        for (volume, cell) in &plan.new_volumes {
+            client.create_volume(volume, cell).await?;
+        }
+        if !plan.replaced_data.is_empty() {
+            self.replace_data(progress, observer).await?;
+        }
+        Ok(())
+    }
+
+    fn gives_up_volume(&self, service: &str) -> bool {
+        self.plan.steps.iter().any(|step| step.service == service && step.gives_up_volume)
+    }
+
+    /// Stops or removes each service before those that it depends on, and waits for the end of its processes.
+    pub(super) async fn stop(
+        &self,
+        mut lrps: Vec<DeployedLrp>,
+        removes: bool,
+        progress: &mut Progress,
+        observer: &mut dyn Observer,
+    ) -> Result<(), Error> {
+        while !lrps.is_empty() {
+            let wave = deployed::next_to_stop(&mut lrps);
+            let mut awaited = Vec::new();
+            for DeployedLrp { marker, lrp, .. } in &wave {
+                let name = &marker.service;
+                let rules = or_default(
+                    self.client.lrp_versions(&lrp.process_guid, Some(1)).await.map(|it| it.versions),
+                )?;
+                let rules =
+                    rules.into_iter().find_map(|version| version.manifest.own.stop).unwrap_or_default();
+                let grace: Duration =
+                    [rules.after, rules.within].iter().flatten().filter_map(|it| duration(it)).sum();
+                let is_taken_over =
+                    self.gives_up_volume(name) || !written(lrp).is_disjoint(&self.wanted_volumes());
+                if lrp.instances > 0 {
+                    observer.status(format!("stopping {name}"));
+                }
+                if removes || lrp.everywhere.is_some() {
+                    progress.change(name).is_removed = true;
+                    or_default(self.client.remove_lrp(&lrp.process_guid).await)?;
+                } else {
+                    progress.change(name).instances = Some(0);
+                    self.retire(name, &lrp.process_guid).await?;
+                }
+                awaited.push((name, &lrp.process_guid, grace, is_taken_over && !removes));
+            }
+            for (name, guid, grace, is_taken_over) in awaited {
+                let cells = if is_taken_over { self.cells_of_volumes().await? } else { BTreeSet::new() };
+                self.until_stopped(name, guid, grace, &cells, observer).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Unlike `compose stop`, this leaves nothing that `compose start` would start beside a new writer.
+    async fn retire(&self, name: &str, guid: &str) -> Result<(), Error> {
+        let leaves = self.plan.stops.contains(name);
+        let retired = deployed::change_with_routes(self.client, guid, |marker, count, routes| {
+            marker.stopped = None;
+            *count = 0;
+            routes.retain(|key, _| !leaves || key != HOSTS);
+        });
+        Ok(or_default(retired.await)?)
+    }
+
+    /// Waits for the instances of removed LRPs, as after an interrupted `down`, which may still write to the volumes.
+    async fn await_removed(&self, lrps: &[DeployedLrp], observer: &mut dyn Observer) -> Result<(), Error> {
+        let starts_a_writer = |(name, manifest): (&String, &Extended<LrpManifest>)| {
+            !written(&manifest.lrp).is_empty()
+                && lrps.iter().all(|it| it.marker.service != *name || it.is_stopped())
+        };
+        if !self.manifests.iter().any(starts_a_writer) {
+            return Ok(());
+        }
+        let instances = deployed::of_removed_lrps(self.client, self.stack).await?;
+        let cells = if instances.is_empty() { BTreeSet::new() } else { self.cells_of_volumes().await? };
+        let near = instances.into_iter().filter(|instance| cells.contains(&instance.cell_id));
+        for guid in BTreeSet::from_iter(near.map(|instance| instance.process_guid)) {
+            self.until_stopped(&guid, &guid, Duration::ZERO, &cells, observer).await?;
+        }
+        Ok(())
+    }
+
+    fn wanted_volumes(&self) -> BTreeSet<&str> {
+        self.manifests.values().flat_map(|manifest| written(&manifest.lrp)).collect()
+    }
+
+    /// The cells on which the services of the plan write to volumes and host paths.
+    async fn cells_of_volumes(&self) -> Result<BTreeSet<String>, Error> {
+        let wanted = self.wanted_volumes();
+        let volumes =
+            self.client.volumes().await?.into_iter().filter(|volume| wanted.contains(&*volume.name));
+        let writers = self.manifests.values().filter(|manifest| !written(&manifest.lrp).is_empty());
+        Ok(volumes
+            .map(|volume| volume.cell)
+            .chain(writers.map(|manifest| manifest.lrp.cell.clone()))
+            .collect())
+    }
+
+    /// The nodes of `cells` must confirm the end of all processes. Another node that is unreachable does not count.
+    async fn until_stopped(
+        &self,
+        name: &str,
+        guid: &str,
+        grace: Duration,
+        cells: &BTreeSet<String>,
+        observer: &mut dyn Observer,
+    ) -> Result<(), Error> {
+        let limit = self.patience().saturating_add(grace);
+        let mut poller = Poller::new(limit);
+        let mut reason = "no node responds".to_owned();
+        while poller.tick().await {
+            let Some(instances) = poller.read(self.client.instances_of(guid)).await? else { continue };
+            // Servers before cluster version 7 lack this route.
+            let Some(nodes) =
+                poller.read(async { or_default(self.client.stopping(StopSubject::Lrp(guid)).await) }).await?
+            else {
+                continue;
+            };
+            let is_silent = |node: &&StoppingWork| {
+                matches!(node.contact, NodeContact::Unreachable | NodeContact::Down)
+                    && cells.contains(&cell_id(NodeId(node.node)))
+            };
+            reason = match nodes.iter().find(is_silent) {
+                Some(node) => {
+                    format!("the node {} is unreachable, so the process may still write", node.name)
+                }
+                None if instances.is_empty() && nodes.iter().all(|node| node.stopping.is_empty()) => {
+                    return Ok(());
+                }
+                None => "it is still stopping".to_owned(),
+            };
+            if !instances.is_empty()
+                && self.client.desired_lrp(guid).await.is_ok_and(|it| it.manifest.instances > 0)
+            {
+                return Err(Error::overtaken(name, "it has started it again"));
+            }
+            let text = format!("{name}: {reason}");
+            observer.event(Event::Waiting(text.clone()));
+            observer.obstacle(0, self.plan.steps.len(), self.slow(name, text));
+        }
+        let text = format!("{name} has not stopped within {}: {reason}", humantime::format_duration(limit));
+        Err(Error::Release(self.slow(name, text)))
+    }
+
+    /// A wait for a service, or its end at a deadline.
+    pub(super) fn slow(&self, service: &str, text: String) -> ReleaseFailure {
+        let next = format!("capstan compose -p {} logs {service}", self.stack);
+        ReleaseFailure::new(ReleaseFailureKind::Slow, text, next).of(service)
+    }
+}

@@ -1,0 +1,192 @@
+//! Starts each service as soon as its conditions hold, and waits until all have stayed healthy. No wait blocks
+//! another one, because a service may become healthy only after a later one has started.
+
+use std::collections::BTreeMap;
+
+use capstan_client::{
+    cluster::{ReleaseAction, ReleaseFailure, ReleaseFailureKind, ReleaseStep, StartCondition},
+    words::escape,
+};
+use capstan_model::processes::compose::run::Progress;
+
+use super::{Execution, Pace, watch::Watch};
+use crate::{Error, Event, Observer};
+
+struct Starter<'a> {
+    execution: &'a Execution<'a>,
+    steps: &'a [ReleaseStep],
+    progress: &'a mut Progress,
+    /// Of the steps that have begun, by service.
+    watches: BTreeMap<&'a str, Watch>,
+    /// The crash or the wait that holds the release up most.
+    obstacle: ReleaseFailure,
+}
+
+impl Execution<'_> {
+    pub(crate) async fn start(
+        &self,
+        progress: &mut Progress,
+        observer: &mut dyn Observer,
+    ) -> Result<(), Error> {
+        let obstacle =
+            ReleaseFailure::new(ReleaseFailureKind::Slow, "no node responds", "capstan cluster status");
+        let mut starter = Starter {
+            execution: self,
+            steps: &self.plan.steps,
+            progress,
+            watches: BTreeMap::new(),
+            obstacle,
+        };
+        let ended = tokio::time::timeout(self.wait_max, starter.start_all(observer)).await;
+        let ended = ended.unwrap_or_else(|_| Err(Error::of_timeout(self.wait_max, &starter.obstacle)));
+        observer.event(Event::Idle);
+        // The next attempt says all this.
+        if ended.as_ref().is_err_and(Error::is_transient) {
+            return ended;
+        }
+        let mut left = Vec::new();
+        for step in self.plan.steps.iter().filter(|step| step.action != ReleaseAction::Run) {
+            let Some(manifest) = self.manifest(step) else { continue };
+            match starter.watches.get(&*step.service) {
+                None => left.push(&*step.service),
+                Some(_) if step.action == ReleaseAction::Keep => {}
+                Some(watch) => self.review(step, manifest, watch, observer).await,
+            }
+        }
+        if !left.is_empty() {
+            observer
+                .status(format!("not applied yet: {}; this command has not deployed them", left.join(", ")));
+        }
+        ended
+    }
+}
+
+impl<'a> Starter<'a> {
+    async fn start_all(&mut self, observer: &mut dyn Observer) -> Result<(), Error> {
+        let steps = self.steps;
+        let mut pace = Pace::new();
+        loop {
+            for (index, step) in steps.iter().enumerate() {
+                let is_waiting = !self.watches.contains_key(&*step.service) && !self.has_begun(step);
+                if is_waiting && steps[..index].iter().any(|other| self.holds_up(other, step)) {
+                    continue;
+                }
+                if is_waiting {
+                    self.check_dependencies(step)?;
+                }
+                if step.action == ReleaseAction::Await {
+                    return Ok(());
+                }
+                self.advance(step, observer).await.map_err(|error| error.of_service(&step.service))?;
+            }
+            if self.watches.values().all(Watch::is_over) {
+                return self.first_crash().map_or(Ok(()), |crash| Err(Error::Release(crash)));
+            }
+            self.show(observer);
+            pace.pause().await;
+        }
+    }
+
+    /// Whether an earlier attempt has begun a step.
+    fn has_begun(&self, step: &ReleaseStep) -> bool {
+        self.progress.version(&step.service).is_some() || self.progress.tasks.contains_key(&step.service)
+    }
+
+    async fn advance(&mut self, step: &'a ReleaseStep, observer: &mut dyn Observer) -> Result<(), Error> {
+        if !self.watches.contains_key(&*step.service) {
+            let version = match step.action {
+                ReleaseAction::Run | ReleaseAction::Skip => 0,
+                _ => self.execution.begin(step, self.progress).await?,
+            };
+            self.watches.insert(&step.service, Watch::new(step, version));
+        }
+        match self.poll(step, observer).await {
+            Err(error) if error.is_unavailable() && self.execution.is_local() => {
+                observer.event(Event::Unreachable);
+            }
+            other => other?,
+        }
+        Ok(())
+    }
+
+    fn first_crash(&self) -> Option<ReleaseFailure> {
+        self.steps.iter().find_map(|step| self.watches.get(&*step.service)?.crash.clone())
+    }
+
+    fn holds_up(&self, other: &ReleaseStep, dependant: &ReleaseStep) -> bool {
+        let Some(condition) = dependant.after.get(&other.service) else { return false };
+        capstan_model::mutant!("dependencies-ignored", return false);
+        let watch = self.watches.get(&*other.service);
+        let is_early = dependant.action == ReleaseAction::Run && watch.is_some_and(Watch::is_warming_up);
+        let least =
+            if other.is_classic || is_early { StartCondition::Healthy } else { StartCondition::Started };
+        let is_late = watch.is_some_and(Watch::is_late);
+        let reached =
+            watch.and_then(|watch| watch.reached).max(is_late.then_some(StartCondition::HealthyIfPossible));
+        reached < Some(least.max(*condition))
+    }
+
+    /// Fails if a dependency will never be healthy. An instance that has exited with 0 is done, but serves nobody.
+    fn check_dependencies(&self, step: &ReleaseStep) -> Result<(), Error> {
+        let has_exited = |name: &str| self.watches.get(name).is_some_and(|watch| watch.has_exited);
+        let dead = step
+            .after
+            .iter()
+            .find(|(name, condition)| **condition == StartCondition::Healthy && has_exited(name));
+        let Some((dead, _)) = dead else { return Ok(()) };
+        let text = format!("{dead} must be healthy for {}, but has exited with 0", step.service);
+        Err(Error::refused(text, format!("capstan compose -p {} logs {dead}", self.execution.stack))
+            .of_service(dead))
+    }
+
+    async fn poll(&mut self, step: &ReleaseStep, observer: &mut dyn Observer) -> Result<(), Error> {
+        let name = &*step.service;
+        if self.watches[name].is_over() {
+            return Ok(());
+        }
+        let is_quiet =
+            |other: &ReleaseStep| matches!(other.action, ReleaseAction::Skip | ReleaseAction::Keep);
+        let is_alone = self.steps.iter().all(|other| other.service == name || is_quiet(other));
+        let is_slow = |watch: &Watch| watch.reached < Some(StartCondition::Healthy) && watch.crash.is_none();
+        let mut independent = self.steps.iter().filter(|other| !other.after.contains_key(name));
+        let has_excuse = independent.any(|other| self.watches.get(&*other.service).is_some_and(is_slow));
+
+        let Some(watch) = self.watches.get_mut(name) else { return Ok(()) };
+        match step.action {
+            ReleaseAction::Skip => watch.reached = Some(StartCondition::Completed),
+            ReleaseAction::Run => self.execution.poll_task(step, watch, self.progress, observer).await?,
+            _ => {
+                // Crashes do not count while a service that it may need is still starting.
+                watch.crashes_since.take_if(|_| has_excuse);
+                watch.poll(self.execution, step, is_alone).await?;
+                if step.gives_up_volume && watch.reached == Some(StartCondition::Completed) {
+                    self.execution.allow_reverts(step, watch.version).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn show(&mut self, observer: &mut dyn Observer) {
+        let mut waits = Vec::new();
+        for step in self.steps {
+            let Some(watch) = self.watches.get(&*step.service).filter(|watch| !watch.is_over()) else {
+                continue;
+            };
+            let is_waiter = |other: &&ReleaseStep| {
+                !self.watches.contains_key(&*other.service) && self.holds_up(step, other)
+            };
+            let waiter =
+                self.steps.iter().find(is_waiter).map(|other| format!("{} waits for ", other.service));
+            let reason = format!("{}{}: {}", waiter.unwrap_or_default(), step.service, watch.reason);
+            observer.event(Event::Waiting(reason.clone()));
+            waits.push((watch.reached, self.execution.slow(&step.service, escape::line(&reason))));
+        }
+        let ready = self.watches.len() - waits.len();
+        let slowest = waits.into_iter().min_by_key(|(reached, _)| *reached).map(|(_, wait)| wait);
+        if let Some(obstacle) = self.first_crash().or(slowest) {
+            self.obstacle = obstacle;
+        }
+        observer.obstacle(ready, self.steps.len(), self.obstacle.clone());
+    }
+}

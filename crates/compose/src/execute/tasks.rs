@@ -1,0 +1,145 @@
+//! The steps that run a service to completion. A release starts each task once, and never cancels one: it may be a
+//! migration.
+
+use capstan_client::{
+    LogQuery, VolumeComparison,
+    cluster::{ComposeTask, ReleaseStep, StartCondition},
+    last_lines,
+    receptor::Task,
+    words::escape,
+};
+use capstan_model::processes::compose::run::{Progress, TaskRun};
+
+use super::{Execution, watch::Watch};
+use crate::{Error, Event, Observer, convert::as_task, deployed, output, record::or_default};
+
+impl Execution<'_> {
+    pub(super) async fn poll_task(
+        &self,
+        step: &ReleaseStep,
+        watch: &mut Watch,
+        progress: &mut Progress,
+        observer: &mut dyn Observer,
+    ) -> Result<(), Error> {
+        let ReleaseStep { service, guid, .. } = step;
+        let Some(recorded) = progress.tasks.get(service) else {
+            if self.start_task(step).await? {
+                progress.tasks.insert(service.clone(), TaskRun::Started);
+                progress.has_begun = true;
+                watch.note_progress();
+            }
+            return self.wait_for_task(step, watch, progress);
+        };
+        let mut run = ComposeTask::default();
+        match (or_default(self.client.task(guid).await.map(Some))?, recorded) {
+            (Some(task), _) if deployed::has_ended(&task) => {
+                run = self.read_run(service, &task, watch, observer).await;
+            }
+            (Some(task), TaskRun::Started) => {
+                watch.cell_id = task.cell_id;
+                return self.wait_for_task(step, watch, progress);
+            }
+            (None, TaskRun::Started) => return Err(Error::TaskLost(service.clone())),
+            (_, TaskRun::Failed(reason)) => run.failure = Some(reason.to_string()),
+            (_, TaskRun::Succeeded) => {}
+        }
+        self.record_run(step, &run, observer).await?;
+        observer.event(Event::TaskEnded(service.clone()));
+        let end = run.failure.as_deref().map_or(TaskRun::Succeeded, |reason| TaskRun::Failed(reason.into()));
+        progress.tasks.insert(service.clone(), end);
+        if let Some(reason) = run.failure {
+            let mut text = format!("{service} has failed: {}", escape::line(&reason));
+            last_lines::append(&mut text, self.client.task_logs(guid, last_lines::query(None))).await;
+            return Err(Error::refused(text, format!("capstan compose -p {} logs {service}", self.stack)));
+        }
+        watch.reached = Some(StartCondition::Completed);
+        Ok(())
+    }
+
+    fn wait_for_task(&self, step: &ReleaseStep, watch: &mut Watch, progress: &Progress) -> Result<(), Error> {
+        let has_started = progress.tasks.contains_key(&step.service);
+        let reason = if has_started { "it runs as a task" } else { "its earlier run has not ended" };
+        reason.clone_into(&mut watch.reason);
+        if !watch.is_overdue() {
+            return Ok(());
+        }
+        let deadline = humantime::format_duration(watch.deadline);
+        let text =
+            format!("{} has not ended within {deadline} (healthy_within), and keeps running", step.service);
+        Err(Error::Release(self.slow(&step.service, text)))
+    }
+
+    /// Returns `false` while another task of this service runs. The same task of an earlier command counts as this one.
+    async fn start_task(&self, step: &ReleaseStep) -> Result<bool, Error> {
+        let ReleaseStep { service, guid, .. } = step;
+        let manifest =
+            self.manifest(step).ok_or_else(|| Error::refused("it has no manifest", "capstan compose up"))?;
+        let task = as_task(manifest);
+        let earlier =
+            deployed::tasks(self.client, self.stack).await?.into_iter().find(|(name, _)| name == service);
+        match earlier {
+            Some((_, earlier)) if !deployed::has_ended(&earlier) => {
+                return Ok(earlier.manifest.annotation == task.annotation);
+            }
+            Some(_) => or_default(self.client.delete_task(guid).await)?,
+            None => {}
+        }
+        match self.client.create_extended_task(&task).await {
+            Err(error) if error.code() == Some("task_started") => Err(Error::TaskLost(service.clone())),
+            Err(error)
+                if error.status() == Some(409)
+                    && self.client.task(guid).await.is_ok_and(|it| it.manifest.domain == task.domain) =>
+            {
+                Err(Error::overtaken(service, "it has started this task"))
+            }
+            created => Ok(created.map(|()| true)?),
+        }
+    }
+
+    /// Passes the output of an ended task on, and notes where it stays.
+    async fn read_run(
+        &self,
+        service: &str,
+        task: &Task,
+        watch: &Watch,
+        observer: &mut dyn Observer,
+    ) -> ComposeTask {
+        let guid = &task.manifest.task_guid;
+        let mut run = ComposeTask::default();
+        run.rootfs.clone_from(&task.manifest.rootfs);
+        run.cell_id.clone_from(if task.cell_id.is_empty() { &watch.cell_id } else { &task.cell_id });
+        run.failure = task.failed.then(|| format!("{:.500}", task.failure_reason));
+        output::until_complete(self.client, guid).await;
+        let read = output::for_each(self.client.task_logs(guid, LogQuery::default()), |line| {
+            run.output_since.get_or_insert(line.at);
+            if line.text.starts_with(VolumeComparison::NOT_COPIED) {
+                run.failure = Some(format!("{:.500}", line.text));
+            }
+            observer.event(Event::TaskOutput { service: service.to_owned(), text: line.text });
+        });
+        if let Err(error) = or_default(read.await) {
+            observer.warn(format!("cannot read the output of {service}: {error}"));
+        }
+        run
+    }
+
+    /// A run without an image is one that the cluster has forgotten. An earlier attempt may have recorded more of it.
+    async fn record_run(
+        &self,
+        step: &ReleaseStep,
+        run: &ComposeTask,
+        observer: &mut dyn Observer,
+    ) -> Result<(), Error> {
+        let mut complete = run.clone();
+        complete.rootfs = self.manifest(step).map(|manifest| manifest.lrp.rootfs.clone()).unwrap_or_default();
+        let recorded = self.edit_record(observer, |shown| {
+            let known = shown.record.tasks.entry(step.service.clone()).or_default();
+            let is_recorded =
+                run.rootfs.is_empty() && known.rootfs == complete.rootfs && known.failure == run.failure;
+            if !is_recorded {
+                known.clone_from(&complete);
+            }
+        });
+        recorded.await.map(drop)
+    }
+}

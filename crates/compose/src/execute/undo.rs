@@ -1,0 +1,202 @@
+//! Takes back what a failed release has changed, by executing a plan with the manifests from before it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use capstan_client::{
+    Extended,
+    cluster::{
+        LrpManifest, LrpVersions, ReleaseAction, ReleaseFailure, ReleasePlan, ReleaseStep, StartCondition,
+    },
+};
+use capstan_model::processes::compose::run::{Progress, ServiceChange, TaskRun};
+use serde_json::json;
+
+use super::{Execution, Manifests, Pace, watch::Watch};
+use crate::{
+    Error, Event, Observer,
+    deployed::{self, Marker},
+    handover::{self, Writers, written},
+    record::or_default,
+};
+
+/// A service as a release has found it.
+pub(crate) struct EarlierService {
+    pub(crate) guid: String,
+    pub(crate) version: u32,
+    pub(crate) manifest: Extended<LrpManifest>,
+}
+
+/// A release that has failed, with all that its undo needs.
+pub(crate) struct FailedRelease<'a> {
+    pub(crate) execution: Execution<'a>,
+    pub(crate) deployed: &'a Progress,
+    pub(crate) failure: &'a ReleaseFailure,
+    /// By service.
+    pub(crate) before: &'a BTreeMap<String, EarlierService>,
+}
+
+impl FailedRelease<'_> {
+    pub(crate) async fn undo(
+        &self,
+        progress: &mut Progress,
+        observer: &mut dyn Observer,
+    ) -> Result<(), Error> {
+        if !progress.has_begun {
+            self.settle(observer).await?;
+        }
+        if self.before.is_empty() {
+            observer.note("there is no good release to return to, so the new services stop");
+        }
+        let (plan, manifests) = self.plan(progress, observer).await?;
+        Execution { plan: &plan, manifests: &manifests, ..self.execution }.run(progress, observer).await
+    }
+
+    /// Waits for running tasks and for starting writers, until their deadlines. Each may be converting data.
+    async fn settle(&self, observer: &mut dyn Observer) -> Result<(), Error> {
+        capstan_model::mutant!("undo-does-not-wait", return Ok(()));
+        let steps = self.execution.plan.steps.iter().filter(|step| step.service != self.failure.service);
+        let mut waits = Vec::from_iter(steps.filter_map(|step| Some((step, self.watch_of(step)?))));
+        let mut pace = Pace::new();
+        loop {
+            let mut busy = Vec::new();
+            for (step, mut watch) in waits {
+                if self.is_busy(step, &mut watch).await? {
+                    let text = format!("the undo waits for {}: {}", step.service, watch.reason);
+                    observer.event(Event::Waiting(text.clone()));
+                    observer.obstacle(0, 0, self.execution.slow(&step.service, text));
+                    busy.push((step, watch));
+                }
+            }
+            if busy.is_empty() {
+                return Ok(());
+            }
+            waits = busy;
+            pace.pause().await;
+        }
+    }
+
+    fn watch_of(&self, step: &ReleaseStep) -> Option<Watch> {
+        if self.deployed.tasks.get(&step.service) == Some(&TaskRun::Started) {
+            return Some(Watch::new(step, 0));
+        }
+        let manifest = self.execution.manifest(step).filter(|_| step.action != ReleaseAction::Keep)?;
+        let version = self.deployed.version(&step.service)?;
+        handover::keeps_data(&manifest.lrp, &manifest.extras).then(|| Watch::new(step, version))
+    }
+
+    async fn is_busy(&self, step: &ReleaseStep, watch: &mut Watch) -> Result<bool, Error> {
+        if step.action == ReleaseAction::Run {
+            "it runs as a task".clone_into(&mut watch.reason);
+            let task = or_default(self.execution.client.task(&step.guid).await.map(Some))?;
+            return Ok(task.is_some_and(|task| !deployed::has_ended(&task)) && !watch.is_overdue());
+        }
+        match watch.poll(&self.execution, step, true).await {
+            Err(error) if error.is_transient() => Err(error),
+            polled => {
+                Ok(polled.is_ok() && watch.crash.is_none() && watch.reached < Some(StartCondition::Healthy))
+            }
+        }
+    }
+
+    /// A repeated attempt makes the same plan, because it knows its own changes from `progress`.
+    async fn plan(
+        &self,
+        progress: &Progress,
+        observer: &mut dyn Observer,
+    ) -> Result<(ReleasePlan, Manifests), Error> {
+        let mut plan = ReleasePlan::default();
+        plan.wait_secs = self.execution.plan.wait_secs;
+        let mut versions = BTreeMap::new();
+        let mut restored = Vec::new();
+        for (name, change) in &self.deployed.changes {
+            let before = self.before.get(name);
+            let step = self.execution.plan.steps.iter().find(|step| step.service == *name);
+            let Some(guid) = before.map(|it| &it.guid).or(step.map(|it| &it.guid)) else { continue };
+            let present = or_default(self.execution.client.lrp_versions(guid, Some(1)).await.map(Some))?;
+            let is_under_way = progress.changes.contains_key(name);
+            if !is_under_way && !is_own_work(change, before, present.as_ref()) {
+                observer.warn(format!("{name} stays as it is, because another command has changed it"));
+                continue;
+            }
+            versions.insert(name, present.as_ref().map(|it| it.update.version));
+            match before {
+                Some(before) => {
+                    restored.extend(restored_manifest(change, before, present.as_ref(), is_under_way));
+                }
+                None => drop(plan.stops.insert(name.clone())),
+            }
+        }
+
+        let mut manifests = Manifests::new();
+        for (marker, manifest) in deployed::in_start_order(restored) {
+            let mut step =
+                super::step(&marker.service, ReleaseAction::Start, &manifest, self.execution.patience());
+            step.version = versions.get(&marker.service).copied().flatten();
+            step.after = marker.conditions();
+            plan.steps.push(step);
+            manifests.insert(marker.service, manifest);
+        }
+        self.mark_givers(&mut plan, &manifests);
+        Ok((plan, manifests))
+    }
+
+    fn mark_givers(&self, plan: &mut ReleasePlan, restored: &Manifests) {
+        fn writers<'a>(all: impl Iterator<Item = (&'a String, &'a Extended<LrpManifest>)>) -> Writers<'a> {
+            let volumes = |it: &'a Extended<LrpManifest>| match it.own.instances {
+                Some(0) => BTreeSet::new(),
+                _ => written(&it.lrp),
+            };
+            all.map(|(name, manifest)| (&**name, volumes(manifest))).collect()
+        }
+        let earlier = || self.before.iter().map(|(name, it)| (name, &it.manifest));
+        let applied =
+            self.execution.manifests.iter().filter(|(name, _)| self.deployed.version(name).is_some());
+        let has_run_on =
+            |name: &String| self.deployed.changes.get(name).is_none_or(|it| it.instances != Some(0));
+        let now = writers(earlier().filter(|(name, _)| has_run_on(name)).chain(applied));
+        let later = writers(earlier().chain(restored));
+        for step in &mut plan.steps {
+            let reachable = now.get(&*step.service).cloned().unwrap_or_default();
+            step.gives_up_volume = handover::gives_up_volume(&step.service, &reachable, &now, &later);
+        }
+    }
+}
+
+/// Whether an LRP is as the release has left it, or as the cluster has reverted it since.
+fn is_own_work(
+    change: &ServiceChange,
+    before: Option<&EarlierService>,
+    present: Option<&LrpVersions>,
+) -> bool {
+    let Some(LrpVersions { update, .. }) = present else { return change.is_removed };
+    let left = change.version.or(before.map(|it| it.version));
+    left == Some(update.version)
+        || left.is_some() && left == update.failed.as_ref().map(|failed| failed.version)
+}
+
+/// The earlier manifest with what is not the release's to undo; `None` if nothing differs.
+fn restored_manifest(
+    change: &ServiceChange,
+    before: &EarlierService,
+    present: Option<&LrpVersions>,
+    is_under_way: bool,
+) -> Option<Extended<LrpManifest>> {
+    let mut manifest = before.manifest.clone();
+    // The fields that belong to no version have their present values in all of them.
+    let Some(now) = present.and_then(|it| it.versions.first()).map(|it| &it.manifest) else {
+        return Some(manifest);
+    };
+    let mut marker = Marker::of(&manifest.lrp.annotation)?;
+    marker.keep_state_of(Marker::of(&now.lrp.annotation).as_ref());
+    manifest.lrp.annotation = marker.annotation();
+    let was_scaled = now.own.instances != change.instances.map(i64::from);
+    if was_scaled && !is_under_way {
+        manifest.own.instances = now.own.instances;
+    }
+
+    let rest = |it: &LrpManifest| {
+        json!([it.own.instances, it.own.update, it.own.stop, it.lrp.routes, it.lrp.annotation])
+    };
+    let has_new_version = change.version.is_some_and(|version| version != before.version);
+    (is_under_way || has_new_version || rest(&manifest) != rest(now)).then_some(manifest)
+}

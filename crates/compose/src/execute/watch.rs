@@ -1,0 +1,280 @@
+//! Follows the start of one LRP, and puts its state into words.
+
+use std::time::Duration;
+
+use capstan_client::{
+    Client,
+    cluster::{
+        Course, Deployment, DeploymentFailure, ExplainedRecord, LrpUpdate, ReleaseFailure,
+        ReleaseFailureKind, ReleaseStep, StartCondition, UpdateStage,
+    },
+    last_lines,
+    receptor::{ActualLrpState, OutputEvent, OutputLine},
+    words::{self, escape},
+};
+use capstan_model::processes::lrp::rollout::Rules;
+use tokio::time::Instant;
+
+use super::Execution;
+use crate::{
+    Error,
+    deployed::{activity, has_given_up},
+    due::Activity,
+    output::find_in_stderr,
+};
+
+/// A service may crash for this long, because another one may not be ready yet.
+const CRASHES_FOR_MAX: Duration = Duration::from_secs(60);
+/// If nothing else has started, this many crashes end the wait.
+const CRASHES_ALONE_MAX: u32 = 5;
+/// A container with its image counts as started after this time, even if its health check hangs.
+const START_MAX: Duration = Duration::from_secs(10);
+/// A task has only one try, so it waits this long for the health check of a service that need only have started.
+const WARM_UP_MAX: Duration = Duration::from_secs(20);
+
+const DOWN_ADVICE: &str =
+    "; the service is down meanwhile, and x-capstan.healthy_within sets when the old version returns";
+
+/// Tracks the startup progress of one compose service.
+#[derive(Debug)]
+pub(crate) struct Watch {
+    pub(crate) version: u32,
+    /// `Completed` means that the wait is over.
+    pub(crate) reached: Option<StartCondition>,
+    pub(crate) reason: String,
+    /// The cell of a task, which the API names only while that runs.
+    pub(crate) cell_id: String,
+    /// Its last crash, unless it has recovered.
+    pub(crate) crash: Option<ReleaseFailure>,
+    /// Whether it has failed, and does not restart.
+    has_ended: bool,
+    /// Whether all its instances have exited with 0.
+    pub(crate) has_exited: bool,
+    pub(crate) crashes_since: Option<Instant>,
+    starts_since: Option<Instant>,
+    /// Whether the update has stopped all instances of a version that was healthy.
+    is_down: bool,
+    /// An instance that runs after a crash.
+    pub(crate) recovered: Option<ExplainedRecord>,
+    /// The longest time without progress.
+    pub(crate) deadline: Duration,
+    progress_at: Instant,
+    /// The most instances that were healthy at a time.
+    healthy_max: u32,
+    /// Whether it waits for an image or for the stop of an old instance.
+    is_preparing: bool,
+}
+
+impl Watch {
+    /// The deadline counts from now, so a new leader grants the whole time again, as it does for updates.
+    pub(crate) fn new(step: &ReleaseStep, version: u32) -> Self {
+        Self {
+            version,
+            reached: None,
+            reason: "it is starting".to_owned(),
+            cell_id: String::new(),
+            crash: None,
+            has_ended: false,
+            has_exited: false,
+            crashes_since: None,
+            starts_since: None,
+            is_down: false,
+            recovered: None,
+            deadline: Duration::from_secs(step.deadline_secs),
+            progress_at: Instant::now(),
+            healthy_max: 0,
+            is_preparing: false,
+        }
+    }
+
+    pub(crate) fn note_progress(&mut self) {
+        self.progress_at = Instant::now();
+    }
+
+    pub(crate) fn is_overdue(&self) -> bool {
+        self.progress_at.elapsed() > self.deadline
+    }
+
+    pub(crate) fn is_warming_up(&self) -> bool {
+        !self.has_ended && self.starts_since.is_some_and(|since| since.elapsed() < WARM_UP_MAX)
+    }
+
+    /// Whether a dependant that does not require it should wait no longer.
+    pub(crate) fn is_late(&self) -> bool {
+        self.crash.is_some() || self.starts_since.is_some_and(|since| since.elapsed() > CRASHES_FOR_MAX)
+    }
+
+    pub(crate) fn is_over(&self) -> bool {
+        self.has_ended || self.reached == Some(StartCondition::Completed)
+    }
+
+    pub(crate) async fn poll(
+        &mut self,
+        execution: &Execution<'_>,
+        step: &ReleaseStep,
+        is_alone: bool,
+    ) -> Result<(), Error> {
+        let client = execution.client;
+        let version = self.version;
+        let deployment = match client.deployment(&step.guid, version).await {
+            Err(error) if error.is_not_found() => {
+                return Err(Error::overtaken(&step.service, "it was removed"));
+            }
+            read => read?,
+        };
+        let Deployment { update, records, failure, .. } = &deployment;
+        self.is_down = deployment.is_down && update.good.is_some_and(|good| good != version);
+        self.has_exited = activity(records) == Activity::Exited;
+        if deployment.has_succeeded || update.course_of(version) == Course::Waits {
+            self.recovered = records.iter().find(|record| record.crash_count > 0).cloned();
+            self.reached = Some(StartCondition::Completed);
+            self.crash = None;
+            return Ok(());
+        }
+        match failure {
+            Some(DeploymentFailure::Replaced) => return Err(replaced(client, step, update).await?),
+            Some(failure) => {
+                let described = describe(execution, step, &deployment, version).await;
+                if !self.tolerate(failure, records, is_alone) {
+                    return Err(Error::Release(described));
+                }
+                self.reached = Some(StartCondition::Started);
+                self.crash = Some(described);
+            }
+            None => {}
+        }
+        if update.version == version && update.updated >= update.instances {
+            self.reached = Some(StartCondition::Healthy);
+        }
+        let reason = self.explain(client, step, update, records).await;
+        let is_overdue = self.misses_deadline(update, records, reason != self.reason);
+        self.reason = reason;
+        if !is_overdue {
+            return Ok(());
+        }
+        let deadline = humantime::format_duration(self.deadline);
+        let text = format!(
+            "{} did not become healthy within {deadline} (healthy_within): {}",
+            step.service,
+            escape::line(&self.reason)
+        );
+        Err(Error::Release(self.crash.take().unwrap_or_else(|| execution.slow(&step.service, text))))
+    }
+
+    /// Unlike a single LRP, a service may crash because another one is not ready yet.
+    fn tolerate(&mut self, failure: &DeploymentFailure, records: &[ExplainedRecord], is_alone: bool) -> bool {
+        let is_tolerated = |crashes| !is_alone || crashes < CRASHES_ALONE_MAX;
+        let has_crashed = matches!(failure, DeploymentFailure::Crashed(it) if is_tolerated(it.crash_count));
+        let may_recover =
+            has_crashed && self.crashes_since.get_or_insert_with(Instant::now).elapsed() <= CRASHES_FOR_MAX;
+        self.has_ended = records.iter().any(has_given_up);
+        self.has_ended || may_recover
+    }
+
+    /// The cluster itself ends an update that has a good version to return to. All other starts end here.
+    fn misses_deadline(
+        &mut self,
+        update: &LrpUpdate,
+        records: &[ExplainedRecord],
+        has_new_reason: bool,
+    ) -> bool {
+        let is_active = !matches!(update.stage, UpdateStage::Complete | UpdateStage::Halted);
+        let is_pulling = records.iter().any(|record| record.pull.is_some());
+        let is_preparing = is_pulling || records.is_empty();
+        let has_progress = update.updated > self.healthy_max
+            || is_preparing != self.is_preparing
+            || is_pulling && has_new_reason;
+        if has_progress || is_active && update.good.is_some() {
+            self.note_progress();
+        }
+        self.healthy_max = self.healthy_max.max(update.updated);
+        self.is_preparing = is_preparing;
+        let patience = match update.updated >= update.instances {
+            _ if is_preparing => self.deadline.max(Rules::default().within()),
+            true => self.deadline.saturating_add(CRASHES_FOR_MAX),
+            false => self.deadline,
+        };
+        capstan_model::mutant!("first-start-has-no-deadline", return false);
+        !self.has_ended && self.progress_at.elapsed() > patience
+    }
+
+    async fn explain(
+        &mut self,
+        client: &Client,
+        step: &ReleaseStep,
+        update: &LrpUpdate,
+        records: &[ExplainedRecord],
+    ) -> String {
+        let Some(late) = records.iter().find(|record| record.state != ActualLrpState::Running) else {
+            return match update.stage {
+                UpdateStage::Reverting => "it has failed, and returns to its earlier version".to_owned(),
+                _ if update.updated >= update.instances => "it runs, and must stay healthy".to_owned(),
+                _ => format!("{} of {} instances are new", update.updated, update.instances),
+            };
+        };
+        if !late.placement_error.is_empty() {
+            return format!("no cell: {}", late.placement_error);
+        }
+        if let Some(pull) = &late.pull {
+            self.starts_since = None;
+            return format!("{}/{} {}", step.service, late.index, words::pull_progress(pull));
+        }
+        if late.state == ActualLrpState::Claimed {
+            let reason = |line: OutputLine| match line.event_or_inferred() {
+                Some(OutputEvent::CheckFailed { reason }) => Some(reason),
+                _ => None,
+            };
+            let failed =
+                find_in_stderr(reason, client, &step.guid, late.index, Some(self.version)).await.pop();
+            let is_slow = self.starts_since.get_or_insert_with(Instant::now).elapsed() > START_MAX;
+            if failed.is_some() || is_slow {
+                self.reached = Some(StartCondition::Started);
+                let output =
+                    failed.map_or_else(|| "has not passed yet".to_owned(), |text| format!("fails: {text}"));
+                let advice = if self.is_down && is_slow { DOWN_ADVICE } else { "" };
+                return format!("its health check {output}{advice}");
+            }
+        }
+        match late.crash_reason.as_str() {
+            "" => "it is starting".to_owned(),
+            reason => format!("starts again after: {reason}"),
+        }
+    }
+}
+
+/// The error after another command has replaced the version of a step.
+async fn replaced(client: &Client, step: &ReleaseStep, update: &LrpUpdate) -> Result<Error, Error> {
+    let versions = client.lrp_versions(&step.guid, Some(1)).await?.versions;
+    let winner = versions.iter().find(|it| it.version == update.version && !it.by.is_empty());
+    let winner = winner.map_or_else(|| "it".to_owned(), |it| escape::line(&it.by));
+    Ok(Error::overtaken(&step.service, &format!("{winner} has replaced your version")))
+}
+
+/// The failure of a deployment in the words of stacks, with the last output of the instance that caused it.
+async fn describe(
+    execution: &Execution<'_>,
+    step: &ReleaseStep,
+    deployment: &Deployment,
+    version: u32,
+) -> ReleaseFailure {
+    let ReleaseStep { service, guid, .. } = step;
+    let (general, index) = deployment.describe_failure(service, version).unwrap_or_default();
+    let mut text = match &deployment.failure {
+        Some(DeploymentFailure::Update(reason)) if deployment.update.version == version => {
+            format!("{service} has failed, and its instances stay: {reason}")
+        }
+        Some(DeploymentFailure::Update(reason)) => {
+            format!("{service} is back at its earlier version: {reason}")
+        }
+        _ => general,
+    };
+    let Some(index) = index else {
+        let next = deployment.next_step(guid, version);
+        return ReleaseFailure::new(ReleaseFailureKind::Failed, text, next).of(service);
+    };
+    let version = matches!(deployment.failure, Some(DeploymentFailure::Update(_))).then_some(version);
+    last_lines::append(&mut text, execution.client.instance_logs(guid, index, last_lines::query(version)))
+        .await;
+    let next = format!("capstan compose -p {} logs {service}", execution.stack);
+    ReleaseFailure::new(ReleaseFailureKind::Failed, text, next).of(service)
+}

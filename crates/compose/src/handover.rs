@@ -1,0 +1,143 @@
+//! Finds the volumes that change hands between services. Their old writers must end before the new ones start.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
+
+use capstan_client::{Extras, Mount, receptor::DesiredLrpCreate};
+
+use crate::{
+    convert::Service,
+    data,
+    deployed::DeployedLrp,
+    plan::{ProjectPlan, planner::without_digest},
+};
+
+/// The volumes and host paths that each service writes to.
+pub(crate) type Writers<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
+
+/// A deployed service that a plan leaves alone, although a planned one would start to write to its volume.
+pub(crate) struct Rival<'a> {
+    pub(crate) deployed: &'a DeployedLrp,
+    pub(crate) newcomer: &'a Service,
+    pub(crate) volume: &'a str,
+    /// Whether the newcomer looks like the same program under another name.
+    pub(crate) is_renamed: bool,
+}
+
+fn written_mounts(lrp: &DesiredLrpCreate) -> impl Iterator<Item = (&str, &Mount)> {
+    let writable = lrp.volumes.iter().filter(|mount| !mount.read_only);
+    writable.map(|mount| (if mount.name.is_empty() { &*mount.host } else { &*mount.name }, mount))
+}
+
+/// The volumes and host paths that a manifest may write to.
+pub(crate) fn written(lrp: &DesiredLrpCreate) -> BTreeSet<&str> {
+    written_mounts(lrp).map(|(source, _)| source).collect()
+}
+
+/// Whether its instances keep data, which a start may convert.
+pub(crate) fn keeps_data(lrp: &DesiredLrpCreate, extras: &Extras) -> bool {
+    written_mounts(lrp).next().is_some() || data::own_paths(lrp, extras).next().is_some()
+}
+
+/// Whether a service leaves a volume to another one, with which it has not shared it so far. `reachable` has the
+/// volumes of all versions that it runs or may revert to.
+pub(crate) fn gives_up_volume(
+    service: &str,
+    reachable: &BTreeSet<&str>,
+    now: &Writers<'_>,
+    later: &Writers<'_>,
+) -> bool {
+    let writes =
+        |all: &Writers<'_>, name: &str, volume: &str| all.get(name).is_some_and(|it| it.contains(volume));
+    let is_taken = |volume: &str| {
+        let mut takers = later.keys().filter(|other| writes(later, other, volume));
+        takers.any(|taker| !(writes(now, service, volume) && writes(now, taker, volume)))
+    };
+    capstan_model::mutant!("giver-keeps-running", return false);
+    reachable.iter().any(|volume| !writes(later, service, volume) && is_taken(volume))
+}
+
+impl ProjectPlan {
+    /// The planned services that leave a volume to another one.
+    pub(crate) fn givers(&self) -> BTreeSet<&str> {
+        let running = self.survey.lrps.iter().filter(|it| !it.is_stopped());
+        let now: Writers<'_> = running.map(|it| (&*it.marker.service, written(&it.lrp))).collect();
+        let mut later = now.clone();
+        later.retain(|name, _| !self.stops.contains(*name) && !self.decisions.actions.contains_key(*name));
+        later.extend(self.new_writers().map(|service| (&*service.name, written(&service.manifest.lrp))));
+
+        let gives = |deployed: &&DeployedLrp| {
+            let name = &deployed.marker.service;
+            let others = self.survey.other_versions.get(name).into_iter().flatten();
+            let reachable = others.chain([&deployed.lrp]).flat_map(written).collect();
+            self.decisions.actions.contains_key(name) && gives_up_volume(name, &reachable, &now, &later)
+        };
+        self.survey.lrps.iter().filter(gives).map(|deployed| &*deployed.marker.service).collect()
+    }
+
+    /// Only services that the file does not give that volume count.
+    pub(crate) fn rivals(&self) -> Vec<Rival<'_>> {
+        let is_left_alone = |it: &&DeployedLrp| {
+            let name = &it.marker.service;
+            let is_planned = self.decisions.actions.contains_key(name)
+                && self.project.service(name).is_ok_and(|it| !it.is_task);
+            let may_run = !it.is_stopped() || it.marker.stopped.is_some();
+            may_run && !is_planned && !self.stops.contains(name) && !self.project.inactive.contains(name)
+        };
+        let mut rivals = Vec::new();
+        for deployed in self.survey.lrps.iter().filter(is_left_alone) {
+            let in_file = self.project.service(&deployed.marker.service).ok().filter(|it| !it.is_task);
+            let kept = in_file.map(|it| written(&it.manifest.lrp)).unwrap_or_default();
+            for (volume, mount) in written_mounts(&deployed.lrp).filter(|(volume, _)| !kept.contains(volume))
+            {
+                rivals.extend(
+                    self.new_writers().filter_map(|newcomer| self.rival(deployed, volume, mount, newcomer)),
+                );
+            }
+        }
+        rivals
+    }
+
+    fn rival<'a>(
+        &self,
+        deployed: &'a DeployedLrp,
+        volume: &'a str,
+        mount: &Mount,
+        newcomer: &'a Service,
+    ) -> Option<Rival<'a>> {
+        let new = &newcomer.manifest.lrp;
+        let (_, new_mount) = written_mounts(new).find(|(other, _)| *other == volume)?;
+        let present =
+            self.survey.lrp(newcomer.guid()).filter(|it| !it.is_stopped() || it.marker.stopped.is_some());
+        let shares_already = present.is_some_and(|it| written(&it.lrp).contains(volume));
+
+        let command = |lrp: &DesiredLrpCreate| {
+            lrp.container.as_ref().map(|it| (it.entrypoint.clone(), it.args.clone()))
+        };
+        let repository = |lrp: &DesiredLrpCreate| {
+            without_digest(&lrp.rootfs).map(|it| it.split('#').next().map(str::to_owned))
+        };
+        let is_same_program =
+            repository(&deployed.lrp) == repository(new) && command(&deployed.lrp) == command(new);
+        let is_renamed = mount.path == new_mount.path || is_same_program;
+        let is_harmless =
+            shares_already || newcomer.manifest.extras.overlap || deployed.is_stopped() && !is_renamed;
+        (!is_harmless).then_some(Rival { deployed, newcomer, volume, is_renamed })
+    }
+
+    /// The planned services that will have instances.
+    fn new_writers(&self) -> impl Iterator<Item = &Service> {
+        self.actions()
+            .map(|(service, _)| service)
+            .filter(|it| !it.is_task && it.manifest.own.instances != Some(0))
+    }
+}
+
+impl fmt::Display for Rival<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { deployed, newcomer, volume, .. } = self;
+        write!(f, "{} would write to {volume}, which {} has too", newcomer.name, deployed.marker.service)
+    }
+}

@@ -1,0 +1,358 @@
+//! Compares a stack with the cluster. Nothing here changes the cluster.
+
+mod options;
+pub(crate) mod planner;
+mod preview;
+mod stored;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use capstan_client::{
+    Client, ReadOptions,
+    cluster::{LrpPlan, SecretEntry, VolumeState},
+    words::escape,
+};
+use capstan_model::machine::versions;
+
+use self::planner::{Planner, digests};
+pub use self::{
+    options::UpOptions,
+    preview::{PlannedService, Preview, preview},
+};
+use crate::{
+    Error, Observer,
+    builds::Uploads,
+    classic,
+    convert::{Project, Service},
+    deployed::{DeployedLrp, activity},
+    due::{self, Activity, Decisions, Demand, ServiceAction, ServiceFacts},
+    files,
+    finding::Findings,
+    load::Selection,
+    ownership,
+    place::{Placement, place},
+    record::ExistingData,
+    survey::Survey,
+};
+
+/// The first stage: the files of a stack as manifests, without errors.
+pub(crate) struct LoadedStack<'a> {
+    options: &'a UpOptions,
+    selection: Selection,
+    project: Project,
+    /// The services that the options select.
+    selected: BTreeSet<String>,
+    /// Whether the cluster knows only the manifests of 0.3.0.
+    is_old: bool,
+}
+
+/// The second stage: the changes that `up` or `rollback` would make.
+pub(crate) struct ProjectPlan {
+    /// The selected services that `no_recreate` leaves as they are.
+    pub(crate) untouched: BTreeSet<String>,
+    /// With the final manifests.
+    pub(crate) project: Project,
+    pub(crate) placement: Placement,
+    /// The effect of each manifest as an LRP, by service.
+    pub(crate) effects: BTreeMap<String, LrpPlan>,
+    pub(crate) decisions: Decisions,
+    pub(crate) survey: Survey,
+    /// The LRPs whose services are no longer in the file.
+    pub(crate) orphans: Vec<DeployedLrp>,
+    /// The deployed services that stop first, and give up their hosts.
+    pub(crate) stops: BTreeSet<String>,
+    /// Those that are removed after the success of all others.
+    pub(crate) removals: BTreeSet<String>,
+    pub(crate) uploads: Uploads,
+    facts: BTreeMap<String, ServiceFacts>,
+}
+
+impl<'a> LoadedStack<'a> {
+    /// Reports all findings about the files.
+    pub(crate) async fn load(
+        options: &'a UpOptions,
+        selection: &Selection,
+        client: &Client,
+        observer: &mut dyn Observer,
+    ) -> Result<Self, Error> {
+        // Errors in the files come before those of the cluster.
+        let is_old = client.cluster_status().await.map(|status| status.version < Some(versions::V5));
+        let existing = if matches!(is_old, Ok(false)) {
+            ExistingData::read(client).await?
+        } else {
+            ExistingData::default()
+        };
+        let selection = Selection { named: options.services.clone(), existing, ..selection.clone() };
+        let mut project = files::read_project(&selection, matches!(is_old, Ok(true)), observer)?;
+        let selected = options.select(&mut project)?;
+        let is_old = is_old?;
+        if !is_old {
+            let services =
+                project.services.iter().filter(|service| selected.contains(&service.name)).collect();
+            ownership::check(&project, services, client, observer).await?;
+        }
+        Ok(Self { options, selection, project, selected, is_old })
+    }
+
+    /// Builds the images, and reports all that only the cluster can find.
+    pub(crate) async fn plan(
+        mut self,
+        client: &Client,
+        observer: &mut dyn Observer,
+    ) -> Result<ProjectPlan, Error> {
+        let options = self.options;
+        let findings = Findings::default();
+        let survey = Survey::read(client, &self.project.name, &self.selection.existing).await?;
+        let untouched = options.untouched(&self.project, &self.selected, &survey);
+        let selected = &self.selected - &untouched;
+        let mut placement = place(&mut self.project, &survey, &findings);
+        let classic = self.classic_form(&survey)?;
+        let mut project = self.project;
+        let one_network = classic::keep_network(&mut project, &classic);
+        keep_needed(&mut project, &mut placement, &selected);
+        let orphans = orphans(&project, &survey);
+        let kept = if options.remove_orphans { &[][..] } else { &orphans[..] };
+
+        let secrets = stored_secrets(&project, client).await?;
+        let planner = Planner {
+            client,
+            survey: &survey,
+            placement: &placement,
+            new_secrets: new_secrets(&project, &secrets, &findings),
+            kept,
+            pull: options.pull,
+            needs_room: true,
+            digests: if options.pull { BTreeMap::new() } else { digests(&survey.lrps) },
+        };
+        // The cluster would only repeat the errors about cells and volumes.
+        let is_planned = |service: &&mut Service| selected.contains(&service.name) && !findings.has_errors();
+        let mut services = Vec::from_iter(project.services.iter_mut().filter(is_planned));
+        let uploads = options.images.prepare(&mut services, options.pull, &survey, client, observer).await?;
+        let (effects, mut facts) = examine(planner, services, &classic, options, &findings).await?;
+        for own in facts.values_mut() {
+            own.marker.one_network = one_network;
+        }
+        // An orphan may explain an error: it keeps its fixed ports.
+        for orphan in kept {
+            let service = escape::line(&orphan.marker.service);
+            let state = if orphan.is_stopped() { "is stopped, and" } else { "still runs, but" };
+            observer
+                .note(format!("{service} {state} is no service of the file; --remove-orphans removes it"));
+        }
+        findings.report(observer)?;
+        if !self.is_old {
+            classic::explain(&project, one_network, observer);
+        }
+
+        let mut plan = ProjectPlan {
+            untouched,
+            uploads,
+            ..ProjectPlan::new(project, placement, survey, effects, facts)
+        };
+        for orphan in orphans.iter().filter(|_| options.remove_orphans) {
+            plan.add_leaver(orphan, true);
+        }
+        plan.orphans = orphans;
+        plan.decide(&secrets);
+        Ok(plan)
+    }
+
+    /// The stack as 0.3.0 converted it; empty unless a service may stay in that form.
+    fn classic_form(&self, survey: &Survey) -> Result<Project, Error> {
+        let is_carried_over = |lrp: &DeployedLrp| {
+            (lrp.is_classic || lrp.marker.one_network)
+                && self.options.demand(&lrp.marker.service) != Demand::Recreated
+        };
+        if self.is_old || !survey.lrps.iter().any(is_carried_over) {
+            return Ok(Project::default());
+        }
+        let mut classic = files::classic_project(&self.selection)?;
+        self.options.select(&mut classic)?;
+        place(&mut classic, survey, &Findings::default());
+        Ok(classic)
+    }
+}
+
+impl ProjectPlan {
+    /// Without decisions.
+    fn new(
+        project: Project,
+        placement: Placement,
+        survey: Survey,
+        effects: BTreeMap<String, LrpPlan>,
+        facts: BTreeMap<String, ServiceFacts>,
+    ) -> Self {
+        Self {
+            untouched: BTreeSet::new(),
+            project,
+            placement,
+            effects,
+            decisions: Decisions::default(),
+            survey,
+            orphans: Vec::new(),
+            stops: BTreeSet::new(),
+            removals: BTreeSet::new(),
+            uploads: Uploads::default(),
+            facts,
+        }
+    }
+
+    /// Lets a deployed service stop. A global one cannot, so it is removed: first, if it has what others may need.
+    fn add_leaver(&mut self, leaver: &DeployedLrp, is_removed: bool) {
+        let lrp = &leaver.lrp;
+        let is_global = lrp.everywhere.is_some();
+        if !is_global || !lrp.publish.is_empty() || !lrp.routes.is_empty() {
+            self.stops.insert(leaver.marker.service.clone());
+        }
+        if is_global || is_removed {
+            self.removals.insert(leaver.marker.service.clone());
+        }
+    }
+
+    /// Decides for these revisions of the secrets.
+    pub(crate) fn decide(&mut self, secrets: &[SecretEntry]) {
+        self.decisions = due::decide(&mut self.project.services, &self.facts, secrets);
+        // A new marker is not a change that the user asked for.
+        for service in &self.project.services {
+            let Some(effect) = self.effects.get_mut(&service.name) else { continue };
+            for manifest in effect.before.iter_mut().chain([&mut effect.after]) {
+                manifest.lrp.annotation.clone_from(&service.manifest.lrp.annotation);
+            }
+        }
+    }
+
+    pub(crate) fn actions(&self) -> impl Iterator<Item = (&Service, &ServiceAction)> {
+        self.project
+            .services
+            .iter()
+            .filter_map(|service| Some((service, self.decisions.actions.get(&service.name)?)))
+    }
+
+    /// The LRPs whose containers end.
+    pub(crate) fn replaced(&self) -> Vec<DeployedLrp> {
+        let is_replaced = |name: &String| {
+            let action = self.decisions.actions.get(name);
+            action.is_some_and(|it| *it != ServiceAction::Keep)
+                || self.stops.contains(name)
+                || self.removals.contains(name)
+        };
+        self.survey.lrps.iter().filter(|lrp| is_replaced(&lrp.marker.service)).cloned().collect()
+    }
+
+    /// Makes the next [`Self::decide`] restart a service, even if its manifest is unchanged.
+    pub(crate) fn recreate(&mut self, guid: &str) {
+        let service = self.project.services.iter().find(|service| service.guid() == guid);
+        if let Some(facts) = service.and_then(|service| self.facts.get_mut(&service.name)) {
+            facts.demand = Demand::Recreated;
+        }
+    }
+}
+
+/// Leaves out the new volumes and the secrets that no selected service uses.
+fn keep_needed(project: &mut Project, placement: &mut Placement, selected: &BTreeSet<String>) {
+    let chosen = || project.services.iter().filter(|service| selected.contains(&service.name));
+    placement.new_volumes.retain(|name, _| chosen().flat_map(Service::volumes).any(|used| used == name));
+    project.secrets.retain(|name, _| {
+        chosen().flat_map(|service| service.manifest.lrp.secret_files.values()).any(|used| used == name)
+    });
+}
+
+fn orphans(project: &Project, survey: &Survey) -> Vec<DeployedLrp> {
+    let is_wanted = |name: &String| {
+        project.inactive.contains(name) || project.service(name).is_ok_and(|service| !service.is_task)
+    };
+    survey.lrps.iter().filter(|lrp| !is_wanted(&lrp.marker.service)).cloned().collect()
+}
+
+/// Completes the manifests, and returns their effects and the facts for [`due::decide`].
+async fn examine(
+    mut planner: Planner<'_>,
+    mut services: Vec<&mut Service>,
+    classic: &Project,
+    options: &UpOptions,
+    findings: &Findings,
+) -> Result<(BTreeMap<String, LrpPlan>, BTreeMap<String, ServiceFacts>), Error> {
+    let survey = planner.survey;
+    let mut effects = BTreeMap::new();
+    let mut facts = BTreeMap::new();
+    // A task keeps the form of 0.3.0 while one of its dependants does.
+    services.sort_by_key(|service| service.is_task);
+    let mut classic_tasks = BTreeSet::new();
+    for service in services {
+        let name = service.name.clone();
+        let deployed = survey.lrp(service.guid());
+        let demand = options.demand(&name);
+        let is_prepared = demand == Demand::Prepared;
+        let was_classic = deployed.map_or(classic_tasks.contains(&name), |lrp| lrp.is_classic);
+        let classic = classic
+            .service(&name)
+            .ok()
+            .filter(|classic| was_classic && !classic.has_errors && demand != Demand::Recreated)
+            .filter(|classic| classic.manifest.lrp.rootfs == service.manifest.lrp.rootfs)
+            .cloned();
+        let planned =
+            if is_prepared { planner.complete(service).await } else { planner.add(service, classic).await };
+        let effect = match planned {
+            Err(error) if error.is_refusal() => {
+                findings.add(service.at.error(error.to_string(), error.next_step()));
+                continue;
+            }
+            other => other?,
+        };
+        let changes = effect.replaces != Some(effect.version);
+        effects.insert(name.clone(), effect);
+        if changes && !service.is_task && !is_prepared && service.stored_marker.is_none() {
+            note_image_volumes(service, findings);
+        }
+        let marker = deployed.map(|lrp| lrp.marker.clone()).unwrap_or_default();
+        if service.manifest.extras.is_empty() {
+            classic_tasks.extend(marker.tasks.keys().cloned());
+        }
+        let is_wanted = service.manifest.own.instances != Some(0);
+        let is_used = |name: &String| {
+            survey.volumes.iter().any(|volume| volume.name == *name && volume.state != VolumeState::New)
+        };
+        let has_new_volume = is_wanted && !service.volumes().all(is_used);
+        let records = survey.records.get(service.guid()).filter(|_| is_wanted);
+        let activity = records.map_or(Activity::Runs, |records| activity(records));
+        facts.insert(name, ServiceFacts { marker, changes, demand, has_new_volume, activity });
+    }
+    Ok((effects, facts))
+}
+
+fn note_image_volumes(service: &Service, findings: &Findings) {
+    let lrp = &service.manifest.lrp;
+    let paths = service.manifest.extras.kept_paths(&lrp.volumes, lrp.container.as_ref()).join(", ");
+    let lost = match lrp.cell.is_empty() && service.volumes().next().is_none() {
+        true => "after down, or if it moves because its cell is drained, or stays away for minutes",
+        false => "after down, or if you move it to another cell",
+    };
+    if !paths.is_empty() {
+        findings.add(service.at.note(format!(
+            "each instance keeps the image's VOLUME {paths} through crashes and updates. It starts empty {lost}; \
+             a named volume prevents that"
+        )));
+    }
+}
+
+/// The secrets of the cluster; none if the stack uses none.
+pub(crate) async fn stored_secrets(project: &Project, client: &Client) -> Result<Vec<SecretEntry>, Error> {
+    if project.secrets.is_empty() {
+        return Ok(Vec::new());
+    }
+    Ok(client.secrets(ReadOptions::default()).await?.secrets)
+}
+
+fn new_secrets(project: &Project, stored: &[SecretEntry], findings: &Findings) -> BTreeSet<String> {
+    let mut missing: BTreeSet<String> = project.secrets.keys().cloned().collect();
+    for existing in stored {
+        missing.remove(&existing.name);
+    }
+    for (name, secret) in
+        project.secrets.iter().filter(|(name, secret)| secret.value.is_none() && missing.contains(*name))
+    {
+        let text = format!("the secret {name} is external, but does not exist");
+        findings.add(secret.at.error(text, format!("capstan secret put {name}")));
+    }
+    missing
+}

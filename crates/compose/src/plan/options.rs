@@ -1,0 +1,102 @@
+//! The options of `up`, and the services that they select.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use crate::{
+    Error,
+    builds::BuildOptions,
+    convert::{Project, Service},
+    due::Demand,
+    survey::Survey,
+};
+
+/// The options of `up` and `plan`.
+#[derive(Debug, Clone, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are the flags of a command")]
+pub struct UpOptions {
+    /// Only these, and those that they depend on.
+    pub services: Vec<String>,
+    pub no_deps: bool,
+    pub force_recreate: bool,
+    /// Deployed services and their secrets stay as they are.
+    pub no_recreate: bool,
+    pub pull: bool,
+    pub remove_orphans: bool,
+    pub scale: Vec<(String, u32)>,
+    pub images: BuildOptions,
+    /// Lets local files overwrite what programs have written.
+    pub replace_data: bool,
+    /// Rolls all services back if one fails.
+    pub atomic: bool,
+    /// For the release.
+    pub message: String,
+    pub wait_max: Duration,
+    /// The request that the new versions name as their author.
+    pub request: Option<String>,
+    /// Whether the named services only get their manifests, volumes and secrets, as for `run`.
+    pub only_prepares: bool,
+}
+
+impl UpOptions {
+    pub(super) fn demand(&self, name: &String) -> Demand {
+        match self.services.contains(name) {
+            is_named if self.force_recreate && (is_named || self.services.is_empty()) => Demand::Recreated,
+            true if self.only_prepares => Demand::Prepared,
+            true => Demand::Named,
+            false => Demand::Included,
+        }
+    }
+
+    /// The selected services that `no_recreate` leaves alone: deployed ones, and tasks that have had their turn.
+    pub(crate) fn untouched(
+        &self,
+        project: &Project,
+        selected: &BTreeSet<String>,
+        survey: &Survey,
+    ) -> BTreeSet<String> {
+        let is_deployed = |service: &Service| survey.lrp(service.guid()).is_some();
+        let mut left = BTreeSet::new();
+        // Dependants come first.
+        for service in project.services.iter().rev().filter(|_| self.no_recreate) {
+            let name = &service.name;
+            let is_awaited = project
+                .services
+                .iter()
+                .any(|it| left.contains(&it.name) && it.dependencies.iter().any(|on| on.service == *name));
+            let has_run = survey.record.tasks.get(name).is_some_and(|task| task.failure.is_none())
+                && service
+                    .dependencies
+                    .iter()
+                    .flat_map(|on| project.service(&on.service))
+                    .all(|on| on.is_task || is_deployed(on));
+            let is_known = survey.lrps.iter().any(|lrp| lrp.marker.tasks.contains_key(name));
+            if is_deployed(service) || service.is_task && (is_awaited || has_run || is_known) {
+                left.insert(name.clone());
+            }
+        }
+        left.retain(|name| selected.contains(name) && self.demand(name) != Demand::Prepared);
+        left
+    }
+
+    /// Sets the numbers of instances, and returns the names of the services to plan.
+    pub(crate) fn select(&self, project: &mut Project) -> Result<BTreeSet<String>, Error> {
+        for name in self.services.iter().chain(self.scale.iter().map(|(name, _)| name)) {
+            project.service(name)?;
+        }
+        let mut selected: BTreeSet<String> = self.services.iter().cloned().collect();
+        for service in project.services.iter_mut().rev() {
+            if self.services.is_empty() {
+                selected.insert(service.name.clone());
+            } else if !self.no_deps && selected.contains(&service.name) {
+                selected.extend(service.dependencies.iter().map(|on| on.service.clone()));
+            }
+            if let Some((name, count)) = self.scale.iter().rfind(|(name, _)| *name == service.name) {
+                if service.is_task {
+                    return Err(Error::refused(format!("{name} runs once"), "leave out --scale"));
+                }
+                service.manifest.own.instances = Some((*count).into());
+            }
+        }
+        Ok(selected)
+    }
+}

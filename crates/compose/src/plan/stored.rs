@@ -1,0 +1,129 @@
+//! Plans a rollback as an `up` of the manifests that a release has run.
+
+use std::collections::BTreeMap;
+
+use capstan_client::{
+    Client, Extended,
+    cluster::{ComposeRelease, LrpManifest, LrpVersion, ReleasedService},
+};
+use capstan_model::{
+    ingress::declared::HOSTS,
+    processes::{compose::fingerprint, lrp::validate},
+};
+use futures::{StreamExt, TryStreamExt, stream};
+use serde_json::value::RawValue;
+
+use super::{ProjectPlan, UpOptions, examine, planner::Planner};
+use crate::{
+    CALLS_AT_ONCE, Error, Observer,
+    convert::{Project, Service, Volume},
+    deployed::{self, DeployedLrp},
+    finding::{Findings, KeyLocation},
+    place::place,
+    survey::Survey,
+};
+
+impl ProjectPlan {
+    /// It runs no task, and keeps the present markers of tasks.
+    pub(crate) async fn of_release(
+        stack: &str,
+        release: &ComposeRelease,
+        survey: Survey,
+        client: &Client,
+        observer: &mut dyn Observer,
+    ) -> Result<Self, Error> {
+        let is_needed =
+            |it: &&ReleasedService| it.instances != Some(0) || survey.lrp(&it.process_guid).is_some();
+        let reads =
+            release.services.values().filter(is_needed).map(|service| read_manifest(stack, service, client));
+        let manifests: Vec<_> = stream::iter(reads).buffered(CALLS_AT_ONCE).try_collect().await?;
+        let mut project = project_of(stack, release.number, manifests, &survey);
+
+        let findings = Findings::default();
+        let placement = place(&mut project, &survey, &findings);
+        let planner = Planner {
+            client,
+            survey: &survey,
+            placement: &placement,
+            new_secrets: Default::default(),
+            kept: &[],
+            pull: false,
+            needs_room: false,
+            digests: BTreeMap::new(),
+        };
+        let services = project.services.iter_mut().filter(|_| !findings.has_errors()).collect();
+        let (effects, facts) =
+            examine(planner, services, &Project::default(), &UpOptions::default(), &findings).await?;
+        findings.report(observer)?;
+
+        let stays = |name| project.service(name).is_ok_and(|it| it.manifest.own.instances != Some(0));
+        let is_idle = |lrp: &DeployedLrp| lrp.is_stopped() && lrp.marker.stopped.is_none();
+        let leavers = survey.lrps.iter().filter(|lrp| !stays(&lrp.marker.service) && !is_idle(lrp));
+        let leavers = Vec::from_iter(leavers.cloned());
+        let mut plan = Self::new(project, placement, survey, effects, facts);
+        for leaver in &leavers {
+            plan.add_leaver(leaver, false);
+        }
+        plan.decide(&[]);
+        Ok(plan)
+    }
+}
+
+async fn read_manifest(
+    stack: &str,
+    service: &ReleasedService,
+    client: &Client,
+) -> Result<Extended<LrpManifest>, Error> {
+    if !service.manifest.is_empty() {
+        return Ok(client.stack_manifest(stack, &service.manifest).await?);
+    }
+    // A client has executed this release, so only the versions of the LRP have its manifest.
+    let is_wanted = |manifest: &Extended<LrpManifest>| {
+        let valid = validate::extended_manifest(manifest, &manifest.extras);
+        valid.is_ok_and(|it| fingerprint(&it.definition, it.health.as_ref()) == service.fingerprint)
+    };
+    let guid = &service.process_guid;
+    let versions = client.lrp_versions(guid, None).await?.versions;
+    let mut manifest = versions.iter().map(LrpVersion::extended).find(is_wanted).ok_or_else(|| {
+        Error::refused(
+            format!("the manifest of {guid} is no longer kept"),
+            "capstan compose up with the old files",
+        )
+    })?;
+    manifest.own.instances = service.instances.map(i64::from);
+    manifest.lrp.routes.remove(HOSTS);
+    let hosts = service.hosts.clone().and_then(|json| RawValue::from_string(json).ok());
+    manifest.lrp.routes.extend(hosts.map(|hosts| (HOSTS.to_owned(), hosts)));
+    Ok(manifest)
+}
+
+/// The stack that a compose file with these manifests would give.
+fn project_of(stack: &str, number: u32, manifests: Vec<Extended<LrpManifest>>, survey: &Survey) -> Project {
+    let mut project = Project { name: stack.to_owned(), ..Project::default() };
+    for (mut marker, mut manifest) in deployed::in_start_order(manifests) {
+        let present = survey.lrp(&manifest.lrp.process_guid);
+        marker.keep_state_of(present.map(|it| &it.marker));
+        // `compose stop` belongs to no release. A service that it had stopped then stays as it is now.
+        let stopped = marker.stopped.take().filter(|_| manifest.own.instances == Some(0));
+        if present.is_some_and(|it| !it.is_stopped()) {
+            manifest.own.instances = stopped.or(manifest.own.instances);
+        } else {
+            marker.stopped = stopped;
+        }
+
+        let file = format!("release {number}");
+        let at = KeyLocation { key: marker.service.as_str().into(), ..KeyLocation::of_file(&file, 0) };
+        let mut service = Service::of_stored(marker, manifest, at);
+        service.profiles =
+            survey.record.services.get(&service.name).map(|it| it.profiles.clone()).unwrap_or_default();
+        for name in service.volumes() {
+            let known = survey.record.volumes.get(name).cloned().unwrap_or_default();
+            project.volumes.insert(
+                name.clone(),
+                Volume { source: known.source, kind: known.kind, at: service.at.clone() },
+            );
+        }
+        project.services.push(service);
+    }
+    project
+}

@@ -1,0 +1,290 @@
+//! Follows a release that the cluster executes, and says how it has ended.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use capstan_client::{
+    Client, LogQuery,
+    cluster::{
+        ReleaseCancellation, ReleaseFailure, ReleaseFailureKind, ReleaseLineKind, ReleaseProgress,
+        ReleaseResult,
+    },
+};
+use capstan_model::processes::compose::guid_of;
+use futures::StreamExt;
+use tokio::time::sleep;
+
+use crate::{Error, Event, Observer, Signals, event::no_signals, execute::Pace, output, record};
+
+/// Shows the log of one release.
+pub(super) struct Follower<'a> {
+    client: &'a Client,
+    stack: &'a str,
+    /// As it was last read.
+    progress: ReleaseProgress,
+    pub(super) shows_task_output: bool,
+}
+
+/// Why a follower has stopped.
+#[derive(PartialEq, Eq)]
+enum Stop {
+    Ended,
+    Interrupted,
+    TimedOut,
+}
+
+/// `compose wait`: follows the newest release, and fails if that does. It never changes the release.
+pub async fn wait(
+    stack: &str,
+    wait_max: Duration,
+    client: &Client,
+    observer: &mut dyn Observer,
+) -> Result<(), Error> {
+    let newest = client.compose_project(stack).await?.record.releases.last().map(|last| last.number);
+    let newest =
+        newest.ok_or_else(|| Error::refused(format!("{stack} has no releases"), "capstan compose up"))?;
+    let mut follower = Follower::new(client, stack, newest);
+    let stop = follower.follow(wait_max, &mut no_signals(), observer).await?;
+    follower.end(&stop, wait_max, observer)
+}
+
+/// `compose cancel`: ends the running release as SIGTERM would, and waits for its undo.
+pub async fn cancel(
+    stack: &str,
+    wait_max: Duration,
+    client: &Client,
+    observer: &mut dyn Observer,
+) -> Result<(), Error> {
+    let Some(number) = client.compose_project(stack).await?.running_release else {
+        observer.status(format!("{stack}: no release is running"));
+        return Ok(());
+    };
+    let mut follower = Follower::new(client, stack, number);
+    follower.progress.next_line = client.release_progress(stack, number, u64::MAX).await?.next_line;
+    follower.cancel(String::new()).await?;
+    let stop = follower.follow(wait_max, &mut no_signals(), observer).await?;
+    let ReleaseProgress { result, undo, .. } = &follower.progress;
+    let is_undone = undo.as_ref().is_none_or(|undo| undo.failure.is_none());
+    match follower.end(&stop, wait_max, observer) {
+        Err(_) if stop == Stop::Ended && is_undone => Ok(()),
+        Ok(()) if *result == ReleaseResult::Succeeded => Err(Error::refused(
+            format!("release {number} had succeeded before it could be cancelled"),
+            format!("capstan compose -p {stack} rollback"),
+        )),
+        ended => ended,
+    }
+}
+
+impl<'a> Follower<'a> {
+    pub(super) fn new(client: &'a Client, stack: &'a str, number: u32) -> Self {
+        let mut progress = ReleaseProgress::default();
+        progress.number = number;
+        Self { client, stack, progress, shows_task_output: false }
+    }
+
+    /// For the command that has submitted the release. A signal cancels it. So does the end of the time, if it is atomic.
+    pub(super) async fn follow_own(
+        &mut self,
+        is_atomic: bool,
+        wait_max: Duration,
+        signals: &mut Signals,
+        observer: &mut dyn Observer,
+    ) -> Result<(), Error> {
+        let mut stop = self.follow(wait_max, signals, observer).await?;
+        let timeout = self.timeout(wait_max);
+        let reason = match stop {
+            Stop::Ended => return self.end(&stop, wait_max, observer),
+            Stop::Interrupted => "the command was interrupted".to_owned(),
+            Stop::TimedOut if is_atomic || !matches!(timeout, Error::TimedOut { .. }) => timeout.to_string(),
+            Stop::TimedOut => {
+                if let Err(error) = self.client.abandon_release(self.stack, self.progress.number).await {
+                    observer.warn(format!("the next up will wait for this release: {error}"));
+                }
+                return self.end(&stop, wait_max, observer);
+            }
+        };
+        match self.cancel(reason).await {
+            Ok(()) => stop = self.follow(wait_max, signals, observer).await?,
+            Err(error) => observer.warn(format!("cannot cancel the release: {error}")),
+        }
+        // The cluster keeps only the first line of the reason.
+        let cancelled = self.progress.failure.as_mut().filter(|it| it.kind == ReleaseFailureKind::Cancelled);
+        if let Some(failure) = cancelled.filter(|it| timeout.to_string().starts_with(&it.message)) {
+            *failure = timeout.to_failure();
+        }
+        self.end(&stop, wait_max, observer)
+    }
+
+    async fn cancel(&self, reason: String) -> Result<(), Error> {
+        let mut cancellation = ReleaseCancellation::default();
+        cancellation.reason = reason;
+        Ok(self.client.cancel_release(self.stack, self.progress.number, &cancellation).await?)
+    }
+
+    async fn follow(
+        &mut self,
+        wait_max: Duration,
+        signals: &mut Signals,
+        observer: &mut dyn Observer,
+    ) -> Result<Stop, Error> {
+        let stop = tokio::select! {
+            biased;
+            ended = self.until_end(observer) => ended.map(|()| Stop::Ended),
+            Some(()) = signals.next() => Ok(Stop::Interrupted),
+            () = sleep(wait_max) => Ok(Stop::TimedOut),
+        };
+        observer.event(Event::Idle);
+        stop
+    }
+
+    async fn until_end(&mut self, observer: &mut dyn Observer) -> Result<(), Error> {
+        let mut pace = Pace::new();
+        loop {
+            match self
+                .client
+                .release_progress(self.stack, self.progress.number, self.progress.next_line)
+                .await
+            {
+                Err(error) if error.is_unavailable() => observer.event(Event::Unreachable),
+                Err(error) => return Err(error.into()),
+                Ok(progress) => {
+                    self.show(progress, observer).await;
+                    if self.progress.stage.is_none() {
+                        return Ok(());
+                    }
+                }
+            }
+            pace.pause().await;
+        }
+    }
+
+    async fn show(&mut self, progress: ReleaseProgress, observer: &mut dyn Observer) {
+        let had_failed = self.progress.failure.is_some();
+        self.progress = progress;
+        for line in &self.progress.lines {
+            if line.kind == ReleaseLineKind::TaskEnded && self.shows_task_output {
+                self.show_task_output(&line.text, observer).await;
+            }
+            observer.event(line.clone().into());
+        }
+        if !had_failed {
+            announce_failure(self.stack, &self.progress, observer);
+        }
+        if self.progress.status.steps > 0 {
+            observer.event(Event::Steps(self.progress.status.clone()));
+        }
+    }
+
+    async fn show_task_output(&self, service: &str, observer: &mut dyn Observer) {
+        let guid = guid_of(self.stack, service);
+        let run = record::read(self.client, self.stack)
+            .await
+            .ok()
+            .and_then(|mut it| it.record.tasks.remove(service));
+        let query = LogQuery { since: run.and_then(|run| run.output_since), ..LogQuery::default() };
+        let read = output::for_each(self.client.task_logs(&guid, query), |line| {
+            observer.event(Event::TaskOutput { service: service.to_owned(), text: line.text });
+        });
+        if let Err(error) = record::or_default(read.await) {
+            observer.warn(format!("cannot read the output of {service}: {error}"));
+        }
+    }
+
+    /// The error of a wait that has lasted too long.
+    fn timeout(&self, wait_max: Duration) -> Error {
+        let unknown = ReleaseFailure::new(
+            ReleaseFailureKind::Slow,
+            "the release has not reported yet",
+            "capstan cluster status",
+        );
+        Error::of_timeout(wait_max, self.progress.status.obstacle.as_ref().unwrap_or(&unknown))
+    }
+
+    fn end(&self, stop: &Stop, wait_max: Duration, observer: &mut dyn Observer) -> Result<(), Error> {
+        let Self { stack, progress, .. } = self;
+        let reason = match stop {
+            Stop::Ended => return conclude(stack, progress, observer),
+            Stop::Interrupted => "the command was interrupted".to_owned(),
+            Stop::TimedOut => self.timeout(wait_max).to_string(),
+        };
+        let (work, ways) = match &progress.failure {
+            Some(_) => ("undoes", format!("capstan compose -p {stack} wait")),
+            None => (
+                "continues",
+                format!("capstan compose -p {stack} wait, or capstan compose -p {stack} cancel"),
+            ),
+        };
+        Err(Error::timed_out(format!("{reason}\n  the cluster {work} release {}", progress.number), ways))
+    }
+}
+
+/// Says what a failed release has left, before its undo changes that.
+pub(super) fn announce_failure(stack: &str, progress: &ReleaseProgress, observer: &mut dyn Observer) {
+    let Some(failure) = &progress.failure else { return };
+    let ReleaseProgress { number, changed, unchanged, .. } = progress;
+    observer.status(format!(
+        "{stack}: release {number} has failed; new: {}; as before: {}",
+        listed(changed),
+        listed(unchanged)
+    ));
+    if progress.atomic && failure.kind != ReleaseFailureKind::Overtaken {
+        observer.status(format!("{stack}: undoing release {number}: {}", failure.headline()));
+    }
+}
+
+/// The result of a release that has ended. After a failure it says how to continue, and how to go back.
+pub(super) fn conclude(
+    stack: &str,
+    progress: &ReleaseProgress,
+    observer: &mut dyn Observer,
+) -> Result<(), Error> {
+    let number = progress.number;
+    let history = format!("capstan compose -p {stack} history");
+    let failure = match (&progress.failure, progress.result) {
+        (Some(failure), _) => failure,
+        (None, ReleaseResult::Succeeded) => {
+            let origin = progress.rollback_to.map(|to| format!(" runs what release {to} ran"));
+            observer.status(format!("{stack}: release {number}{}", origin.unwrap_or_default()));
+            return Ok(());
+        }
+        (None, result) => {
+            let text = format!(
+                "release {number} is {}; only the client that has executed it knows more",
+                result.name()
+            );
+            return Err(Error::refused(text, history));
+        }
+    };
+    let Some(undo) = &progress.undo else {
+        if failure.kind == ReleaseFailureKind::Cancelled {
+            observer.status("the same command deploys the rest");
+        }
+        let is_mixed = !progress.changed.is_empty() && progress.rollback_to.is_none();
+        if let Some(good) =
+            progress.previous.filter(|_| is_mixed && failure.kind != ReleaseFailureKind::Overtaken)
+        {
+            observer.status(format!(
+                "capstan compose -p {stack} rollback returns all services to release {good}"
+            ));
+        }
+        return Err(Error::Release(failure.clone()));
+    };
+    if let Some(second) = &undo.failure {
+        return Err(Error::refused(
+            format!("{}\nthe rollback has failed too: {}", failure.message, second.message),
+            &second.next,
+        ));
+    }
+    observer.status(match undo.number.zip(undo.to) {
+        Some((undo, to)) => format!("{stack}: release {undo} runs what release {to} ran"),
+        None => format!("{stack}: the rollback has undone release {number}"),
+    });
+    Err(Error::Release(failure.clone()))
+}
+
+pub(crate) fn listed(names: &BTreeSet<String>) -> String {
+    if names.is_empty() {
+        "none".to_owned()
+    } else {
+        Vec::from_iter(names.iter().map(String::as_str)).join(", ")
+    }
+}

@@ -1,0 +1,213 @@
+//! Executes a plan in the process of its command. At cluster version 6 the command also records the release.
+
+use std::collections::BTreeMap;
+
+use capstan_client::{
+    Client,
+    cluster::{
+        ComposeProject, ComposeRelease, ReleaseFailure, ReleaseFailureKind, ReleaseProgress, ReleaseResult,
+        ReleaseUndo,
+    },
+};
+use capstan_model::processes::compose::run::Progress;
+use futures::StreamExt;
+
+use super::{follow, prepared::PreparedRelease};
+use crate::{
+    Error, Observer, Signals,
+    execute::{
+        Execution,
+        undo::{EarlierService, FailedRelease},
+    },
+    plan::UpOptions,
+    record,
+};
+
+/// The entry of a running release in the record.
+struct Entry<'a> {
+    execution: Execution<'a>,
+    number: u32,
+    /// The stack at its beginning.
+    before: ComposeProject,
+}
+
+impl PreparedRelease {
+    pub(super) async fn run_here(
+        &self,
+        options: &UpOptions,
+        signals: &mut Signals,
+        client: &Client,
+        observer: &mut dyn Observer,
+    ) -> Result<(), Error> {
+        let execution = Execution {
+            client,
+            stack: &self.stack,
+            plan: &self.plan,
+            manifests: &self.manifests,
+            request: options.request.as_deref(),
+            wait_max: options.wait_max,
+        };
+        let mut entry = ComposeRelease::default();
+        entry.describe(&options.message, &self.commit);
+        entry.rollback_to = self.rollback_to;
+        let entry =
+            if self.is_release { Entry::begin(execution, entry, options.atomic).await? } else { None };
+        let before = match entry.as_ref().filter(|_| options.atomic) {
+            Some(entry) => entry.read_manifests().await?,
+            None => BTreeMap::new(),
+        };
+
+        let mut deployed = Progress::default();
+        let result = unless_interrupted(execution.run(&mut deployed, observer), signals).await;
+        let Some(entry) = entry else {
+            if result.is_ok() && !options.only_prepares {
+                note_request(&execution).await?;
+            }
+            return result;
+        };
+        let mut progress = match entry.end(&deployed, result.as_ref().err()).await {
+            Ok(progress) => progress,
+            Err(unstored) if result.is_ok() => return Err(unstored),
+            Err(unstored) => {
+                observer.warn(format!("cannot record the failure, so nothing was rolled back: {unstored}"));
+                return result;
+            }
+        };
+        progress.atomic = options.atomic;
+        follow::announce_failure(&self.stack, &progress, observer);
+        if let Some(failure) =
+            progress.failure.as_ref().filter(|it| options.atomic && it.kind != ReleaseFailureKind::Overtaken)
+        {
+            let failed = FailedRelease { execution, deployed: &deployed, failure, before: &before };
+            progress.undo = Some(entry.undo(&failed, signals, observer).await?);
+        }
+        let concluded = follow::conclude(&self.stack, &progress, observer);
+        // After a timeout without an undo, the outcome is still unknown.
+        if progress.undo.is_none() { result.and(concluded) } else { concluded }
+    }
+}
+
+impl<'a> Entry<'a> {
+    /// `None` before cluster version 6.
+    async fn begin(
+        execution: Execution<'a>,
+        entry: ComposeRelease,
+        is_atomic: bool,
+    ) -> Result<Option<Self>, Error> {
+        let begun = record::update(execution.client, execution.stack, execution.request, |shown| {
+            if entry.rollback_to.is_none() && shown.has_unknown_release(is_atomic) {
+                let mut found = ComposeRelease::default();
+                found.describe(ComposeRelease::FOUND_RUNNING, "");
+                found.result = ReleaseResult::Succeeded;
+                found.services.clone_from(&shown.running);
+                shown.record.add_release(found);
+            }
+            let mut entry = entry.clone();
+            entry.request = execution.request.map(str::to_owned);
+            entry.services.clone_from(&shown.running);
+            Self { execution, number: shown.record.add_release(entry), before: shown.clone() }
+        });
+        Ok(begun.await?)
+    }
+
+    async fn read_manifests(&self) -> Result<BTreeMap<String, EarlierService>, Error> {
+        let mut all = BTreeMap::new();
+        for (name, service) in &self.before.running {
+            let guid = service.process_guid.clone();
+            let versions = self.execution.client.lrp_versions(&guid, None).await?.versions;
+            if let Some(found) = versions.iter().find(|it| it.version == service.version) {
+                all.insert(
+                    name.clone(),
+                    EarlierService { guid, version: service.version, manifest: found.extended() },
+                );
+            }
+        }
+        Ok(all)
+    }
+
+    /// Stores the result, and returns it as the cluster would.
+    async fn end(&self, deployed: &Progress, error: Option<&Error>) -> Result<ReleaseProgress, Error> {
+        let Execution { client, stack, request, .. } = self.execution;
+        let mut progress = ReleaseProgress::default();
+        progress.number = self.number;
+        progress.result = if error.is_some() { ReleaseResult::Failed } else { ReleaseResult::Succeeded };
+        progress.failure = error.map(Error::to_failure);
+        progress.previous = self.before.record.good_before(self.number).map(|good| good.number);
+        let ended = record::update(client, stack, request, |shown| {
+            let is_old = |name: &String| {
+                self.before
+                    .running
+                    .get(name)
+                    .is_some_and(|old| old.fingerprint == shown.running[name].fingerprint)
+            };
+            (progress.unchanged, progress.changed) = shown.running.keys().cloned().partition(is_old);
+            for entry in shown.record.releases.iter_mut().filter(|entry| entry.number == self.number) {
+                progress.rollback_to = entry.rollback_to;
+                entry.result = progress.result;
+                entry.services.clone_from(&shown.running);
+                entry.tasks = deployed.tasks.keys().cloned().collect();
+            }
+            shown.record.releases.last().is_some_and(|last| last.number == self.number)
+        });
+        let is_newest = ended.await?.unwrap_or_default();
+        if let Some(failure) = progress.failure.as_mut().filter(|_| !is_newest) {
+            failure.kind = ReleaseFailureKind::Overtaken;
+        }
+        Ok(progress)
+    }
+
+    /// The history shows it as a rollback to the release that ran before.
+    async fn undo(
+        &self,
+        failed: &FailedRelease<'_>,
+        signals: &mut Signals,
+        observer: &mut dyn Observer,
+    ) -> Result<ReleaseUndo, Error> {
+        let ComposeProject { record, running, .. } = &self.before;
+        let ran_before =
+            |it: &&ComposeRelease| it.result == ReleaseResult::Succeeded && it.has_versions(running);
+        let mut undo = ReleaseUndo::default();
+        let mut recorded = None;
+        if let Some(origin) = record.releases.iter().rfind(ran_before).filter(|_| !running.is_empty()) {
+            let mut entry = ComposeRelease::default();
+            entry.describe("", &origin.commit);
+            entry.rollback_to = Some(origin.number);
+            recorded = Self::begin(self.execution, entry, false).await?;
+            undo.to = Some(origin.number);
+        }
+        let mut progress = Progress::default();
+        let result = unless_interrupted(failed.undo(&mut progress, observer), signals).await;
+        if let Some(entry) = recorded {
+            undo.number = Some(entry.end(&progress, result.as_ref().err()).await?.number);
+        }
+        undo.failure = result.err().as_ref().map(Error::to_failure);
+        Ok(undo)
+    }
+}
+
+async fn unless_interrupted(
+    work: impl Future<Output = Result<(), Error>>,
+    signals: &mut Signals,
+) -> Result<(), Error> {
+    let failure = ReleaseFailure::new(
+        ReleaseFailureKind::Cancelled,
+        "the command was interrupted",
+        "capstan compose ps",
+    );
+    tokio::select! {
+        biased;
+        result = work => result,
+        Some(()) = signals.next() => Err(Error::Release(failure)),
+    }
+}
+
+/// Links the newest release to a request that has found it deployed.
+async fn note_request(execution: &Execution<'_>) -> Result<(), Error> {
+    let Some(request) = execution.request else { return Ok(()) };
+    let noted = record::update(execution.client, execution.stack, Some(request), |shown| {
+        if let Some(newest) = shown.record.releases.last_mut() {
+            newest.request = Some(request.to_owned());
+        }
+    });
+    Ok(noted.await.map(drop)?)
+}

@@ -1,0 +1,140 @@
+//! The lock that admits one command at a time to a stack. Before cluster version 7 there is none.
+
+use std::{convert::Infallible, time::Duration};
+
+use capstan_client::{
+    CallError, Client, Poller,
+    cluster::{self, ReleaseStage, StackOperation},
+};
+use capstan_model::processes::compose::LOCK_LIFETIME;
+use tokio::time::{sleep, timeout};
+
+use crate::{Error, Event, Observer, deployed, handover, record};
+
+/// The lock expires by itself, so its release is not worth a long wait.
+const UNLOCK_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// The lock of one stack, which lasts for as long as [`Self::hold`] runs.
+pub(crate) struct StackLock<'a> {
+    pub(crate) client: &'a Client,
+    stack: &'a str,
+    operation: StackOperation,
+    ticket: Option<String>,
+    /// Whether another command had the stack first.
+    pub(crate) has_waited: bool,
+}
+
+impl<'a> StackLock<'a> {
+    /// For a command that changes nothing that another one could disturb.
+    pub(crate) fn none(client: &'a Client, stack: &'a str) -> Self {
+        Self { client, stack, operation: StackOperation::Up, ticket: None, has_waited: false }
+    }
+
+    /// An urgent operation never waits, and ends a running release.
+    pub(crate) async fn acquire(
+        client: &'a Client,
+        stack: &'a str,
+        operation: StackOperation,
+        request: Option<&str>,
+        wait_max: Duration,
+        observer: &mut dyn Observer,
+    ) -> Result<Self, Error> {
+        let ticket = format!("{:032x}", client.random());
+        let mut lock = Self { operation, ..Self::none(client, stack) };
+        let mut wanted = cluster::StackLock::default();
+        wanted.operation = operation;
+        let mut poller = Poller::new(wait_max);
+        let mut holder = String::new();
+        while poller.tick().await {
+            match client.lock_stack(stack, &ticket, &wanted, request).await {
+                Ok(()) => return Ok(Self { ticket: Some(ticket), ..lock }),
+                Err(error) if error.is_not_found() || error.code() == Some("version_held") => {
+                    return Ok(lock);
+                }
+                Err(CallError::Refused { code: Some(code), message, .. }) if code == "stack_busy" => {
+                    holder = message;
+                }
+                Err(error) => return Err(error.into()),
+            }
+            lock.has_waited = true;
+            observer.event(Event::Waiting(format!("{stack}: waiting, because {holder}")));
+            if operation == StackOperation::Up {
+                wanted.supersedes = abandoned_release(client, stack).await?;
+            }
+        }
+        let text = format!(
+            "timed out after {}, and changed nothing: {holder}",
+            humantime::format_duration(wait_max)
+        );
+        Err(Error::timed_out(
+            text,
+            format!("capstan compose -p {stack} wait, or capstan compose -p {stack} cancel"),
+        ))
+    }
+
+    /// `None` if the cluster has no locks.
+    pub(crate) fn ticket(&self) -> Option<&str> {
+        self.ticket.as_deref()
+    }
+
+    /// Renews the lock while `work` runs, and frees it afterwards unless a release has it then. The work ends if another
+    /// command takes the stack.
+    pub(crate) async fn hold<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+        let Some(ticket) = &self.ticket else { return work.await };
+        let result = tokio::select! {
+            biased;
+            result = work => result,
+            Err(lost) = self.keep() => Err(lost),
+        };
+        let _ = timeout(UNLOCK_TIME_MAX, self.client.unlock_stack(self.stack, ticket)).await;
+        result
+    }
+
+    /// Fails if the lock has expired, as during a long question, and another command has had the stack since.
+    pub(crate) async fn renew(&self) -> Result<(), Error> {
+        let Some(ticket) = &self.ticket else { return Ok(()) };
+        let mut renewal = cluster::StackLock::default();
+        renewal.renews = true;
+        self.client
+            .lock_stack(self.stack, ticket, &renewal, None)
+            .await
+            .map_err(|error| explain(error, self.stack))
+    }
+
+    async fn keep(&self) -> Result<Infallible, Error> {
+        // Two commands that both stop services do not disturb each other.
+        let may_lose = matches!(self.operation, StackOperation::Stop | StackOperation::Down);
+        loop {
+            sleep(LOCK_LIFETIME / 4).await;
+            match self.renew().await {
+                Err(lost @ Error::Refused { .. }) if !may_lose => return Err(lost),
+                _ => {}
+            }
+        }
+    }
+}
+
+/// Words the loss of a lock for the user of a command.
+pub(super) fn explain(error: CallError, stack: &str) -> Error {
+    if error.code() != Some("lock_lost") {
+        return error.into();
+    }
+    let text = format!("another command has taken the stack {stack} meanwhile, so this one has stopped");
+    Error::refused(text, format!("capstan compose -p {stack} history; then run the command again"))
+}
+
+/// The running release, if its caller has given up and it waits for nothing that may be converting data.
+async fn abandoned_release(client: &Client, stack: &str) -> Result<Option<u32>, Error> {
+    let shown = record::read(client, stack).await?;
+    let Some(number) = shown.running_release else { return Ok(None) };
+    let progress = client.release_progress(stack, number, u64::MAX).await?;
+    if !progress.abandoned || progress.stage == Some(ReleaseStage::Undoing) {
+        return Ok(None);
+    }
+    let lrps = deployed::named(client, stack, &[]).await?;
+    let mut starting = lrps.iter().filter(|it| shown.unready.contains(&it.marker.service));
+    let has_starting_writer = starting.any(|it| handover::keeps_data(&it.lrp, &it.extras));
+    let has_running_task =
+        deployed::tasks(client, stack).await?.iter().any(|(_, task)| !deployed::has_ended(task));
+    Ok((!has_starting_writer && !has_running_task).then_some(number))
+}

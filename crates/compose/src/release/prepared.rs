@@ -1,0 +1,241 @@
+//! Turns an approved plan into the steps of a release. Only the record and the secrets change here.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use capstan_client::{
+    Client,
+    cluster::{ComposeRecord, ReleaseAction, ReleasePlan, ReleaseResult, ReleaseStep},
+};
+use capstan_model::ingress::declared::HOSTS;
+use serde_json::json;
+
+use crate::{
+    Error, Observer, classic,
+    consent::ApprovedPlan,
+    convert::{Project, Service},
+    deployed::Marker,
+    due::ServiceAction,
+    execute::{self, Manifests},
+    plan::{self, ProjectPlan, UpOptions},
+    record::{self, ExistingData},
+};
+
+/// No stop or copy of a release gets less time, however short the wait of its caller is.
+const WAIT_SECS_MIN: u64 = 600;
+
+/// The fourth stage: all that it takes to execute a plan, without the files and without the values of secrets.
+pub(crate) struct PreparedRelease {
+    pub(crate) stack: String,
+    pub(crate) plan: ReleasePlan,
+    pub(crate) manifests: Manifests,
+    pub(crate) commit: String,
+    pub(crate) rollback_to: Option<u32>,
+    /// Whether it belongs in the history. Starts and restarts of unchanged services do not.
+    pub(crate) is_release: bool,
+    /// Those that have got another value.
+    pub(crate) changed_secrets: BTreeSet<String>,
+}
+
+impl ApprovedPlan {
+    /// Also returns the stack with its final manifests.
+    pub(crate) async fn prepare(
+        self,
+        options: &UpOptions,
+        client: &Client,
+        observer: &mut dyn Observer,
+    ) -> Result<(PreparedRelease, Project), Error> {
+        let Self { mut plan, conflicts, copies } = self;
+        // A killed command must leave no volume without an owner, so the record claims them before they exist.
+        let existing = ExistingData::read(client).await?;
+        let declared = record::update(client, &plan.project.name, options.request.as_deref(), |shown| {
+            plan.declare(&mut shown.record, &existing);
+        });
+        declared.await?;
+        let changed_secrets = plan.set_secrets(options, client, observer).await?;
+        plan.announce(observer);
+
+        let mut release_plan = ReleasePlan::default();
+        release_plan.stale_tasks.clone_from(&plan.decisions.fresh);
+        release_plan.stops.clone_from(&plan.stops);
+        release_plan.new_volumes.clone_from(&plan.placement.new_volumes);
+        release_plan.steps = plan.steps(options)?;
+        for step in &mut release_plan.steps {
+            let own =
+                copies.iter().filter(|risk| risk.lrp.process_guid == step.guid && risk.part.has_files());
+            step.copies = own.map(|risk| risk.part.mount.clone()).collect();
+        }
+        release_plan.removals.clone_from(&plan.removals);
+        release_plan.wait_secs = options.wait_max.as_secs().max(WAIT_SECS_MIN);
+        for risk in conflicts {
+            let service = plan
+                .actions()
+                .find(|(it, _)| it.guid() == risk.lrp.process_guid)
+                .map(|(it, _)| it.name.clone());
+            release_plan.replaced_data.entry(service.unwrap_or_default()).or_default().push(risk.part.mount);
+        }
+        let deployed = plan.actions().filter(|(it, action)| !it.is_task || **action != ServiceAction::Keep);
+        let release = PreparedRelease {
+            stack: plan.project.name.clone(),
+            plan: release_plan,
+            manifests: deployed
+                .map(|(service, _)| (service.name.clone(), service.manifest.clone()))
+                .collect(),
+            commit: plan.project.commit.clone(),
+            rollback_to: None,
+            is_release: !options.only_prepares && (!changed_secrets.is_empty() || plan.has_news(options)),
+            changed_secrets,
+        };
+        Ok((release, plan.project))
+    }
+}
+
+impl ProjectPlan {
+    fn declare(&self, record: &mut ComposeRecord, existing: &ExistingData) {
+        record::adopt(record, &self.survey.lrps, existing);
+        for service in self.project.services.iter().filter(|service| self.effects.contains_key(&service.name))
+        {
+            record::declare_volumes(record, &self.project, service, existing);
+            let is_deployed = self.survey.lrp(service.guid()).is_some();
+            if !is_deployed || self.decisions.actions.contains_key(&service.name) {
+                record::declare_service(record, service, is_deployed);
+            }
+        }
+        for (service, _) in self.actions() {
+            if let Some(build) = &service.build {
+                let rootfs = &service.manifest.lrp.rootfs;
+                record.builds.retain(|name, kept| *name != build.name.repository || kept.rootfs == *rootfs);
+            }
+        }
+    }
+
+    /// Makes the final decisions, because a new value restarts further services. Returns the changed secrets.
+    async fn set_secrets(
+        &mut self,
+        options: &UpOptions,
+        client: &Client,
+        observer: &mut dyn Observer,
+    ) -> Result<BTreeSet<String>, Error> {
+        let confirmed = self.replaced();
+        let stored = plan::stored_secrets(&self.project, client).await?;
+        for (name, secret) in &self.project.secrets {
+            let stays = options.no_recreate && stored.iter().any(|it| it.name == *name);
+            if let Some(value) = secret.value.clone().filter(|_| !stays) {
+                client.put_secret_if_changed(name, value).await?;
+            }
+        }
+        let now = plan::stored_secrets(&self.project, client).await?;
+        self.decide(&now);
+        let mut further = self.replaced();
+        further.retain(|lrp| confirmed.iter().all(|other| other.marker.service != lrp.marker.service));
+        classic::confirm_loss(client, &further, observer).await?;
+
+        let changed = stored
+            .into_iter()
+            .filter(|old| now.iter().any(|new| new.name == old.name && new.revision != old.revision));
+        Ok(changed.map(|secret| secret.name).filter(|name| self.project.secrets.contains_key(name)).collect())
+    }
+
+    fn announce(&self, observer: &mut dyn Observer) {
+        let mut pinned = BTreeMap::<&str, Vec<&str>>::new();
+        for (service, _) in self.actions() {
+            if let Some(cell) = self.placement.cell_of(service) {
+                pinned.entry(cell.as_str()).or_default().push(&service.name);
+            }
+        }
+        for (cell, services) in pinned {
+            observer.status(format!(
+                "{}: pinned to {}: {}",
+                self.project.name,
+                self.survey.name_of(cell),
+                services.join(", ")
+            ));
+        }
+        for task in self.untouched.iter().filter(|name| self.project.service(name).is_ok_and(|it| it.is_task))
+        {
+            observer.note(format!("{task} does not run again; only up repeats a task"));
+        }
+    }
+
+    fn steps(&self, options: &UpOptions) -> Result<Vec<ReleaseStep>, Error> {
+        let givers = self.givers();
+        let step = |service: &Service, action| {
+            let mut step = execute::step(&service.name, action, &service.manifest, options.wait_max);
+            step.after = service.conditions();
+            step.version =
+                self.effects.get(&service.name).filter(|_| !service.is_task).and_then(|it| it.replaces);
+            step.gives_up_volume = givers.contains(&*service.name) && !service.is_task;
+            step
+        };
+        let mut steps = Vec::new();
+        for service in &self.project.services {
+            let action = match self.decisions.actions.get(&service.name) {
+                Some(ServiceAction::Keep) if service.is_task => ReleaseAction::Skip,
+                Some(_) if service.is_task => ReleaseAction::Run,
+                Some(ServiceAction::Keep) => ReleaseAction::Keep,
+                Some(ServiceAction::Renew | ServiceAction::Start) => ReleaseAction::Start,
+                Some(ServiceAction::Restart(_)) => ReleaseAction::Restart,
+                None if !self.untouched.contains(&service.name) => continue,
+                None if service.is_task => ReleaseAction::Skip,
+                None => ReleaseAction::Start,
+            };
+            let mut step = step(service, action);
+            if let Some(deployed) =
+                self.survey.lrp(service.guid()).filter(|_| self.untouched.contains(&service.name))
+            {
+                step.is_classic |= deployed.is_classic;
+                step.instances =
+                    options.scale.iter().rfind(|(name, _)| *name == service.name).map(|(_, count)| *count);
+            }
+            steps.push(step);
+        }
+        // The command of `run` waits only as its service would.
+        for name in options.services.iter().filter(|_| options.only_prepares) {
+            steps.push(step(self.project.service(name)?, ReleaseAction::Await));
+        }
+        Ok(steps)
+    }
+
+    /// Whether the stack will differ from its newest release, or that has not succeeded.
+    fn has_news(&self, options: &UpOptions) -> bool {
+        let shown = &self.survey.shown;
+        let Some(newest) = shown.record.releases.last() else { return true };
+        let is_unsettled = newest.result != ReleaseResult::Succeeded && options.services.is_empty();
+        let has_leavers = !self.stops.is_empty() || !self.removals.is_empty();
+        let is_renewed = |(service, action): (&Service, &ServiceAction)| {
+            *action == ServiceAction::Renew || self.has_new_rules(service)
+        };
+
+        let mut running = shown.running.clone();
+        for (name, service) in &mut running {
+            let scaled = options.scale.iter().rfind(|(other, _)| other == name).map(|(_, count)| *count);
+            service.instances = scaled.filter(|_| self.untouched.contains(name)).or(service.instances);
+            let Some(effect) = self.effects.get(name).filter(|_| self.decisions.actions.contains_key(name))
+            else {
+                continue;
+            };
+            service.instances =
+                service.instances.and(effect.after.own.instances.and_then(|count| count.try_into().ok()));
+            service.hosts = effect.after.lrp.routes.get(HOSTS).map(|json| json.get().to_owned());
+        }
+        is_unsettled
+            || has_leavers
+            || self.actions().any(is_renewed)
+            || !newest.differences(&running).is_empty()
+    }
+
+    /// Whether a service gets other rules or dependencies. They belong to no version, but a rollback restores them.
+    fn has_new_rules(&self, service: &Service) -> bool {
+        let Some((deployed, effect)) = self.survey.lrp(service.guid()).zip(self.effects.get(&service.name))
+        else {
+            return false;
+        };
+        let rules = [effect.before.as_ref(), Some(&effect.after)]
+            .map(|it| it.map(|it| json!([it.own.update, it.own.stop])));
+        let dependencies = |marker: &Marker| BTreeSet::from_iter(marker.conditions().into_keys());
+        let planned = Marker::of(&service.manifest.lrp.annotation).unwrap_or_default();
+        let has_new_order = dependencies(&planned) != dependencies(&deployed.marker)
+            || !deployed.marker.healthy.is_subset(&planned.healthy)
+            || !service.awaited_healthy().all(|name| deployed.marker.healthy.contains(name));
+        !service.is_task && (rules[0] != rules[1] || has_new_order)
+    }
+}

@@ -1,0 +1,175 @@
+//! Returns all services to an earlier release. It is an `up` of stored manifests, and needs no files.
+
+use std::time::Duration;
+
+use capstan_client::{
+    Client,
+    cluster::{ComposeRelease, RollbackPlan, StackOperation},
+};
+
+use super::{follow::listed, lock::StackLock, prepared::PreparedRelease};
+use crate::{
+    Error, Observer, deployed, handover,
+    plan::{ProjectPlan, UpOptions},
+    record::ExistingData,
+    survey::Survey,
+};
+
+/// The options of `compose rollback`.
+#[derive(Debug, Clone, Default)]
+pub struct RollbackOptions {
+    /// The default is the last good release before the present one.
+    pub to: Option<u32>,
+    /// Lets the local files of that release overwrite what programs have written.
+    pub replace_data: bool,
+    pub wait_max: Duration,
+    pub request: Option<String>,
+}
+
+/// The plan of a rollback, with the cluster's view of its risks.
+struct PlannedRollback {
+    plan: ProjectPlan,
+    effect: RollbackPlan,
+}
+
+pub async fn rollback(
+    stack: &str,
+    options: &RollbackOptions,
+    client: &Client,
+    observer: &mut dyn Observer,
+) -> Result<(), Error> {
+    let RollbackOptions { to, replace_data, wait_max, request } = options.clone();
+    let options = &UpOptions { replace_data, wait_max, request, ..UpOptions::default() };
+    // Its error says that there is no such stack.
+    client.compose_project(stack).await?;
+    let planned = PlannedRollback::new(stack, to, client, observer).await?;
+    planned.announce(client, observer).await?;
+    // The lock ends a running release, so the question comes first.
+    planned.confirm(&[], observer)?;
+
+    let request = options.request.as_deref();
+    let lock =
+        StackLock::acquire(client, stack, StackOperation::Rollback, request, wait_max, observer).await?;
+    let submit = async {
+        let planned = planned.refreshed(client, observer).await?;
+        let release = planned.prepare(options, Some(&lock), client, observer).await?;
+        let mut signals = observer.signals();
+        Ok((release.submit(&lock, options, &mut signals, observer).await?, signals))
+    };
+    let (submitted, mut signals) = lock.hold(Box::pin(submit)).await?;
+    submitted.finish(stack, options, &mut signals, client, observer).await
+}
+
+/// Does what the command does, for a rollback that was begun without a plan.
+pub(super) async fn plan_on_leader(
+    stack: &str,
+    entry: &ComposeRelease,
+    ticket: &str,
+    client: &Client,
+    observer: &mut dyn Observer,
+) -> Result<(), Error> {
+    let options = &UpOptions {
+        wait_max: Duration::from_secs(600),
+        request: entry.request.clone(),
+        ..UpOptions::default()
+    };
+    let planned = PlannedRollback::new(stack, entry.rollback_to, client, observer).await?;
+    planned.confirm(&[], observer)?;
+    let release = planned.prepare(options, None, client, observer).await?;
+    release.upload(ticket, options, client).await.map(drop)
+}
+
+impl PlannedRollback {
+    async fn new(
+        stack: &str,
+        to: Option<u32>,
+        client: &Client,
+        observer: &mut dyn Observer,
+    ) -> Result<Self, Error> {
+        let survey = Survey::read(client, stack, &ExistingData::read(client).await?).await?;
+        let history = format!("capstan compose -p {stack} history");
+        let to = to.or(survey.shown.rollback_target());
+        let to = to.ok_or_else(|| {
+            Error::refused(format!("{stack} has no earlier release that has succeeded"), &history)
+        })?;
+        let refused = |reason: &str| {
+            Error::refused(format!("cannot roll {stack} back to release {to}: {reason}"), &history)
+        };
+
+        let effect = survey.shown.rollbacks.iter().find(|plan| plan.to == to).cloned();
+        let found = effect.zip(survey.shown.record.release(to).cloned());
+        let (effect, release) = found.ok_or_else(|| refused("it has not succeeded, or is not kept"))?;
+        if !effect.obstacles.is_empty() {
+            return Err(refused(&effect.obstacles.join("; ")));
+        }
+        let mut plan = Box::pin(ProjectPlan::of_release(stack, &release, survey, client, observer)).await?;
+        plan.project.commit = release.commit;
+        Ok(Self { plan, effect })
+    }
+
+    async fn announce(&self, client: &Client, observer: &mut dyn Observer) -> Result<(), Error> {
+        let stack = &self.plan.project.name;
+        let RollbackPlan { to, changes, stops, migrations, .. } = &self.effect;
+        observer.status(format!("{stack}: back to release {to}; services that change: {}", listed(changes)));
+        if !stops.is_empty() {
+            observer.note(format!("these services are not in release {to}, so they stop: {}", listed(stops)));
+        }
+        if !migrations.is_empty() {
+            observer.warn(format!(
+                "a rollback does not undo the tasks that have run since: {}",
+                listed(migrations)
+            ));
+        }
+        for (task, _) in
+            deployed::tasks(client, stack).await?.iter().filter(|(_, task)| !deployed::has_ended(task))
+        {
+            observer.warn(format!("{task} still runs, and the rollback does not wait for it"));
+        }
+        let unready = &self.plan.survey.shown.unready;
+        for it in self.plan.replaced().iter().filter(|it| unready.contains(&it.marker.service)) {
+            if handover::keeps_data(&it.lrp, &it.extras) {
+                observer.warn(format!(
+                    "{} is not ready, and may still be converting its data",
+                    it.marker.service
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks about the risks beyond those that the user has `accepted`.
+    fn confirm(&self, accepted: &[String], observer: &mut dyn Observer) -> Result<(), Error> {
+        let new = Vec::from_iter(self.effect.warnings.iter().filter(|warning| !accepted.contains(warning)));
+        for warning in &new {
+            observer.warn(*warning);
+        }
+        if new.is_empty() {
+            Ok(())
+        } else {
+            observer.confirm(&format!("Roll back to release {}?", self.effect.to))
+        }
+    }
+
+    /// Plans again if the stack has changed, as when the lock has ended a release.
+    async fn refreshed(self, client: &Client, observer: &mut dyn Observer) -> Result<Self, Error> {
+        let stack = &self.plan.project.name;
+        if self.plan.survey.is_current(client, stack).await? {
+            return Ok(self);
+        }
+        let fresh = Self::new(stack, Some(self.effect.to), client, observer).await?;
+        fresh.confirm(&self.effect.warnings, observer)?;
+        Ok(fresh)
+    }
+
+    async fn prepare(
+        self,
+        options: &UpOptions,
+        lock: Option<&StackLock<'_>>,
+        client: &Client,
+        observer: &mut dyn Observer,
+    ) -> Result<PreparedRelease, Error> {
+        let approved = self.plan.approve(options, lock, client, observer).await?;
+        let (release, _) = approved.prepare(options, client, observer).await?;
+        Ok(PreparedRelease { rollback_to: Some(self.effect.to), is_release: true, ..release })
+    }
+}

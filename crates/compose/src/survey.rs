@@ -1,0 +1,119 @@
+//! What a command reads from the cluster before it plans.
+
+use std::collections::BTreeMap;
+
+use capstan_client::{
+    Client, MachineQuery, ReadOptions,
+    cluster::{
+        CellStatus, ComposeProject, ComposeRecord, ExplainedRecord, Machine, VolumeEntry, VolumeState,
+    },
+    receptor::DesiredLrpCreate,
+    words::{self, escape},
+};
+use capstan_model::{machine::versions, processes::lrp::cell::parse_cell_id};
+use futures::{StreamExt, TryStreamExt, stream};
+
+use crate::{
+    CALLS_AT_ONCE, Error,
+    deployed::{self, DeployedLrp},
+    record::{self, ExistingData},
+};
+
+/// A snapshot of the cluster's machines, volumes and other state, from which a stack's deployment is planned.
+#[derive(Default)]
+pub(crate) struct Survey {
+    pub(crate) version: u32,
+    /// The record of the stack, with what its LRPs add to it.
+    pub(crate) record: ComposeRecord,
+    /// The stack as the cluster has shown it.
+    pub(crate) shown: ComposeProject,
+    pub(crate) cells: Vec<CellStatus>,
+    /// Also those that are down, which have no cell.
+    pub(crate) machines: Vec<Machine>,
+    pub(crate) volumes: Vec<VolumeEntry>,
+    pub(crate) lrps: Vec<DeployedLrp>,
+    /// The instances of these LRPs, by guid.
+    pub(crate) records: BTreeMap<String, Vec<ExplainedRecord>>,
+    /// The versions beside its target that each service still runs, or may revert to.
+    pub(crate) other_versions: BTreeMap<String, Vec<DesiredLrpCreate>>,
+}
+
+impl Survey {
+    pub(crate) async fn read(client: &Client, project: &str, existing: &ExistingData) -> Result<Self, Error> {
+        // The stack comes first, so that `is_current` notices every change during the other reads.
+        let mut survey = Self { shown: record::read(client, project).await?, ..Self::default() };
+        survey.version = client.cluster_status().await?.version.unwrap_or_default();
+        survey.cells = client.cell_statuses().await?;
+        survey.machines = client.machines(&MachineQuery::default(), ReadOptions::default()).await?.machines;
+        survey.volumes = client.volumes().await?;
+        survey.lrps = deployed::named(client, project, &[]).await?;
+        let reads = survey.lrps.iter().map(|deployed| read_instances(client, &deployed.lrp.process_guid));
+        let all: Vec<_> = stream::iter(reads).buffered(CALLS_AT_ONCE).try_collect().await?;
+        for (deployed, (records, other_versions)) in survey.lrps.iter().zip(all) {
+            survey.records.insert(deployed.lrp.process_guid.clone(), records);
+            survey.other_versions.insert(deployed.marker.service.clone(), other_versions);
+        }
+        survey.record = survey.shown.record.clone();
+        record::adopt(&mut survey.record, &survey.lrps, existing);
+        Ok(survey)
+    }
+
+    /// Whether no command has changed the services or the releases since it was read.
+    pub(crate) async fn is_current(&self, client: &Client, project: &str) -> Result<bool, Error> {
+        let now = record::read(client, project).await?;
+        let newest =
+            |shown: &ComposeProject| shown.record.releases.last().map(|last| (last.number, last.result));
+        Ok(now.running == self.shown.running
+            && now.stopped == self.shown.stopped
+            && newest(&now) == newest(&self.shown))
+    }
+
+    pub(crate) fn lrp(&self, guid: &str) -> Option<&DeployedLrp> {
+        self.lrps.iter().find(|deployed| deployed.lrp.process_guid == guid)
+    }
+
+    /// The name of a cell's machine, for a message.
+    pub(crate) fn name_of(&self, id: &str) -> String {
+        escape::line(&words::machine(id, self.machine(id).map(|machine| &*machine.name)))
+    }
+
+    /// A volume that may have data.
+    pub(crate) fn used(&self, name: &str) -> Option<&VolumeEntry> {
+        self.volumes.iter().find(|volume| volume.name == name && volume.state == VolumeState::Used)
+    }
+
+    /// The volumes of the instances of a deployed service.
+    pub(crate) fn own_volumes(&self, guid: &str) -> Vec<&VolumeEntry> {
+        self.lrp(guid)
+            .map(|lrp| deployed::own_volumes(&lrp.lrp, &lrp.extras, &self.volumes))
+            .unwrap_or_default()
+    }
+
+    /// Whether a cell knows the field `one_off`.
+    pub(crate) fn runs_one_offs(&self, cell: &str) -> bool {
+        self.machine(cell).and_then(|machine| machine.known_version).unwrap_or(self.version).min(self.version)
+            >= versions::V6
+    }
+
+    pub(crate) fn machine(&self, id: &str) -> Option<&Machine> {
+        let node = parse_cell_id(id)?;
+        self.machines.iter().find(|machine| machine.id == node.0)
+    }
+}
+
+/// The instances of an LRP, and its other versions that count.
+async fn read_instances(
+    client: &Client,
+    guid: &str,
+) -> Result<(Vec<ExplainedRecord>, Vec<DesiredLrpCreate>), Error> {
+    let explained = client.explain_lrp(guid).await?;
+    let mut numbers = Vec::from_iter(explained.records.iter().map(|record| record.version));
+    numbers.extend(explained.update.as_ref().and_then(|update| update.good));
+    numbers.retain(|number| explained.update.as_ref().is_some_and(|update| update.version != *number));
+    if numbers.is_empty() {
+        return Ok((explained.records, Vec::new()));
+    }
+    let all = record::or_default(client.lrp_versions(guid, None).await.map(|it| it.versions))?;
+    let others = all.into_iter().filter(|it| numbers.contains(&it.version)).map(|it| it.manifest.lrp);
+    Ok((explained.records, others.collect()))
+}

@@ -1,0 +1,199 @@
+//! The releases of a stack: what each has run, and which of them are kept.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use capstan_types::cluster::{
+    ComposeRecord, ComposeRelease, ReleaseLine, ReleaseResult, ReleaseStatus, ReleaseUndo, ReleasedService,
+};
+use serde::{Deserialize, Serialize};
+
+use super::{Stack, services::Service};
+use crate::machine::{encoding::added, event::Event, state::State};
+
+/// So many good releases stay, however many others follow. Rollbacks do not count.
+pub const GOOD_RELEASES_KEPT: usize = 3;
+/// Beyond this size, old releases give way. The newest one and the target of a rollback always stay.
+pub const HISTORY_BYTES_MAX: u64 = 32 * 1024 * 1024;
+/// A longer log loses its first lines.
+pub const LOG_BYTES_MAX: usize = 32 * 1024;
+/// So many stacks keep their releases when nothing else is left of them.
+pub const REMOVED_STACKS_MAX: usize = 256;
+
+/// A release whose manifests are stored.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Release {
+    /// Without the hosts of its services, which their manifests have.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub(super) entry: ComposeRelease,
+    /// That of the lock under which it was submitted. Its undo has the same. Empty if the cluster has not executed it.
+    pub(super) ticket: Arc<str>,
+    pub(super) is_atomic: bool,
+    pub(super) lines: Vec<ReleaseLine>,
+    /// The number of lines that the log has lost.
+    pub(super) first_line: u64,
+    pub(super) status: ReleaseStatus,
+    /// The services that had a new version when it failed.
+    pub(super) changed: BTreeSet<String>,
+    pub(super) undo: Option<ReleaseUndo>,
+}
+
+impl Release {
+    pub fn entry(&self) -> &ComposeRelease {
+        &self.entry
+    }
+
+    pub fn lines(&self) -> &[ReleaseLine] {
+        &self.lines
+    }
+
+    pub(super) fn log(&mut self, lines: &[ReleaseLine]) {
+        self.lines.extend_from_slice(lines);
+        let mut bytes = 0;
+        let fitting = self.lines.iter().rev().take_while(|line| {
+            bytes += line.text.len() + size_of::<u64>();
+            bytes <= LOG_BYTES_MAX
+        });
+        let lost = self.lines.len() - fitting.count();
+        self.lines.drain(..lost);
+        self.first_line += lost as u64;
+    }
+}
+
+impl Stack {
+    pub fn release(&self, number: u32) -> Option<&Release> {
+        self.releases.get(&number).map(|release| &**release)
+    }
+
+    /// The release that was submitted under a lock.
+    pub fn release_of(&self, ticket: &str) -> Option<&Release> {
+        self.releases
+            .values()
+            .map(|release| &**release)
+            .find(|it| !ticket.is_empty() && *it.ticket == *ticket)
+    }
+
+    pub(super) fn release_mut(&mut self, number: u32) -> Option<&mut Release> {
+        self.releases.get_mut(&number).map(Arc::make_mut)
+    }
+
+    /// All releases, the oldest first. Those with manifests lack their hosts.
+    pub fn entries(&self) -> Vec<&ComposeRelease> {
+        let of_clients = self.record().into_iter().flat_map(|record| &record.releases);
+        let mut all = Vec::from_iter(of_clients.chain(self.releases.values().map(|release| &release.entry)));
+        all.sort_by_key(|entry| entry.number);
+        all
+    }
+
+    /// A release as clients see it.
+    pub(super) fn with_hosts(&self, entry: &ComposeRelease) -> ComposeRelease {
+        let mut entry = entry.clone();
+        for service in entry.services.values_mut() {
+            if let Some(manifest) = self.manifest(&service.manifest) {
+                service.hosts = manifest.hosts().map(str::to_owned);
+            }
+        }
+        entry
+    }
+
+    /// Whether `down` has left only its releases.
+    pub fn is_removed(&self) -> bool {
+        let is_bare = |record: &ComposeRecord| {
+            record.services.is_empty() && record.volumes.is_empty() && record.builds.is_empty()
+        };
+        !self.releases.is_empty() && self.run().is_none() && self.record().is_none_or(is_bare)
+    }
+
+    /// Stores the manifests that the services have now.
+    pub(super) fn snapshot(&mut self, state: &State, name: &str) -> BTreeMap<String, ReleasedService> {
+        let mut services = BTreeMap::new();
+        for (name, service) in Service::all(state, name) {
+            let mut released = service.released();
+            released.hosts = None;
+            released.manifest = self.store(service.manifest());
+            services.insert(name, released);
+        }
+        services
+    }
+
+    /// Gives a release the next number, and returns that.
+    pub(super) fn add(&mut self, mut release: Release) -> u32 {
+        let number = self.entries().last().map_or(1, |last| last.number.saturating_add(1));
+        release.entry.number = number;
+        self.releases.insert(number, Arc::new(release));
+        number
+    }
+
+    /// Stores the manifests of a release that a client has executed, if it still runs. So it no longer depends on the
+    /// versions of LRPs, which restarts and removals take away.
+    pub(super) fn complete_running_release(&mut self, state: &State, name: &str) {
+        let Some(record) = self.record.clone().filter(|record| !record.releases.is_empty()) else { return };
+        let running = Service::all(state, name);
+        let versions = running.iter().map(|(name, service)| (name.clone(), service.released())).collect();
+        let is_running =
+            |it: &&ComposeRelease| it.result == ReleaseResult::Succeeded && it.has_versions(&versions);
+        let Some(mut entry) = record.releases.iter().rfind(is_running).cloned() else { return };
+        for (released, service) in entry.services.values_mut().zip(running.values()) {
+            // Any member of the project may have written the record, so only the LRP is trusted with hosts.
+            if released.hosts != service.released().hosts {
+                return;
+            }
+            let mut manifest = service.manifest();
+            manifest.changeable.instances = manifest.changeable.instances.and(released.instances);
+            released.hosts = None;
+            released.manifest = self.store(manifest);
+        }
+        self.edit_record(state.index(), |record| record.releases.retain(|it| it.number != entry.number));
+        self.releases.insert(entry.number, Arc::new(Release { entry, ..Release::default() }));
+    }
+
+    /// Call it when no release is running.
+    pub(super) fn drop_old_releases(&mut self, index: u64) {
+        let kept = self.kept_releases();
+        self.releases =
+            self.releases.clone().into_iter().filter(|(number, _)| kept.contains(number)).collect();
+        self.edit_record(index, |record| record.releases.retain(|release| kept.contains(&release.number)));
+        self.drop_unused_manifests();
+    }
+
+    fn kept_releases(&self) -> BTreeSet<u32> {
+        let mut all = ComposeRecord::default();
+        all.releases = self.entries().into_iter().cloned().collect();
+        let newest = || all.releases.iter().rev();
+        let good = newest().filter(|it| it.result == ReleaseResult::Succeeded && it.rollback_to.is_none());
+        let needed = newest().take(1).chain(all.previous());
+        let wanted = good.take(GOOD_RELEASES_KEPT).chain(newest().take(ComposeRecord::RELEASES_MAX));
+
+        let mut kept = BTreeSet::new();
+        let mut counted = BTreeSet::new();
+        let mut bytes = 0;
+        for (release, is_needed) in needed.map(|it| (it, true)).chain(wanted.map(|it| (it, false))) {
+            if kept.contains(&release.number) {
+                continue;
+            }
+            for id in release.services.values().map(|service| &*service.manifest) {
+                // Clients get the hosts once for each release.
+                let hosts = self.manifest(id).and_then(|it| it.hosts()).map_or(0, str::len);
+                let new = self.manifests.get(id).filter(|_| counted.insert(id)).map_or(0, |it| it.bytes);
+                bytes += hosts as u64 + new;
+            }
+            if is_needed || bytes <= HISTORY_BYTES_MAX {
+                kept.insert(release.number);
+            }
+        }
+        mutant!("good-releases-displaced", return newest().take(2).map(|it| it.number).collect());
+        kept
+    }
+}
+
+/// Makes room for one more removed stack, by forgetting the oldest.
+pub(super) fn forget_removed_stacks(state: &State) -> Vec<Event> {
+    let removed = state.compose.iter().filter(|(_, stack)| stack.is_removed() && stack.holder.is_none());
+    let mut removed =
+        Vec::from_iter(removed.map(|(name, stack)| (stack.record().map(|it| it.revision), name)));
+    removed.sort();
+    let surplus = (removed.len() + 1).saturating_sub(REMOVED_STACKS_MAX);
+    removed[..surplus].iter().map(|(_, name)| Stack::default().into_event(name)).collect()
+}

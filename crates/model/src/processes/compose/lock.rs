@@ -1,0 +1,144 @@
+//! The lock of a stack. A client holds it while it compares files and sets secrets, and passes it on to its release.
+
+use std::{sync::Arc, time::Duration};
+
+use capstan_types::cluster::StackOperation;
+use serde::{Deserialize, Serialize};
+
+use super::{ComposeRefusal, Stack, command::Lock, history, manifest::Manifest, run::Run};
+use crate::{
+    machine::{encoding::added, event::Event, rejection::Rejection, state::State},
+    processes::lrp::network::NAMES_MAX,
+    requests::steps::is_project_name,
+    time::Timestamp,
+};
+
+/// Another command may take a lock that was not renewed for so long.
+pub const LOCK_LIFETIME: Duration = Duration::from_secs(15);
+/// After this time nothing is kept of an expired lock. Until then its client may continue, as after a long question.
+const FORGOTTEN_AFTER: Duration = Duration::from_secs(3_600);
+/// Twice the services of the largest stack.
+const UPLOADS_MAX: u32 = NAMES_MAX as u32;
+
+/// The one command that may change a stack now.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Holder {
+    /// The client's name for its lock.
+    pub ticket: Arc<str>,
+    pub operation: StackOperation,
+    pub by: Arc<str>,
+    /// In log time. It does not count once there is a release.
+    expires_at: Timestamp,
+    uploads: u32,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub(super) run: Option<Run>,
+}
+
+impl Holder {
+    fn check_yields(&self, lock: &Lock, at: Timestamp) -> Result<(), ComposeRefusal> {
+        mutant!("stack-lock-ignored", return Ok(()));
+        let by = Arc::clone(&self.by);
+        match &self.run {
+            _ if lock.operation.is_urgent() => Ok(()),
+            Some(run) if run.is_abandoned && lock.supersedes == Some(run.number) => Ok(()),
+            Some(run) => Err(ComposeRefusal::Running { release: run.number, by }),
+            None if self.expires_at <= at => Ok(()),
+            None => Err(ComposeRefusal::Locked { operation: self.operation, by }),
+        }
+    }
+}
+
+pub(super) fn lock(
+    state: &State,
+    at: Timestamp,
+    name: &Arc<str>,
+    lock: &Lock,
+) -> Result<Vec<Event>, Rejection> {
+    if !is_project_name(name) {
+        return Err(ComposeRefusal::Invalid.into());
+    }
+    state.compose.check_room_for(name)?;
+    let mut stack = state.compose.draft(name);
+    if let Some(holder) = stack.holder() {
+        if holder.ticket == lock.ticket {
+            return renew(state, at, name, &lock.ticket);
+        }
+        holder.check_yields(lock, at)?;
+        sometimes!("a command supersedes a running release", holder.run.is_some());
+        sometimes!(
+            "a command takes the expired lock of a stack",
+            holder.run.is_none() && holder.expires_at <= at
+        );
+    }
+    stack.fail(state, name, &lock.superseded);
+    stack.complete_running_release(state, name);
+    stack.drop_unused_manifests();
+    stack.holder = Some(Arc::new(Holder {
+        ticket: Arc::clone(&lock.ticket),
+        operation: lock.operation,
+        by: Arc::clone(&lock.by),
+        expires_at: at.after(LOCK_LIFETIME),
+        uploads: 0,
+        run: None,
+    }));
+
+    let is_forgotten =
+        |holder: &Holder| holder.run.is_none() && holder.expires_at.after(FORGOTTEN_AFTER) <= at;
+    let forgotten =
+        state.compose.iter().filter(|(other, it)| *other != name && it.holder().is_some_and(is_forgotten));
+    let forgotten = forgotten.map(|(other, it)| it.clone().unlocked().into_event(other));
+    Ok(forgotten.chain([stack.into_event(name)]).collect())
+}
+
+pub(super) fn renew(
+    state: &State,
+    at: Timestamp,
+    name: &Arc<str>,
+    ticket: &str,
+) -> Result<Vec<Event>, Rejection> {
+    let mut stack = state.compose.draft(name);
+    stack.held_by(name, ticket)?.expires_at = at.after(LOCK_LIFETIME);
+    Ok(vec![stack.into_event(name)])
+}
+
+/// Changes nothing if the lock is lost, or has passed to a release.
+pub(super) fn unlock(state: &State, name: &Arc<str>, ticket: &str) -> Vec<Event> {
+    let stack = state.compose.draft(name);
+    if !stack.holder().is_some_and(|holder| *holder.ticket == *ticket && holder.run.is_none()) {
+        return Vec::new();
+    }
+    let mut events = if stack.is_removed() { history::forget_removed_stacks(state) } else { Vec::new() };
+    events.push(stack.unlocked().into_event(name));
+    events
+}
+
+pub(super) fn upload(
+    state: &State,
+    name: &Arc<str>,
+    ticket: &str,
+    manifest: &Manifest,
+) -> Result<Vec<Event>, Rejection> {
+    let mut stack = state.compose.draft(name);
+    let known = stack.manifests.len();
+    stack.store(manifest.clone());
+    let is_new = stack.manifests.len() > known;
+    let holder = stack.held_by(name, ticket)?;
+    holder.uploads += u32::from(is_new);
+    if holder.uploads > UPLOADS_MAX {
+        return Err(Rejection::too_many("new manifests of one release", UPLOADS_MAX as usize));
+    }
+    Ok(vec![stack.into_event(name)])
+}
+
+impl Stack {
+    pub(super) fn held_by(&mut self, name: &Arc<str>, ticket: &str) -> Result<&mut Holder, ComposeRefusal> {
+        let holder = self.holder.as_mut().filter(|holder| *holder.ticket == *ticket);
+        holder.map(Arc::make_mut).ok_or_else(|| ComposeRefusal::LockLost(Arc::clone(name)))
+    }
+
+    fn unlocked(mut self) -> Self {
+        self.holder = None;
+        self.drop_unused_manifests();
+        self
+    }
+}

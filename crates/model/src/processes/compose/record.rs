@@ -1,0 +1,168 @@
+//! The record of a stack. The cluster bounds it, dates its releases, and lets no two stacks generate the same volume.
+
+use std::sync::Arc;
+
+use capstan_types::{
+    cluster::{ComposeRecord, ComposeVolumeKind},
+    spin_cycle::UtcTime,
+};
+use serde::{Deserialize, Serialize};
+
+use super::{ComposeRefusal, Stack};
+use crate::{
+    machine::{
+        encoding::{self, added},
+        event::Event,
+        rejection::Rejection,
+        state::State,
+    },
+    processes::volumes::{VolumeEvent, VolumeName},
+    requests::steps::is_project_name,
+    time::Timestamp,
+};
+
+/// The largest record with its name, in encoded bytes.
+pub const COMPOSE_RECORD_BYTES_MAX: usize = 1024 * 1024;
+
+/// Replaces the record of a project, if it has the revision of the new one. An empty record removes it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PutCompose {
+    pub project: Arc<str>,
+    /// The author of new releases.
+    pub by: Arc<str>,
+    /// Without the releases that the cluster has executed.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub record: Arc<ComposeRecord>,
+    /// Whether those are dropped.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub forgets_releases: bool,
+    /// A request that has found the newest of those deployed.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub found_by: Option<String>,
+}
+
+impl PutCompose {
+    /// The command for a record as clients see it, with all releases. Old releases give way if it is too large.
+    pub fn of(state: &State, project: Arc<str>, by: Arc<str>, mut record: ComposeRecord) -> Self {
+        let stack = state.compose.draft(&project);
+        let forgets_releases = record.releases.is_empty() && !stack.releases.is_empty();
+        let found_by = stack.releases.get_max().and_then(|(number, stored)| {
+            let request = record.release(*number)?.request.clone();
+            request.filter(|id| Some(id) != stored.entry.request.as_ref() && id.len() <= 64)
+        });
+        record.releases.retain(|release| !stack.releases.contains_key(&release.number));
+
+        let mut put = Self { project, by, record: Arc::new(record), forgets_releases, found_by };
+        // A client of 0.5.0 drops one release for each new one, and may have chosen one that the cluster keeps.
+        let count_max = if stack.releases.is_empty() { usize::MAX } else { ComposeRecord::RELEASES_MAX };
+        while put.record.releases.len() > count_max || put.is_too_large() {
+            let record = Arc::make_mut(&mut put.record);
+            let newest = record.releases.last().map_or(0, |last| last.number);
+            let good = record.good_before(newest).map(|good| good.number);
+            let spare = record.releases.iter().position(|it| it.number != newest && Some(it.number) != good);
+            let Some(spare) = spare else { break };
+            record.releases.remove(spare);
+        }
+        put
+    }
+
+    /// Each round encodes the record, so a hopeless number of releases is left to apply.
+    fn is_too_large(&self) -> bool {
+        self.record.releases.len() <= ComposeRecord::RELEASES_MAX
+            && encoding::encode(self).len() > COMPOSE_RECORD_BYTES_MAX
+    }
+
+    /// The volumes that the stored record does not list yet.
+    pub(crate) fn new_volumes(&self, state: &State) -> impl Iterator<Item = &String> {
+        let stored = state.compose.get(&self.project).and_then(Stack::record);
+        self.record.volumes.keys().filter(move |name| stored.is_none_or(|it| !it.volumes.contains_key(*name)))
+    }
+}
+
+pub(crate) fn put(state: &State, at: Timestamp, put: &PutCompose) -> Result<Vec<Event>, Rejection> {
+    check_bounds(state, put)?;
+    let mut stack = state.compose.draft(&put.project);
+    let stored = stack.record.take().unwrap_or_default();
+    let takes_a_number =
+        put.record.releases.iter().any(|release| stack.releases.contains_key(&release.number));
+    if put.record.revision != stored.revision || takes_a_number {
+        return Err(ComposeRefusal::Changed(Arc::clone(&put.project)).into());
+    }
+    put.new_volumes(state).try_for_each(|name| check_claim(state, put, name))?;
+
+    stack.edit_record(state.index(), |record| {
+        record.clone_from(&put.record);
+        for release in &mut record.releases {
+            (release.at, release.by) = match stored.release(release.number) {
+                Some(known) => (known.at, known.by.clone()),
+                None => (Some(UtcTime::from_unix_nanos(at.0)), put.by.to_string()),
+            };
+        }
+    });
+    let newest = stack.releases.get_max().map(|(number, _)| *number);
+    if let Some(release) =
+        newest.filter(|_| put.found_by.is_some()).and_then(|number| stack.release_mut(number))
+    {
+        release.entry.request.clone_from(&put.found_by);
+    }
+    if put.forgets_releases && stack.run().is_none() {
+        stack.releases.clear();
+        stack.drop_unused_manifests();
+    }
+    Ok(vec![stack.into_event(&put.project)])
+}
+
+fn check_bounds(state: &State, put: &PutCompose) -> Result<(), Rejection> {
+    let releases = &put.record.releases;
+    let is_ordered = releases.is_sorted_by(|older, newer| older.number < newer.number);
+    if !is_project_name(&put.project) || !is_ordered || releases.len() > ComposeRecord::RELEASES_MAX {
+        return Err(ComposeRefusal::Invalid.into());
+    }
+    let bytes = encoding::encode(put).len();
+    if bytes > COMPOSE_RECORD_BYTES_MAX {
+        return Err(Rejection::too_large("the record of a compose stack", bytes, COMPOSE_RECORD_BYTES_MAX));
+    }
+    state.compose.check_room_for(&put.project)
+}
+
+/// Two projects list a volume only if the second has chosen its name, or mounts it already.
+fn check_claim(state: &State, put: &PutCompose, name: &str) -> Result<(), ComposeRefusal> {
+    let volume: VolumeName = name.parse().map_err(|_| ComposeRefusal::Invalid)?;
+    let is_mounted = state
+        .lrps
+        .mounting(&volume)
+        .filter_map(|guid| state.lrps.desired(guid.as_str()))
+        .any(|lrp| lrp.definition.domain == put.project);
+    match listing(state, name).next() {
+        Some((owner, _)) if !is_mounted && put.record.volumes[name].kind != ComposeVolumeKind::Named => {
+            Err(ComposeRefusal::VolumeTaken { volume, owner: Arc::clone(owner) })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The stacks whose records list a volume.
+fn listing<'a>(state: &'a State, volume: &'a str) -> impl Iterator<Item = (&'a Arc<str>, &'a Stack)> {
+    state
+        .compose
+        .iter()
+        .filter(move |(_, stack)| stack.record().is_some_and(|it| it.volumes.contains_key(volume)))
+}
+
+/// Takes a deleted volume out of all records, so that none owns a later one of that name.
+pub(super) fn follow_volume(state: &State, VolumeEvent { name, now }: &VolumeEvent) -> Vec<Event> {
+    if now.is_some_and(|volume| !volume.is_removing) {
+        return Vec::new();
+    }
+    let without = listing(state, name.as_str()).map(|(project, stack)| {
+        let mut stack = stack.clone();
+        stack.edit_record(state.index(), |record| {
+            record.volumes.remove(name.as_str());
+            for service in record.services.values_mut() {
+                service.mounts.retain(|mount| mount.volume != name.as_str());
+            }
+        });
+        stack.into_event(project)
+    });
+    without.collect()
+}

@@ -1,0 +1,130 @@
+//! The rollback of the CLI of 0.5.0, which returns all LRPs to stored versions at once.
+
+use std::sync::Arc;
+
+use capstan_types::cluster::{ComposeRelease, ComposeRollback, ReleasedService, RollbackPlan};
+
+use super::{Planner, writes, written};
+use crate::{
+    ingress::declared::HOSTS,
+    machine::command::Command,
+    processes::{
+        compose::{ComposeRefusal, PutCompose, releases::Project, services::Service},
+        lrp::{
+            command::{LrpCommand, OfVersion, UpdateDesired},
+            definition::Update,
+        },
+    },
+};
+
+const NEWER_CLIENT: &str = "a CLI after 0.5.0 or the web UI can roll back";
+
+impl Project<'_> {
+    /// The commands of a rollback, in order. The first adds the release, and fails if the record has changed.
+    pub fn direct_rollback(
+        &self,
+        rollback: &ComposeRollback,
+        by: &Arc<str>,
+        draw: impl Fn() -> u128,
+    ) -> Result<Vec<Command>, ComposeRefusal> {
+        let refused = |reason| ComposeRefusal::Rollback {
+            to: rollback.to,
+            reason: format!("{reason}; {NEWER_CLIENT}"),
+        };
+        let shown = self.with_releases(usize::MAX);
+        let planner = Planner::new(self, &shown, true);
+        let (target, plan) = planner.check(rollback)?;
+
+        let mut release = ComposeRelease::default();
+        release.rollback_to = Some(rollback.to);
+        release.commit.clone_from(&target.commit);
+        release.services.clone_from(&shown.running);
+        let mut commands = Vec::new();
+        for name in &plan.changes {
+            let mut wanted = match target.services.get(name) {
+                Some(wanted) => planner.with_version(name, wanted, target, &plan).map_err(refused)?,
+                None => stopped(&shown.running[name]),
+            };
+            let service = &self.services[name];
+            if plan.stops.contains(name) && service.lrp.is_system() {
+                release.services.remove(name);
+                commands.push(LrpCommand::Remove { guid: service.lrp.guid.clone(), if_tag: None });
+                continue;
+            }
+            wanted.instances = service.stopped.or(wanted.instances);
+            commands.extend(change_to(service, &wanted, by, &draw));
+            release.services.insert(name.clone(), wanted);
+        }
+        let mut record = shown.record.clone();
+        record.add_release(release);
+        let put = PutCompose::of(self.state, Arc::clone(self.name), Arc::clone(by), record);
+        Ok([Command::PutCompose(put)].into_iter().chain(commands.into_iter().map(Command::Lrp)).collect())
+    }
+}
+
+impl Planner<'_> {
+    /// Fails if the version is gone, or if a volume would change hands: nothing here could wait for its old writer.
+    fn with_version(
+        &self,
+        name: &str,
+        wanted: &ReleasedService,
+        target: &ComposeRelease,
+        plan: &RollbackPlan,
+    ) -> Result<ReleasedService, String> {
+        let (version, definition) = self.find_version(name, wanted)?;
+        let running = || self.project.services.iter().filter(|(_, service)| service.lrp.instances() > 0);
+        for (volume, _) in written(definition).filter(|_| wanted.instances != Some(0)) {
+            let keeps = |other: &String| {
+                let later = target.services.get(other).filter(|it| it.instances != Some(0));
+                let later = later.and_then(|it| self.find_version(other, it).ok());
+                !plan.changes.contains(other)
+                    || later.is_some_and(|(_, definition)| writes(definition, volume))
+            };
+            let writers =
+                Vec::from_iter(running().filter(|(_, it)| writes(&it.lrp.definition, volume)).map(|it| it.0));
+            let is_new = writers.iter().all(|writer| *writer != name);
+            if let Some(giver) = writers.into_iter().find(|writer| is_new && !keeps(writer)) {
+                return Err(format!("{name} would start while {giver} still writes to the volume {volume}"));
+            }
+        }
+        let mut wanted = wanted.clone();
+        wanted.version = version;
+        wanted.manifest.clear();
+        Ok(wanted)
+    }
+}
+
+fn stopped(running: &ReleasedService) -> ReleasedService {
+    let mut stopped = running.clone();
+    stopped.instances = Some(0);
+    stopped.hosts = None;
+    stopped
+}
+
+fn change_to(
+    service: &Service<'_>,
+    wanted: &ReleasedService,
+    by: &Arc<str>,
+    draw: impl Fn() -> u128,
+) -> Vec<LrpCommand> {
+    let lrp = service.lrp;
+    let mut routes = lrp.changeable.routes.clone();
+    routes.remove(HOSTS);
+    routes.extend(wanted.hosts.as_deref().map(|hosts| (HOSTS.into(), hosts.into())));
+    let update = |instances, routes| {
+        let update = Update { instances, routes, annotation: None };
+        LrpCommand::Update(Box::new(UpdateDesired {
+            guid: lrp.guid.clone(),
+            update,
+            draw: draw(),
+            if_tag: None,
+        }))
+    };
+    let of = OfVersion { guid: lrp.guid.clone(), if_version: None, by: Arc::clone(by), draw: draw() };
+    let revert =
+        (wanted.version != service.target()).then_some(LrpCommand::Revert { of, to: Some(wanted.version) });
+    // A version with a volume allows only one instance.
+    let instances = wanted.instances.filter(|_| service.stopped.is_none());
+    let shrink = instances.filter(|count| *count < lrp.instances()).map(|count| update(Some(count), None));
+    shrink.into_iter().chain(revert).chain([update(instances, Some(routes))]).collect()
+}

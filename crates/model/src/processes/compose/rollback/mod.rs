@@ -1,0 +1,274 @@
+//! Finds what a rollback would change, and its risks for data. The CLI and the web UI ask the same questions.
+
+mod direct;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use capstan_types::cluster::{
+    ComposeProject, ComposeRelease, ComposeRollback, ReleaseResult, ReleasedService, RollbackPlan,
+};
+
+use super::{ComposeRefusal, fingerprint, releases::Project, services::Service};
+use crate::{
+    auth::projects::ObjectKind,
+    blobs::image_users,
+    ingress::declared::{self, HOSTS},
+    processes::{
+        lrp::{
+            self, definition::Definition, desired::INSTANCES_MAX, sandbox::MountOrigin,
+            validate::HOSTS_BYTES_MAX,
+        },
+        volumes::VolumeName,
+    },
+};
+
+/// Plans the rollbacks of one stack.
+struct Planner<'a> {
+    project: &'a Project<'a>,
+    shown: &'a ComposeProject,
+    /// The stored versions of each service by fingerprint, for releases without manifests.
+    versions: BTreeMap<&'a str, BTreeMap<String, (u32, &'a Definition)>>,
+    /// What each service runs, or has run last if the stack is down.
+    last_run: BTreeMap<&'a str, &'a Definition>,
+}
+
+impl Project<'_> {
+    pub(super) fn rollback_plans(&self, shown: &ComposeProject) -> Vec<RollbackPlan> {
+        let planner = Planner::new(self, shown, false);
+        let good = shown.record.releases.iter().filter(|release| release.result == ReleaseResult::Succeeded);
+        good.map(|release| planner.plan(release)).collect()
+    }
+
+    /// Returns the target of a rollback, unless it is impossible or lacks consent.
+    pub fn check_rollback(&self, rollback: &ComposeRollback) -> Result<ComposeRelease, ComposeRefusal> {
+        let shown = self.with_releases(usize::MAX);
+        Planner::new(self, &shown, false).check(rollback).map(|(target, _)| target.clone())
+    }
+}
+
+impl<'a> Planner<'a> {
+    fn new(project: &'a Project<'a>, shown: &'a ComposeProject, needs_versions: bool) -> Self {
+        let mut released = shown.record.releases.iter().flat_map(|release| release.services.values());
+        let needs_versions = needs_versions || released.any(|service| service.manifest.is_empty());
+        let services = project.services.iter().map(|(name, service)| (&**name, service));
+        let versions = services.clone().filter(|_| needs_versions).map(|(name, it)| (name, versions_of(it)));
+
+        let is_in_use = |service: &Service<'_>| service.lrp.instances() > 0 || service.stopped.is_some();
+        let in_use = services.filter(|(_, service)| is_in_use(service));
+        let mut last_run =
+            BTreeMap::from_iter(in_use.map(|(name, service)| (name, &*service.lrp.definition)));
+        for (name, service) in shown.record.releases.last().iter().flat_map(|last| &last.services) {
+            let manifest = project.stack.manifest(&service.manifest);
+            let removed =
+                manifest.filter(|_| service.instances != Some(0) && !project.services.contains_key(name));
+            last_run.extend(removed.map(|manifest| (&**name, &*manifest.definition)));
+        }
+        Self { project, shown, versions: versions.collect(), last_run }
+    }
+
+    fn check(
+        &self,
+        rollback: &ComposeRollback,
+    ) -> Result<(&'a ComposeRelease, RollbackPlan), ComposeRefusal> {
+        let refused = |reason| ComposeRefusal::Rollback { to: rollback.to, reason };
+        if rollback.revision != self.shown.record.revision {
+            return Err(ComposeRefusal::Changed(Arc::clone(self.project.name)));
+        }
+        let target =
+            self.shown.record.release(rollback.to).filter(|it| it.result == ReleaseResult::Succeeded);
+        let target =
+            target.ok_or_else(|| refused("it has not succeeded, or is no longer kept".to_owned()))?;
+        let plan = self.plan(target);
+        if !plan.obstacles.is_empty() {
+            Err(refused(plan.obstacles.join("; ")))
+        } else if !plan.warnings.is_empty() && !rollback.confirmed {
+            Err(refused(format!("{}; set confirmed to accept that", plan.warnings.join("; "))))
+        } else {
+            Ok((target, plan))
+        }
+    }
+
+    fn plan(&self, release: &ComposeRelease) -> RollbackPlan {
+        let origin = release.rollback_to.unwrap_or(release.number);
+        let later = self.shown.record.releases.iter().filter(|it| it.number > origin);
+        let mut plan = RollbackPlan::default();
+        plan.to = release.number;
+        plan.migrations = later.flat_map(|it| it.tasks.clone()).collect();
+        for name in &release.differences(&self.shown.running) | &self.with_other_rules(release) {
+            let running = self.shown.running.get(&name);
+            let wanted = release.services.get(&name);
+            match (running, wanted) {
+                (None, Some(idle)) | (Some(idle), None) if idle.instances == Some(0) => continue,
+                (_, None) => {
+                    plan.warnings.extend(self.risk_of_removal(&name));
+                    plan.stops.insert(name.clone());
+                }
+                (_, Some(wanted)) => match self.find(&name, wanted) {
+                    Ok(definition) => plan.warnings.extend(self.risks(&name, release, definition)),
+                    Err(reason) => plan.obstacles.push(reason),
+                },
+            }
+            let hosts = wanted.and_then(|it| it.hosts.as_ref());
+            let new_hosts = hosts.filter(|json| Some(*json) != running.and_then(|it| it.hosts.as_ref()));
+            if let Some(host) = new_hosts.and_then(|json| self.foreign_host(json)) {
+                plan.warnings
+                    .push(format!("{name} would get the host {host}, which its project may not use"));
+            }
+            plan.changes.insert(name);
+        }
+        plan
+    }
+
+    /// The services whose `update` or `stop` differ from those of a release.
+    fn with_other_rules(&self, release: &ComposeRelease) -> BTreeSet<String> {
+        let Project { stack, services, .. } = self.project;
+        let differs = |(name, wanted): &(&String, &ReleasedService)| {
+            let both = stack.manifest(&wanted.manifest).zip(services.get(*name));
+            both.is_some_and(|(wanted, service)| wanted.rules != service.manifest().rules)
+        };
+        release.services.iter().filter(differs).map(|(name, _)| name.clone()).collect()
+    }
+
+    /// What a service has run in a release, or why that cannot run again.
+    fn find(&self, name: &str, wanted: &ReleasedService) -> Result<&'a Definition, String> {
+        let Project { state, stack, .. } = self.project;
+        let definition = match stack.manifest(&wanted.manifest) {
+            Some(manifest) => &*manifest.definition,
+            None => self.find_version(name, wanted)?.1,
+        };
+        let of_service = |reason: String| format!("{name}: {reason}");
+        for image in image_users::named_by(&definition.rootfs, &definition.sandbox).into_iter().flatten() {
+            state.blobs.whole_image(&image).map_err(|error| of_service(error.to_string()))?;
+        }
+        let guid =
+            wanted.process_guid.parse().map_err(|_| of_service("the release has no guid".to_owned()))?;
+        // A rollback creates a missing volume, with consent.
+        let checked = match definition
+            .sandbox
+            .volume_names()
+            .all(|volume| state.volumes.get(volume.as_str()).is_some())
+        {
+            true => lrp::check_definition(state, &guid, definition, wanted.instances.unwrap_or(0)),
+            false => state.secrets.require(&definition.secret_refs()),
+        };
+        checked.map_err(|rejection| of_service(rejection.message(&state.names())))?;
+        Ok(definition)
+    }
+
+    fn find_version(&self, name: &str, wanted: &ReleasedService) -> Result<(u32, &'a Definition), String> {
+        let versions =
+            self.versions.get(name).ok_or_else(|| format!("{name} was removed with its versions"))?;
+        // Any caller may have written the record.
+        let are_hosts = |json: &str| {
+            json.len() <= HOSTS_BYTES_MAX && serde_json::from_str::<serde_json::Value>(json).is_ok()
+        };
+        if wanted.instances > Some(INSTANCES_MAX) || !wanted.hosts.as_deref().is_none_or(are_hosts) {
+            return Err(format!("{name}: the release has invalid hosts, or too many instances"));
+        }
+        let found = versions.get(&wanted.fingerprint).copied();
+        found.ok_or_else(|| format!("{name}: its manifest is no longer kept"))
+    }
+
+    /// A member of the project may have written the record, and the caller of a rollback may have more rights.
+    fn foreign_host(&self, json: &str) -> Option<String> {
+        let projects = &self.project.state.auth.policy().projects;
+        let owner = projects.owner(&ObjectKind::Domain.named(&**self.project.name))?;
+        let mut hosts =
+            declared::read(HOSTS, json).into_iter().flatten().map(|route| route.site.host.to_string());
+        hosts.find(|host| projects.check_use(owner, &ObjectKind::HostName.named(host)).is_err())
+    }
+
+    fn risk_of_removal(&self, name: &str) -> Option<String> {
+        let lrp = self.project.services.get(name)?.lrp;
+        let loses_data = lrp.is_system() && !lrp.definition.sandbox.kept_paths().is_empty();
+        loses_data.then(|| format!("{name} is global, so it would be removed, and lose its own volumes"))
+    }
+
+    fn risks(&self, name: &str, release: &ComposeRelease, wanted: &Definition) -> Vec<String> {
+        let present = self.last_run.get(name).copied();
+        let mut risks =
+            present.map(|present| self.risks_of_update(name, present, wanted)).unwrap_or_default();
+        if release.services[name].instances == Some(0) {
+            return risks;
+        }
+        for (volume, path) in written(wanted) {
+            let is_empty = self.project.state.volumes.get(volume.as_str()).is_none_or(|it| !it.was_used);
+            if is_empty {
+                risks.push(format!("{name} would start on the empty volume {volume} at {path}"));
+            } else if !overlaps(wanted)
+                && self.earlier_writers(name, volume).any(|it| it.rootfs != wanted.rootfs)
+            {
+                risks.push(format!("{name} would run another image on the volume {volume} at {path}"));
+            }
+        }
+        risks
+    }
+
+    /// The service itself, or else those from which it would take the volume over.
+    fn earlier_writers<'b>(
+        &'b self,
+        name: &'b str,
+        volume: &'b VolumeName,
+    ) -> impl Iterator<Item = &'a Definition> + 'b {
+        let is_own = self.last_run.get(name).is_some_and(|present| writes(present, volume));
+        let writers =
+            self.last_run.iter().filter(move |(other, it)| writes(it, volume) && (**other == name) == is_own);
+        writers.map(|(_, definition)| *definition)
+    }
+
+    /// The data that a service would lose sight of, and the other image on its own volumes.
+    fn risks_of_update(&self, name: &str, present: &Definition, wanted: &Definition) -> Vec<String> {
+        let subpath = |of: &Definition, path: &str| {
+            of.sandbox.to_extras().paths.remove(path).unwrap_or_default().subpath
+        };
+        let mut risks = Vec::new();
+        for (volume, path) in written(present) {
+            let is_mounted = written(wanted).any(|other| other == (volume, path));
+            if !is_mounted || subpath(wanted, path) != subpath(present, path) {
+                risks.push(format!("{name} would no longer see the volume {volume} at {path}"));
+            }
+        }
+        let is_same_place =
+            wanted.sandbox.cell == present.sandbox.cell && wanted.selector() == present.selector();
+        for path in
+            present.sandbox.kept_paths().into_iter().filter(|_| self.project.services.contains_key(name))
+        {
+            if !is_same_place || !wanted.sandbox.kept_paths().contains(&path) {
+                risks.push(format!("{name} would no longer see its own volume at {path}"));
+            } else if wanted.rootfs != present.rootfs && !overlaps(wanted) {
+                risks.push(format!("{name} would run another image on its own volume at {path}"));
+            }
+        }
+        risks
+    }
+}
+
+/// Of equal versions it has the target version, or else the newest.
+fn versions_of<'a>(service: &Service<'a>) -> BTreeMap<String, (u32, &'a Definition)> {
+    let mut all = Vec::from_iter(service.state.lrps.versions_of(&service.lrp.guid));
+    all.sort_by_key(|(number, _)| (*number == service.target(), *number));
+    let keyed = all
+        .into_iter()
+        .map(|(number, it)| (fingerprint(&it.definition, it.health.as_ref()), (number, &*it.definition)));
+    keyed.collect()
+}
+
+/// Whether two versions of a service may share its volumes.
+fn overlaps(definition: &Definition) -> bool {
+    definition.sandbox.extras.as_ref().is_some_and(|extras| extras.overlap)
+}
+
+fn writes(definition: &Definition, volume: &VolumeName) -> bool {
+    written(definition).any(|(other, _)| other == volume)
+}
+
+/// The volumes that a definition may write to, with their paths.
+fn written(definition: &Definition) -> impl Iterator<Item = (&VolumeName, &str)> {
+    definition.sandbox.volumes.iter().filter_map(|mount| match &mount.source {
+        MountOrigin::Volume(name) if !mount.read_only => Some((name, &*mount.path)),
+        _ => None,
+    })
+}

@@ -1,0 +1,275 @@
+//! A running release. The leader executes it in attempts, and each attempt continues the last one.
+//!
+//! An attempt changes LRPs and tasks through the API, with the rights of the release's caller. Apply records each such
+//! change in the same entry (`progress`), and refuses those of earlier attempts. So no task starts twice.
+
+mod progress;
+
+use std::{collections::BTreeMap, mem, sync::Arc};
+
+use capstan_types::{
+    cluster::{
+        ComposeRelease, ReleaseAction, ReleaseFailure, ReleaseFailureKind, ReleasePlan, ReleaseResult,
+        ReleaseStage, ReleaseStatus, ReleaseUndo, ReleasedService,
+    },
+    spin_cycle::UtcTime,
+};
+use serde::{Deserialize, Serialize};
+
+pub use self::progress::{Progress, ServiceChange, TaskRun};
+pub(crate) use self::progress::{admit, follow_task, note};
+use super::{
+    ComposeRefusal, Release, Stack,
+    command::{Begin, Report},
+    guid_of,
+};
+use crate::{auth::Caller, machine::state::State, time::Timestamp};
+
+/// The stored state of a running release.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Run {
+    pub number: u32,
+    pub stage: ReleaseStage,
+    /// Empty while the leader plans.
+    pub plan: Arc<ReleasePlan>,
+    /// What the services ran at its beginning.
+    pub before: Arc<BTreeMap<String, ReleasedService>>,
+    /// The attempt that may execute the present stage.
+    pub attempt: Option<u128>,
+    /// That of the present stage.
+    pub progress: Progress,
+    /// During the undo, the progress of the failed deployment.
+    pub deployed: Progress,
+    pub is_confirmed: bool,
+    pub is_abandoned: bool,
+    began_at: Timestamp,
+    caller: Arc<str>,
+    roles: Vec<Arc<str>>,
+}
+
+impl Run {
+    /// As it was when it submitted the release.
+    pub fn caller(&self) -> Caller {
+        Caller { name: Arc::clone(&self.caller), roles: self.roles.clone().into() }
+    }
+
+    /// Whether it comes from a backup. It may have gone further than that says.
+    pub fn is_restored(&self, state: &State) -> bool {
+        state.waits_from().is_none_or(|from| self.began_at < from)
+    }
+}
+
+pub(super) fn begin(state: &State, name: &Arc<str>, begin: &Begin) -> Result<Stack, ComposeRefusal> {
+    let mut stack = state.compose.draft(name);
+    let awaits_plan = stack.run().is_some_and(|run| run.stage == ReleaseStage::Planning);
+    let is_repeat = stack.release_of(&begin.ticket).is_some();
+    if is_repeat && !awaits_plan {
+        return Ok(stack);
+    }
+    stack.held_by(name, &begin.ticket)?;
+    if !is_repeat {
+        let run = stack.add_run(state, name, begin);
+        stack.held_by(name, &begin.ticket)?.run = Some(run);
+    }
+    if let Some(plan) = &begin.plan {
+        stack.set_plan(state, name, plan)?;
+    }
+    Ok(stack)
+}
+
+pub(super) fn cancel(
+    state: &State,
+    name: &str,
+    number: u32,
+    failure: &ReleaseFailure,
+) -> Result<Stack, ComposeRefusal> {
+    let mut stack = with_release(state, name, number)?;
+    if stack.run().is_some_and(|run| run.number == number && run.stage != ReleaseStage::Undoing) {
+        sometimes!("a running release is cancelled");
+        stack.fail(state, name, failure);
+    }
+    Ok(stack)
+}
+
+pub(super) fn abandon(state: &State, name: &str, number: u32) -> Result<Stack, ComposeRefusal> {
+    let mut stack = with_release(state, name, number)?;
+    if let Some(run) = stack.run_mut().filter(|run| run.number == number) {
+        run.is_abandoned = true;
+    }
+    Ok(stack)
+}
+
+fn with_release(state: &State, name: &str, number: u32) -> Result<Stack, ComposeRefusal> {
+    let stack = state.compose.get(name).filter(|stack| stack.release(number).is_some());
+    stack.cloned().ok_or(ComposeRefusal::NoSuchRelease(number))
+}
+
+pub(super) fn claim(state: &State, name: &str, attempt: u128, term: u64) -> Result<Stack, ComposeRefusal> {
+    let mut stack = state.compose.draft(name);
+    let run = stack.run_mut().filter(|_| term == state.term()).ok_or(ComposeRefusal::StaleAttempt)?;
+    sometimes!("an attempt continues a release that another one has begun", run.progress.has_begun);
+    run.attempt = Some(attempt);
+    Ok(stack)
+}
+
+pub(super) fn report(state: &State, name: &str, report: &Report) -> Result<Stack, ComposeRefusal> {
+    let mut stack = state.compose.draft(name);
+    let run = stack.run().filter(|run| run.attempt == Some(report.attempt));
+    let number = run.ok_or(ComposeRefusal::StaleAttempt)?.number;
+    if let Some(release) = stack.release_mut(number) {
+        release.log(&report.lines);
+        release.status.clone_from(&report.status);
+    }
+    match &report.outcome {
+        Some(Ok(())) => stack.end(state, name, None),
+        Some(Err(failure)) => stack.fail(state, name, failure),
+        None => {}
+    }
+    Ok(stack)
+}
+
+impl Stack {
+    fn add_run(&mut self, state: &State, name: &str, begin: &Begin) -> Run {
+        let before = self.snapshot(state, name);
+        let mut entry = begin.entry.clone();
+        entry.at = Some(UtcTime::from_unix_nanos(state.log_time().0));
+        entry.services.clone_from(&before);
+        if begin.records_present {
+            let mut found = entry.clone();
+            found.describe(ComposeRelease::FOUND_RUNNING, "");
+            found.request = None;
+            found.result = ReleaseResult::Succeeded;
+            self.add(Release { entry: found, ..Release::default() });
+        }
+        let ticket = Arc::clone(&begin.ticket);
+        let number = self.add(Release { entry, ticket, is_atomic: begin.is_atomic, ..Release::default() });
+        self.edit_record(state.index(), |_| ());
+        Run {
+            number,
+            stage: ReleaseStage::Planning,
+            plan: Arc::default(),
+            before: Arc::new(before),
+            attempt: None,
+            progress: Progress::default(),
+            deployed: Progress::default(),
+            is_confirmed: begin.is_confirmed,
+            is_abandoned: false,
+            began_at: state.log_time(),
+            caller: Arc::clone(&begin.caller),
+            roles: begin.roles.clone(),
+        }
+    }
+
+    fn set_plan(&mut self, state: &State, name: &str, plan: &Arc<ReleasePlan>) -> Result<(), ComposeRefusal> {
+        let mut progress = Progress::default();
+        for step in &plan.steps {
+            let manifest = self.manifest(&step.manifest);
+            let is_valid = match manifest {
+                Some(manifest) => manifest.guid.as_str() == step.guid,
+                None if step.manifest.is_empty() => step.action != ReleaseAction::Run,
+                None => return Err(ComposeRefusal::NoSuchManifest((*step.manifest).into())),
+            };
+            let is_known = self.run().and_then(|run| run.before.get(&step.service));
+            let guid = is_known.map_or_else(|| guid_of(name, &step.service), |it| it.process_guid.clone());
+            if !is_valid || step.guid != guid {
+                return Err(ComposeRefusal::InvalidStep((*step.service).into()));
+            }
+            // The same task of an earlier release may still run. Its annotation has the hash of its manifest.
+            let annotation = manifest.and_then(|it| it.changeable.annotation.as_ref());
+            let running = state.tasks.get(&step.guid).filter(|task| task.completed().is_none());
+            if step.action == ReleaseAction::Run
+                && running.is_some_and(|it| Some(&it.definition.annotation) == annotation)
+            {
+                progress.tasks.insert(step.service.clone(), TaskRun::Started);
+            }
+        }
+        if let Some(run) = self.run_mut() {
+            run.enter(ReleaseStage::Deploying);
+            run.plan = Arc::clone(plan);
+            run.progress = progress;
+        }
+        Ok(())
+    }
+
+    /// Ends the running release, if there is one, or begins its undo.
+    pub(super) fn fail(&mut self, state: &State, name: &str, failure: &ReleaseFailure) {
+        let Some(run) = self.run().cloned() else { return };
+        let is_atomic = self.release(run.number).is_some_and(|release| release.is_atomic);
+        if !is_atomic || run.stage != ReleaseStage::Deploying || failure.kind == ReleaseFailureKind::Overtaken
+        {
+            return self.end(state, name, Some(failure));
+        }
+        sometimes!("a failed release is undone");
+        self.close(state, name, &run, Some(failure));
+        let undo = self.add_undo(state, &run);
+        if let Some(release) = self.release_mut(run.number) {
+            release.undo = Some(undo);
+        }
+        if let Some(run) = self.run_mut() {
+            run.enter(ReleaseStage::Undoing);
+            run.deployed = mem::take(&mut run.progress);
+        }
+        self.edit_record(state.index(), |_| ());
+    }
+
+    /// The history shows an undo as a rollback to the release that ran before.
+    fn add_undo(&mut self, state: &State, run: &Run) -> ReleaseUndo {
+        let mut undo = ReleaseUndo::default();
+        let ran_before =
+            |it: &&ComposeRelease| it.result == ReleaseResult::Succeeded && it.has_versions(&run.before);
+        let origin = self.entries().into_iter().rfind(ran_before).filter(|_| !run.before.is_empty());
+        let Some((origin, failed)) = origin.zip(self.release(run.number)) else { return undo };
+        let mut entry = ComposeRelease::default();
+        entry.at = Some(UtcTime::from_unix_nanos(state.log_time().0));
+        entry.by.clone_from(&failed.entry.by);
+        entry.request.clone_from(&failed.entry.request);
+        entry.commit.clone_from(&origin.commit);
+        entry.rollback_to = Some(origin.number);
+        entry.services.clone_from(&run.before);
+        undo.to = entry.rollback_to;
+        undo.number =
+            Some(self.add(Release { entry, ticket: Arc::clone(&failed.ticket), ..Release::default() }));
+        undo
+    }
+
+    fn end(&mut self, state: &State, name: &str, failure: Option<&ReleaseFailure>) {
+        let Some(run) = self.run().cloned() else { return };
+        self.close(state, name, &run, failure);
+        self.holder = None;
+        self.drop_old_releases(state.index());
+    }
+
+    /// Records the result of the present stage, and what runs now.
+    fn close(&mut self, state: &State, name: &str, run: &Run, failure: Option<&ReleaseFailure>) {
+        let services = self.snapshot(state, name);
+        let Some(release) = self.release_mut(run.number) else { return };
+        release.status = ReleaseStatus::default();
+        let number = match &mut release.undo {
+            Some(undo) => {
+                undo.failure = failure.cloned();
+                undo.number
+            }
+            None => {
+                let is_new = |(name, now): &(&String, &ReleasedService)| {
+                    run.before.get(*name).is_none_or(|old| old.fingerprint != now.fingerprint)
+                };
+                release.changed = services.iter().filter(is_new).map(|(name, _)| name.clone()).collect();
+                Some(run.number)
+            }
+        };
+        if let Some(Release { entry, .. }) = number.and_then(|number| self.release_mut(number)) {
+            entry.result = if failure.is_some() { ReleaseResult::Failed } else { ReleaseResult::Succeeded };
+            entry.failure = failure.cloned();
+            entry.services = services;
+            entry.tasks = run.progress.tasks.keys().cloned().collect();
+        }
+    }
+}
+
+impl Run {
+    fn enter(&mut self, stage: ReleaseStage) {
+        self.stage = stage;
+        mutant!("cancelled-attempt-continues", return);
+        self.attempt = None;
+    }
+}

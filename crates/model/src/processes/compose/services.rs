@@ -1,0 +1,114 @@
+//! The LRPs that are services of stacks.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use capstan_types::cluster::ReleasedService;
+use serde::Deserialize;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::manifest::Manifest;
+use crate::{
+    ingress::declared::HOSTS,
+    machine::{encoding, state::State},
+    processes::lrp::{
+        definition::{Definition, Update},
+        desired::DesiredRecord,
+        rollout::{self, RolloutStage},
+        version::{self, Health},
+    },
+};
+
+/// The part of an annotation that makes an LRP a service. `capstan-compose` writes it.
+#[derive(Deserialize)]
+struct Marker {
+    compose_service: String,
+    /// The number of instances before `compose stop`.
+    stopped: Option<u32>,
+    #[serde(default)]
+    one_off: bool,
+}
+
+/// The LRP of a service.
+pub(super) struct Service<'a> {
+    pub(super) state: &'a State,
+    pub(super) lrp: &'a Arc<DesiredRecord>,
+    /// The number of instances before `compose stop`.
+    pub(super) stopped: Option<u32>,
+}
+
+/// The name of the service that an LRP runs. Its stack is the domain.
+pub fn service_of(lrp: &DesiredRecord) -> Option<String> {
+    marker(lrp).map(|marker| marker.compose_service)
+}
+
+fn marker(lrp: &DesiredRecord) -> Option<Marker> {
+    serde_json::from_str::<Marker>(&lrp.changeable.annotation).ok().filter(|marker| !marker.one_off)
+}
+
+/// Identifies the content of a version. A value has the same encoding in every later binary (ADR 34).
+pub fn fingerprint(definition: &Definition, health: Option<&Health>) -> String {
+    format!("{:016x}", xxh3_64(&encoding::encode(&(definition, health))))
+}
+
+impl<'a> Service<'a> {
+    /// With its name.
+    pub(super) fn of(state: &'a State, lrp: &'a Arc<DesiredRecord>) -> Option<(String, Self)> {
+        let Marker { compose_service, stopped, .. } = marker(lrp)?;
+        Some((compose_service, Self { state, lrp, stopped: stopped.filter(|_| lrp.instances() == 0) }))
+    }
+
+    /// The services of one stack, by name.
+    pub(super) fn all(state: &'a State, stack: &str) -> BTreeMap<String, Self> {
+        let own = state.lrps.all_desired().filter(|lrp| *lrp.definition.domain == *stack);
+        own.filter_map(|lrp| Self::of(state, lrp)).collect()
+    }
+
+    pub(super) fn target(&self) -> u32 {
+        self.state.lrps.rollout(self.lrp.guid.as_str()).map_or(version::FIRST, |rollout| rollout.wanted)
+    }
+
+    /// Without the id of a manifest.
+    pub(super) fn released(&self) -> ReleasedService {
+        let lrp = self.lrp;
+        let stored = self.state.lrps.versions_of(&lrp.guid).find(|(number, _)| *number == self.target());
+        let mut released = ReleasedService::default();
+        released.process_guid = lrp.guid.to_string();
+        released.version = self.target();
+        released.fingerprint =
+            stored.map(|(_, it)| fingerprint(&it.definition, it.health.as_ref())).unwrap_or_default();
+        released.rootfs = lrp.definition.rootfs.to_string();
+        released.instances = (!lrp.is_system()).then(|| self.stopped.unwrap_or(lrp.instances()));
+        released.hosts = lrp.changeable.routes.get(HOSTS).map(ToString::to_string);
+        released
+    }
+
+    /// The manifest that would create the LRP as it is now.
+    pub(super) fn manifest(&self) -> Manifest {
+        let DesiredRecord { guid, definition, changeable, .. } = &**self.lrp;
+        let lrps = &self.state.lrps;
+        Manifest {
+            guid: guid.clone(),
+            definition: Arc::clone(definition),
+            health: lrps.program(guid, self.target()).and_then(|program| program.health),
+            changeable: Update {
+                instances: (!self.lrp.is_system()).then_some(changeable.instances),
+                routes: Some(changeable.routes.clone()),
+                annotation: Some(Arc::clone(&changeable.annotation)),
+            },
+            rules: lrps.rollout(guid.as_str()).map(|rollout| rollout.rules).unwrap_or_default(),
+            label: lrps.label(guid, self.target()),
+        }
+    }
+
+    pub(super) fn is_ready(&self) -> bool {
+        let rollout = self.state.lrps.rollout(self.lrp.guid.as_str());
+        let is_complete = rollout.is_some_and(|it| it.stage == RolloutStage::Complete);
+        let status = rollout::status(self.state, self.lrp, self.state.log_time());
+        self.lrp.instances() == 0
+            || is_complete && status.is_some_and(|status| status.updated >= self.lrp.instances())
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.state.lrps.rollout(self.lrp.guid.as_str()).is_some_and(|rollout| rollout.failed.is_some())
+    }
+}

@@ -1,0 +1,189 @@
+//! Executes the running releases of compose stacks (ADR 76).
+//!
+//! Each release runs in attempts. An attempt claims the release, calls the API of this node with the rights of the
+//! release's caller, and reports its log and its result. After a failover the next leader claims it.
+
+use std::{cell::RefCell, collections::BTreeSet, future::pending, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use capstan_api::{Api, ReleaseAttempt};
+use capstan_client::{Client, Transport, TransportBody, TransportError, cluster::ReleaseFailure};
+use capstan_compose::release::attempt::{self, Journal};
+use capstan_model::{
+    machine::command::Command,
+    processes::compose::command::{Report, StackAction, StackCommand},
+};
+use capstan_raft_store::{handle::ProposeOptions, ports::Entropy};
+use futures::{FutureExt, StreamExt, TryStreamExt, future::BoxFuture, stream::FuturesUnordered};
+use http::{Request, Response};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep, timeout},
+};
+
+use crate::actors::Tools;
+
+/// The longest time from news to its report, and from a cancellation to the end of the attempt.
+const REPORT_INTERVAL: Duration = Duration::from_millis(200);
+/// The pause after an attempt that could not continue.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// A release fails if the calls of all its attempts have failed for so long.
+const RETRY_TIME_MAX: Duration = Duration::from_secs(10 * 60);
+/// An attempt that has lasted so long has worked, so the next error begins a new series.
+const WORKING_TIME: Duration = Duration::from_secs(60);
+
+/// Runs for one term.
+pub(super) async fn run(term: u64, tools: Tools) {
+    let mut applied = tools.cluster.watch();
+    let mut driven = BTreeSet::new();
+    let mut drivers = FuturesUnordered::new();
+    loop {
+        for (stack, _) in tools.cluster.view().state().compose.runs() {
+            if driven.insert(Arc::clone(stack)) {
+                drivers.push(Driver { term, tools: &tools, stack: Arc::clone(stack) }.run());
+            }
+        }
+        tokio::select! {
+            biased;
+            Some(stack) = drivers.next() => drop(driven.remove(&stack)),
+            changed = applied.changed() => if changed.is_err() { return },
+        }
+    }
+}
+
+/// Executes the releases of one stack.
+struct Driver<'a> {
+    term: u64,
+    tools: &'a Tools,
+    stack: Arc<str>,
+}
+
+/// Why an attempt has ended without an error of its own.
+enum AttemptEnd {
+    /// Its stage has a result, or has changed.
+    StageOver,
+    /// A call has failed, and may work later.
+    Interrupted,
+}
+
+impl Driver<'_> {
+    /// Returns the name of the stack once it has no running release.
+    async fn run(self) -> Arc<str> {
+        let mut failing_since: Option<Instant> = None;
+        while self.tools.cluster.view().state().compose.runs().any(|(name, _)| *name == self.stack) {
+            let began = Instant::now();
+            let is_last = failing_since.is_some_and(|since| since.elapsed() > RETRY_TIME_MAX);
+            if let AttemptEnd::StageOver = self.attempt(is_last).await {
+                failing_since = None;
+                continue;
+            }
+            failing_since.take_if(|_| began.elapsed() > WORKING_TIME);
+            failing_since.get_or_insert_with(Instant::now);
+            sleep(RETRY_PAUSE).await;
+        }
+        self.stack
+    }
+
+    async fn attempt(&self, is_last: bool) -> AttemptEnd {
+        let Tools { cluster, api, entropy, .. } = self.tools;
+        let id = random(&**entropy);
+        let Some(api) = api.get().filter(|_| !cluster.view().state().is_held()) else {
+            return AttemptEnd::Interrupted;
+        };
+        if !self.commit(StackAction::Claim { attempt: id, term: self.term }).await {
+            return AttemptEnd::Interrupted;
+        }
+        let Some(claimed) = attempt::Attempt::of(cluster.view().state(), id) else {
+            return AttemptEnd::StageOver;
+        };
+        tracing::info!(stack = %self.stack, release = claimed.number(), "executing a release");
+
+        let transport =
+            OwnApi { api: api.clone(), attempt: ReleaseAttempt(id), entropy: Arc::clone(entropy) };
+        let client = Client::over(Arc::new(transport));
+        let journal = claimed.journal();
+        let result = RefCell::new(None);
+        let has_ended = Notify::new();
+        let work = async {
+            let outcome = match Box::pin(claimed.execute(&client, &journal)).await {
+                Err(error) if error.is_transient() && !is_last => {
+                    tracing::info!(stack = %self.stack, %error, "a release continues after an error");
+                    None
+                }
+                ended => Some(ended.map_err(|error| error.to_failure())),
+            };
+            result.replace(Some(outcome));
+            has_ended.notify_one();
+            pending().await
+        };
+        tokio::select! {
+            biased;
+            end = self.report(id, &journal, &result, &has_ended) => end,
+            end = work => end,
+        }
+    }
+
+    /// Reports until the attempt has a result, or may no longer continue. That result has no outcome after a transient error.
+    async fn report(
+        &self,
+        attempt: u128,
+        journal: &Journal,
+        result: &RefCell<Option<Outcome>>,
+        has_ended: &Notify,
+    ) -> AttemptEnd {
+        loop {
+            let _ = timeout(REPORT_INTERVAL, has_ended.notified()).await;
+            if self.tools.cluster.view().state().compose.run_of(attempt).is_none() {
+                return AttemptEnd::StageOver;
+            }
+            let result = result.take();
+            let outcome = result.clone().flatten();
+            let is_over = outcome.is_some();
+            let is_reported = match journal.take_news(is_over) {
+                Some((lines, status)) => {
+                    self.commit(StackAction::Report(Report { attempt, lines, status, outcome })).await
+                }
+                None => true,
+            };
+            if result.is_some() {
+                return if is_over && is_reported { AttemptEnd::StageOver } else { AttemptEnd::Interrupted };
+            }
+        }
+    }
+
+    async fn commit(&self, action: StackAction) -> bool {
+        let command = Command::Stack(Box::new(StackCommand { stack: Arc::clone(&self.stack), action }));
+        let proposed = self.tools.cluster.propose(command, ProposeOptions::progress()).await;
+        proposed.is_ok_and(|committed| committed.reply.is_ok())
+    }
+}
+
+/// The result of a stage; `None` after a transient error.
+type Outcome = Option<Result<(), ReleaseFailure>>;
+
+/// Calls the API of this node as an attempt.
+struct OwnApi {
+    api: Api,
+    attempt: ReleaseAttempt,
+    entropy: Arc<dyn Entropy>,
+}
+
+impl Transport for OwnApi {
+    fn send(
+        &self,
+        mut request: Request<Bytes>,
+    ) -> BoxFuture<'static, Result<Response<TransportBody>, TransportError>> {
+        request.extensions_mut().insert(self.attempt);
+        let api = self.api.clone();
+        async move { Ok(api.open(request).await.map(|body| body.map_err(|error| error.to_string()).boxed())) }
+            .boxed()
+    }
+
+    fn random(&self) -> u128 {
+        random(&*self.entropy)
+    }
+}
+
+fn random(entropy: &dyn Entropy) -> u128 {
+    u128::from(entropy.u64()) << 64 | u128::from(entropy.u64())
+}
