@@ -72,6 +72,11 @@ versions 2 2 2
 ID=built-files inside 'test "$(echo $(cat /word /site/word /state/word /state/kept /large))" = "two two two own own"'
 json '.services.tool.after.rootfs | test("///busybox@")' compose --env-file <(echo TOOL=busybox) plan tool
 
+# Without the cache, a second build would give another image.
+printf '%s\n' 'FROM docker.io/library/busybox' 'RUN cat /proc/sys/kernel/random/uuid >/id' >web/Twin
+echo '{name: twins, services: {a: {build: &same {context: web, dockerfile: Twin}}, b: {build: *same}}}' >twins.yaml
+json '[.[] | sub(".*@"; "")] | length == 2 and (unique | length) == 1' compose -f twins.yaml build --no-cache
+
 fails built-web capstan image rm built-web
 capstan compose down
 capstan image rm built-web

@@ -46,6 +46,12 @@ fn keys_become_fields() {
         ),
         ("security_opt: ['no-new-privileges:true']", "/container/no_new_privileges", json!(true)),
         ("stop_grace_period: 1m30s", "/stop/within", json!("1m30s")),
+        ("healthcheck: {test: a, start_period: 1m}", "/update/within", Value::Null),
+        (
+            "healthcheck: {test: a, start_period: 1h, interval: 1m, timeout: 1m}",
+            "/update/within",
+            json!("3960s"),
+        ),
         ("init: true", "/restart", json!("on-failure")),
         ("restart: unless-stopped", "/restart", Value::Null),
         ("restart: no", "/max_restarts", json!(0)),
@@ -139,7 +145,6 @@ fn no_key_is_dropped_silently() {
         ("network_mode: host", "error", ".network_mode: containers share none of"),
         ("command: a && b", "note", ".command: ends at &, as in Docker"),
         ("healthcheck: {interval: 1s}", "note", ".healthcheck.interval: has no effect without test"),
-        ("healthcheck: {test: a, start_period: 1m}", "note", ".healthcheck.start_period: has no effect"),
         (
             "deploy: {resources: {reservations: {cpus: 1}}}",
             "note",

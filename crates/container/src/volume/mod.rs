@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_copied_again_only_if_it_changed_or_the_volume_is_empty() {
+    fn a_file_is_copied_again_only_if_it_changed() {
         let top = tempfile::tempdir().unwrap();
         let (volume, file) = (top.path().join("v"), top.path().join("v/conf/a"));
         fs::create_dir(&volume).unwrap();
@@ -317,7 +317,9 @@ mod tests {
         fs::write(&file, "edited").unwrap();
         assert_eq!([after("one"), after("two")], ["edited", "two"]);
         fs::remove_dir_all(volume.join("conf")).unwrap();
-        assert_eq!(after("two"), "two");
+        copy(&volume, "conf/a", "two").unwrap();
+        assert!(!file.exists(), "a program has emptied the volume");
+        assert_eq!(after("three"), "three");
     }
 
     #[test]

@@ -22,13 +22,13 @@ pub(crate) fn compare(file: &str, found: &str) {
     assert_eq!(found.lines().count(), golden.lines().count(), "{file} lacks lines, or has too many");
 }
 
-/// A line without the fields that are `None`, `[]` or `false`, so that an added field changes no line of a
+/// A line without the fields that are `None`, `[]`, `""` or `false`, so that an added field changes no line of a
 /// released version. The bytes at its end stay as they are.
 fn set_fields(line: &str) -> String {
     let mut parts = line.split(", ");
     let first = parts.next().unwrap_or_default().to_owned();
     parts.fold(first, |kept, part| {
-        match [": None", ": []", ": false"].iter().find_map(|unset| part.split_once(unset)) {
+        match [": None", ": []", ": \"\"", ": false"].iter().find_map(|unset| part.split_once(unset)) {
             Some((name, rest)) if name.chars().all(|c| c.is_ascii_lowercase() || c == '_') => kept + rest,
             _ => kept + ", " + part,
         }
