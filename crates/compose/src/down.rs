@@ -9,10 +9,11 @@ use capstan_client::{
     words::{self, machine},
 };
 use capstan_model::{auth::projects::ObjectKind, processes::volumes::instance};
+use futures::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 
 use crate::{
-    ConsentReply, Error, Event, Observer, Selection, control,
+    CALLS_AT_ONCE, ConsentReply, Error, Event, Observer, Selection, control,
     convert::{Project, VolumeKind, secret_prefix},
     deployed::{self, DeployedLrp},
     files,
@@ -325,11 +326,11 @@ async fn clean_up(
             or_default(client.delete_secret(&secret.name).await)?;
         }
     }
-    for volume in volumes {
-        or_default(client.remove_volume(volume).await)?;
-    }
+    let removals = volumes.iter().map(async |volume| or_default(client.remove_volume(volume).await));
+    stream::iter(removals).buffer_unordered(CALLS_AT_ONCE).try_collect::<()>().await?;
     let existing = ExistingData::read(client).await?;
     let forget = |ComposeProject { record, running, .. }: &mut ComposeProject| {
+        record.forget_volumes(|name| volumes.contains(name));
         // Only stored manifests can bring a removed service back.
         let has_manifests =
             record.releases.iter().flat_map(|it| it.services.values()).any(|it| !it.manifest.is_empty());

@@ -415,6 +415,14 @@ impl Callers {
     }
 }
 
+/// Whether an attempt may act for its release; `None` if that changes within the entry. The callers of the simulated
+/// releases have all rights.
+pub(crate) fn may_attempt(committed: &Committed, attempt: u128) -> Option<bool> {
+    let [before, after] =
+        [&committed.before, &committed.after].map(|state| state.compose.run_of(attempt).is_some());
+    (before == after).then_some(before)
+}
+
 impl Bearer {
     fn is_over(&self, at: Timestamp) -> bool {
         self.ends.is_some_and(|ends| ends <= at)

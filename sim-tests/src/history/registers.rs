@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use capstan_model::{
-    auth::Credential,
+    auth::{Author, Credential},
     ids::{CommandId, VariableName},
     machine::{
         command::{Command, IdempotencyScope, WriteCondition},
@@ -139,7 +139,11 @@ impl Registers {
             None => {
                 let is_denied = is_denial(reply);
                 self.answers.insert(sent.id, reply.clone());
-                if self.callers.may(sent.author.as_ref(), command, at) == is_denied {
+                let is_allowed = match sent.author.as_ref().and_then(Author::release_attempt) {
+                    Some(attempt) => callers::may_attempt(committed, attempt).unwrap_or(!is_denied),
+                    None => self.callers.may(sent.author.as_ref(), command, at),
+                };
+                if is_allowed == is_denied {
                     return Err((callers::NAME, told()));
                 }
                 if let Some(author) = &sent.author {

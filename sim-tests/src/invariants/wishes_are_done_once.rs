@@ -20,7 +20,6 @@ use crate::{
     ledger::Committed,
     lrps::{Asked, Called, Outcome},
     oracle::Observation,
-    stack_load::STACK,
 };
 
 /// The shortest time for which idempotency keys are remembered, in log time.
@@ -73,12 +72,13 @@ impl WishesAreDoneOnce {
                 {
                     &after.changeable.annotation
                 }
-                // Several releases may run the same task. `releases/tasks_run_once.rs` judges those.
-                Event::Task(TaskEvent::Created(task)) if *task.definition.domain != *STACK => {
-                    &task.definition.annotation
-                }
+                Event::Task(TaskEvent::Created(task)) => &task.definition.annotation,
                 _ => continue,
             };
+            // The annotations of a stack repeat. `releases/` judges those calls.
+            if mark.contains("compose_service") {
+                continue;
+            }
             if self.undone.contains(&**mark) && !self.is_off {
                 return Err(format!("at {} {mark} is done, although its call was refused", committed.index));
             }

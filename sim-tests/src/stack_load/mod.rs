@@ -147,6 +147,7 @@ impl StackClient {
             ..UpOptions::default()
         };
         let result = up(&options, &self.selection(), client, user).await.map(drop);
+        tracing::debug!(?result, "up has ended");
         self.check_result(&options.message, &result);
         result
     }
@@ -155,7 +156,6 @@ impl StackClient {
         let told = match result {
             Ok(()) => ReleaseResult::Succeeded,
             Err(Error::Release(_)) => ReleaseResult::Failed,
-            Err(Error::Files(_)) => panic!("the file is invalid: {}", self.file.borrow().text()),
             Err(_) => return,
         };
         let state = self.state();

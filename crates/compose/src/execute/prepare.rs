@@ -1,10 +1,13 @@
 //! What a release does before its first step. All of it can be repeated.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use capstan_client::{
-    Extended, Poller, StopSubject,
-    cluster::{LrpManifest, NodeContact, ReleaseFailure, ReleaseFailureKind, StoppingWork},
+    Poller, StopSubject,
+    cluster::{NodeContact, ReleaseFailure, ReleaseFailureKind, StoppingWork},
 };
 use capstan_model::{
     ids::NodeId,
@@ -39,7 +42,7 @@ impl Execution<'_> {
         let stops_first = |name: &String| plan.stops.contains(name) || self.gives_up_volume(name);
         let stopping = lrps.iter().filter(|lrp| stops_first(&lrp.marker.service));
         self.stop(stopping.cloned().collect(), false, progress, observer).await?;
-        self.await_removed(&lrps, observer).await?;
+        self.await_earlier_stops(&lrps, observer).await?;
 
         for (volume, cell) in &plan.new_volumes {
             client.create_volume(volume, cell).await?;
@@ -107,20 +110,42 @@ impl Execution<'_> {
         Ok(or_default(retired.await)?)
     }
 
-    /// Waits for the instances of removed LRPs, as after an interrupted `down`, which may still write to the volumes.
-    async fn await_removed(&self, lrps: &[DeployedLrp], observer: &mut dyn Observer) -> Result<(), Error> {
-        let starts_a_writer = |(name, manifest): (&String, &Extended<LrpManifest>)| {
-            !written(&manifest.lrp).is_empty()
-                && lrps.iter().all(|it| it.marker.service != *name || it.is_stopped())
+    /// Waits for the writers that an interrupted command has stopped or removed. They may not have ended yet.
+    async fn await_earlier_stops(
+        &self,
+        lrps: &[DeployedLrp],
+        observer: &mut dyn Observer,
+    ) -> Result<(), Error> {
+        let is_new_writer = |name: &str, volume: &str| {
+            let present = lrps.iter().find(|it| it.marker.service == name && !it.is_stopped());
+            present.is_none_or(|it| !written(&it.lrp).contains(volume))
         };
-        if !self.manifests.iter().any(starts_a_writer) {
+        let mut taken = Vec::new();
+        for (name, manifest) in self.manifests {
+            taken.extend(
+                written(&manifest.lrp).into_iter().filter(|it| is_new_writer(name, it)).map(|it| (name, it)),
+            );
+        }
+        if taken.is_empty() {
             return Ok(());
         }
-        let instances = deployed::of_removed_lrps(self.client, self.stack).await?;
-        let cells = if instances.is_empty() { BTreeSet::new() } else { self.cells_of_volumes().await? };
-        let near = instances.into_iter().filter(|instance| cells.contains(&instance.cell_id));
-        for guid in BTreeSet::from_iter(near.map(|instance| instance.process_guid)) {
-            self.until_stopped(&guid, &guid, Duration::ZERO, &cells, observer).await?;
+        let gives = |it: &&DeployedLrp| {
+            taken
+                .iter()
+                .any(|(taker, volume)| **taker != it.marker.service && written(&it.lrp).contains(volume))
+        };
+        let stopped = lrps.iter().filter(|it| it.is_stopped()).filter(gives);
+        let mut awaited =
+            BTreeMap::from_iter(stopped.map(|it| (it.lrp.process_guid.clone(), it.marker.service.clone())));
+        let removed = deployed::of_removed_lrps(self.client, self.stack).await?;
+        if awaited.is_empty() && removed.is_empty() {
+            return Ok(());
+        }
+        let cells = self.cells_of_volumes().await?;
+        let near = removed.into_iter().filter(|instance| cells.contains(&instance.cell_id));
+        awaited.extend(near.map(|instance| (instance.process_guid.clone(), instance.process_guid)));
+        for (guid, name) in awaited {
+            self.until_stopped(&name, &guid, Duration::ZERO, &cells, observer).await?;
         }
         Ok(())
     }

@@ -264,6 +264,14 @@ impl ComposeRecord {
     /// So many of the newest releases are kept. From cluster version 7 on, some older good ones are too.
     pub const RELEASES_MAX: usize = 10;
 
+    /// Takes deleted volumes out, with their mounts.
+    pub fn forget_volumes(&mut self, is_deleted: impl Fn(&str) -> bool) {
+        self.volumes.retain(|name, _| !is_deleted(name));
+        for service in self.services.values_mut() {
+            service.mounts.retain(|mount| !is_deleted(&mount.volume));
+        }
+    }
+
     /// The last release that had begun at this time, if it is still kept.
     pub fn release_at(&self, time: UtcTime) -> Option<&ComposeRelease> {
         self.releases.iter().rfind(|release| release.at.is_some_and(|at| at <= time))

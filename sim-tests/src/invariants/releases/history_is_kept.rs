@@ -30,7 +30,7 @@ impl Invariant for HistoryIsKept {
             judged();
             match release.result {
                 ReleaseResult::Succeeded if release.rollback_to.is_none() => {
-                    self.good.extend([release.number])
+                    self.good.insert(release.number);
                 }
                 ReleaseResult::Failed => check_cause(committed, release)?,
                 _ => {}

@@ -1,12 +1,16 @@
-//! After a rollback or an undo that has succeeded, the services have the programs of the release that it names, and no
-//! other service has instances.
+//! After a rollback, the services have the programs and the replicas of its release, and no other service has instances.
+//! After an undo, the same holds for what ran before the failed release.
 
-use capstan_client::cluster::{ComposeRelease, ReleaseResult};
+use std::collections::BTreeMap;
+
+use capstan_client::cluster::{ReleaseResult, ReleaseStage, ReleasedService};
 use capstan_invariants::verdicts::judged;
-use capstan_model::sometimes;
+use capstan_model::{processes::compose::Stack, sometimes};
 
 use super::{ended, releases};
 use crate::{invariants::Invariant, oracle::Observation, stack_load::STACK};
+
+type Services = BTreeMap<String, ReleasedService>;
 
 pub(super) struct RollbacksAreTrue;
 
@@ -17,21 +21,23 @@ impl Invariant for RollbacksAreTrue {
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         let Observation::Committed(committed) = observation else { return Ok(()) };
-        if committed.after.compose.is_unchanged(&committed.before.compose) {
-            return Ok(());
-        }
+        let Some(run) = committed.before.compose.get(STACK).and_then(Stack::run) else { return Ok(()) };
         let earlier = releases(&committed.before);
         for release in ended(&committed.before, &committed.after) {
             let origin = earlier.iter().find(|it| Some(it.number) == release.rollback_to);
             let Some(origin) = origin.filter(|_| release.result == ReleaseResult::Succeeded) else {
                 continue;
             };
+            let wanted = if run.stage == ReleaseStage::Undoing { &*run.before } else { &origin.services };
             sometimes!("a rollback of a stack succeeds");
             judged();
-            if let Some(service) = differing(release, origin).or_else(|| differing(origin, release)) {
-                let (index, number, to) = (committed.index, release.number, origin.number);
+            if let Some(service) =
+                differing(&release.services, wanted).or_else(|| differing(wanted, &release.services))
+            {
+                let (found, wanted) = (release.services.get(service), wanted.get(service));
                 return Err(format!(
-                    "at {index} {STACK}-{service} differs in release {number} from release {to}"
+                    "at {} release {} leaves {STACK}-{service} as {found:?}, and not {wanted:?}",
+                    committed.index, release.number
                 ));
             }
         }
@@ -39,14 +45,13 @@ impl Invariant for RollbacksAreTrue {
     }
 }
 
-/// A service with instances in one release, whose program the other one lacks.
-fn differing<'a>(one: &'a ComposeRelease, other: &ComposeRelease) -> Option<&'a String> {
-    let mut running = one.services.iter().filter(|(_, service)| service.instances != Some(0));
-    let found = running.find(|(name, service)| {
+/// A service with instances on one side, which the other side lacks in that form.
+fn differing<'a>(one: &'a Services, other: &Services) -> Option<&'a String> {
+    let is_equal = |(name, service): &(&String, &ReleasedService)| {
         other
-            .services
             .get(*name)
-            .is_none_or(|it| (&it.fingerprint, it.instances) != (&service.fingerprint, service.instances))
-    });
-    found.map(|(name, _)| name)
+            .is_some_and(|it| it.fingerprint == service.fingerprint && it.instances == service.instances)
+    };
+    let mut running = one.iter().filter(|(_, service)| service.instances != Some(0));
+    running.find(|service| !is_equal(service)).map(|(name, _)| name)
 }

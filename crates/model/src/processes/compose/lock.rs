@@ -70,6 +70,7 @@ pub(super) fn lock(
             holder.run.is_none() && holder.expires_at <= at
         );
     }
+    stack.forget_deleted_volumes(state);
     stack.fail(state, name, &lock.superseded);
     stack.complete_running_release(state, name);
     stack.drop_unused_manifests();
@@ -86,7 +87,7 @@ pub(super) fn lock(
         |holder: &Holder| holder.run.is_none() && holder.expires_at.after(FORGOTTEN_AFTER) <= at;
     let forgotten =
         state.compose.iter().filter(|(other, it)| *other != name && it.holder().is_some_and(is_forgotten));
-    let forgotten = forgotten.map(|(other, it)| it.clone().unlocked().into_event(other));
+    let forgotten = forgotten.map(|(other, it)| it.clone().unlocked(state).into_event(other));
     Ok(forgotten.chain([stack.into_event(name)]).collect())
 }
 
@@ -107,8 +108,9 @@ pub(super) fn unlock(state: &State, name: &Arc<str>, ticket: &str) -> Vec<Event>
     if !stack.holder().is_some_and(|holder| *holder.ticket == *ticket && holder.run.is_none()) {
         return Vec::new();
     }
+    let stack = stack.unlocked(state);
     let mut events = if stack.is_removed() { history::forget_removed_stacks(state) } else { Vec::new() };
-    events.push(stack.unlocked().into_event(name));
+    events.push(stack.into_event(name));
     events
 }
 
@@ -136,7 +138,8 @@ impl Stack {
         holder.map(Arc::make_mut).ok_or_else(|| ComposeRefusal::LockLost(Arc::clone(name)))
     }
 
-    fn unlocked(mut self) -> Self {
+    fn unlocked(mut self, state: &State) -> Self {
+        self.forget_deleted_volumes(state);
         self.holder = None;
         self.drop_unused_manifests();
         self

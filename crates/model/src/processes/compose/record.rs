@@ -1,9 +1,9 @@
 //! The record of a stack. The cluster bounds it, dates its releases, and lets no two stacks generate the same volume.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use capstan_types::{
-    cluster::{ComposeRecord, ComposeVolumeKind},
+    cluster::{ComposeRecord, ComposeVolumeKind, StackOperation},
     spin_cycle::UtcTime,
 };
 use serde::{Deserialize, Serialize};
@@ -150,19 +150,37 @@ fn listing<'a>(state: &'a State, volume: &'a str) -> impl Iterator<Item = (&'a A
 }
 
 /// Takes a deleted volume out of all records, so that none owns a later one of that name.
+///
+/// `down` deletes many volumes, and each would rewrite the record. So while it has the lock, this waits for the end of
+/// the lock, or for a new volume of that name.
 pub(super) fn follow_volume(state: &State, VolumeEvent { name, now }: &VolumeEvent) -> Vec<Event> {
-    if now.is_some_and(|volume| !volume.is_removing) {
+    let is_deleted = now.is_none_or(|volume| volume.is_removing);
+    let is_created = now.is_some_and(|it| it.revision == state.index() && !it.was_used && !it.is_removing);
+    if !is_deleted && !is_created {
         return Vec::new();
     }
-    let without = listing(state, name.as_str()).map(|(project, stack)| {
+    let concerned = listing(state, name.as_str()).filter(|(_, stack)| stack.is_going_down() == is_created);
+    let without = concerned.map(|(project, stack)| {
         let mut stack = stack.clone();
-        stack.edit_record(state.index(), |record| {
-            record.volumes.remove(name.as_str());
-            for service in record.services.values_mut() {
-                service.mounts.retain(|mount| mount.volume != name.as_str());
-            }
-        });
+        stack.edit_record(state.index(), |record| record.forget_volumes(|other| other == name.as_str()));
         stack.into_event(project)
     });
     without.collect()
+}
+
+impl Stack {
+    fn is_going_down(&self) -> bool {
+        self.holder().is_some_and(|holder| holder.operation == StackOperation::Down)
+    }
+
+    /// Call it before a lock ends.
+    pub(super) fn forget_deleted_volumes(&mut self, state: &State) {
+        let listed =
+            self.record().filter(|_| self.is_going_down()).into_iter().flat_map(|it| it.volumes.keys());
+        let is_deleted = |name: &&String| state.volumes.get(name).is_none_or(|volume| volume.is_removing);
+        let deleted = BTreeSet::from_iter(listed.filter(is_deleted).cloned());
+        if !deleted.is_empty() {
+            self.edit_record(state.index(), |record| record.forget_volumes(|name| deleted.contains(name)));
+        }
+    }
 }
