@@ -88,6 +88,8 @@ check_upgrade() {
   ROOT=$old PACKAGE_FOLDER=$old/target/package PACKAGE_COMPRESSION=none bash -ec 'say() { :; }; source "$ROOT/script/lib/package.sh"
     package_deb "$ROOT/target/stage"; package_containers_deb "$ROOT/target/stage"'
   CAPSTAN_PACKAGES=$old/target/package "$ROOT/script/cluster" "$ROOT/node/tests/installed/upgrade/run" "$old/target/package" "$PACKAGES"
+  CAPSTAN_PACKAGES=$old/target/package "$ROOT/script/cluster" "$ROOT/node/tests/installed/upgrade/releases" "$binary" \
+    "$(build_for_tests capstan "${OPTIMISED[@]}")"
 }
 
 # `cargo install --git` works with a clone, and its binary runs a pipeline.
