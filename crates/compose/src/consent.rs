@@ -25,6 +25,8 @@ use crate::{
     survey::Survey,
 };
 
+/// The beginning of the question about data that a deployment hides.
+pub(crate) const HIDE_QUESTION: &str = "Start without the data of";
 /// The path at which a comparison mounts the volume for the copy.
 const BACKUP: &str = "/.capstan-backup";
 /// So many comparisons run at a time.
@@ -219,7 +221,7 @@ impl ProjectPlan {
             }
         }
         if !hidden.is_empty() {
-            observer.confirm(&format!("Start without the data of {}?", hidden.join(", ")))?;
+            observer.confirm(&format!("{HIDE_QUESTION} {}?", hidden.join(", ")))?;
         }
         for guid in behind.iter().chain(conflicts.iter().map(|risk| &risk.lrp.process_guid)) {
             self.recreate(guid);

@@ -11,6 +11,7 @@ use crate::{
     convert::Service,
     data,
     deployed::DeployedLrp,
+    due::ServiceAction,
     plan::{ProjectPlan, planner::without_digest},
 };
 
@@ -66,7 +67,9 @@ impl ProjectPlan {
         let now: Writers<'_> = running.map(|it| (&*it.marker.service, written(&it.lrp))).collect();
         let mut later = now.clone();
         later.retain(|name, _| !self.stops.contains(*name) && !self.decisions.actions.contains_key(*name));
-        later.extend(self.new_writers().map(|service| (&*service.name, written(&service.manifest.lrp))));
+        let tasks = self.actions().filter(|(it, action)| it.is_task && **action != ServiceAction::Keep);
+        let writers = self.new_writers().chain(tasks.map(|(task, _)| task));
+        later.extend(writers.map(|service| (&*service.name, written(&service.manifest.lrp))));
 
         let gives = |deployed: &&DeployedLrp| {
             let name = &deployed.marker.service;

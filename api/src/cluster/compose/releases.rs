@@ -104,13 +104,13 @@ pub(crate) async fn roll_back(api: &Context, call: HttpRequest<'_>) -> Result<Re
     let name = decode_segment(call.params[0])?;
     let view = api.parts.cluster.read(Consistency::Linearizable).await?;
     let project = releases::project(view.state(), &name).map_err(Rejection::from)?;
-    let target = project.check_rollback(&rollback).map_err(Rejection::from)?;
+    let (target, plan) = project.check_rollback(&rollback).map_err(Rejection::from)?;
 
     let ticket: Arc<str> = format!("{:032x}", generate(&*api.parts.entropy)).into();
     let mut begin = begin_command(api, call.head, Arc::clone(&ticket))?;
     begin.entry.describe("", &target.commit);
     begin.entry.rollback_to = Some(rollback.to);
-    begin.is_confirmed = rollback.confirmed;
+    begin.accepted = plan.warnings;
     let lock = lock_command(api, &call, ticket, StackOperation::Rollback, None)?;
     commit(api, &call, StackAction::Lock(lock)).await?;
     self::begin(api, &call, begin).await
@@ -163,7 +163,7 @@ fn begin_command(api: &Context, head: &RequestHead<'_>, ticket: Arc<str>) -> Res
         entry,
         plan: None,
         is_atomic: false,
-        is_confirmed: false,
+        accepted: Vec::new(),
         records_present: false,
         caller: caller.name,
         roles: caller.roles.to_vec(),

@@ -231,7 +231,9 @@ impl ApiError {
                 Rejection::Compose(refusal) => match refusal {
                     ComposeRefusal::NoSuchProject(_) => (S::NOT_FOUND, "no_such_compose_project"),
                     ComposeRefusal::Changed(_) => (S::PRECONDITION_FAILED, "compose_changed"),
-                    ComposeRefusal::Invalid | ComposeRefusal::InvalidStep(_) => INVALID_BODY,
+                    ComposeRefusal::Invalid
+                    | ComposeRefusal::InvalidPlan
+                    | ComposeRefusal::InvalidStep(_) => INVALID_BODY,
                     ComposeRefusal::VolumeTaken { .. } => (S::CONFLICT, "volume_taken"),
                     ComposeRefusal::Rollback { .. } => (S::CONFLICT, "cannot_roll_back"),
                     ComposeRefusal::Running { .. } | ComposeRefusal::Locked { .. } => {

@@ -27,7 +27,9 @@ impl Execution<'_> {
         let (version, restarts) = match (progress.version(&step.service), self.manifest(step)) {
             (Some(version), _) => (version, is_restart(version)),
             (None, Some(manifest)) => {
-                let version = self.apply(step, manifest).await?;
+                // A global service cannot stop, so the release has removed it to hand its volume over.
+                let was_removed = progress.changes.get(&step.service).is_some_and(|it| it.is_removed);
+                let version = self.apply(step, manifest, step.version.filter(|_| !was_removed)).await?;
                 let change = progress.change(&step.service);
                 change.version = Some(version);
                 change.instances = manifest.own.instances.and_then(|count| count.try_into().ok());
@@ -50,13 +52,17 @@ impl Execution<'_> {
     }
 
     /// Applies a manifest, unless another deployment has changed the LRP since the plan.
-    async fn apply(&self, step: &ReleaseStep, manifest: &Extended<LrpManifest>) -> Result<u32, Error> {
+    async fn apply(
+        &self,
+        step: &ReleaseStep,
+        manifest: &Extended<LrpManifest>,
+        mut expected: Option<u32>,
+    ) -> Result<u32, Error> {
         let mut manifest = manifest.clone();
         if step.gives_up_volume {
             // Its earlier version would write beside the new writer.
             manifest.own.update.get_or_insert_default().on_failure = Some("stop".to_owned());
         }
-        let mut expected = step.version;
         if expected.is_none() {
             expected = self.check_unchanged(step, &manifest).await?;
         }

@@ -71,19 +71,25 @@ impl Execution<'_> {
                 .record
                 .tasks
                 .retain(|name, _| !shown.running.contains_key(name) || self.plan.removals.contains(name));
-            self.check_versions(shown, progress)
+            self.check_services(shown, progress)
         });
         adopted.await?.transpose()?;
         let removed = lrps.into_iter().filter(|lrp| self.plan.removals.contains(&lrp.marker.service));
         self.stop(removed.collect(), true, progress, observer).await
     }
 
-    /// Fails if another command has replaced a version after its step had ended.
-    fn check_versions(&self, shown: &ComposeProject, progress: &Progress) -> Result<(), Error> {
-        for (name, now) in &shown.running {
-            if progress.version(name).is_some_and(|version| version != now.version) {
-                return Err(Error::overtaken(name, "it has replaced your version"));
-            }
+    /// Fails if another command has replaced, stopped or removed a service after its step had ended.
+    fn check_services(&self, shown: &ComposeProject, progress: &Progress) -> Result<(), Error> {
+        for (name, change) in &progress.changes {
+            let Some(version) = change.version else { continue };
+            let was_stopped = shown.stopped.contains(name) && change.instances > Some(0);
+            let what = match shown.running.get(name) {
+                None => "it was removed",
+                Some(now) if now.version != version => "it has replaced your version",
+                Some(now) if was_stopped && now.instances.is_some() => "it was stopped",
+                Some(_) => continue,
+            };
+            return Err(Error::overtaken(name, what));
         }
         Ok(())
     }

@@ -182,7 +182,7 @@ impl<'a> Starter<'a> {
             observer.event(Event::Waiting(reason.clone()));
             waits.push((watch.reached, self.execution.slow(&step.service, escape::line(&reason))));
         }
-        let ready = self.watches.len() - waits.len();
+        let ready = self.watches.len().saturating_sub(waits.len());
         let slowest = waits.into_iter().min_by_key(|(reached, _)| *reached).map(|(_, wait)| wait);
         if let Some(obstacle) = self.first_crash().or(slowest) {
             self.obstacle = obstacle;

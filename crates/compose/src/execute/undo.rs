@@ -108,6 +108,7 @@ impl FailedRelease<'_> {
         plan.wait_secs = self.execution.plan.wait_secs;
         let mut versions = BTreeMap::new();
         let mut restored = Vec::new();
+        let mut left_alone = Vec::new();
         for (name, change) in &self.deployed.changes {
             let before = self.before.get(name);
             let step = self.execution.plan.steps.iter().find(|step| step.service == *name);
@@ -116,6 +117,9 @@ impl FailedRelease<'_> {
             let is_under_way = progress.changes.contains_key(name);
             if !is_under_way && !is_own_work(change, before, present.as_ref()) {
                 observer.warn(format!("{name} stays as it is, because another command has changed it"));
+                left_alone.extend(
+                    present.and_then(|it| it.versions.into_iter().next()).map(|it| (name, it.manifest)),
+                );
                 continue;
             }
             versions.insert(name, present.as_ref().map(|it| it.update.version));
@@ -136,8 +140,25 @@ impl FailedRelease<'_> {
             plan.steps.push(step);
             manifests.insert(marker.service, manifest);
         }
+        for (name, manifest) in &left_alone {
+            self.check_no_rival(name, manifest, &manifests)?;
+        }
         self.mark_givers(&mut plan, &manifests);
         Ok((plan, manifests))
+    }
+
+    /// Fails if a restored service would start beside one that stays, and has taken its volume over.
+    fn check_no_rival(&self, name: &str, stays: &LrpManifest, restored: &Manifests) -> Result<(), Error> {
+        let earlier = self.before.get(name).map(|it| written(&it.manifest.lrp)).unwrap_or_default();
+        let taken = &written(&stays.lrp) - &earlier;
+        let runs = |manifest: &LrpManifest| manifest.own.instances != Some(0);
+        let mut writers = restored.iter().filter(|(_, it)| runs(it) && !written(&it.lrp).is_disjoint(&taken));
+        match writers.next().filter(|_| runs(stays)) {
+            Some((other, _)) => {
+                Err(Error::overtaken(name, &format!("it keeps the volume that {other} needs")))
+            }
+            None => Ok(()),
+        }
     }
 
     fn mark_givers(&self, plan: &mut ReleasePlan, restored: &Manifests) {

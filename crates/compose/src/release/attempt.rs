@@ -16,6 +16,7 @@ use capstan_model::{
 use super::rollback;
 use crate::{
     ConsentReply, Error, Event, Observer,
+    consent::HIDE_QUESTION,
     execute::{
         Execution, Manifests,
         undo::{EarlierService, FailedRelease},
@@ -45,10 +46,11 @@ struct News {
     recent: Vec<ReleaseLine>,
 }
 
-/// Writes to a journal, and answers as the caller of the release has.
+/// Writes to a journal. Nobody can answer a new question there.
 struct Scribe<'a> {
     journal: &'a Journal,
-    is_confirmed: bool,
+    /// Whether the caller has accepted the warnings of a rollback, which name all volumes that it hides.
+    may_hide: bool,
 }
 
 impl Attempt {
@@ -84,7 +86,7 @@ impl Attempt {
 
     /// Returns when the stage is over. `client` must have the identity of this attempt.
     pub async fn execute(&self, client: &Client, journal: &Journal) -> Result<(), Error> {
-        let observer = &mut Scribe { journal, is_confirmed: self.run.is_confirmed };
+        let observer = &mut Scribe { journal, may_hide: !self.run.accepted.is_empty() };
         let entry = self.release.entry();
         if self.is_restored {
             let text = "the cluster was restored from a backup that was taken during this release";
@@ -107,7 +109,8 @@ impl Attempt {
         match (self.run.stage, &entry.failure) {
             (ReleaseStage::Planning, _) => {
                 let ticket = self.stack.holder().map_or("", |holder| &holder.ticket);
-                rollback::plan_on_leader(&self.name, entry, ticket, client, observer).await
+                rollback::plan_on_leader(&self.name, entry, ticket, &self.run.accepted, client, observer)
+                    .await
             }
             (ReleaseStage::Undoing, Some(failure)) => {
                 let failed = FailedRelease {
@@ -175,7 +178,11 @@ impl Observer for Scribe<'_> {
         }
     }
 
-    fn ask(&mut self, _: &str) -> ConsentReply {
-        if self.is_confirmed { ConsentReply::Yes } else { ConsentReply::Absent }
+    fn ask(&mut self, question: &str) -> ConsentReply {
+        if self.may_hide && question.starts_with(HIDE_QUESTION) {
+            ConsentReply::Yes
+        } else {
+            ConsentReply::Absent
+        }
     }
 }

@@ -94,7 +94,7 @@ impl<'a> Follower<'a> {
         let reason = match stop {
             Stop::Ended => return self.end(&stop, wait_max, observer),
             Stop::Interrupted => "the command was interrupted".to_owned(),
-            Stop::TimedOut if is_atomic || !matches!(timeout, Error::TimedOut { .. }) => timeout.to_string(),
+            Stop::TimedOut if is_atomic => timeout.to_string(),
             Stop::TimedOut => {
                 if let Err(error) = self.client.abandon_release(self.stack, self.progress.number).await {
                     observer.warn(format!("the next up will wait for this release: {error}"));
@@ -213,7 +213,9 @@ impl<'a> Follower<'a> {
                 format!("capstan compose -p {stack} wait, or capstan compose -p {stack} cancel"),
             ),
         };
-        Err(Error::timed_out(format!("{reason}\n  the cluster {work} release {}", progress.number), ways))
+        let text = format!("{reason}\n  the cluster {work} release {}", progress.number);
+        let keeps_crashing = *stop == Stop::TimedOut && matches!(self.timeout(wait_max), Error::Release(_));
+        Err(if keeps_crashing { Error::refused(text, ways) } else { Error::timed_out(text, ways) })
     }
 }
 

@@ -14,6 +14,9 @@ use crate::{Error, Event, Observer, deployed, handover, record};
 /// The lock expires by itself, so its release is not worth a long wait.
 const UNLOCK_TIME_MAX: Duration = Duration::from_secs(2);
 
+/// A command that stops services notices a rollback within this time.
+const STOP_POLL: Duration = Duration::from_secs(1);
+
 /// The lock of one stack, which lasts for as long as [`Self::hold`] runs.
 pub(crate) struct StackLock<'a> {
     pub(crate) client: &'a Client,
@@ -102,15 +105,22 @@ impl<'a> StackLock<'a> {
     }
 
     async fn keep(&self) -> Result<Infallible, Error> {
-        // Two commands that both stop services do not disturb each other.
-        let may_lose = matches!(self.operation, StackOperation::Stop | StackOperation::Down);
+        // Two commands that both stop services do not disturb each other, so only a release ends such a command.
+        let only_stops = matches!(self.operation, StackOperation::Stop | StackOperation::Down);
+        let newest = if only_stops { self.newest_release().await } else { None };
         loop {
-            sleep(LOCK_LIFETIME / 4).await;
-            match self.renew().await {
-                Err(lost @ Error::Refused { .. }) if !may_lose => return Err(lost),
-                _ => {}
+            sleep(if only_stops { STOP_POLL } else { LOCK_LIFETIME / 4 }).await;
+            if let Err(lost @ Error::Refused { .. }) = self.renew().await
+                && (!only_stops || self.newest_release().await > newest)
+            {
+                return Err(lost);
             }
         }
+    }
+
+    async fn newest_release(&self) -> Option<u32> {
+        let shown = record::read(self.client, self.stack).await.ok()?;
+        shown.record.releases.last().map(|last| last.number)
     }
 }
 

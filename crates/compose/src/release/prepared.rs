@@ -50,7 +50,13 @@ impl ApprovedPlan {
         let declared = record::update(client, &plan.project.name, options.request.as_deref(), |shown| {
             plan.declare(&mut shown.record, &existing);
         });
-        declared.await?;
+        match declared.await {
+            // A rollback must work nevertheless. Any other release is refused later.
+            Err(error) if error.code() == Some("state_full") => {
+                observer.warn(format!("cannot update the record of the stack: {error}"));
+            }
+            declared => drop(declared?),
+        }
         let changed_secrets = plan.set_secrets(options, client, observer).await?;
         plan.announce(observer);
 

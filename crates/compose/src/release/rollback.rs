@@ -65,6 +65,7 @@ pub(super) async fn plan_on_leader(
     stack: &str,
     entry: &ComposeRelease,
     ticket: &str,
+    accepted: &[String],
     client: &Client,
     observer: &mut dyn Observer,
 ) -> Result<(), Error> {
@@ -74,7 +75,7 @@ pub(super) async fn plan_on_leader(
         ..UpOptions::default()
     };
     let planned = PlannedRollback::new(stack, entry.rollback_to, client, observer).await?;
-    planned.confirm(&[], observer)?;
+    planned.confirm(accepted, observer)?;
     let release = planned.prepare(options, None, client, observer).await?;
     release.upload(ticket, options, client).await.map(drop)
 }

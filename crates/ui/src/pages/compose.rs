@@ -222,12 +222,10 @@ fn rollback(ComposeDetail { project, refused, .. }: &ComposeDetail, plan: &Rollb
     );
     sentences.extend(plan.warnings.iter().map(|warning| format!("Warning: {warning}.")));
     let path = format!("/cluster/v1/compose/{}/rollbacks", encoded(&project.name));
+    let mut body = ComposeRollback::new(plan.to, project.record.revision, false);
+    body.accepted.clone_from(&plan.warnings);
     Action {
-        body: Some(serde_json::json!(ComposeRollback::new(
-            plan.to,
-            project.record.revision,
-            !plan.warnings.is_empty()
-        ))),
+        body: Some(serde_json::json!(body)),
         refused: plan.obstacles.first().or(refused.as_ref()).cloned(),
         ..Action::post(&format!("Roll back to {}…", plan.to), path, sentences.join(" "))
     }

@@ -258,6 +258,9 @@ pub struct ComposeRollback {
     pub revision: u64,
     /// Whether the caller accepts the warnings of the plan.
     pub confirmed: bool,
+    /// Without `confirmed`, the warnings that the caller has seen and accepts.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub accepted: Vec<String>,
 }
 
 impl ComposeRecord {
@@ -405,6 +408,6 @@ impl ComposeVolume {
 impl ComposeRollback {
     /// A body from its fields.
     pub fn new(to: u32, revision: u64, confirmed: bool) -> Self {
-        Self { to, revision, confirmed }
+        Self { to, revision, confirmed, accepted: Vec::new() }
     }
 }

@@ -7,7 +7,7 @@ use capstan_types::cluster::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{Stack, lock, manifest::Manifest, run};
+use super::{Release, Stack, lock, manifest::Manifest, run};
 use crate::{
     auth::Operation,
     machine::{encoding::added, event::Event, rejection::Rejection, state::State},
@@ -79,8 +79,8 @@ pub struct Begin {
     /// `None` for a rollback that the leader has to plan.
     pub plan: Option<Arc<ReleasePlan>>,
     pub is_atomic: bool,
-    /// Whether the leader may accept the risks of that rollback.
-    pub is_confirmed: bool,
+    /// The warnings about that rollback that the caller has accepted.
+    pub accepted: Vec<String>,
     /// Whether the present services get a release of their own first.
     pub records_present: bool,
     /// The caller with its roles, whose rights the release has until its end.
@@ -125,10 +125,20 @@ impl StackCommand {
 
     /// Whether it adds to State. A full State must allow each rollback, so a manifest with a known program does not count.
     pub(crate) fn grows(&self, state: &State) -> bool {
-        let StackAction::Upload { manifest, .. } = &self.action else { return false };
+        let manifest = match &self.action {
+            StackAction::Upload { manifest, .. } => manifest,
+            StackAction::Begin(begin) => return begin.plan.is_some() && !self.rolls_back(state, begin),
+            _ => return false,
+        };
         let stored = state.compose.get(&self.stack).into_iter().flat_map(Stack::manifests);
         let versions = state.lrps.versions_of(&manifest.guid).map(|(_, version)| &version.definition);
         !stored.map(|it| &it.definition).chain(versions).any(|known| *known == manifest.definition)
+    }
+
+    /// The leader gives its plan to a rollback that has begun.
+    fn rolls_back(&self, state: &State, begin: &Begin) -> bool {
+        let begun = state.compose.get(&self.stack).and_then(|stack| stack.release_of(&begin.ticket));
+        begun.map_or(&begin.entry, Release::entry).rollback_to.is_some()
     }
 }
 

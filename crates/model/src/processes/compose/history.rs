@@ -147,6 +147,7 @@ impl Stack {
         }
         self.edit_record(state.index(), |record| record.releases.retain(|it| it.number != entry.number));
         self.releases.insert(entry.number, Arc::new(Release { entry, ..Release::default() }));
+        self.drop_old_releases(state.index());
     }
 
     /// Call it when no release is running.

@@ -69,6 +69,8 @@ pub enum ComposeRefusal {
     StaleAttempt,
     #[error("this release has already started {0}")]
     TaskStarted(Arc<str>),
+    #[error("a plan has at most {} steps, and one for each service", run::STEPS_MAX)]
+    InvalidPlan,
 }
 
 /// ` by NAME`, or nothing for a caller without a name.

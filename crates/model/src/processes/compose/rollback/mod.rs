@@ -33,6 +33,8 @@ struct Planner<'a> {
     versions: BTreeMap<&'a str, BTreeMap<String, (u32, &'a Definition)>>,
     /// What each service runs, or has run last if the stack is down.
     last_run: BTreeMap<&'a str, &'a Definition>,
+    /// What has written to each volume last, according to the releases.
+    last_writers: BTreeMap<&'a VolumeName, &'a Definition>,
 }
 
 impl Project<'_> {
@@ -42,10 +44,13 @@ impl Project<'_> {
         good.map(|release| planner.plan(release)).collect()
     }
 
-    /// Returns the target of a rollback, unless it is impossible or lacks consent.
-    pub fn check_rollback(&self, rollback: &ComposeRollback) -> Result<ComposeRelease, ComposeRefusal> {
+    /// Returns the target of a rollback and its plan, unless it is impossible or lacks consent.
+    pub fn check_rollback(
+        &self,
+        rollback: &ComposeRollback,
+    ) -> Result<(ComposeRelease, RollbackPlan), ComposeRefusal> {
         let shown = self.with_releases(usize::MAX);
-        Planner::new(self, &shown, false).check(rollback).map(|(target, _)| target.clone())
+        Planner::new(self, &shown, false).check(rollback).map(|(target, plan)| (target.clone(), plan))
     }
 }
 
@@ -66,7 +71,13 @@ impl<'a> Planner<'a> {
                 manifest.filter(|_| service.instances != Some(0) && !project.services.contains_key(name));
             last_run.extend(removed.map(|manifest| (&**name, &*manifest.definition)));
         }
-        Self { project, shown, versions: versions.collect(), last_run }
+        Self {
+            project,
+            shown,
+            versions: versions.collect(),
+            last_run,
+            last_writers: last_writers(project, shown),
+        }
     }
 
     fn check(
@@ -84,7 +95,7 @@ impl<'a> Planner<'a> {
         let plan = self.plan(target);
         if !plan.obstacles.is_empty() {
             Err(refused(plan.obstacles.join("; ")))
-        } else if !plan.warnings.is_empty() && !rollback.confirmed {
+        } else if !rollback.confirmed && plan.warnings.iter().any(|it| !rollback.accepted.contains(it)) {
             Err(refused(format!("{}; set confirmed to accept that", plan.warnings.join("; "))))
         } else {
             Ok((target, plan))
@@ -207,7 +218,7 @@ impl<'a> Planner<'a> {
         risks
     }
 
-    /// The service itself, or else those from which it would take the volume over.
+    /// The service itself, or else those from which it would take the volume over, or else one that has left it.
     fn earlier_writers<'b>(
         &'b self,
         name: &'b str,
@@ -216,7 +227,9 @@ impl<'a> Planner<'a> {
         let is_own = self.last_run.get(name).is_some_and(|present| writes(present, volume));
         let writers =
             self.last_run.iter().filter(move |(other, it)| writes(it, volume) && (**other == name) == is_own);
-        writers.map(|(_, definition)| *definition)
+        let is_left = !self.last_run.values().any(|it| writes(it, volume));
+        let former = self.last_writers.get(volume).filter(|_| is_left);
+        writers.map(|(_, definition)| definition).chain(former).copied()
     }
 
     /// The data that a service would lose sight of, and the other image on its own volumes.
@@ -244,6 +257,18 @@ impl<'a> Planner<'a> {
         }
         risks
     }
+}
+
+fn last_writers<'a>(
+    project: &'a Project<'a>,
+    shown: &ComposeProject,
+) -> BTreeMap<&'a VolumeName, &'a Definition> {
+    // They count only for releases without stored manifests.
+    let deployed = project.services.values().map(|service| &*service.lrp.definition);
+    let released = shown.record.releases.iter().flat_map(|release| release.services.values());
+    let running = released.filter(|service| service.instances != Some(0));
+    let stored = running.filter_map(|service| Some(&*project.stack.manifest(&service.manifest)?.definition));
+    deployed.chain(stored).flat_map(|it| written(it).map(move |(volume, _)| (volume, it))).collect()
 }
 
 /// Of equal versions it has the target version, or else the newest.

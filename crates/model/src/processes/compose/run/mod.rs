@@ -5,7 +5,11 @@
 
 mod progress;
 
-use std::{collections::BTreeMap, mem, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    sync::Arc,
+};
 
 use capstan_types::{
     cluster::{
@@ -25,6 +29,9 @@ use super::{
 };
 use crate::{auth::Caller, machine::state::State, time::Timestamp};
 
+/// More than any stack has services.
+pub const STEPS_MAX: usize = 256;
+
 /// The stored state of a running release.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Run {
@@ -40,7 +47,8 @@ pub struct Run {
     pub progress: Progress,
     /// During the undo, the progress of the failed deployment.
     pub deployed: Progress,
-    pub is_confirmed: bool,
+    /// The warnings that the caller has accepted, for a rollback that the leader plans.
+    pub accepted: Vec<String>,
     pub is_abandoned: bool,
     began_at: Timestamp,
     caller: Arc<str>,
@@ -152,7 +160,7 @@ impl Stack {
             attempt: None,
             progress: Progress::default(),
             deployed: Progress::default(),
-            is_confirmed: begin.is_confirmed,
+            accepted: begin.accepted.clone(),
             is_abandoned: false,
             began_at: state.log_time(),
             caller: Arc::clone(&begin.caller),
@@ -161,6 +169,7 @@ impl Stack {
     }
 
     fn set_plan(&mut self, state: &State, name: &str, plan: &Arc<ReleasePlan>) -> Result<(), ComposeRefusal> {
+        self.check_steps(plan)?;
         let mut progress = Progress::default();
         for step in &plan.steps {
             let manifest = self.manifest(&step.manifest);
@@ -189,6 +198,24 @@ impl Stack {
             run.progress = progress;
         }
         Ok(())
+    }
+
+    /// Each service has one step. Those of a rollback are in its target, because it may fill a full State further.
+    fn check_steps(&self, plan: &ReleasePlan) -> Result<(), ComposeRefusal> {
+        let services = BTreeSet::from_iter(plan.steps.iter().map(|step| &step.service));
+        if services.len() < plan.steps.len() || services.len() > STEPS_MAX {
+            return Err(ComposeRefusal::InvalidPlan);
+        }
+        let running = self.run().and_then(|run| self.release(run.number));
+        let Some(to) = running.and_then(|release| release.entry.rollback_to) else { return Ok(()) };
+        let is_target = |it: &&ComposeRelease| it.number == to && it.result == ReleaseResult::Succeeded;
+        let target = self.entries().into_iter().find(is_target).ok_or(ComposeRefusal::NoSuchRelease(to))?;
+        match services.into_iter().find(|service| !target.services.contains_key(*service)) {
+            Some(service) => {
+                Err(ComposeRefusal::Rollback { to, reason: format!("it has no service {service:.256}") })
+            }
+            None => Ok(()),
+        }
     }
 
     /// Ends the running release, if there is one, or begins its undo.
