@@ -155,6 +155,14 @@ async fn start_locked(
     if named.is_empty() {
         return Err(Error::refused(format!("{project} has no services"), "capstan compose up"));
     }
+    for idle in named.iter().filter(|lrp| lrp.is_idle()) {
+        let text = format!("the last release has left {} without instances", idle.marker.service);
+        if targets.services.is_empty() {
+            observer.note(format!("{text}, so it does not start"));
+        } else {
+            return Err(Error::refused(text, idle.how_to_start()));
+        }
+    }
     let mut wanted: Vec<String> = named.into_iter().map(|lrp| lrp.marker.service).collect();
     let (mut all, mut lrps) = (deployed::lrps(client, project).await?, Vec::new());
     while !all.is_empty() {

@@ -139,6 +139,21 @@ pub(crate) fn activity(records: &[ExplainedRecord]) -> Activity {
 }
 
 impl DeployedLrp {
+    /// Whether it has no instances that `start` would bring back, as after its service was renamed.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.is_stopped() && self.marker.stopped.is_none()
+    }
+
+    /// The command that gives it instances.
+    pub fn how_to_start(&self) -> String {
+        let stack = &self.lrp.domain;
+        if self.is_idle() {
+            format!("capstan compose up with a file that runs it, or capstan compose -p {stack} rollback")
+        } else {
+            format!("capstan compose -p {stack} start")
+        }
+    }
+
     pub(crate) fn is_stopped(&self) -> bool {
         self.lrp.instances == 0 && self.lrp.everywhere.is_none()
     }

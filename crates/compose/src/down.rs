@@ -280,7 +280,7 @@ async fn confirm(
     for volume in client.volumes().await?.iter().filter(|now| volumes.iter().any(|it| it.name == now.name)) {
         if let Some(other) = volume.lrps.iter().chain(&volume.tasks).find(|user| !own.contains(*user)) {
             let text = format!("the volume {} is also used by {other}", volume.name);
-            return Err(Error::refused(text, "leave out --volumes, or declare the volume as external"));
+            return Err(Error::refused(text, "keep the volumes, or declare the volume as external"));
         }
     }
     if volumes.is_empty() {
@@ -307,7 +307,7 @@ async fn check_permission(client: &Client, volumes: impl Iterator<Item = &str>) 
             let remedy = owner.map(|name| format!(" for capstan project set {name} --allow-volume-removal"));
             return Err(Error::refused(
                 text,
-                format!("leave out --volumes, or ask an admin{}", remedy.unwrap_or_default()),
+                format!("keep the volumes, or ask an admin{}", remedy.unwrap_or_default()),
             ));
         }
     }

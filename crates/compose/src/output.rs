@@ -27,6 +27,19 @@ pub(crate) async fn for_each(
     Ok(())
 }
 
+/// Selects the output of the last run of a task. A cell also keeps that of earlier tasks with the same guid.
+pub(crate) async fn of_last_run(client: &Client, guid: &str) -> LogQuery {
+    let mut query = LogQuery::default();
+    let read = for_each(client.task_logs(guid, query), |line| {
+        if line.event_or_inferred() == Some(OutputEvent::Creating) {
+            query.since = Some(line.at);
+        }
+    });
+    // The caller meets the same error.
+    let _ = read.await;
+    query
+}
+
 /// The last results of `pick` for the lines in the standard error of an instance. They only explain, so an error leaves
 /// them out.
 pub(crate) async fn find_in_stderr(

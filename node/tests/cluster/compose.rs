@@ -367,7 +367,11 @@ async fn releases_roll_back_without_files_and_nothing_replaces_data_unasked() {
 
     fs::remove_file(shop.dir.join("compose.yaml")).unwrap();
     shop.client.delete_task("shop-migrate").await.unwrap();
-    shop.ends("-p shop rollback", 0, &["have run since: migrate", "release 5 runs what release 1 ran"]).await;
+    let said =
+        ["have run since: migrate", "changed since: compose/shop/key", "release 5 runs what release 1 ran"];
+    shop.ends("-p shop rollback", 0, &said).await;
+    shop.ends("-p shop rollback 3", 1, &["it has not succeeded"]).await;
+    shop.ends("-p shop rollback 99", 1, &["there is no such release"]).await;
     assert_eq!(shop.shell("shop-web", "echo $V").await, "one\n");
     assert_eq!(shop.shell("shop-api", "echo $V; cat /rows/table").await, "one\nlaptop\nmore\n");
     shop.ends("-p shop history", 0, &["first", "failed", "rollback to 1"]).await;
@@ -383,11 +387,21 @@ async fn releases_roll_back_without_files_and_nothing_replaces_data_unasked() {
     )
     .await;
     shop.ends("-p shop ps --format json web", 0, &[r#""Health":"healthy""#]).await;
+    assert_eq!(shop.run("-p shop logs migrate").await.out.matches("migrated to").count(), 1);
     shop.ends("-p shop images web", 0, &["@sha256:"]).await;
     shop.ends("-p shop port web 80", 1, &["publishes the port 80/tcp"]).await;
     shop.ends("-p shop down -t 1 web", 0, &["removed shop-web\n"]).await;
     assert_eq!(shop.run("-p shop ps --services").await.out, "api\nmigrate\n");
-    shop.ends("-p shop rollback 2", 1, &["web was removed"]).await;
+    shop.ends("-p shop rollback 5", 0, &["release 7 runs what release 5 ran"]).await;
+    assert_eq!(shop.shell("shop-web", "echo $V").await, "one\n");
+
+    // A rename leaves the old service without instances, and a failed service leaves the stack mixed.
+    let renamed = RELEASED.replace("  api:", "  core:").replace("[api]", "[core]");
+    fs::write(shop.dir.join("compose.yaml"), &renamed).unwrap();
+    shop.variables.insert("V", "bad".into());
+    shop.ends("up --yes --replace-data", 1, &["new: core; stopped: api; as before: web"]).await;
+    shop.ends("start api", 1, &["has left api without instances"]).await;
+    assert!(shop.user.run(&["status"]).await.out.contains("stack shop is mixed, because release 8"));
     shop.ends("-p shop down --volumes --yes", 0, &["kept volumes: shop-dir-rows"]).await;
     cluster.end().await;
 }

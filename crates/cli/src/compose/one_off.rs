@@ -123,7 +123,7 @@ pub(super) async fn exec(
     let records = options.client()?.explain_lrp(&deployed.lrp.process_guid).await?.records;
     if !deployed::is_running(&records) {
         let text = format!("{} is not running", deployed.marker.service);
-        return Err(Failure::new(Exit::Refused, text, format!("capstan compose -p {project} start")));
+        return Err(Failure::new(Exit::Refused, text, deployed.how_to_start()));
     }
     let mut command = Vec::new();
     if let Some(dir) = &invocation.workdir {

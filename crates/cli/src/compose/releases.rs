@@ -1,7 +1,5 @@
 //! `capstan compose ls`, `history`, `rollback`, `wait` and `cancel`.
 
-use std::collections::BTreeMap;
-
 use capstan_client::{
     cluster::{ComposeProject, ComposeRelease, ReleaseResult},
     words::ago,
@@ -51,9 +49,11 @@ pub(super) async fn list(args: &Ls, options: &CallOptions, console: &mut Console
     let projects =
         if args.all { client.all_compose_projects().await? } else { client.compose_projects().await? };
     let mut table = Table::new(&["NAME", "SERVICES", "RELEASE", "RESULT", "DEPLOYED", "BY"]);
-    for ComposeProject { name, record, running, unready, stopped, mixed, .. } in &projects {
-        let services = match (running.len(), unready.len() + stopped.len()) {
-            (0, _) => Cell::text("down").shaded(Shade::Dim),
+    for project in &projects {
+        let ComposeProject { name, record, running, unready, stopped, mixed, .. } = project;
+        let idle = running.values().filter(|service| service.instances == Some(0)).count();
+        let services = match (running.len() - idle, (unready.len() + stopped.len()).saturating_sub(idle)) {
+            _ if running.is_empty() => Cell::text("down").shaded(Shade::Dim),
             (all, late) if *mixed => {
                 Cell::text(format!("{} of {all} ready, mixed", all - late)).shaded(Shade::Bad)
             }
@@ -63,7 +63,7 @@ pub(super) async fn list(args: &Ls, options: &CallOptions, console: &mut Console
                 Shade::Busy
             }),
         };
-        let [number, result, at, by] = summary(record.releases.last(), console);
+        let [number, result, at, by] = summary(project, record.releases.last(), console);
         table.row([Cell::text(name), services, number, result, at, by]);
     }
     match options.output {
@@ -87,16 +87,12 @@ pub(super) async fn history(name: &str, options: &CallOptions, console: &mut Con
             .note(&format!("{name} has no releases; from cluster version 6 on, its next up makes one"))?);
     };
     let mut table = Table::new(&["RELEASE", "RESULT", "DEPLOYED", "BY", "COMMIT", "CHANGED", "MESSAGE"]);
-    // The predecessor of the oldest release may be unknown.
-    let (none, oldest) = (BTreeMap::new(), &project.record.releases[0]);
-    let mut before = if oldest.number == 1 { &none } else { &oldest.services };
     for release in &project.record.releases {
-        let changed = Vec::from_iter(&release.differences(before) | &release.tasks).join(", ");
-        let [number, result, at, by] = summary(Some(release), console);
+        let changed = Vec::from_iter(&project.record.changed_by(release) | &release.tasks).join(", ");
+        let [number, result, at, by] = summary(&project, Some(release), console);
         let texts = [format!("{:.12}", release.commit), changed, release.description()];
         let [commit, changed, message] = texts.map(|text| Cell::text(text).or_dash());
         table.row([number, result, at, by, commit, changed, message]);
-        before = &release.services;
     }
     console.line(table.render(console))?;
     if let Some((number, failure)) =
@@ -109,7 +105,8 @@ pub(super) async fn history(name: &str, options: &CallOptions, console: &mut Con
     }
     if !project.differences.is_empty() && project.running_release.is_none() {
         let services = Vec::from_iter(project.differences).join(", ");
-        console.line(escape::line(&format!("changed since release {}: {services}", newest.number)))?;
+        let cause = if newest.failure.is_some() { ", by its undo or otherwise" } else { "" };
+        console.line(escape::line(&format!("changed since release {}{cause}: {services}", newest.number)))?;
     }
     Ok(())
 }
@@ -157,8 +154,8 @@ pub(super) async fn cancel(
 }
 
 /// The number, the result, the time and the caller.
-fn summary(release: Option<&ComposeRelease>, console: &Console) -> [Cell; 4] {
-    let Some(ComposeRelease { number, result, at, by, .. }) = release else {
+fn summary(project: &ComposeProject, release: Option<&ComposeRelease>, console: &Console) -> [Cell; 4] {
+    let Some(release @ ComposeRelease { number, result, at, by, .. }) = release else {
         return [None::<&str>; 4].map(Cell::maybe);
     };
     let shade = match result {
@@ -168,7 +165,7 @@ fn summary(release: Option<&ComposeRelease>, console: &Console) -> [Cell; 4] {
     };
     [
         Cell::text(number.to_string()),
-        Cell::text(result.name()).shaded(shade),
+        Cell::text(project.result_name(release)).shaded(shade),
         Cell::maybe(at.map(|at| ago(at, (console.now)()))),
         Cell::text(by).or_dash(),
     ]

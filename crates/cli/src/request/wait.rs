@@ -221,7 +221,10 @@ fn failed_jobs(log: &[JobLogEntry], steps: &Steps) -> Vec<String> {
                 if entry.error.is_empty() { format!("exit {}", entry.exit) } else { entry.error.clone() };
             let name = steps.name(&entry.job_id, &entry.name);
             let head = format!("job {name} ({}) failed in try {}: {why}", entry.job_id, entry.try_no);
-            let lines: Vec<&str> = entry.stderr.lines().filter(|line| is_in_summary(line)).collect();
+            // The program of a step may have printed its error too.
+            let stderr = entry.stderr.trim_end().strip_suffix(&format!("\n{why}"));
+            let stderr = if entry.stderr.trim_end() == why { "" } else { stderr.unwrap_or(&entry.stderr) };
+            let lines: Vec<&str> = stderr.lines().filter(|line| is_in_summary(line)).collect();
             let tail =
                 lines[lines.len().saturating_sub(OUTPUT_LINES_MAX)..].iter().map(|line| format!("  {line}"));
             std::iter::once(head).chain(tail.collect::<Vec<_>>())

@@ -42,13 +42,30 @@ fn service_of<'a>(guid: &str, stacks: &'a [ComposeProject]) -> Option<(&'a Compo
     })
 }
 
+/// A stack that a release has left half deployed.
+pub(super) fn mixed(stack: &ComposeProject, now: UtcTime) -> Option<Item> {
+    let release = stack.record.releases.last().filter(|_| stack.mixed && stack.running_release.is_none())?;
+    let name = &stack.name;
+    let when = release.at.map(|at| format!(", begun {},", ago(at, now))).unwrap_or_default();
+    let cause =
+        release.failure.as_ref().map(|failure| format!(": {}", failure.headline())).unwrap_or_default();
+    Some(Item {
+        part: Part::Updates,
+        problem: format!(
+            "stack {name} is mixed, because release {}{when} has not succeeded{cause}",
+            release.number
+        ),
+        next: format!("capstan compose -p {name} rollback"),
+    })
+}
+
 pub(super) fn update(open: &OpenUpdate, stacks: &[ComposeProject], now: UtcTime) -> Item {
     let OpenUpdate { process_guid: guid, update } = open;
     if let Some(((stack, service), failed)) = service_of(guid, stacks).zip(update.failed.as_ref()) {
         let release = stack
             .record
             .release_at(failed.at)
-            .map_or("a release".to_owned(), |it| format!("release {}", it.number));
+            .map_or("an earlier release".to_owned(), |it| format!("release {}", it.number));
         let outcome = match update.stage {
             UpdateStage::Halted => "its update has stopped",
             UpdateStage::Complete => "it runs as before",

@@ -31,8 +31,7 @@ pub(super) struct Responses {
     pub(super) approvals: Result<ApprovalList, CallError>,
     pub(super) failures: Result<Failures, CallError>,
     pub(super) triggers: Result<TriggerList, CallError>,
-    /// They only give names to processes with problems, so an error leaves this empty.
-    pub(super) stacks: Vec<ComposeProject>,
+    pub(super) stacks: Result<Vec<ComposeProject>, CallError>,
 }
 
 /// The type and the state of each request that has not ended, the newest first.
@@ -50,7 +49,7 @@ pub(super) struct Failures {
 
 pub(super) async fn all(options: &CallOptions, now: UtcTime) -> Result<Responses, Failure> {
     let client = options.client()?;
-    let (cluster, processes, updates, requests, approvals, failures, triggers) = tokio::join!(
+    let (cluster, processes, updates, requests, approvals, failures, triggers, stacks) = tokio::join!(
         doctor::examine(options, now),
         client.lrp_summaries(false),
         client.open_updates(ReadOptions::default()),
@@ -58,12 +57,18 @@ pub(super) async fn all(options: &CallOptions, now: UtcTime) -> Result<Responses
         client.approvals(None, ReadOptions::default()),
         failures(&client, now),
         client.triggers(ReadOptions::default()),
+        stacks(&client),
     );
     let cluster = cluster?.or_error();
-    let has_problems = processes.iter().flatten().any(|lrp| !lrp.problem.is_empty())
-        || updates.iter().any(|list| !list.updates.is_empty());
-    let stacks = if has_problems { client.compose_projects().await.unwrap_or_default() } else { Vec::new() };
     Ok(Responses { cluster, processes, updates, requests, approvals, failures, triggers, stacks })
+}
+
+async fn stacks(client: &Client) -> Result<Vec<ComposeProject>, CallError> {
+    match client.compose_projects().await {
+        // A node of 0.4.0 knows no stacks.
+        Err(error) if error.is_not_found() => Ok(Vec::new()),
+        stacks => stacks,
+    }
 }
 
 async fn unfinished(client: &Client) -> Result<UnfinishedRequests, CallError> {

@@ -9,7 +9,7 @@ use capstan_client::{
 use serde::Serialize;
 
 use super::{
-    items::{approval, failure, finding, missed, paused, process, update},
+    items::{approval, failure, finding, missed, mixed, paused, process, update},
     read::{Responses, UnfinishedRequests},
 };
 use crate::cluster::doctor::DoctorReport;
@@ -101,7 +101,11 @@ impl Report {
         let mut report = Self::default();
         let cluster = report.called(Part::Cluster, cluster);
         let approvals = report.called(Part::Approvals, approvals).unwrap_or_default();
-        let updates = report.called(Part::Updates, updates).unwrap_or_default();
+        let updates = report.called(Part::Updates, updates);
+        // One part has both, and is unchecked only once.
+        let stacks = if updates.is_some() { report.called(Part::Updates, stacks) } else { stacks.ok() };
+        let stacks = stacks.unwrap_or_default();
+        let updates = updates.unwrap_or_default();
         let processes = report.called(Part::Processes, processes);
         let failures = report.called(Part::FailedRequests, failures);
         let triggers = report.called(Part::Triggers, triggers).map(|list| list.triggers).unwrap_or_default();
@@ -122,6 +126,7 @@ impl Report {
         let found = Attention::of(findings, updates.updates, processes.unwrap_or_default(), triggers);
         report.attention.extend(found.findings.iter().map(finding));
         report.attention.extend(approvals.approvals.iter().map(|awaited| approval(awaited, now)));
+        report.attention.extend(stacks.iter().filter_map(|stack| mixed(stack, now)));
         report.attention.extend(found.updates.iter().map(|(open, _)| update(open, &stacks, now)));
         report.attention.extend(found.processes.iter().map(|lrp| process(lrp, &stacks)));
         let failed = failures.iter().flat_map(|failures| &failures.requests);

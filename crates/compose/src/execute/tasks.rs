@@ -49,7 +49,8 @@ impl Execution<'_> {
         progress.tasks.insert(service.clone(), end);
         if let Some(reason) = run.failure {
             let mut text = format!("{service} has failed: {}", escape::line(&reason));
-            last_lines::append(&mut text, self.client.task_logs(guid, last_lines::query(None))).await;
+            let query = LogQuery { since: run.output_since, ..last_lines::query(None) };
+            last_lines::append(&mut text, self.client.task_logs(guid, query)).await;
             return Err(Error::refused(text, format!("capstan compose -p {} logs {service}", self.stack)));
         }
         watch.reached = Some(StartCondition::Completed);
@@ -110,7 +111,8 @@ impl Execution<'_> {
         run.cell_id.clone_from(if task.cell_id.is_empty() { &watch.cell_id } else { &task.cell_id });
         run.failure = task.failed.then(|| format!("{:.500}", task.failure_reason));
         output::until_complete(self.client, guid).await;
-        let read = output::for_each(self.client.task_logs(guid, LogQuery::default()), |line| {
+        let query = output::of_last_run(self.client, guid).await;
+        let read = output::for_each(self.client.task_logs(guid, query), |line| {
             run.output_since.get_or_insert(line.at);
             if line.text.starts_with(VolumeComparison::NOT_COPIED) {
                 run.failure = Some(format!("{:.500}", line.text));

@@ -17,7 +17,7 @@ use super::{ProjectPlan, UpOptions, examine, planner::Planner};
 use crate::{
     CALLS_AT_ONCE, Error, Observer,
     convert::{Project, Service, Volume},
-    deployed::{self, DeployedLrp},
+    deployed,
     finding::{Findings, KeyLocation},
     place::place,
     survey::Survey,
@@ -57,8 +57,7 @@ impl ProjectPlan {
         findings.report(observer)?;
 
         let stays = |name| project.service(name).is_ok_and(|it| it.manifest.own.instances != Some(0));
-        let is_idle = |lrp: &DeployedLrp| lrp.is_stopped() && lrp.marker.stopped.is_none();
-        let leavers = survey.lrps.iter().filter(|lrp| !stays(&lrp.marker.service) && !is_idle(lrp));
+        let leavers = survey.lrps.iter().filter(|lrp| !stays(&lrp.marker.service) && !lrp.is_idle());
         let leavers = Vec::from_iter(leavers.cloned());
         let mut plan = Self::new(project, placement, survey, effects, facts);
         for leaver in &leavers {

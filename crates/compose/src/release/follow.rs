@@ -39,9 +39,13 @@ pub async fn wait(
     client: &Client,
     observer: &mut dyn Observer,
 ) -> Result<(), Error> {
-    let newest = client.compose_project(stack).await?.record.releases.last().map(|last| last.number);
+    let shown = client.compose_project(stack).await?;
+    let newest = shown.record.releases.last().map(|last| last.number);
     let newest =
         newest.ok_or_else(|| Error::refused(format!("{stack} has no releases"), "capstan compose up"))?;
+    if shown.running_release.is_none() {
+        observer.note(format!("no release of {stack} is running; this is the log of release {newest}"));
+    }
     let mut follower = Follower::new(client, stack, newest);
     let stop = follower.follow(wait_max, &mut no_signals(), observer).await?;
     follower.end(&stop, wait_max, observer)
@@ -222,9 +226,10 @@ impl<'a> Follower<'a> {
 /// Says what a failed release has left, before its undo changes that.
 pub(super) fn announce_failure(stack: &str, progress: &ReleaseProgress, observer: &mut dyn Observer) {
     let Some(failure) = &progress.failure else { return };
-    let ReleaseProgress { number, changed, unchanged, .. } = progress;
+    let ReleaseProgress { number, changed, stopped, unchanged, .. } = progress;
+    let stopped = if stopped.is_empty() { String::new() } else { format!("; stopped: {}", listed(stopped)) };
     observer.status(format!(
-        "{stack}: release {number} has failed; new: {}; as before: {}",
+        "{stack}: release {number} has failed; new: {}{stopped}; as before: {}",
         listed(changed),
         listed(unchanged)
     ));
@@ -258,9 +263,11 @@ pub(super) fn conclude(
     };
     let Some(undo) = &progress.undo else {
         if failure.kind == ReleaseFailureKind::Cancelled {
-            observer.status("the same command deploys the rest");
+            let command = if progress.rollback_to.is_some() { "rollback" } else { "up" };
+            observer.status(format!("another {command} deploys the rest"));
         }
-        let is_mixed = !progress.changed.is_empty() && progress.rollback_to.is_none();
+        let has_changes = !progress.changed.is_empty() || !progress.stopped.is_empty();
+        let is_mixed = has_changes && progress.rollback_to.is_none();
         if let Some(good) =
             progress.previous.filter(|_| is_mixed && failure.kind != ReleaseFailureKind::Overtaken)
         {
@@ -278,6 +285,9 @@ pub(super) fn conclude(
     }
     observer.status(match undo.number.zip(undo.to) {
         Some((undo, to)) => format!("{stack}: release {undo} runs what release {to} ran"),
+        None if progress.previous.is_some() => format!(
+            "{stack}: the rollback has undone release {number}, but the services ran no complete release before it"
+        ),
         None => format!("{stack}: the rollback has undone release {number}"),
     });
     Err(Error::Release(failure.clone()))

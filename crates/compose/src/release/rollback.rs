@@ -99,7 +99,14 @@ impl PlannedRollback {
 
         let effect = survey.shown.rollbacks.iter().find(|plan| plan.to == to).cloned();
         let found = effect.zip(survey.shown.record.release(to).cloned());
-        let (effect, release) = found.ok_or_else(|| refused("it has not succeeded, or is not kept"))?;
+        let record = &survey.shown.record;
+        let (effect, release) = found.ok_or_else(|| match record.release(to) {
+            Some(_) => refused("it has not succeeded"),
+            None if record.releases.iter().any(|it| it.number > to) && to > 0 => {
+                refused("it is no longer kept")
+            }
+            None => refused("there is no such release"),
+        })?;
         if !effect.obstacles.is_empty() {
             return Err(refused(&effect.obstacles.join("; ")));
         }
@@ -110,7 +117,7 @@ impl PlannedRollback {
 
     async fn announce(&self, client: &Client, observer: &mut dyn Observer) -> Result<(), Error> {
         let stack = &self.plan.project.name;
-        let RollbackPlan { to, changes, stops, migrations, .. } = &self.effect;
+        let RollbackPlan { to, changes, stops, migrations, secrets, .. } = &self.effect;
         observer.status(format!("{stack}: back to release {to}; services that change: {}", listed(changes)));
         if !stops.is_empty() {
             observer.note(format!("these services are not in release {to}, so they stop: {}", listed(stops)));
@@ -119,6 +126,12 @@ impl PlannedRollback {
             observer.warn(format!(
                 "a rollback does not undo the tasks that have run since: {}",
                 listed(migrations)
+            ));
+        }
+        if !secrets.is_empty() {
+            observer.warn(format!(
+                "no rollback restores a secret, and these have changed since: {}; up sets an old value again",
+                listed(secrets)
             ));
         }
         for (task, _) in

@@ -37,6 +37,9 @@ use crate::{
 /// As in `up`, unless the step has a `timeout`.
 const WAIT_SECS: u64 = 600;
 
+/// Without these keys `down` removes everything, which an empty list must not mean.
+const DOWN_FILTERS: [&str; 2] = ["services", "profiles"];
+
 /// The args of a pipeline's `compose` step, which both of its jobs get.
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -88,8 +91,15 @@ impl ComposeStep {
     /// # Errors
     /// An expression has given a wrong value.
     pub fn parse(json: &str) -> Result<Self, ComposeStepError> {
-        let step = serde_json::from_str(json).and_then(serde_json::from_value::<Self>);
-        let step = step.map_err(|error| ComposeStepError(format!("compose: {error}")))?;
+        let invalid = |error| ComposeStepError(format!("compose: {error}"));
+        let args: serde_json::Value = serde_json::from_str(json).map_err(invalid)?;
+        let step = Self::deserialize(&args).map_err(invalid)?;
+        let is_empty = |key: &&str| args[*key].as_array().is_some_and(Vec::is_empty);
+        if let Some(key) = DOWN_FILTERS.into_iter().find(is_empty).filter(|_| step.down) {
+            return Err(ComposeStepError(format!(
+                "{key}: the list is empty, so nothing is removed\nnext: skip the step with 'if', or leave '{key}' out to remove all services"
+            )));
+        }
         if !is_project_name(&step.project) {
             return Err(ComposeStepError(format!(
                 "project: '{}' is not a name of a-z, 0-9, - and _",

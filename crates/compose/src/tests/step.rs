@@ -74,3 +74,13 @@ fn the_umask_of_a_step_changes_no_mode() {
         assert!(matches!(files.entry(&path), Ok(Entry::File { mode }) if mode & 0o777 == seen), "{own:o}");
     }
 }
+
+#[test]
+fn an_empty_list_never_makes_down_remove_everything() {
+    for key in ["services", "profiles"] {
+        let args = json!({ "project": "shop", "down": true, key: [] });
+        let error = ComposeStep::parse(&args.to_string()).err().unwrap();
+        assert!(error.to_string().starts_with(&format!("{key}: the list is empty")), "{error}");
+    }
+    assert!(ComposeStep::parse(r#"{"project": "shop", "down": true}"#).is_ok());
+}

@@ -338,3 +338,16 @@ fn new_keys_need_version_5() {
         );
     }
 }
+
+#[test]
+fn the_commands_of_a_compose_step_need_version_7() {
+    for key in ["rollback", "down"] {
+        let file = format!("steps: {{a: {{compose: {{project: shop, {key}: true}}}}}}");
+        let mut world = World::new();
+        world.raise(V6);
+        world.push(&[("r.yaml".into(), file)].into()).unwrap();
+        let refusal =
+            world.specs.sequence("r").unwrap().check_version(world.state()).unwrap_err().to_string();
+        assert!(refusal.starts_with(&format!("'{key}' in the spec of r")), "{refusal}");
+    }
+}

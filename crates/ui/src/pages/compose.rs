@@ -83,7 +83,7 @@ pub fn list(shown: &NameMatches<ComposeProject>) -> Page {
         let cells = html! {
             td { a href={ "/ui/compose/" (encoded(&project.name)) } { b { (project.name) } } }
             td { (project.running.len()) " " (state(project)) }
-            td { @if let Some(last) = last { (last.number) " " (result(last)) " " (commit(last)) } }
+            td { @if let Some(last) = last { (last.number) " " (result(project, last)) " " (commit(last)) } }
             td { @if let Some(time) = last.and_then(|last| last.at) { (at(time)) } }
         };
         (project.name.clone(), cells)
@@ -130,13 +130,13 @@ fn state(project: &ComposeProject) -> Markup {
     }
 }
 
-fn result(release: &ComposeRelease) -> Markup {
+fn result(project: &ComposeProject, release: &ComposeRelease) -> Markup {
     let look = match release.result {
         ReleaseResult::Succeeded => StatusStyle::Good,
         ReleaseResult::Failed => StatusStyle::Bad,
         _ => StatusStyle::Runs,
     };
-    badge(look, release.result.name())
+    badge(look, project.result_name(release))
 }
 
 fn commit(release: &ComposeRelease) -> Markup {
@@ -181,10 +181,10 @@ fn services(ComposeDetail { project, .. }: &ComposeDetail) -> Markup {
 fn releases(shown: &ComposeDetail) -> Markup {
     let all = &shown.project.record.releases;
     let rows = html! {
-        @for (place, release) in all.iter().enumerate().rev() {
-            @let changed = all[..place].last().map(|before| before.differences(&release.services)).unwrap_or_default();
+        @for release in all.iter().rev() {
+            @let changed = shown.project.record.changed_by(release);
             tr {
-                td { b { (release.number) } " " (result(release)) }
+                td { b { (release.number) } " " (result(&shown.project, release)) }
                 td {
                     @if let Some(time) = release.at { (at(time)) }
                     div.dim { (release.by) }
@@ -220,6 +220,9 @@ fn rollback(ComposeDetail { project, refused, .. }: &ComposeDetail, plan: &Rollb
     sentences.extend(
         (!plan.migrations.is_empty()).then(|| format!("It does not undo {}.", listed(&plan.migrations))),
     );
+    if !plan.secrets.is_empty() {
+        sentences.push(format!("It does not restore the secrets {}.", listed(&plan.secrets)));
+    }
     sentences.extend(plan.warnings.iter().map(|warning| format!("Warning: {warning}.")));
     let path = format!("/cluster/v1/compose/{}/rollbacks", encoded(&project.name));
     let mut body = ComposeRollback::new(plan.to, project.record.revision, false);

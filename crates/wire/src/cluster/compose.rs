@@ -185,6 +185,9 @@ pub struct ComposeRelease {
     /// Why it has failed; absent if the cluster has not executed it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<ReleaseFailure>,
+    /// The services that it has changed, added or removed; absent until the cluster has executed it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub changed: Option<BTreeSet<String>>,
 }
 
 /// The outcome of a release.
@@ -240,6 +243,9 @@ pub struct RollbackPlan {
     pub stops: BTreeSet<String>,
     /// The tasks that have run since. A rollback does not undo them.
     pub migrations: BTreeSet<String>,
+    /// The secrets of its services that have got another value since. A rollback does not restore them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub secrets: BTreeSet<String>,
     /// The risks for data, which need `confirmed`.
     pub warnings: Vec<String>,
     /// Why it is impossible.
@@ -283,6 +289,16 @@ impl ComposeRecord {
     /// The release with this number, if it is still kept.
     pub fn release(&self, number: u32) -> Option<&ComposeRelease> {
         self.releases.iter().find(|release| release.number == number)
+    }
+
+    /// The services that a release has changed. Of one that a client has executed, only its predecessor tells.
+    pub fn changed_by(&self, release: &ComposeRelease) -> BTreeSet<String> {
+        match (&release.changed, self.release(release.number.saturating_sub(1))) {
+            (Some(changed), _) => changed.clone(),
+            (None, Some(before)) => release.differences(&before.services),
+            (None, None) if release.number == 1 => release.services.keys().cloned().collect(),
+            (None, None) => BTreeSet::new(),
+        }
     }
 
     /// The newest release before this number that has succeeded.
@@ -350,6 +366,16 @@ impl ComposeRelease {
 }
 
 impl ComposeProject {
+    /// The result of a release in a word; `running` while the cluster executes it.
+    pub fn result_name(&self, release: &ComposeRelease) -> &'static str {
+        // An undo follows the release that it belongs to.
+        let is_executed = self.running_release.is_some_and(|running| running <= release.number);
+        match release.result {
+            ReleaseResult::Unfinished if is_executed => "running",
+            result => result.name(),
+        }
+    }
+
     /// The default target of a rollback. That is the newest release if the stack is down, or if another program has
     /// deployed since.
     pub fn rollback_target(&self) -> Option<u32> {

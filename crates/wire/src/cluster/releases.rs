@@ -189,6 +189,8 @@ pub struct ReleaseProgress {
     pub failure: Option<ReleaseFailure>,
     /// The services that had a new version when it failed.
     pub changed: BTreeSet<String>,
+    /// The services that had no instances then.
+    pub stopped: BTreeSet<String>,
     /// The other services.
     pub unchanged: BTreeSet<String>,
     /// The newest release before it that has succeeded.

@@ -62,6 +62,16 @@ impl StepsReader<'_> {
         for key in fields.keys().filter(|key| key.value != "project") {
             let name = key.value.as_str();
             let message = match command {
+                Some((command, _)) if name != command && COMMANDS.iter().any(|(other, _)| *other == name) => {
+                    format!("'{name}' and '{command}' exclude each other; give each a step of its own")
+                }
+                Some(("down", further))
+                    if further.contains(&name) && fields.get(name).is_some_and(is_empty_list) =>
+                {
+                    format!(
+                        "'{name}' is empty; name what 'down' removes, or leave the key out to remove everything"
+                    )
+                }
                 Some((command, further)) if name != command && !further.contains(&name) => {
                     format!("'{name}' has no effect beside '{command}', which deploys nothing; remove it")
                 }
@@ -119,6 +129,10 @@ impl StepsReader<'_> {
         }
         Data::Mapping(images)
     }
+}
+
+fn is_empty_list(tree: &Tree) -> bool {
+    matches!(&tree.value, Value::List(items) if items.is_empty())
 }
 
 fn constant(tree: &Tree) -> Option<&str> {

@@ -35,8 +35,6 @@ pub struct Release {
     /// The number of lines that the log has lost.
     pub(super) first_line: u64,
     pub(super) status: ReleaseStatus,
-    /// The services that had a new version when it failed.
-    pub(super) changed: BTreeSet<String>,
     pub(super) undo: Option<ReleaseUndo>,
 }
 

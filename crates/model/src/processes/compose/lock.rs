@@ -5,10 +5,15 @@ use std::{sync::Arc, time::Duration};
 use capstan_types::cluster::StackOperation;
 use serde::{Deserialize, Serialize};
 
-use super::{ComposeRefusal, Stack, command::Lock, history, manifest::Manifest, run::Run};
+use super::{
+    ComposeRefusal, Stack,
+    command::Lock,
+    history,
+    manifest::Manifest,
+    run::{Run, STEPS_MAX},
+};
 use crate::{
     machine::{encoding::added, event::Event, rejection::Rejection, state::State},
-    processes::lrp::network::NAMES_MAX,
     requests::steps::is_project_name,
     time::Timestamp,
 };
@@ -17,8 +22,6 @@ use crate::{
 pub const LOCK_LIFETIME: Duration = Duration::from_secs(15);
 /// After this time nothing is kept of an expired lock. Until then its client may continue, as after a long question.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(3_600);
-/// Twice the services of the largest stack.
-const UPLOADS_MAX: u32 = NAMES_MAX as u32;
 
 /// The one command that may change a stack now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -126,8 +129,8 @@ pub(super) fn upload(
     let is_new = stack.manifests.len() > known;
     let holder = stack.held_by(name, ticket)?;
     holder.uploads += u32::from(is_new);
-    if holder.uploads > UPLOADS_MAX {
-        return Err(Rejection::too_many("new manifests of one release", UPLOADS_MAX as usize));
+    if holder.uploads as usize > STEPS_MAX {
+        return Err(Rejection::too_many("new manifests of one release", STEPS_MAX));
     }
     Ok(vec![stack.into_event(name)])
 }

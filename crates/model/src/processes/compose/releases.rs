@@ -67,10 +67,13 @@ pub fn progress(
         progress.atomic = release.is_atomic;
         progress.status.clone_from(&release.status);
         progress.undo.clone_from(&release.undo);
-        if entry.failure.is_some() {
-            progress.changed.clone_from(&release.changed);
-            progress.unchanged =
-                entry.services.keys().filter(|it| !release.changed.contains(*it)).cloned().collect();
+        for (name, service) in entry.services.iter().filter(|_| entry.failure.is_some()) {
+            let group = match &entry.changed {
+                _ if service.instances == Some(0) => &mut progress.stopped,
+                Some(changed) if changed.contains(name) => &mut progress.changed,
+                _ => &mut progress.unchanged,
+            };
+            group.insert(name.clone());
         }
     }
     Ok(progress)

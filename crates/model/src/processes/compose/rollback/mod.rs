@@ -7,8 +7,11 @@ use std::{
     sync::Arc,
 };
 
-use capstan_types::cluster::{
-    ComposeProject, ComposeRelease, ComposeRollback, ReleaseResult, ReleasedService, RollbackPlan,
+use capstan_types::{
+    cluster::{
+        ComposeProject, ComposeRelease, ComposeRollback, ReleaseResult, ReleasedService, RollbackPlan,
+    },
+    spin_cycle::UtcTime,
 };
 
 use super::{ComposeRefusal, fingerprint, releases::Project, services::Service};
@@ -108,6 +111,7 @@ impl<'a> Planner<'a> {
         let mut plan = RollbackPlan::default();
         plan.to = release.number;
         plan.migrations = later.flat_map(|it| it.tasks.clone()).collect();
+        plan.secrets = self.secrets_changed_since(self.shown.record.release(origin).unwrap_or(release));
         for name in &release.differences(&self.shown.running) | &self.with_other_rules(release) {
             let running = self.shown.running.get(&name);
             let wanted = release.services.get(&name);
@@ -131,6 +135,26 @@ impl<'a> Planner<'a> {
             plan.changes.insert(name);
         }
         plan
+    }
+
+    /// `up` sets secrets before its release begins.
+    fn secrets_changed_since(&self, release: &ComposeRelease) -> BTreeSet<String> {
+        let Project { state, stack, services, .. } = self.project;
+        let mut changed = BTreeSet::new();
+        for (name, service) in &release.services {
+            let stored = stack.manifest(&service.manifest).map(|manifest| &manifest.definition);
+            let Some(definition) = stored.or(services.get(name).map(|it| &it.lrp.definition)) else {
+                continue;
+            };
+            for secret in definition.secret_refs().names() {
+                let changed_at =
+                    state.secrets.get(secret.as_str()).map(|it| UtcTime::from_unix_nanos(it.changed_at.0));
+                if changed_at > release.at {
+                    changed.insert(secret.to_string());
+                }
+            }
+        }
+        changed
     }
 
     /// The services whose `update` or `stop` differ from those of a release.

@@ -271,26 +271,32 @@ impl Stack {
         let services = self.snapshot(state, name);
         let Some(release) = self.release_mut(run.number) else { return };
         release.status = ReleaseStatus::default();
-        let number = match &mut release.undo {
+        let (number, before) = match &mut release.undo {
             Some(undo) => {
                 undo.failure = failure.cloned();
-                undo.number
+                (undo.number, release.entry.services.clone())
             }
-            None => {
-                let is_new = |(name, now): &(&String, &ReleasedService)| {
-                    run.before.get(*name).is_none_or(|old| old.fingerprint != now.fingerprint)
-                };
-                release.changed = services.iter().filter(is_new).map(|(name, _)| name.clone()).collect();
-                Some(run.number)
-            }
+            None => (Some(run.number), (*run.before).clone()),
         };
         if let Some(Release { entry, .. }) = number.and_then(|number| self.release_mut(number)) {
             entry.result = if failure.is_some() { ReleaseResult::Failed } else { ReleaseResult::Succeeded };
             entry.failure = failure.cloned();
             entry.services = services;
             entry.tasks = run.progress.tasks.keys().cloned().collect();
+            entry.changed = Some(changed_services(entry, &before));
         }
     }
+}
+
+/// A restart for a new secret changes only the number of a version. So does a failed update that has gone back.
+fn changed_services(entry: &ComposeRelease, before: &BTreeMap<String, ReleasedService>) -> BTreeSet<String> {
+    let mut changed = entry.differences(before);
+    for (name, now) in entry.services.iter().filter(|_| entry.failure.is_none()) {
+        if before.get(name).is_some_and(|old| old.version != now.version) {
+            changed.insert(name.clone());
+        }
+    }
+    changed
 }
 
 impl Run {
