@@ -171,6 +171,10 @@ impl Pace {
     pub(crate) async fn pause(&mut self) {
         let pause = (self.began.elapsed() / Self::SHARE).max(self.round_began.elapsed());
         sleep(pause.clamp(Self::PAUSE_MIN, Self::PAUSE_MAX)).await;
+        self.begin_round();
+    }
+
+    pub(crate) fn begin_round(&mut self) {
         self.round_began = Instant::now();
     }
 }

@@ -8,9 +8,10 @@ use capstan_client::{
     words::escape,
 };
 use capstan_model::processes::compose::run::Progress;
+use futures::future::join_all;
 
 use super::{Execution, Pace, watch::Watch};
-use crate::{Error, Event, Observer};
+use crate::{CALLS_AT_ONCE, Error, Event, Observer};
 
 struct Starter<'a> {
     execution: &'a Execution<'a>,
@@ -63,21 +64,17 @@ impl Execution<'_> {
 
 impl<'a> Starter<'a> {
     async fn start_all(&mut self, observer: &mut dyn Observer) -> Result<(), Error> {
-        let steps = self.steps;
         let mut pace = Pace::new();
         loop {
-            for (index, step) in steps.iter().enumerate() {
-                let is_waiting = !self.watches.contains_key(&*step.service) && !self.has_begun(step);
-                if is_waiting && steps[..index].iter().any(|other| self.holds_up(other, step)) {
-                    continue;
-                }
-                if is_waiting {
-                    self.check_dependencies(step)?;
-                }
-                if step.action == ReleaseAction::Await {
-                    return Ok(());
-                }
-                self.advance(step, observer).await.map_err(|error| error.of_service(&step.service))?;
+            self.poll_all(observer).await?;
+            let due = self.due_steps()?;
+            self.begin_all(&due).await?;
+            if due.iter().any(|step| step.action == ReleaseAction::Await) {
+                return Ok(());
+            }
+            if !due.is_empty() {
+                pace.begin_round();
+                continue;
             }
             if self.watches.values().all(Watch::is_over) {
                 return self.first_crash().map_or(Ok(()), |crash| Err(Error::Release(crash)));
@@ -87,24 +84,69 @@ impl<'a> Starter<'a> {
         }
     }
 
+    /// The steps without a watch that nothing holds up.
+    fn due_steps(&self) -> Result<Vec<&'a ReleaseStep>, Error> {
+        let mut due = Vec::new();
+        for (index, step) in self.steps.iter().enumerate() {
+            if self.watches.contains_key(&*step.service) {
+                continue;
+            }
+            if !self.has_begun(step) {
+                if self.steps[..index].iter().any(|other| self.holds_up(other, step)) {
+                    continue;
+                }
+                self.check_dependencies(step)?;
+            }
+            due.push(step);
+        }
+        Ok(due)
+    }
+
+    /// Each step takes a commit, so they begin at the same time.
+    async fn begin_all(&mut self, due: &[&'a ReleaseStep]) -> Result<(), Error> {
+        for group in due.chunks(CALLS_AT_ONCE) {
+            let mut first_error = None;
+            let begun = join_all(group.iter().map(|step| self.begin(step))).await;
+            for (step, (version, progress)) in group.iter().zip(begun) {
+                self.progress.has_begun |= progress.has_begun;
+                self.progress.changes.extend(progress.changes);
+                match version {
+                    Ok(_) if step.action == ReleaseAction::Await => {}
+                    Ok(version) => drop(self.watches.insert(&step.service, Watch::new(step, version))),
+                    Err(error) => drop(first_error.get_or_insert(error.of_service(&step.service))),
+                }
+            }
+            first_error.map_or(Ok(()), Err)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the target version, and the progress of this step alone.
+    async fn begin(&self, step: &ReleaseStep) -> (Result<u32, Error>, Progress) {
+        let mut progress = Progress::default();
+        if let Some(change) = self.progress.changes.get(&step.service) {
+            *progress.change(&step.service) = *change;
+        }
+        let version = match step.action {
+            ReleaseAction::Run | ReleaseAction::Skip | ReleaseAction::Await => Ok(0),
+            _ => self.execution.begin(step, &mut progress).await,
+        };
+        (version, progress)
+    }
+
     /// Whether an earlier attempt has begun a step.
     fn has_begun(&self, step: &ReleaseStep) -> bool {
         self.progress.version(&step.service).is_some() || self.progress.tasks.contains_key(&step.service)
     }
 
-    async fn advance(&mut self, step: &'a ReleaseStep, observer: &mut dyn Observer) -> Result<(), Error> {
-        if !self.watches.contains_key(&*step.service) {
-            let version = match step.action {
-                ReleaseAction::Run | ReleaseAction::Skip => 0,
-                _ => self.execution.begin(step, self.progress).await?,
-            };
-            self.watches.insert(&step.service, Watch::new(step, version));
-        }
-        match self.poll(step, observer).await {
-            Err(error) if error.is_unavailable() && self.execution.is_local() => {
-                observer.event(Event::Unreachable);
+    async fn poll_all(&mut self, observer: &mut dyn Observer) -> Result<(), Error> {
+        for step in self.steps {
+            match self.poll(step, observer).await {
+                Err(error) if error.is_unavailable() && self.execution.is_local() => {
+                    observer.event(Event::Unreachable);
+                }
+                polled => polled.map_err(|error| error.of_service(&step.service))?,
             }
-            other => other?,
         }
         Ok(())
     }
@@ -141,7 +183,7 @@ impl<'a> Starter<'a> {
 
     async fn poll(&mut self, step: &ReleaseStep, observer: &mut dyn Observer) -> Result<(), Error> {
         let name = &*step.service;
-        if self.watches[name].is_over() {
+        if self.watches.get(name).is_none_or(Watch::is_over) {
             return Ok(());
         }
         let is_quiet =
