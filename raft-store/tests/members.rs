@@ -284,7 +284,10 @@ async fn the_version_rises_when_all_nodes_are_ready_and_nobody_holds_it() {
     let planned = leading.upgrade().expect("there is a newer version");
     assert_eq!((planned.to, planned.missing, planned.held_by), (NEWEST, vec![], vec![]));
     assert!(planned.at.is_some());
-    following.set_choice(UpgradeChoice::Hold).expect("it is stored");
+    // It syncs a file. On the thread of all three nodes, a slow sync would cause an election.
+    let holder = following.clone();
+    let stored = tokio::task::spawn_blocking(move || holder.set_choice(UpgradeChoice::Hold));
+    stored.await.expect("it does not panic").expect("it is stored");
     let holds = |handle: &ClusterHandle| {
         handle.upgrade().is_some_and(|planned| planned.held_by == [following.node_id()])
     };

@@ -91,12 +91,14 @@ async fn up_continues_after_failures_changes_only_what_differs_and_down_keeps_th
     shop.variables.insert("IMAGE", image.clone());
     shop.ends("plan", 0, &["shop-data: a new volume on n", "shop-migrate: the task would run"]).await;
 
-    shop.ends("up --wait-max 2s", 5, &["timed out after 2s: migrate waits for db: ", "not applied yet: web"])
-        .await;
+    let said = ["timed out after 2s: migrate waits for db: ", "the cluster continues release 1"];
+    shop.ends("up --wait-max 2s", 5, &said).await;
+    shop.ends("history", 0, &["running"]).await;
     let touch = ["exec", "shop-db", "--", "touch", "/data/late"];
     until("the container of db", async || (shop.user.run(&touch).await.code == 0).then_some(())).await;
-    shop.ends("up", 1, &["migrate has failed: ", "\n  | run\n", "next: capstan task logs shop-migrate"])
-        .await;
+    let said =
+        ["not applied yet: web", "migrate has failed: ", "\n  | run\n", "compose -p shop logs migrate"];
+    shop.ends("wait", 1, &said).await;
     shop.variables.insert("STATUS", "0".to_owned());
     shop.ends("up", 0, &["healthy", "exited 0"]).await;
     assert_eq!(shop.shell("shop-web", "ls /www; cat /run/secrets/token").await, "page\none");

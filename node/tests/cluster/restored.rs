@@ -157,6 +157,12 @@ async fn fill(cluster: &mut Cluster, user: &User) -> Old {
     until("version 4 and a cell", async || client.create_volume("data", "cell-1").await.ok()).await;
     let record = json!({ "volumes": { "data": { "kind": "named" } }, "releases": [{ "number": 1 }] });
     call(cluster, "PUT", "/cluster/v1/compose/shop", &record, 204).await;
+    let lock = "/cluster/v1/compose/shop/locks/ticket";
+    call(cluster, "PUT", lock, &json!({ "operation": "up" }), 204).await;
+    let action = json!({ "run": { "path": "p", "user": "u" } });
+    let manifest = json!({ "process_guid": "shop-web", "domain": "shop", "rootfs": "preloaded:cflinuxfs2", "action": action });
+    let receipt = call(cluster, "POST", &format!("{lock}/manifests"), &manifest, 200).await;
+    let manifest = receipt["id"].as_str().unwrap().to_owned();
     for (guid, text) in [(DONE_TASK, "exit 0"), (RUNNING_TASK, "sleep 600")] {
         let task = json!({
             "task_guid": guid, "domain": "tests", "rootfs": "preloaded:host", "memory_mb": 8,
@@ -184,7 +190,7 @@ async fn fill(cluster: &mut Cluster, user: &User) -> Old {
         vec![("name", "greeting".to_owned())],
         vec![("version", "current".to_owned())],
         vec![("volume", "data".to_owned())],
-        vec![("project", "shop".to_owned())],
+        vec![("project", "shop".to_owned()), ("release", "1".to_owned()), ("manifest", manifest)],
         vec![("process_guid", GUID.to_owned()), ("index", "0".to_owned())],
         vec![("task_guid", DONE_TASK.to_owned())],
         vec![("task_guid", RUNNING_TASK.to_owned())],

@@ -9,7 +9,7 @@ use std::{
 use capstan_sim_tests::mutants::{self, Mutant};
 
 /// The crates with planted bugs, beside the simulator.
-const CRATES: [&str; 5] = ["crates/model", "raft-store", "api", "node", "crates/backup"];
+const CRATES: [&str; 6] = ["crates/model", "raft-store", "api", "node", "crates/backup", "crates/compose"];
 
 fn sources(directory: &Path, found: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(directory).expect("the folder is there") {
