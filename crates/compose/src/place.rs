@@ -70,6 +70,10 @@ impl Placement {
         }
     }
 
+    fn has_all(&self, project: &Project) -> bool {
+        project.volumes.keys().all(|name| self.volumes.contains_key(name))
+    }
+
     fn add(&mut self, volume: String, cell: String) {
         self.volumes.insert(volume.clone(), cell.clone());
         self.new_volumes.insert(volume, cell);
@@ -101,6 +105,12 @@ pub(crate) fn place(project: &mut Project, survey: &Survey, findings: &Findings)
         unpinned().find_map(|service| placement.cell_of(service).or_else(|| survey.pin_of(service)));
     let home = chosen.or(earlier).or_else(|| survey.emptiest_cell()).cloned();
     let Some(home) = home else {
+        // The manifests of a stored release have their cells.
+        if project.services.iter().all(|service| service.stored_marker.is_some())
+            && placement.has_all(project)
+        {
+            return placement;
+        }
         let file = project.services.first().map_or("", |service| &*service.at.file);
         findings.add(KeyLocation::of_file(file, 0).error("no open cell runs images", ENABLE_IMAGES));
         return placement;

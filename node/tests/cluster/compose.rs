@@ -131,7 +131,7 @@ async fn up_continues_after_failures_changes_only_what_differs_and_down_keeps_th
     let mut followed = shop.user.follow(&["compose", "-p", "shop", "logs", "--follow", "web"]);
     followed.until("web | up").await;
     shop.ends("up", 1, &[]).await;
-    while !followed.line().await.ends_with(" new] Exit status 9") {}
+    while !followed.line().await.ends_with("[new] Exit status 9") {}
     shop.ends("logs web", 0, &["web | up\n", " failed] Exit status 9\n", " failed] Exit status 3\n"]).await;
     let lines = shop.run("logs web -o json").await.out;
     assert!(lines.contains(r#""status":3"#) && !lines.contains(r#""status":9"#), "{lines}");

@@ -150,7 +150,7 @@ prepare_cluster() {
   printf correct-horse | capstan secret put ci/hook
   cp -r examples/{specs,ci}/* node/tests/installed/specs/* "$SPECS"
   has_controllers || sed -i /memory_mb/d "$SPECS/ci.yaml"
-  capstan spec push --yes "$SPECS" >/dev/null
+  capstan spec push --yes "$SPECS" >/dev/null || { capstan spec lint "$SPECS"; false; }
   capstan lrp apply - <<<'{name: site, image: web, cell: cell-3, network: {name: rows}, update: {healthy_for: 1s}}'
 }
 

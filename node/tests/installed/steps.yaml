@@ -625,7 +625,7 @@ steps:
 #$ prints '^test hello 644 correct-horse$' capstan exec "$ID-web" -- sh -c 'echo $STAGE $(cat /page; stat -c %a /page; cat /run/secrets/password)'
 #$ capstan compose -p "$ID" down
 
---- # compose rollback and down
+--- # compose-back
 workspace: true
 steps:
   write: |

@@ -123,8 +123,10 @@ async fn the_page_of_a_compose_project_has_its_migration_and_rolls_back() {
     reader.sees("#ask", "It does not undo migrate.").await;
     reader.tap("#ask [value=yes]", "").await;
     reader.sees("main", "rollback to 1").await;
-    until("the old version", async || {
-        (world.client().compose_project("blog").await.unwrap().running["web"].version == 1).then_some(())
+    until("the old manifest", async || {
+        let shown = world.client().compose_project("blog").await.unwrap();
+        let first = &shown.record.release(1)?.services["web"];
+        (shown.running["web"].fingerprint == first.fingerprint).then_some(())
     })
     .await;
 }
