@@ -4,6 +4,7 @@ pub(crate) mod approvals;
 pub(crate) mod audit;
 pub(crate) mod auth;
 pub(crate) mod backup;
+pub(crate) mod backups;
 pub(crate) mod bundle;
 pub(crate) mod cells;
 pub(crate) mod certificates;

@@ -31,7 +31,7 @@ use crate::{
 };
 
 /// The most times that a value is encrypted again, because another caller was faster.
-const ATTEMPTS_MAX: usize = 8;
+pub(super) const ATTEMPTS_MAX: usize = 8;
 /// A call of a rotation begins no more batches after this time. The next call continues.
 const ROTATE_MAX: Duration = Duration::from_secs(2);
 const RESEALED_AT_ONCE: usize = 64;
@@ -171,7 +171,7 @@ async fn use_new_key(api: &Context, head: &RequestHead<'_>, state: &State) -> Re
     Ok(key)
 }
 
-fn seal(api: &Context, key: &Key, (name, revision): (&SecretName, u64), value: &[u8]) -> Bytes {
+pub(super) fn seal(api: &Context, key: &Key, (name, revision): (&SecretName, u64), value: &[u8]) -> Bytes {
     let nonce = *api.parts.entropy.u128().to_be_bytes().first_chunk().expect("a nonce has 12 bytes");
     key.seal(name, revision, value, nonce)
 }

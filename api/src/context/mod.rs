@@ -62,6 +62,8 @@ pub struct ApiParts {
     pub instance_usage: Arc<dyn InstanceUsage>,
     /// Runs commands in instances on any node.
     pub exec: Arc<dyn ports::ExecSessions>,
+    pub repositories: Arc<dyn ports::Repositories>,
+    pub captures: Arc<dyn ports::VolumeCaptures>,
     pub image_tags: Arc<dyn ports::ImageTags>,
     pub providers: Arc<dyn ports::ProviderCalls>,
     /// Reads the status of other nodes.

@@ -1,5 +1,6 @@
 //! Traits that the node implements for the HTTP API.
 
+mod backups;
 mod exec;
 mod images;
 mod job_output;
@@ -27,6 +28,10 @@ use futures::{future::BoxFuture, stream::BoxStream};
 use serde::{Deserialize, Serialize};
 
 pub use self::{
+    backups::{
+        CaptureError, CaptureMode, CaptureRequest, CaptureState, NewSnapshot, Repositories, Repository,
+        RepositoryError, RepositoryResult, Snapshot, SnapshotWriter, VolumeCaptures,
+    },
     exec::{ExecAccepted, ExecInput, ExecOutput, ExecResult, ExecSessions, ExecStart, SessionKey},
     images::{ImageTags, ResolveError},
     job_output::{JobOutputPiece, JobOutputPlace, JobOutputRead, ReadJobLog, ReadJobOutput},

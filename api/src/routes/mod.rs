@@ -24,6 +24,7 @@ macro_rules! serve {
     };
 }
 
+mod backups;
 mod certificates;
 mod cluster;
 mod compose;
@@ -156,6 +157,7 @@ const APIS: &[&[Route]] = &[
     updates::ROUTES,
     images::ROUTES,
     volumes::ROUTES,
+    backups::ROUTES,
     compose::ROUTES,
     projects::ROUTES,
     exec::ROUTES,

@@ -57,6 +57,7 @@ pub(crate) enum Form {
 pub(crate) const SEGMENTS: &[Segment] = &[
     segment("artifact", "The name of the artifact in the list of its request", "build"),
     segment("asset", "A script or a style, with the hash of its content in its name", "a.js"),
+    segment("backup", "The backup, by its id in the catalog", "0123abcd"),
     segment("cell_id", "The machine: its name, node id or cell id", "cell-1"),
     segment("challenge", "The token of a challenge, in base64url", "abc"),
     segment(
@@ -74,6 +75,7 @@ pub(crate) const SEGMENTS: &[Segment] = &[
     ),
     segment("index", "The index of the instance, counted from 0", "0"),
     segment("invitation_id", "The invitation: 16 hexadecimal digits", "0000000000000000"),
+    segment("job", "The number of the job of the backups", "1"),
     segment("job_id", "The job: four characters", "abcd"),
     segment("manifest", "The id of a manifest, as a release names it", "0"),
     segment("machine", "The machine: its name, node id or cell id", "9"),
@@ -167,6 +169,9 @@ pub(super) const FOR_REQUEST: Parameter = query(
     Form::Matching("^[0-9a-v]{20}$"),
     "The request whose job makes this call, for the history",
 );
+
+pub(super) const BACKUP_SUBJECT: Parameter =
+    query("subject", Form::Text, "Only of this subject: `cluster`, `stack/NAME` or `volume/NAME`");
 
 pub(super) const REMOVED_STACKS: Parameter =
     query("all", Form::Flag, "Include the stacks of which only the releases are left");

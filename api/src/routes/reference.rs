@@ -26,6 +26,7 @@ const TITLES: [&str; APIS.len() + 1] = [
     "Versions of processes",
     "Images",
     "Volumes",
+    "Backups",
     "Compose stacks",
     "Projects",
     "Commands in instances",

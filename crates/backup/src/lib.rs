@@ -20,11 +20,15 @@
 //!
 //! The last frame has the number of rows and their hash, so readers detect an interrupted transfer. The rows
 //! have their stored form, so every later version of the binary can read them.
+//!
+//! In a restic repository, such a file is one part of a backup, beside images and volumes. [`index`] has that format.
 
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 
+pub mod archive_check;
 mod frame;
+pub mod index;
 mod read;
 mod rows;
 mod verify;

@@ -51,6 +51,9 @@ pub struct Marker {
     /// Whether it belongs to a `run`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) one_off: bool,
+    /// Whether it belongs to a copy that `restore --as` has made, which gets no backups.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) rehearsal: bool,
 }
 
 /// Identifies the image and the manifest with which a task has succeeded.

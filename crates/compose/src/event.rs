@@ -31,6 +31,12 @@ pub enum Event {
         sent: u64,
         total: u64,
     },
+    /// The progress of a part of a backup.
+    Transfer {
+        name: String,
+        bytes: u64,
+        total: u64,
+    },
     /// A wait or an upload is over.
     Idle,
     /// A line of a service that runs to completion.
@@ -92,7 +98,7 @@ impl Event {
     }
 
     /// The event in the stored log of a release. The output of tasks stays on their cells.
-    pub(crate) fn into_release_line(self) -> Option<ReleaseLine> {
+    pub fn into_release_line(self) -> Option<ReleaseLine> {
         let (kind, text) = match self {
             Self::Finding(finding) => (ReleaseLineKind::Status, finding.lines().join("; ")),
             Self::Note(text) => (ReleaseLineKind::Note, text),
@@ -104,6 +110,7 @@ impl Event {
             Self::Steps(_)
             | Self::Unreachable
             | Self::Upload { .. }
+            | Self::Transfer { .. }
             | Self::Idle
             | Self::TaskOutput { .. } => return None,
         };
@@ -122,7 +129,11 @@ impl Event {
                 return Some(escape::output(&format!("{service} | {text}")));
             }
             Self::Excerpt(text) => format!("  | {text}"),
-            Self::Steps(_) | Self::TaskEnded(_) | Self::Upload { .. } | Self::Idle => return None,
+            Self::Steps(_)
+            | Self::TaskEnded(_)
+            | Self::Upload { .. }
+            | Self::Transfer { .. }
+            | Self::Idle => return None,
         }))
     }
 }

@@ -9,9 +9,10 @@
 //! | consent | `ApprovedPlan` | `data` finds what is at risk, and `consent` asks the cells and the user |
 //! | execute | `PreparedRelease` | [`release`] submits and follows it; the leader calls `execute` (ADR 76) |
 //!
-//! [`down`], [`control`] and [`one_off`] are the other commands. The LRPs are the truth about what runs ([`deployed`]).
+//! [`down`], [`control`], [`restore`] and [`one_off`] are the other commands. The LRPs are the truth about what runs ([`deployed`]).
 //! The cluster's [`record`] of a stack has what outlives them: the origins of its volumes, and its finished tasks (ADR 69).
 
+mod backups;
 pub mod builds;
 pub mod certificates;
 mod classic;
@@ -39,6 +40,7 @@ pub mod plan;
 pub mod record;
 pub mod release;
 mod removal;
+pub mod restore;
 mod step;
 mod survey;
 #[cfg(test)]

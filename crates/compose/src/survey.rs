@@ -39,13 +39,21 @@ pub(crate) struct Survey {
 }
 
 impl Survey {
+    /// Without a stack.
+    pub(crate) async fn of_cluster(client: &Client) -> Result<Self, Error> {
+        Ok(Self {
+            version: client.cluster_status().await?.version.unwrap_or_default(),
+            cells: client.cell_statuses().await?,
+            machines: client.machines(&MachineQuery::default(), ReadOptions::default()).await?.machines,
+            volumes: client.volumes().await?,
+            ..Self::default()
+        })
+    }
+
     pub(crate) async fn read(client: &Client, project: &str, existing: &ExistingData) -> Result<Self, Error> {
         // The stack comes first, so that `is_current` notices every change during the other reads.
-        let mut survey = Self { shown: record::read(client, project).await?, ..Self::default() };
-        survey.version = client.cluster_status().await?.version.unwrap_or_default();
-        survey.cells = client.cell_statuses().await?;
-        survey.machines = client.machines(&MachineQuery::default(), ReadOptions::default()).await?.machines;
-        survey.volumes = client.volumes().await?;
+        let shown = record::read(client, project).await?;
+        let mut survey = Self { shown, ..Self::of_cluster(client).await? };
         survey.lrps = deployed::named(client, project, &[]).await?;
         let reads = survey.lrps.iter().map(|deployed| read_instances(client, &deployed.lrp.process_guid));
         let all: Vec<_> = stream::iter(reads).buffered(CALLS_AT_ONCE).try_collect().await?;

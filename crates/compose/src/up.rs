@@ -6,7 +6,7 @@ use capstan_client::{Client, cluster::StackOperation};
 use capstan_model::{ingress::declared::HOSTS, machine::versions};
 
 use crate::{
-    Error, Observer, Selection,
+    Error, Observer, Selection, backups,
     convert::Project,
     deployed,
     due::ServiceAction,
@@ -47,6 +47,7 @@ pub(crate) async fn deploy(
             StackLock::acquire(client, stack, StackOperation::Up, request, options.wait_max, observer).await?
         }
     };
+    let has_backups = plan.survey.version >= versions::V7 && !plan.project.volumes.is_empty();
     let mut changed_secrets = BTreeSet::new();
     let submit = async {
         if lock.has_waited || lock.ticket().is_some() && !plan.survey.is_current(client, stack).await? {
@@ -69,6 +70,9 @@ pub(crate) async fn deploy(
         }
         Err(error) => Err(error),
     };
+    if result.is_ok() && has_backups && !options.only_prepares {
+        backups::show_methods(stack, client, observer).await;
+    }
     if result.is_err() && !changed_secrets.is_empty() {
         observer.warn(format!(
             "no rollback restores a secret; run up with the old value of {}",
@@ -91,6 +95,7 @@ async fn plan_and_push(
         let next = "upgrade all servers, and run capstan cluster finalize";
         return Err(Error::refused("--atomic needs cluster version 6", next));
     }
+    backups::check_version(&plan.project, plan.survey.version)?;
     mem::take(&mut plan.uploads).push(client, observer).await?;
     Ok(plan)
 }

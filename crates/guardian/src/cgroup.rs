@@ -3,6 +3,8 @@
 //! With version 2 the node must be alone in its group, as with `Delegate=yes` in a systemd unit, or be in the
 //! root group. With version 1 it must be able to write below its own `memory` and `cpu` groups. Otherwise
 //! there are no limits, and the node reports the reason.
+//!
+//! Freezing needs version 2, but no controller. So an instance gets a group there even if its limits are elsewhere.
 
 use std::{
     cell::OnceCell,
@@ -14,13 +16,18 @@ use std::{
 };
 
 use capstan_base::isolation::{Limit, Unlimited};
-use nix::{errno::Errno, unistd::Pid};
+use nix::{
+    errno::Errno,
+    unistd::{AccessFlags, Pid, access},
+};
 use serde::{Deserialize, Serialize};
 
 use crate::{processes::descends_from, protocol::instance::Resources};
 
 /// The directory in which the kernel shows cgroups.
 const MOUNT: &str = "/sys/fs/cgroup";
+/// The place of version 2 on a machine that has its controllers in version 1.
+const HYBRID_MOUNT: &str = "/sys/fs/cgroup/unified";
 /// The usual `cpu.shares` of version 1, for a weight of 100.
 const SHARES_USUAL: u64 = 1024;
 /// The microseconds that a thousandth of a core gets of the kernel's default period, 100 ms.
@@ -31,6 +38,8 @@ const QUOTA_PER_MILLI: u64 = 100;
 pub(crate) struct Cgroups {
     name: String,
     place: OnceCell<CgroupParents>,
+    /// The parent of the groups that exist only for freezing.
+    freezers: OnceCell<Option<PathBuf>>,
 }
 
 /// The parent cgroups below which instances and jobs get their own, for cgroup v1 or v2. Also stored for another
@@ -59,13 +68,13 @@ pub(crate) struct Cgroup {
 impl Cgroups {
     /// `name` differs between the nodes of a machine: see [`name_of`].
     pub(crate) fn new(name: String) -> Self {
-        Self { name, place: OnceCell::new() }
+        Self::resume(name, None)
     }
 
     /// Continues with the parent that another binary has made. A new search would remove groups that have no
     /// process at the moment.
     pub(crate) fn resume(name: String, place: Option<CgroupParents>) -> Self {
-        Self { name, place: place.map_or_else(OnceCell::new, OnceCell::from) }
+        Self { name, place: place.map_or_else(OnceCell::new, OnceCell::from), freezers: OnceCell::new() }
     }
 
     /// `None` before the first group.
@@ -94,6 +103,23 @@ impl Cgroups {
         Ok(Some(Cgroup { directories, events }))
     }
 
+    /// As [`Self::make`], and the group can be frozen if this machine allows that.
+    pub(crate) fn make_freezable(&self, instance: &str, resources: &Resources) -> io::Result<Option<Cgroup>> {
+        let group = self.make(instance, resources)?;
+        let freezer = self.freezers().map(|base| base.join(instance));
+        let Some(freezer) = freezer.filter(|directory| make_group(directory).is_ok()) else {
+            return Ok(group);
+        };
+        let mut group = group.unwrap_or(Cgroup { directories: Vec::new(), events: PathBuf::new() });
+        group.directories.push(freezer);
+        Ok(Some(group))
+    }
+
+    fn freezers(&self) -> Option<&PathBuf> {
+        let is_needed = !matches!(self.place(), CgroupParents::V2(_));
+        self.freezers.get_or_init(|| is_needed.then(|| freezer_base(&self.name)).flatten()).as_ref()
+    }
+
     /// As [`Self::make`], but fails if this machine does not support one of the limits.
     pub(crate) fn enforce(&self, job: &str, resources: &Resources) -> io::Result<Cgroup> {
         let lacks_cpu = resources.cpu_millis > 0 && self.unlimited().iter().any(|it| it.limit == Limit::Cpu);
@@ -120,7 +146,8 @@ impl Cgroups {
 
 impl Drop for Cgroups {
     fn drop(&mut self) {
-        for base in self.place.get().map(CgroupParents::bases).unwrap_or_default() {
+        let bases = self.place.get().map(CgroupParents::bases).unwrap_or_default();
+        for base in bases.into_iter().chain(self.freezers.get().and_then(Option::as_deref)) {
             // If it is not empty yet, the next incarnation removes it.
             let _ = fs::remove_dir(base);
         }
@@ -200,6 +227,17 @@ impl Cgroup {
         let of_v2 = self.read("cpu.stat").and_then(|stat| used_micros(&stat)).map(|micros| micros / 1_000);
         let of_v1 = || self.read("cpuacct.usage")?.trim().parse::<u64>().ok().map(|nanos| nanos / 1_000_000);
         of_v2.or_else(of_v1)
+    }
+
+    pub(crate) fn set_frozen(&self, is_frozen: bool) -> io::Result<()> {
+        let mut files = self.directories.iter().map(|directory| directory.join("cgroup.freeze"));
+        let file = files.find(|file| file.exists()).ok_or(io::ErrorKind::Unsupported)?;
+        fs::write(file, if is_frozen { "1" } else { "0" })
+    }
+
+    /// Whether none of its processes can run. That is also true once the group is removed.
+    pub(crate) fn is_frozen(&self) -> bool {
+        self.read("cgroup.events").is_none_or(|events| events.lines().any(|line| line == "frozen 1"))
     }
 
     /// The text of a file of the group.
@@ -330,6 +368,19 @@ fn v2_base(own: &Path, name: &str) -> io::Result<PathBuf> {
     Ok(base)
 }
 
+fn v2_mount() -> &'static Path {
+    Path::new(if Path::new(MOUNT).join("cgroup.controllers").exists() { MOUNT } else { HYBRID_MOUNT })
+}
+
+/// `None` if this process may not move others to a group below its own.
+fn freezer_base(name: &str) -> Option<PathBuf> {
+    let own = own_group(&fs::read_to_string("/proc/self/cgroup").ok()?, "").ok()?;
+    let group = v2_mount().join(v2_group(&own, name));
+    access(&group.join("cgroup.procs"), AccessFlags::W_OK).ok()?;
+    let base = group.join(name);
+    make_group(&base).ok().map(|()| base)
+}
+
 /// The group above those of a node. The node itself may have moved to its [`node_group`].
 fn v2_group<'a>(own: &'a Path, name: &str) -> &'a Path {
     if own.ends_with(node_group(name)) { own.parent().unwrap_or(own) } else { own }
@@ -346,7 +397,7 @@ fn existing_bases(name: &str) -> Vec<PathBuf> {
     let v1 = ["memory", "cpu"].map(|controller| {
         Some(Path::new(MOUNT).join(controller).join(own_group(&own, controller).ok()?).join(name))
     });
-    let v2 = own_group(&own, "").ok().map(|own| Path::new(MOUNT).join(v2_group(&own, name)).join(name));
+    let v2 = own_group(&own, "").ok().map(|own| v2_mount().join(v2_group(&own, name)).join(name));
     v1.into_iter().chain([v2]).flatten().filter(|base| base.is_dir()).collect()
 }
 
@@ -374,7 +425,7 @@ mod tests {
 
     #[test]
     fn missing_limits_are_listed_with_the_reason() {
-        let cgroups = |place| Cgroups { name: String::new(), place: OnceCell::from(place) };
+        let cgroups = |place| Cgroups::resume(String::new(), Some(place));
         let unlimited = |place| {
             let listed = cgroups(place).unlimited();
             listed.into_iter().map(|it| format!("{}: {}", it.limit, it.reason)).collect::<Vec<_>>()

@@ -20,8 +20,9 @@ use crate::{
     instance::{Event, Instance, SavedInstance, Slot, StepEnd},
     keeper::KeeperPool,
     log::log_line,
+    pause::Pause,
     protocol::{
-        End, ProcessStage, QuestionId, StartFailure, StartResponse, StartStep, ToNode,
+        End, FreezeFailure, ProcessStage, QuestionId, StartFailure, StartResponse, StartStep, ToNode,
         instance::{
             InstanceEnd, InstanceId, InstanceProcess, InstanceSignal, InstanceSpec, KeptInstance, OwnLines,
             StepId, Usage,
@@ -40,6 +41,7 @@ pub(crate) struct Instances {
     cgroups: Cgroups,
     /// For instances that have no cgroup.
     seen: ProcessTable,
+    pause: Option<Pause>,
 }
 
 /// The instances for another version of this binary (`service/state.rs`).
@@ -58,6 +60,7 @@ impl Instances {
             recorder: Recorder::start()?,
             cgroups: Cgroups::new(cgroup::name_of(&defaults.directory_mark)),
             seen: ProcessTable::default(),
+            pause: None,
         })
     }
 
@@ -66,6 +69,8 @@ impl Instances {
     /// # Errors
     /// The disk is too slow.
     pub(crate) fn save<'a>(&'a self, files: &mut OutgoingFiles<'a>) -> io::Result<SavedInstances> {
+        // The next binary would not know the deadline.
+        self.pause.iter().for_each(Pause::thaw);
         let written = self.recorder.flush()?;
         let all = self.all.iter().map(|(id, instance)| (*id, instance.save(&written, files)));
         Ok(SavedInstances { all: all.collect(), groups: self.cgroups.known_place().cloned() })
@@ -84,7 +89,7 @@ impl Instances {
             all.insert(id, Instance::restore(instance, &mut recorder, files)?);
         }
         let cgroups = Cgroups::resume(cgroup::name_of(&defaults.directory_mark), saved.groups);
-        Ok(Self { all, recorder, cgroups, seen: ProcessTable::default() })
+        Ok(Self { all, recorder, cgroups, seen: ProcessTable::default(), pause: None })
     }
 
     /// Registers an instance, or replaces its note.
@@ -132,6 +137,9 @@ impl Instances {
         let id = spec.process.instance;
         let instance = self.all.entry(id).or_default();
         instance.limit(id, &self.cgroups, &spec.resources).map_err(|error| (StartStep::Limits, error))?;
+        if let Some(pause) = self.pause.as_mut().filter(|_| !instance.has_started()) {
+            pause.add(id, instance.cgroup());
+        }
         let network = instance.network_at(&spec.place).map_err(|error| (StartStep::Network, error))?;
         let made = instance.make(keepers, defaults, incarnation, spec, network, &mut self.recorder);
         made.map_err(|error| (StartStep::Spawn, error))
@@ -219,7 +227,7 @@ impl Instances {
 
     /// When [`Instances::tick`] has something to do.
     pub(crate) fn due_at(&self) -> Option<BootTime> {
-        self.all.values().filter_map(Instance::kill_at).min()
+        self.all.values().filter_map(Instance::kill_at).chain(self.pause.as_ref().map(Pause::due_at)).min()
     }
 
     /// Kills the rest of each stopped instance whose own processes have ended or have had their time.
@@ -227,8 +235,38 @@ impl Instances {
         self.all.values_mut().for_each(|instance| instance.tick(now));
     }
 
+    /// Begins a pause, which ends an earlier one. Returns the response if that is known at once.
+    pub(crate) fn freeze(
+        &mut self,
+        question: QuestionId,
+        ids: Vec<InstanceId>,
+        ends_at: BootTime,
+    ) -> Option<ToNode> {
+        self.pause = None;
+        let started = ids.iter().filter_map(|id| self.all.get(id)).filter(|instance| instance.has_started());
+        let groups: Option<Vec<_>> = started.map(|instance| instance.cgroup().cloned()).collect();
+        let begun = groups
+            .ok_or(FreezeFailure::Unsupported)
+            .and_then(|groups| Pause::begin(question, ids, groups, ends_at));
+        let failure = begun.map(|pause| self.pause = Some(pause)).err()?;
+        Some(ToNode::Frozen { id: question, result: Err(failure) })
+    }
+
+    /// Ends the pause. Returns whether it has lasted until now.
+    pub(crate) fn thaw(&mut self) -> bool {
+        self.pause.take().is_some_and(|pause| pause.has_held())
+    }
+
+    /// Ends the pause at its deadline. Returns the response to the order that has begun it, when that is due.
+    pub(crate) fn poll_pause(&mut self, now: BootTime) -> Option<ToNode> {
+        let response = self.pause.as_mut()?.poll(now);
+        self.pause.take_if(|pause| pause.is_over(now));
+        response
+    }
+
     /// Forgets the questions of a node that is gone.
     pub(crate) fn forget_questions(&mut self) {
+        self.pause.iter_mut().for_each(Pause::forget_question);
         self.all.values_mut().for_each(Instance::forget_questions);
     }
 

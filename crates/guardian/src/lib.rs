@@ -41,7 +41,7 @@
 //! | both sides | [`protocol`], [`socket`], [`clock`], [`scratch`], [`environment`] |
 //! | the guardian | [`command`], [`event_loop`], [`link`], [`lock`], [`lease`], [`log`] |
 //! | its jobs | [`register`], [`kept_tries`], [`child`], [`captured`], [`timed`], [`logs`], [`drain`], [`defaults`] |
-//! | its instances | [`instances`], [`instance`], [`network`], [`recorder`], [`output`] |
+//! | its instances | [`instances`], [`instance`], [`network`], [`pause`], [`recorder`], [`output`] |
 //! | the limits of its instances, and the resources in use | [`cgroup`], [`usage`] |
 //! | work as another user | [`work`], [`capabilities`] |
 //! | a guardian that outlives its nodes | [`service`] |
@@ -79,6 +79,7 @@ pub mod memory_file;
 pub mod network;
 pub mod notify;
 pub mod output;
+mod pause;
 mod processes;
 pub mod protocol;
 mod recorder;

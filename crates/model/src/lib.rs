@@ -118,6 +118,7 @@ macro_rules! failpoint {
 }
 
 pub mod auth;
+pub mod backups;
 pub mod blobs;
 pub mod certificates;
 pub mod cluster;

@@ -11,6 +11,7 @@ use capstan_model::{
         projects::{ObjectKind, OutOfScope},
         token::TokenId,
     },
+    backups::BackupRefusal,
     blobs::BlobError,
     cluster::{
         members::InvitationId,
@@ -147,6 +148,7 @@ fn command_after(command: &Command) -> Option<Command> {
         | Command::Certificates(_)
         | Command::PutCompose(_)
         | Command::Stack(_)
+        | Command::Backups(_)
         | Command::Trigger(_)
         | Command::Volume(_)
         | Command::Workers(_)
@@ -225,7 +227,8 @@ fn answer_after(response: &CommandOutput) -> Option<CommandOutput> {
         CommandOutput::SpecsPushed { .. } => Some(CommandOutput::Invited { id: InvitationId(token().0) }),
         CommandOutput::Invited { .. } => Some(CommandOutput::Admitted { node: NodeId(300) }),
         CommandOutput::Admitted { .. } => Some(CommandOutput::LrpVersion { version: 300, created: true }),
-        CommandOutput::LrpVersion { .. } => None,
+        CommandOutput::LrpVersion { .. } => Some(CommandOutput::BackupJob { number: 300 }),
+        CommandOutput::BackupJob { .. } => None,
     }
 }
 
@@ -380,7 +383,8 @@ fn rejection_after(rejection: &Rejection) -> Option<Rejection> {
         Rejection::Blobs(_) => Rejection::NoSuchProject { name: "shop".into() },
         Rejection::NoSuchProject { .. } => Rejection::ProjectExists { name: "shop".into() },
         Rejection::ProjectExists { .. } => ComposeRefusal::Rollback { to: 300, reason: text() }.into(),
-        Rejection::Compose(_) => return None,
+        Rejection::Compose(_) => BackupRefusal::NoSuchJob(300).into(),
+        Rejection::Backups(_) => return None,
     })
 }
 

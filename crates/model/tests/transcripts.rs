@@ -320,6 +320,7 @@ fn describe_event(event: &Event) -> String {
         Event::SpecsDropped { number } => format!("version {number} of the specs dropped"),
         Event::VersionRaised { to } => format!("cluster raised to version {to}"),
         Event::Compose(event) => format!("{event:?}"),
+        Event::Backups(event) => format!("{event:?}"),
         Event::Certificate(event) => format!("{event:?}"),
         Event::Secrets(event) => format!("{event:?}"),
         Event::WorkerChanged { .. } | Event::LabelsChanged { .. } => format!("{event:?}"),

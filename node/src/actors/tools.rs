@@ -40,6 +40,8 @@ pub struct Tools {
     pub blobs: BlobStore,
     /// Finds problems and serves the calls of releases, once this node serves HTTP.
     pub api: Arc<OnceLock<Api>>,
+    /// Set together with `api`.
+    pub backups: Arc<OnceLock<super::leader::backups::BackupTools>>,
     /// For waits, and for the times in reports.
     pub clock: Arc<dyn Clock>,
     /// `None` if this node is not a cell.

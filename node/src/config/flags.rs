@@ -30,13 +30,16 @@ pub struct ServerArgs {
     #[arg(long, value_name = "TOKEN")]
     // Its text is read later, because clap shows the wrong values of flags.
     pub join: Option<Secret>,
-    /// Bootstrap a cluster with the content of a backup, or of a directory with backups and their log; -
-    /// is standard input; only for its first start
+    /// Bootstrap a cluster with the content of a backup, of a directory with backups and their log, or of a
+    /// repository of restic; - is standard input; only for its first start
     #[arg(long, value_name = "PATH", value_parser = home::parser(), conflicts_with_all = ["found", "join"])]
     pub restore: Option<PathBuf>,
-    /// Leave out changes after this time, such as 2026-12-18T12:05:00Z; PATH must then be a directory
+    /// Leave out changes after this time, such as 2026-12-18T12:05:00Z; PATH must then be a directory or a repository
     #[arg(long, value_name = "TIME", value_parser = time, requires = "restore")]
     pub until: Option<Timestamp>,
+    /// Id of the backup of the cluster in a repository [default: the newest]
+    #[arg(long, value_name = "ID", requires = "restore")]
+    pub backup: Option<String>,
     /// Allow other machines to reach this node although callers or voters are not authenticated
     #[arg(long, env = "CAPSTAN_INSECURE")]
     pub insecure: bool,

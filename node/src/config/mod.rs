@@ -150,7 +150,7 @@ impl Config {
         let misspelt = environment::misspelt_variables();
         let join = args.join.map(|token| token.reveal().parse::<JoinToken>()).transpose();
         let join = join.map_err(|error| ConfigError::Wrong(vec![format!("--join: {error}")]))?;
-        let restore = args.restore.map(|from| RestoreSource { from, until: args.until });
+        let restore = args.restore.map(|from| RestoreSource { from, until: args.until, backup: args.backup });
         let flags = StartFlags { insecure: args.insecure, found: args.found, join, restore };
         let mut config = match check::check(settings, &flags) {
             Ok(config) => config,

@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use capstan_model::{cluster::members::JoinToken, ids::NodeId, time::Timestamp};
+use capstan_model::{backups::RepositoryAccess, cluster::members::JoinToken, ids::NodeId, time::Timestamp};
 
 use super::{Voter, directory::Directory};
 
@@ -71,10 +71,12 @@ pub(super) enum StartError {
 /// The content for a new cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoreSource {
-    /// A backup, or a directory with backups and their logs.
+    /// A backup, a directory with backups and their logs, or a repository of restic.
     pub from: PathBuf,
     /// Leaves out later changes.
     pub until: Option<Timestamp>,
+    /// The first digits of the id of a backup in a repository.
+    pub backup: Option<String>,
 }
 
 /// The parts of the command line that are not settings.
@@ -90,6 +92,12 @@ impl RestoreSource {
     /// Whether the backup comes from standard input.
     pub fn is_stdin(&self) -> bool {
         self.from.as_os_str() == "-"
+    }
+
+    /// Whether it is a repository of restic. A file with such a name stays a file.
+    pub fn is_repository(&self) -> bool {
+        let is_remote = RepositoryAccess::is_remote(&self.from.to_string_lossy()) && !self.from.exists();
+        is_remote || self.from.join("config").is_file() && self.from.join("snapshots").is_dir()
     }
 }
 
@@ -227,7 +235,7 @@ mod tests {
     }
 
     fn restoration() -> RestoreSource {
-        RestoreSource { from: "/srv/backup".into(), until: None }
+        RestoreSource { from: "/srv/backup".into(), until: None, backup: None }
     }
 
     fn voters(ids: &[u64]) -> Vec<Voter> {

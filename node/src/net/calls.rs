@@ -5,14 +5,16 @@ use std::{collections::BTreeSet, fmt::Display, marker::PhantomData, ops::Range, 
 
 use bytes::Bytes;
 use capstan_api::ports::{
-    ExecAccepted, ExecError, ExecInput, ExecOutput, ExecStart, JobOutputPiece, JobOutputRead,
-    MeasuredInstance, OutputPage, ReadJobLog, ReadJobOutput, ReadOutput, ResolveError, RpcError, SessionKey,
-    TryStatus,
+    CaptureError, CaptureRequest, CaptureState, ExecAccepted, ExecError, ExecInput, ExecOutput, ExecStart,
+    JobOutputPiece, JobOutputRead, MeasuredInstance, OutputPage, ReadJobLog, ReadJobOutput, ReadOutput,
+    ResolveError, RpcError, SessionKey, TryStatus,
 };
 use capstan_model::{
     auth::Author,
+    backups::method::VolumeFacts,
     blobs::{BlobError, BlobId, ImageId},
     ids::{NodeId, RequestId},
+    processes::volumes::VolumeName,
     secrets::{Key, KeyId},
 };
 use capstan_raft_store::peer::{Channel, Opaque, PeerReply, PeerRequest, Transport};
@@ -100,6 +102,13 @@ pub const MACHINE_FACTS: PeerCall<(), Vec<u8>> = PeerCall::new(50, 50);
 pub const DISK_USAGE: PeerCall<(), Vec<u8>> = PeerCall::new(51, 51);
 /// A list of `RunningUnit` in JSON. Nodes know this call from [`capstan_model::machine::versions::V7`] on.
 pub const RUNNING_UNITS: PeerCall<(), Vec<u8>> = PeerCall::new(52, 52);
+/// Looks at the directories of volumes. Nodes know this call and the next two from
+/// [`capstan_model::machine::versions::V7`] on.
+pub const SURVEY_VOLUMES: PeerCall<Vec<VolumeName>, Result<Vec<VolumeFacts>, CaptureError>> =
+    PeerCall::new(53, 53);
+pub const BEGIN_CAPTURE: PeerCall<CaptureRequest, Result<CaptureState, CaptureError>> = PeerCall::new(54, 54);
+/// By the number of its first session.
+pub const POLL_CAPTURE: PeerCall<u128, Result<CaptureState, CaptureError>> = PeerCall::new(55, 55);
 
 /// The reply of the blob store, to a server or a worker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,4 +3,5 @@
 pub mod clock;
 pub mod entropy;
 pub(crate) mod files;
+pub(crate) mod restic;
 pub mod work_user;

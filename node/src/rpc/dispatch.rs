@@ -28,7 +28,7 @@ use crate::{
         gateway::Gateway,
         keyring::Keyring,
     },
-    rpc::{image_tags, instance_output, node_status, spans, tries::Tries},
+    rpc::{captures, image_tags, instance_output, node_status, spans, tries::Tries},
     work::{
         cell::{CellTools, Drivers},
         exec::Sessions,
@@ -71,6 +71,8 @@ pub struct ServerHandlers {
     pub gateway: Gateway,
     /// For [`NODE_STATUS`], once this node serves HTTP.
     pub api: Arc<OnceLock<Api>>,
+    /// For the leader, from the same moment on.
+    pub backups: Arc<OnceLock<crate::actors::leader::backups::BackupTools>>,
 }
 
 /// A server's handler of peer RPCs: those of the Raft store, and those that the store only passes on.
@@ -157,6 +159,9 @@ impl Dispatcher {
             return self.tries.statuses(request).map(|statuses| LIVE_STATUS.reply(&statuses)).boxed();
         }
         if let Some(reply) = self.tries.serve_output(message) {
+            return reply;
+        }
+        if let Some(reply) = captures::serve_call(self.cell.as_ref(), message) {
             return reply;
         }
         if IMAGE_PULLS.read_request(message).is_some() {

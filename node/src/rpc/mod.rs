@@ -1,5 +1,6 @@
 //! What one node asks of another, beside Raft. Each module has both sides of an RPC, and [`dispatch`] finds the handler.
 
+pub mod captures;
 pub mod dispatch;
 pub mod exec;
 pub mod image_tags;

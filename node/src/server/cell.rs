@@ -157,5 +157,6 @@ pub(super) async fn make_cell(
     if !geteuid().is_root() {
         info!("not started as root: all instances and tasks run as one user, whichever their manifests name");
     }
-    Ok(CellTools { transfers: Some(Arc::new(transfers)), ..cell })
+    let transfers = Arc::new(transfers);
+    Ok(CellTools { transfers: Some(Arc::clone(&transfers) as _), readers: Some(transfers), ..cell })
 }

@@ -19,7 +19,7 @@ use capstan_raft_store::{
     restore::RestoreError,
 };
 
-use super::startup::restoring::FilesError;
+use super::startup::restoring::{FetchError, FilesError};
 use crate::{
     config::EXIT_CONFIG,
     net::peer::join::JoinError,
@@ -69,6 +69,8 @@ pub enum ServerError {
     OtherCluster { owner: String, address: String, reason: String },
     #[error("cannot restore a cluster: {0}")]
     Backups(#[from] FilesError),
+    #[error("cannot restore a cluster: {0}")]
+    Repository(#[from] FetchError),
     #[error("cannot restore {}: {source}", backup.display())]
     Restore { backup: PathBuf, source: Box<RestoreError> },
     /// The new cluster refuses a command of its bootstrap node.
@@ -157,6 +159,7 @@ impl ServerError {
             | Self::Refused { .. }
             | Self::WorkerRemoved { .. }
             | Self::WorkerRefused { .. }
+            | Self::Repository(_)
             | Self::Specs(_)
             | Self::Jobs(_)
             | Self::Work(_)

@@ -200,6 +200,10 @@ async fn run_begun(
     let Some(prepared) = preparation.open(shares, &mut stop).await? else {
         return Ok(ExitReason::Stopped);
     };
+    // The password of a repository must not stay in the environment of a server.
+    if matches!(&prepared.node.config.start, Start::Restore(source) if source.is_repository()) {
+        return Ok(ExitReason::Stopped);
+    }
     startup::joining::check_unused_token(&prepared.node, &prepared.store_service).await?;
     let mut running = prepared.serve(shares, systemd, &vital)?;
     let reason = running.until_stopped(&mut stop).await;

@@ -67,7 +67,17 @@ const VERSIONS: [(u32, &[Table]); 6] = [
     (6, &[Table::Compose, Table::StrandedLrp, Table::Incident]),
 ];
 /// The tables of the next version, whose release stores its data.
-const UNRELEASED: &[Table] = &[Table::RetainedPause, Table::Release, Table::Manifest, Table::StackHolder];
+const UNRELEASED: &[Table] = &[
+    Table::RetainedPause,
+    Table::Release,
+    Table::Manifest,
+    Table::StackHolder,
+    Table::BackupRepository,
+    Table::Backup,
+    Table::BackupSubject,
+    Table::BackupPolicy,
+    Table::BackupJob,
+];
 /// The directory of the worker, from version 4 on.
 pub(crate) const WORKER: &str = "worker";
 /// The path of the compose stack, from version 6 on.

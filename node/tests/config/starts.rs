@@ -64,7 +64,7 @@ fn a_backup_is_restored_only_if_it_is_there() {
         |flags: &[&str]| load_flags(&[&["--data", data, "--address", "10.0.0.11"][..], flags].concat());
     let config = load(&["--restore", dir, "--until", "2026-12-18T13:05:00+01:00"]).unwrap();
     let until = Some(Timestamp(1_797_595_500_000_000_000));
-    assert_eq!(config.start, Start::Restore(RestoreSource { from: dir.into(), until }));
+    assert_eq!(config.start, Start::Restore(RestoreSource { from: dir.into(), until, backup: None }));
     assert_eq!((config.node(), config.founders(), config.host.as_deref()), (None, vec![], Some("10.0.0.11")));
     let cases: [(&[&str], &str); 6] = [
         (&["--restore", "/no/such"], "--restore /no/such: there is no such file or directory"),

@@ -128,6 +128,7 @@ impl Machine {
             continues: last_number.is_some(),
             was_healthy: false,
             checks: check_permits(),
+            pauses: Default::default(),
             stop: stop.clone(),
             stop_rules: StopRules::default(),
             observations: sender,

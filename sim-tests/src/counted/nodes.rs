@@ -127,6 +127,7 @@ fn tools(parts: &ApiParts, jobs: &JobTypes) -> Tools {
     let timing = Timing::default();
     Tools {
         api: Arc::default(),
+        backups: Arc::default(),
         alarm: Alarm::default(),
         cluster: parts.cluster.clone(),
         executor: Arc::new(SimExecutor::without_guardian()),

@@ -212,6 +212,7 @@ impl EventLog {
             Event::Secrets(_)
             | Event::Certificate(_)
             | Event::Compose(_)
+            | Event::Backups(_)
             | Event::Trigger(_)
             | Event::Volume(_)
             | Event::Blob(_)

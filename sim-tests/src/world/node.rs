@@ -226,6 +226,7 @@ impl NodeParts {
         });
         let tools = Tools {
             api: Arc::clone(&own_api),
+            backups: Arc::default(),
             alarm: Alarm::default(),
             cluster: handle.clone(),
             executor,
@@ -356,6 +357,9 @@ impl Ground {
             isolation: Isolation::default(),
             transfers: Some(Arc::new(drivers.transfers())),
             drivers: Arc::new(drivers),
+            readers: None,
+            captures: Default::default(),
+            pauses: Default::default(),
             checks: check_permits(),
             shutdown: Default::default(),
         }

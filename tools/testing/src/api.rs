@@ -13,18 +13,21 @@ use bytes::Bytes;
 use capstan_api::{
     ApiParts, HEARTBEAT_AFTER,
     ports::{
-        Authorities, BlobTransfers, ClusterStatus, ExecAccepted, ExecError, ExecInput, ExecOutput,
-        ExecResult, ExecSessions, ExecStart, ImageTags, InstanceOutput, InstanceUsage, JobOutput,
-        JobOutputPiece, JobOutputRead, JobTypes, KeyError, LiveStatus, LogLines, MeasuredInstance,
-        MetricsPage, NodeHealth, OtherNodes, OutputError, OutputPage, OutputPlace, ReadJobLog, ReadJobOutput,
-        ReadOutput, ResolveError, RpcError, SecretKeys, SessionKey, TryStatus, Workflows,
+        Authorities, BlobTransfers, CaptureError, CaptureRequest, CaptureState, ClusterStatus, ExecAccepted,
+        ExecError, ExecInput, ExecOutput, ExecResult, ExecSessions, ExecStart, ImageTags, InstanceOutput,
+        InstanceUsage, JobOutput, JobOutputPiece, JobOutputRead, JobTypes, KeyError, LiveStatus, LogLines,
+        MeasuredInstance, MetricsPage, NodeHealth, OtherNodes, OutputError, OutputPage, OutputPlace,
+        ReadJobLog, ReadJobOutput, ReadOutput, ResolveError, RpcError, SecretKeys, SessionKey, TryStatus,
+        VolumeCaptures, Workflows,
     },
 };
 use capstan_model::{
     auth::Author,
+    backups::method::VolumeFacts,
     blobs::{BlobError, BlobId, ImageId},
     cluster::members::{Authority, KeyHash},
     ids::{NodeId, RequestId},
+    processes::volumes::VolumeName,
     requests::{
         build::graph::{CreateCall, CreateOutput, CreateResponse},
         spec::Specs,
@@ -54,6 +57,8 @@ pub fn parts(cluster: &ClusterHandle, clock: Arc<dyn Clock>, entropy: Arc<dyn En
         job_output: Arc::clone(&idle) as _,
         instance_usage: Arc::clone(&idle) as _,
         exec: Arc::clone(&idle) as _,
+        repositories: Arc::new(crate::backups::MemoryRepositories::default()),
+        captures: Arc::clone(&idle) as _,
         image_tags: Arc::clone(&idle) as _,
         providers: Arc::new(crate::provider::FakeProvider::default()),
         other_nodes: Arc::clone(&idle) as _,
@@ -181,6 +186,24 @@ impl ExecSessions for Idle {
 
     fn read(&self, _: NodeId, _: SessionKey, _: u64) -> ExecResult<ExecOutput> {
         Box::pin(future::ready(Err(ExecError::NoSession)))
+    }
+}
+
+impl VolumeCaptures for Idle {
+    fn survey(
+        &self,
+        _: NodeId,
+        _: Vec<VolumeName>,
+    ) -> BoxFuture<'static, Result<Vec<VolumeFacts>, CaptureError>> {
+        Box::pin(future::ready(Err(CaptureError::NoCell)))
+    }
+
+    fn begin(&self, _: NodeId, _: CaptureRequest) -> BoxFuture<'static, Result<CaptureState, CaptureError>> {
+        Box::pin(future::ready(Err(CaptureError::NoCell)))
+    }
+
+    fn poll(&self, _: NodeId, _: u128) -> BoxFuture<'static, Result<CaptureState, CaptureError>> {
+        Box::pin(future::ready(Err(CaptureError::Unknown)))
     }
 }
 

@@ -7,11 +7,13 @@
 //! * [`three_nodes`]: a cluster of three nodes, whose links can be cut, and which more nodes can join.
 //! * [`raise()`]: raises either to the newest cluster version.
 //! * [`provider`]: an issuer of ID tokens.
+//! * [`backups`]: repositories of backups in memory.
 //! * [`imports`]: checks the layers of a crate.
 //! * All of [`capstan_fixtures`]: what tests need from their machine.
 
 pub mod alone;
 pub mod api;
+pub mod backups;
 pub mod imports;
 pub mod provider;
 pub mod three_nodes;

@@ -5,6 +5,7 @@
 //! (429, 503, 507, with `Retry-After`), or check the outcome, which is unknown (504).
 
 use capstan_model::{
+    backups::BackupRefusal,
     blobs::BlobError,
     machine::rejection::Rejection,
     processes::compose::ComposeRefusal,
@@ -236,13 +237,28 @@ impl ApiError {
                     | ComposeRefusal::InvalidStep(_) => INVALID_BODY,
                     ComposeRefusal::VolumeTaken { .. } => (S::CONFLICT, "volume_taken"),
                     ComposeRefusal::Rollback { .. } => (S::CONFLICT, "cannot_roll_back"),
-                    ComposeRefusal::Running { .. } | ComposeRefusal::Locked { .. } => {
-                        (S::CONFLICT, "stack_busy")
-                    }
+                    ComposeRefusal::Running { .. }
+                    | ComposeRefusal::Locked { .. }
+                    | ComposeRefusal::BackupJob { .. } => (S::CONFLICT, "stack_busy"),
                     ComposeRefusal::LockLost(_) | ComposeRefusal::StaleAttempt => (S::CONFLICT, "lock_lost"),
                     ComposeRefusal::NoSuchRelease(_) => (S::NOT_FOUND, "no_such_release"),
                     ComposeRefusal::NoSuchManifest(_) => (S::NOT_FOUND, "no_such_manifest"),
                     ComposeRefusal::TaskStarted(_) => (S::CONFLICT, "task_started"),
+                },
+                Rejection::Backups(refusal) => match refusal {
+                    BackupRefusal::NoRepository | BackupRefusal::Disabled => {
+                        (S::CONFLICT, "backups_disabled")
+                    }
+                    BackupRefusal::NotScanned => (S::CONFLICT, "repository_not_scanned"),
+                    BackupRefusal::NoSuchBackup { .. } => (S::NOT_FOUND, "no_such_backup"),
+                    BackupRefusal::NoSuchJob(_) => (S::NOT_FOUND, "no_such_backup_job"),
+                    BackupRefusal::NoSuchSubject(_) => (S::NOT_FOUND, "no_such_backup_subject"),
+                    BackupRefusal::AmbiguousId(_) | BackupRefusal::Invalid(_) => INVALID_BODY,
+                    BackupRefusal::Busy { .. } | BackupRefusal::StaleAttempt | BackupRefusal::Waiting(_) => {
+                        (S::CONFLICT, "backup_job_busy")
+                    }
+                    BackupRefusal::WrongPassword => (S::CONFLICT, "wrong_password"),
+                    BackupRefusal::Repository { .. } => (S::CONFLICT, "repository_failed"),
                 },
                 Rejection::NoSuchProject { .. } => (S::NOT_FOUND, "no_such_project"),
                 Rejection::ProjectExists { .. } => (S::CONFLICT, "project_exists"),

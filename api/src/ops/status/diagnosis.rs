@@ -21,6 +21,7 @@ use capstan_types::{
 use crate::{
     context::Context,
     ops::{
+        backups,
         certificates::{host_certificates, is_certificate_failing},
         ingress,
         lrps::shapes::placement_error,
@@ -65,6 +66,7 @@ pub(crate) fn of(api: &Context, state: &State) -> Diagnosis {
             volumes::lost_volumes(state)
                 .map(|(name, volume)| (name, format!("it was on {}", cell_id(volume.node)))),
         ),
+        repository: backups::health(api, state, |_| true),
         left_volumes: counted(volumes::left_volumes(state)),
         missed_schedules: counted(state.triggers.missing().map(|(name, missed)| (name, &missed.reason))),
         failing_certificates: host_certificates(state)

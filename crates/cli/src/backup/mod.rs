@@ -1,8 +1,13 @@
-//! `capstan backup`: take, show and check backups.
+//! `capstan backup`: the backups in the cluster's repository, and backups of its state in a file.
 //!
-//! Only `save` calls the cluster. The others read a file, and need neither a node nor a token.
+//! `inspect` and `verify` read a file, and need neither a node nor a token.
 
+mod enable;
 mod inspect;
+mod jobs;
+mod list;
+mod policy;
+mod restore;
 mod save;
 #[cfg(test)]
 mod tests;
@@ -15,8 +20,10 @@ use std::{
 };
 
 use capstan_backup::BackupError;
+use capstan_client::cluster::BackupJobKind;
 use clap::ValueHint;
 
+pub(crate) use self::restore::RestoreChoice;
 use crate::{
     console::Console,
     failure::{Exit, Failure},
@@ -28,11 +35,34 @@ const STANDARD: &str = "-";
 
 #[derive(Debug, clap::Subcommand)]
 pub enum BackupCommand {
-    /// Take a backup of the running cluster
+    /// Back up the cluster, its stacks and its volumes to a restic repository, now and at an interval
+    Enable(enable::Enable),
+    /// Make no more backups; the repository stays, and restores still work
+    Disable,
+    /// List what gets backups, with the newest one and its last check
+    Ls(list::Ls),
+    /// Choose how backups take a volume
+    Set(policy::Set),
+    /// Make backups now
+    Run(jobs::Run),
+    /// Read backups back, and compare them with their checksums
+    Check(jobs::Check),
+    /// Bring back a stack, a volume, or all that is lost; the data that it replaces is kept
+    #[command(after_help = crate::EXIT_CODES)]
+    Restore(restore::Restore),
+    /// End a backup, a check or a restore
+    Cancel(jobs::Cancel),
+    /// Delete a backup
+    Rm(list::Rm),
+    /// Delete the data of expired backups now; the cluster does that each day
+    Prune,
+    /// Read the list of backups from the repository again
+    Scan,
+    /// Write the state of the running cluster to a file, without volumes and images
     Save(save::Save),
-    /// Show the origin and the content of a backup
+    /// Show the origin and the content of such a file
     Inspect(Source),
-    /// Check that a cluster can start from a backup
+    /// Check that a cluster can start from such a file
     Verify(Source),
 }
 
@@ -49,6 +79,17 @@ pub(crate) async fn run(
     console: &mut Console,
 ) -> Result<(), Failure> {
     match command {
+        BackupCommand::Enable(args) => enable::run(&args, options, console).await,
+        BackupCommand::Disable => enable::disable(options, console).await,
+        BackupCommand::Ls(args) => list::run(&args, options, console).await,
+        BackupCommand::Set(args) => policy::run(&args, options, console).await,
+        BackupCommand::Run(args) => jobs::back_up(args, options, console).await,
+        BackupCommand::Check(args) => jobs::check(args, options, console).await,
+        BackupCommand::Restore(args) => restore::run(args, options, console).await,
+        BackupCommand::Cancel(args) => jobs::cancel(&args, options, console).await,
+        BackupCommand::Rm(args) => list::remove(&args, options, console).await,
+        BackupCommand::Prune => jobs::maintain(BackupJobKind::Prune, options, console).await,
+        BackupCommand::Scan => jobs::maintain(BackupJobKind::Scan, options, console).await,
         BackupCommand::Save(save) => save::run(&save, options, console).await,
         BackupCommand::Inspect(source) => inspect::run(&source, options, console),
         BackupCommand::Verify(source) => verify::run(&source, options, console),

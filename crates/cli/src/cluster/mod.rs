@@ -25,7 +25,7 @@ pub enum ClusterCommand {
     /// Change to the next cluster version now; no node can go back to its old binary afterwards
     Finalize(finalize::Finalize),
     /// Allow a cluster that was restored from a backup to start running work
-    Release,
+    Release(release::Release),
     /// Write a file for support, with the state and the log of every node, and without secrets
     Bundle(bundle::Bundle),
 }
@@ -40,7 +40,7 @@ pub(crate) async fn run(
         ClusterCommand::Doctor => doctor::run(options, console).await,
         ClusterCommand::Ca(ca) => ca::run(&ca, options, console).await,
         ClusterCommand::Finalize(finalize) => finalize::run(&finalize, options, console).await,
-        ClusterCommand::Release => release::run(options, console).await,
+        ClusterCommand::Release(args) => release::run(&args, options, console).await,
         ClusterCommand::Bundle(bundle) => bundle::run(&bundle, options, console).await,
     }
 }

@@ -1,23 +1,46 @@
 //! `capstan cluster release`.
 
-use capstan_client::{cluster::ClusterRelease, words};
+use capstan_client::{Client, cluster::ClusterRelease, words};
 
 use crate::{
+    backup::RestoreChoice,
+    confirm::Consent,
     console::Console,
-    failure::Failure,
+    failure::{Exit, Failure},
     machines::CellNames,
     options::{CallOptions, Output},
 };
 
-pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
+#[derive(Debug, clap::Args)]
+pub struct Release {
+    /// Then restore the lost images, volumes and stacks from their newest backups
+    #[arg(long)]
+    restore: bool,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+pub(super) async fn run(args: &Release, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let client = options.client()?;
+    if args.restore && client.backups().await?.repository.is_none() {
+        let next = "capstan backup enable REPOSITORY, or leave out --restore";
+        return Err(Failure::new(Exit::Refused, "the cluster has no repository of backups", next));
+    }
+    release(&client, options, console).await?;
+    if args.restore {
+        RestoreChoice::newest(args.consent).restore_lost(&client, console).await?;
+    }
+    Ok(())
+}
+
+async fn release(client: &Client, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let release = client.release().await?;
     if options.output == Output::Json {
         return Ok(console.json(&release)?);
     }
     let ClusterRelease { nodes } = release;
     let cells: Vec<String> = nodes.iter().map(|id| format!("cell-{id}")).collect();
-    let names = CellNames::read(&client, cells.iter().map(String::as_str)).await;
+    let names = CellNames::read(client, cells.iter().map(String::as_str)).await;
     let nodes: Vec<_> =
         nodes.iter().zip(&cells).map(|(id, cell)| words::machine(id, names.get(cell))).collect();
     match &nodes[..] {

@@ -19,7 +19,7 @@ use std::path::PathBuf;
 use capstan_compose::{Selection, files};
 use clap::ValueHint;
 
-pub(crate) use self::reporter::Reporter;
+pub(crate) use self::{reporter::Reporter, up::WaitOptions};
 use crate::{console::Console, failure::Failure, options::CallOptions};
 
 /// The flags that select a stack.
@@ -70,12 +70,15 @@ enum ComposeCommand {
     /// Return all services to an earlier release; changes no data and no secrets
     #[command(after_help = crate::EXIT_CODES)]
     Rollback(releases::Rollback),
+    /// Return the stack to a backup: its data, and the release of that time; the data that it replaces is kept
+    #[command(after_help = crate::EXIT_CODES)]
+    Restore(crate::backup::RestoreChoice),
     /// Wait for the newest release, and fail if it fails
     #[command(after_help = crate::EXIT_CODES)]
-    Wait(up::WaitOptions),
+    Wait(WaitOptions),
     /// Let the running release start nothing further, and undo it if it is atomic
     #[command(after_help = crate::EXIT_CODES)]
-    Cancel(up::WaitOptions),
+    Cancel(WaitOptions),
     /// Print the address at which a port of a service is open
     Port(ps::Port),
     /// List the images that the services run
@@ -159,6 +162,7 @@ pub(crate) async fn run(
         ComposeCommand::Ls(args) => releases::list(&args, options, console).await,
         ComposeCommand::History => releases::history(&name(console)?, options, console).await,
         ComposeCommand::Rollback(args) => releases::rollback(&args, &name(console)?, options, console).await,
+        ComposeCommand::Restore(args) => releases::restore(&args, &name(console)?, options, console).await,
         ComposeCommand::Wait(args) => releases::wait(args, &name(console)?, options, console).await,
         ComposeCommand::Cancel(args) => releases::cancel(args, &name(console)?, options, console).await,
         ComposeCommand::Config(args) => config::run(&args, selection, options.output, console),

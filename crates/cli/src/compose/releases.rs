@@ -1,7 +1,7 @@
-//! `capstan compose ls`, `history`, `rollback`, `wait` and `cancel`.
+//! `capstan compose ls`, `history`, `rollback`, `restore`, `wait` and `cancel`.
 
 use capstan_client::{
-    cluster::{ComposeProject, ComposeRelease, ReleaseResult},
+    cluster::{BackupSubject, ComposeProject, ComposeRelease, ReleaseResult},
     words::ago,
 };
 use capstan_compose::release::{
@@ -11,6 +11,7 @@ use capstan_compose::release::{
 
 use super::{Reporter, ps, up::WaitOptions};
 use crate::{
+    backup::RestoreChoice,
     confirm::Consent,
     console::{Console, Shade},
     failure::Failure,
@@ -131,6 +132,16 @@ pub(super) async fn rollback(
     )
     .await?;
     ps::run(project, options, console).await
+}
+
+pub(super) async fn restore(
+    choice: &RestoreChoice,
+    stack: &str,
+    options: &CallOptions,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let job = choice.restore(BackupSubject::Stack(stack.to_owned()), &options.client()?, console).await?;
+    ps::run(job.subject.stack().unwrap_or(stack), options, console).await
 }
 
 pub(super) async fn wait(

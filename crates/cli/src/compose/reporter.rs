@@ -49,6 +49,14 @@ impl<'a> Reporter<'a> {
         };
     }
 
+    fn show_bytes(&mut self, doing: &str, name: &str, bytes: u64, total: u64) {
+        let [count, of] = [bytes, total].map(|bytes| bytes.div_ceil(1 << 20));
+        if self.advance(format!("{doing} {name}"), count, of, "MiB") >= Some(UPLOAD_LINE_EVERY) {
+            self.say(&format!("{name}: {doing}, {} of {}", size(bytes), size(total)));
+            self.since = None;
+        }
+    }
+
     /// Moves the bar. Without a terminal it returns the time since `self.since` instead.
     fn advance(&mut self, doing: String, count: u64, of: u64, unit: &str) -> Option<Duration> {
         self.bar = self.bar.take().or_else(|| bar(self.console, unit));
@@ -83,13 +91,8 @@ impl Observer for Reporter<'_> {
                     self.say(&format!("{state}, {}", duration(waited)));
                 }
             }
-            Event::Upload { name, sent, total } => {
-                let [count, of] = [sent, total].map(|bytes| bytes.div_ceil(1 << 20));
-                if self.advance(format!("uploading {name}"), count, of, "MiB") >= Some(UPLOAD_LINE_EVERY) {
-                    self.say(&format!("{name}: uploading, {} of {}", size(*sent), size(*total)));
-                    self.since = None;
-                }
-            }
+            Event::Upload { name, sent, total } => self.show_bytes("uploading", name, *sent, *total),
+            Event::Transfer { name, bytes, total } => self.show_bytes("copying", name, *bytes, *total),
             Event::Idle => {
                 self.bar.take().inspect(ProgressBar::finish_and_clear);
                 (self.since, self.said) = Default::default();

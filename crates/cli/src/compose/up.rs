@@ -13,6 +13,8 @@ use crate::{
     options::CallOptions,
 };
 
+const WAIT_MAX: &str = "10m";
+
 #[derive(Debug, clap::Args)]
 pub(super) struct Up {
     #[command(flatten)]
@@ -39,17 +41,23 @@ pub(super) struct Up {
 }
 
 #[derive(Debug, Clone, Copy, clap::Args)]
-pub(super) struct WaitOptions {
+pub(crate) struct WaitOptions {
     /// Time to wait for all services; a release continues in the cluster after it
-    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = WAIT_MAX, value_parser = humantime::parse_duration)]
     wait_max: Duration,
     /// Time limit for all services in seconds, as in Docker
     #[arg(long, value_name = "SECONDS", conflicts_with = "wait_max")]
     wait_timeout: Option<u64>,
 }
 
+impl Default for WaitOptions {
+    fn default() -> Self {
+        Self { wait_max: humantime::parse_duration(WAIT_MAX).expect("it is a duration"), wait_timeout: None }
+    }
+}
+
 impl WaitOptions {
-    pub(super) fn limit(self) -> Duration {
+    pub(crate) fn limit(self) -> Duration {
         self.wait_timeout.filter(|seconds| *seconds > 0).map_or(self.wait_max, Duration::from_secs)
     }
 }

@@ -14,12 +14,15 @@ use futures::future::OptionFuture;
 
 use super::{about_node, drain::POLL_INTERVAL, machine};
 use crate::{
+    backup::RestoreChoice,
     cluster::view,
+    confirm::Consent,
     console::Console,
     failure::{Exit, Failure},
     machines::NamedNode,
     options::{CallOptions, Output},
     stopping,
+    text::escape,
 };
 
 #[derive(Debug, clap::Args)]
@@ -36,6 +39,9 @@ pub struct Remove {
     /// Remove the node although it has volumes; their LRPs stop, and wait for `capstan volume move`
     #[arg(long)]
     lose_volumes: bool,
+    /// With --lost: give its volumes up, and restore them on other nodes from their newest backups
+    #[arg(long, requires = "lost")]
+    restore: bool,
     /// Wait until the node has handed over its work and its vote
     #[arg(short, long)]
     wait: bool,
@@ -57,12 +63,14 @@ pub(super) async fn run(
     let is_member = status.members.iter().any(|member| member.id == node.id);
     let is_worker =
         !is_member && machine(&client, node.id).await?.is_some_and(|found| found.kind == MachineKind::Worker);
+    let restores = remove.lost && will_restore(node, remove, &client, console).await?;
+    let loses_volumes = remove.lose_volumes || restores;
     // The cluster refuses to remove an unknown node, and to revoke a server.
     if is_member && !remove.now {
         note_remaining(&status, node, console)?;
-        confirm(node, remove, console)?;
+        confirm(node, remove, loses_volumes, console)?;
     } else if is_worker {
-        confirm(node, remove, console)?;
+        confirm(node, remove, loses_volumes, console)?;
     }
     // With these flags the user has given up the processes of the node.
     let awaits_processes = remove.wait && !remove.lost && !remove.now;
@@ -72,14 +80,14 @@ pub(super) async fn run(
     }
     let removal = if remove.now {
         client.revoke_worker(node.id, remove.lose_volumes).await
-    } else if remove.lose_volumes {
+    } else if loses_volumes {
         client.remove_node_losing_volumes(node.id, remove.lost, status.members_revision).await
     } else {
         client.remove_node(node.id, remove.lost, status.members_revision).await
     };
     let NodeRemoval { mut removed, .. } = removal.map_err(|error| refused(error, &status, node))?;
     // The volumes of a worker count as lost only when the leader has forgotten it.
-    if !removed && (remove.wait || remove.lost && remove.lose_volumes) {
+    if !removed && (remove.wait || remove.lost && loses_volumes) {
         let gone = async {
             if is_worker {
                 wait_until_forgotten(&client, node, remove.wait_max).await
@@ -103,8 +111,10 @@ pub(super) async fn run(
         Output::Json => console.json(&NodeRemoval { id: node.id, removed })?,
         Output::Table if removed => {
             console.line(format!("removed node {node}"))?;
-            if remove.lose_volumes {
-                console.note("next: capstan volume move NAME --cell CELL --empty, and restore its backup")?;
+            if loses_volumes && !restores {
+                console.note(
+                    "next: capstan backup restore --lost, or capstan volume move NAME --cell CELL --empty",
+                )?;
             }
             if is_member {
                 console.note("next: capstan cluster ca rotate, if others may read the disk of the node")?;
@@ -119,13 +129,48 @@ pub(super) async fn run(
             console.note(&format!("next: capstan node remove {} --wait to follow it", node.id))?;
         }
     }
+    if restores {
+        console.note(&format!("switch node {node} off: if it still runs, it may serve its old data"))?;
+        RestoreChoice::newest(Consent { yes: remove.yes }).restore_lost(&client, console).await?;
+    }
     Ok(())
+}
+
+/// Whether the volumes of a lost node get their backups. At a terminal, that is offered.
+async fn will_restore(
+    node: &NamedNode,
+    remove: &Remove,
+    client: &Client,
+    console: &mut Console,
+) -> Result<bool, Failure> {
+    let can_ask = !remove.yes && console.terminal.input && console.terminal.err;
+    if !remove.restore && !can_ask {
+        return Ok(false);
+    }
+    let has_repository = match client.backups().await {
+        Ok(overview) => overview.repository.is_some(),
+        // An older cluster lacks the route.
+        Err(_) if !remove.restore => false,
+        Err(error) => return Err(error.into()),
+    };
+    if remove.restore && !has_repository {
+        let next = "remove the node with --lose-volumes instead of --restore";
+        return Err(Failure::new(Exit::Refused, "the cluster has no repository of backups", next));
+    }
+    if remove.restore || !has_repository {
+        return Ok(remove.restore);
+    }
+    let volumes = client.volumes().await?.into_iter().filter(|volume| volume.cell == node.cell());
+    let names = Vec::from_iter(volumes.map(|volume| escape::line(&volume.name)));
+    let question = format!("Node {node} has the volumes {}. Restore them on other nodes?", names.join(", "));
+    Ok(!names.is_empty() && crate::confirm::ask(&question, Consent { yes: false }, console).is_ok())
 }
 
 /// The failure of a removal. If the others need the vote of the node, the next step names the unreachable ones.
 fn refused(error: CallError, status: &ClusterStatus, node: &NamedNode) -> Failure {
     if error.code() == Some("node_has_volumes") {
-        let next = "move or delete them (capstan volume ls lists them), or add --lose-volumes";
+        let next =
+            "move or delete them (capstan volume ls lists them), or add --lose-volumes, or --lost --restore";
         return Failure::from(error).suggesting(next);
     }
     let needs_vote = error.code() == Some("too_few_voters");
@@ -151,11 +196,16 @@ fn note_remaining(status: &ClusterStatus, node: &NamedNode, console: &mut Consol
 }
 
 /// On a terminal, asks whether to continue.
-fn confirm(node: &NamedNode, remove: &Remove, console: &mut Console) -> Result<(), Failure> {
+fn confirm(
+    node: &NamedNode,
+    remove: &Remove,
+    loses_volumes: bool,
+    console: &mut Console,
+) -> Result<(), Failure> {
     if remove.yes || !(console.terminal.input && console.terminal.err) {
         return Ok(());
     }
-    let volumes = if remove.lose_volumes { ", and lose its volumes" } else { "" };
+    let volumes = if loses_volumes { ", and lose its volumes" } else { "" };
     write!(console.err, "remove node {node} for ever{volumes}? [y/N] ")?;
     console.err.flush()?;
     if matches!(line(&mut console.input)?.trim(), "y" | "Y" | "yes") {

@@ -5,6 +5,7 @@ mod address;
 mod artifacts;
 mod auth;
 mod backup;
+mod backups;
 mod call;
 mod certificates;
 mod cluster;

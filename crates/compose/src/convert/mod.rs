@@ -2,6 +2,7 @@
 //!
 //! Each mapping is read by a `match` over its keys, whose last arm is an error. So no key is dropped silently.
 
+mod backup;
 mod build;
 mod deploy;
 mod hosts;
@@ -16,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_client::{
     Extended, Extras, Mount, Network,
+    cluster::BackupPolicy,
     cluster::{LrpManifest, OwnMembers},
     receptor::{DesiredLrpCreate, TaskCreate},
 };
@@ -96,6 +98,8 @@ pub(crate) struct Volume {
     pub(crate) source: String,
     pub(crate) kind: VolumeKind,
     pub(crate) at: KeyLocation,
+    /// `None` if the file has no say: the volume is external, or comes from a release.
+    pub(crate) backup: Option<BackupPolicy>,
 }
 
 /// A secret that a compose stack uses.

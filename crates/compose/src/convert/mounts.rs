@@ -183,7 +183,8 @@ impl<'a> Converter<'a> {
     ) -> KeyResult {
         let MountItem { node, source, target, read_only, options, .. } = item;
         let mount = Mount { path: target.clone(), read_only: *read_only, ..Mount::default() };
-        let mut volume = Volume { source: String::new(), kind: VolumeKind::Anonymous, at: node.at.clone() };
+        let mut volume =
+            Volume { source: String::new(), kind: VolumeKind::Anonymous, at: node.at.clone(), backup: None };
         if *options != PathOptions::default() {
             if self.is_classic {
                 return Err(super::needs_version_5(node));
@@ -245,6 +246,7 @@ impl<'a> Converter<'a> {
         let declared = self.declared("volumes", key, node)?;
         self.fields(declared, |key, field| match key {
             "name" | "external" => Ok(()),
+            "x-capstan" => self.only(field, &["backup"]),
             "driver" if field.text()? == "local" => Ok(()),
             "labels" => Err(no_effect(field)),
             "driver" | "driver_opts" => {
@@ -258,7 +260,8 @@ impl<'a> Converter<'a> {
             Some(_) => VolumeKind::Named,
             None => VolumeKind::Declared,
         };
-        *volume = Volume { source: declared.at.key.to_string(), kind, at: declared.at.clone() };
+        let backup = Some(self.backup_policy(declared)?).filter(|policy| policy.declared || !is_external);
+        *volume = Volume { source: declared.at.key.to_string(), kind, at: declared.at.clone(), backup };
         Ok(name.unwrap_or_else(|| format!("{}-{key}", self.name)))
     }
 }

@@ -1,4 +1,4 @@
-//! Plans a rollback as an `up` of the manifests that a release has run.
+//! Plans a rollback or a restore as an `up` of stored manifests.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use super::{ProjectPlan, UpOptions, examine, planner::Planner};
 use crate::{
     CALLS_AT_ONCE, Error, Observer,
     convert::{Project, Service, Volume},
-    deployed,
+    deployed::{self, Marker},
     finding::{Findings, KeyLocation},
     place::place,
     survey::Survey,
@@ -37,8 +37,32 @@ impl ProjectPlan {
         let reads =
             release.services.values().filter(is_needed).map(|service| read_manifest(stack, service, client));
         let manifests: Vec<_> = stream::iter(reads).buffered(CALLS_AT_ONCE).try_collect().await?;
-        let mut project = project_of(stack, release.number, manifests, &survey);
+        let mut services = deployed::in_start_order(manifests);
+        for (marker, manifest) in &mut services {
+            marker.keep_state_of(survey.lrp(&manifest.lrp.process_guid).map(|it| &it.marker));
+        }
+        let project = project_of(stack, &format!("release {}", release.number), services, &survey);
+        Self::of_stored(project, survey, client, observer).await
+    }
 
+    /// It runs no task. The markers of the backup say which tasks its data has seen.
+    pub(crate) async fn of_backup(
+        stack: &str,
+        manifests: Vec<Extended<LrpManifest>>,
+        survey: Survey,
+        client: &Client,
+        observer: &mut dyn Observer,
+    ) -> Result<Self, Error> {
+        let project = project_of(stack, "the backup", deployed::in_start_order(manifests), &survey);
+        Self::of_stored(project, survey, client, observer).await
+    }
+
+    async fn of_stored(
+        mut project: Project,
+        survey: Survey,
+        client: &Client,
+        observer: &mut dyn Observer,
+    ) -> Result<Self, Error> {
         let findings = Findings::default();
         let placement = place(&mut project, &survey, &findings);
         let planner = Planner {
@@ -97,11 +121,15 @@ async fn read_manifest(
 }
 
 /// The stack that a compose file with these manifests would give.
-fn project_of(stack: &str, number: u32, manifests: Vec<Extended<LrpManifest>>, survey: &Survey) -> Project {
+fn project_of(
+    stack: &str,
+    origin: &str,
+    services: Vec<(Marker, Extended<LrpManifest>)>,
+    survey: &Survey,
+) -> Project {
     let mut project = Project { name: stack.to_owned(), ..Project::default() };
-    for (mut marker, mut manifest) in deployed::in_start_order(manifests) {
+    for (mut marker, mut manifest) in services {
         let present = survey.lrp(&manifest.lrp.process_guid);
-        marker.keep_state_of(present.map(|it| &it.marker));
         // `compose stop` belongs to no release. A service that it had stopped then stays as it is now.
         let stopped = marker.stopped.take().filter(|_| manifest.own.instances == Some(0));
         if present.is_some_and(|it| !it.is_stopped()) {
@@ -110,8 +138,7 @@ fn project_of(stack: &str, number: u32, manifests: Vec<Extended<LrpManifest>>, s
             marker.stopped = stopped;
         }
 
-        let file = format!("release {number}");
-        let at = KeyLocation { key: marker.service.as_str().into(), ..KeyLocation::of_file(&file, 0) };
+        let at = KeyLocation { key: marker.service.as_str().into(), ..KeyLocation::of_file(origin, 0) };
         let mut service = Service::of_stored(marker, manifest, at);
         service.profiles =
             survey.record.services.get(&service.name).map(|it| it.profiles.clone()).unwrap_or_default();
@@ -119,7 +146,7 @@ fn project_of(stack: &str, number: u32, manifests: Vec<Extended<LrpManifest>>, s
             let known = survey.record.volumes.get(name).cloned().unwrap_or_default();
             project.volumes.insert(
                 name.clone(),
-                Volume { source: known.source, kind: known.kind, at: service.at.clone() },
+                Volume { source: known.source, kind: known.kind, at: service.at.clone(), backup: None },
             );
         }
         project.services.push(service);

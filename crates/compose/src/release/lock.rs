@@ -43,6 +43,19 @@ impl<'a> StackLock<'a> {
         observer: &mut dyn Observer,
     ) -> Result<Self, Error> {
         let ticket = format!("{:032x}", client.random());
+        Self::acquire_as(ticket, client, stack, operation, request, wait_max, observer).await
+    }
+
+    /// The same with a ticket that a later attempt can use again.
+    pub(crate) async fn acquire_as(
+        ticket: String,
+        client: &'a Client,
+        stack: &'a str,
+        operation: StackOperation,
+        request: Option<&str>,
+        wait_max: Duration,
+        observer: &mut dyn Observer,
+    ) -> Result<Self, Error> {
         let mut lock = Self { operation, ..Self::none(client, stack) };
         let mut wanted = cluster::StackLock::default();
         wanted.operation = operation;

@@ -48,7 +48,12 @@ impl PreparedRelease {
     }
 
     /// Returns the number of the release.
-    async fn upload(&self, ticket: &str, options: &UpOptions, client: &Client) -> Result<u32, Error> {
+    pub(crate) async fn upload(
+        &self,
+        ticket: &str,
+        options: &UpOptions,
+        client: &Client,
+    ) -> Result<u32, Error> {
         let mut submission = ReleaseSubmission::default();
         submission.plan = self.plan.clone();
         submission.atomic = options.atomic;

@@ -1,4 +1,4 @@
-//! Turns an approved plan into the steps of a release. Only the record and the secrets change here.
+//! Turns an approved plan into the steps of a release. Only the record, the secrets and the methods of backups change here.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,11 +6,11 @@ use capstan_client::{
     Client,
     cluster::{ComposeRecord, ReleaseAction, ReleasePlan, ReleaseResult, ReleaseStep},
 };
-use capstan_model::ingress::declared::HOSTS;
+use capstan_model::{ingress::declared::HOSTS, machine::versions};
 use serde_json::json;
 
 use crate::{
-    Error, Observer, classic,
+    Error, Observer, backups, classic,
     consent::ApprovedPlan,
     convert::{Project, Service},
     deployed::Marker,
@@ -58,6 +58,9 @@ impl ApprovedPlan {
             declared => drop(declared?),
         }
         let changed_secrets = plan.set_secrets(options, client, observer).await?;
+        if plan.survey.version >= versions::V7 {
+            backups::store_policies(&plan.project, client).await?;
+        }
         plan.announce(observer);
 
         let mut release_plan = ReleasePlan::default();

@@ -8,24 +8,28 @@
 
 mod owners;
 mod pack;
+mod snapshot;
+mod survey;
 #[cfg(test)]
 mod tests;
 mod unpack;
 
 use std::{
     fs::{self, File},
-    io::{self, BufWriter, Read, Write},
+    io::{self, BufRead, BufWriter, Read, Write},
+    mem,
     os::{
         fd::AsFd,
         unix::fs::{MetadataExt, fchown},
     },
-    path::{Path, PathBuf},
+    path::{Component, Path, PathBuf},
 };
 
-use rustix::fs::{AtFlags, CWD, Mode, OFlags, StatxAttributes, StatxFlags, openat, statx, syncfs};
+use capstan_os::Space;
+use rustix::fs::{AtFlags, CWD, Mode, OFlags, StatxAttributes, StatxFlags, mkdirat, openat, statx, syncfs};
 use serde::{Deserialize, Serialize};
 
-pub use self::{owners::Owners, unpack::unpack};
+pub use self::{owners::Owners, survey::VolumeSurvey, unpack::unpack};
 use crate::{
     failure::Context,
     volume::{record_after_import, record_of},
@@ -33,51 +37,133 @@ use crate::{
 
 /// Begins the comment.
 const MARK: &[u8] = b"capstan volume ";
+const HEADER_BYTES_MAX: u64 = 16 * 1024;
 
 /// The request to `capstan __volume`, the helper that exports or imports a volume as a tar archive.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct TransferRequest {
     pub volume: PathBuf,
-    /// The empty directory that gets the archive; `None` for an export.
-    pub staged: Option<PathBuf>,
+    pub mode: TransferMode,
     /// Whether the cell renames or deletes the volume afterwards.
     pub replaces: bool,
     pub has_images: bool,
-    /// Whether all files of an archive from another program are for host processes.
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum TransferMode {
+    Export,
+    /// An export of a copy, in three steps. After each of the first two, the helper writes one byte, and waits for one.
+    /// Nothing may write to the volume during the second step.
+    Snapshot,
+    Import {
+        /// The empty directory that gets the archive.
+        staged: PathBuf,
+        /// Whether all files of an archive from another program are for host processes.
+        is_for_host: bool,
+    },
+    /// An import whose input begins with a [`RestoreHeader`], as one line of JSON.
+    Restore {
+        staged: PathBuf,
+    },
+    /// Prints a [`VolumeSurvey`]. The volume may be missing.
+    Survey {
+        small_bytes_max: u64,
+    },
+}
+
+/// What an archive from a backup does not say about itself.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct RestoreHeader {
+    /// The directory in the volume that gets the files.
+    pub directory: PathBuf,
     pub is_for_host: bool,
 }
 
 /// The process must have only one thread.
 pub(crate) fn run(request: TransferRequest) -> io::Result<()> {
-    let TransferRequest { volume, staged, replaces, has_images, is_for_host } = request;
+    let TransferRequest { volume, mode, replaces, has_images } = request;
     let is_mounted = statx(CWD, &volume, AtFlags::empty(), StatxFlags::empty())
         .is_ok_and(|found| found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT));
-    if replaces && (is_mounted || volume.is_symlink()) {
+    let is_mount_point = is_mounted || volume.is_symlink();
+    if replaces && is_mount_point {
         let path = volume.display();
         return Err(io::Error::other(format!(
             "{path} is a symlink or a mount point; copy its files yourself"
         )));
     }
-    let owners = Owners::assume(&fs::metadata(volume.with_file_name("."))?, has_images)?;
-    let path = staged.as_ref().unwrap_or(&volume);
-    // Only root could read more through a symlink than the user who made it.
-    let top = open(CWD, if owners.is_root { path.clone() } else { path.join(".") }, OFlags::DIRECTORY);
-    let top = top.cannot(format_args!("open {}", path.display()))?;
+    let volumes = volume.with_file_name(".");
+    let owners = Owners::assume(&fs::metadata(&volumes)?, has_images)?;
+    let open_top = |path: &Path| {
+        // Only root could read more through a symlink than the user who made it.
+        let top = open(CWD, if owners.is_root { path.to_owned() } else { path.join(".") }, OFlags::DIRECTORY);
+        top.cannot(format_args!("open {}", path.display()))
+    };
     let mut record = Vec::new();
     match open(CWD, record_of(&volume), OFlags::RDONLY) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         opened => _ = opened?.read_to_end(&mut record)?,
     }
-    if staged.is_none() {
-        let mut output =
-            BufWriter::with_capacity(1 << 18, File::from(io::stdout().as_fd().try_clone_to_owned()?));
-        return pack::pack(&top, &record, owners, &mut output);
+    let mut output =
+        BufWriter::with_capacity(1 << 18, File::from(io::stdout().as_fd().try_clone_to_owned()?));
+    let stage = |staged: &Path, top: &File, record: Vec<u8>| {
+        let mut file = open(CWD, record_of(staged), OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL)?;
+        file.write_all(&record)?;
+        fchown(&file, Some(owners.of_record(top.metadata()?.uid())), None)?;
+        Ok(syncfs(top)?)
+    };
+    match mode {
+        TransferMode::Export => pack::pack(&open_top(&volume)?, &record, owners, &mut output),
+        TransferMode::Snapshot => {
+            snapshot::pack(&open_top(&volume)?, &record, owners, &mut io::stdin(), &mut output)
+        }
+        TransferMode::Import { staged, is_for_host } => {
+            let top = open_top(&staged)?;
+            let of_archive = unpack(&mut io::stdin(), &top, owners, is_for_host)?;
+            stage(&staged, &top, record_after_import(&of_archive, &record))
+        }
+        TransferMode::Restore { staged } => {
+            let top = open_top(&staged)?;
+            let of_archive = restore(&mut io::stdin().lock(), &top, owners)?;
+            // The services return with the data, so the record of the present ones does not count.
+            let replaced = if of_archive.is_empty() { &record[..] } else { &[] };
+            stage(&staged, &top, record_after_import(&of_archive, replaced))
+        }
+        TransferMode::Survey { small_bytes_max } => {
+            let space = Space::at(&volumes)?;
+            let top = open_top(&volume).ok();
+            let found = VolumeSurvey {
+                has_reflinks: snapshot::has_reflinks(top.as_ref().unwrap_or(&File::open(&volumes)?)),
+                is_small: top.map_or(Ok(true), |top| survey::is_within(&top, small_bytes_max))?,
+                is_mount_point,
+                room_bytes: space.free.saturating_sub(space.reserve()),
+            };
+            serde_json::to_writer(&mut output, &found)?;
+            output.flush()
+        }
     }
-    let record = record_after_import(&unpack(&mut io::stdin(), &top, owners, is_for_host)?, &record);
-    let mut file = open(CWD, record_of(path), OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL)?;
-    file.write_all(&record)?;
-    fchown(&file, Some(owners.of_record(top.metadata()?.uid())), None)?;
-    Ok(syncfs(&top)?)
+}
+
+/// Returns the record in the archive. The directories above that of the archive get its owner.
+fn restore(input: &mut dyn BufRead, top: &File, owners: Owners) -> io::Result<Vec<u8>> {
+    let mut line = String::new();
+    input.take(HEADER_BYTES_MAX).read_line(&mut line)?;
+    let RestoreHeader { directory, is_for_host } = serde_json::from_str(&line)?;
+    let mut above = Vec::new();
+    let mut target = top.try_clone()?;
+    for component in directory.components() {
+        let Component::Normal(name) = component else {
+            return Err(io::Error::other("its directory leaves the volume"));
+        };
+        mkdirat(&target, name, Mode::RWXU)?;
+        let below = open(&target, name, OFlags::DIRECTORY)?;
+        above.push(mem::replace(&mut target, below));
+    }
+    let record = unpack(input, &target, owners, is_for_host)?;
+    let unpacked = target.metadata()?;
+    for directory in above.iter().rev() {
+        unpack::imply(directory, [unpacked.uid(), unpacked.gid()])?;
+    }
+    Ok(record)
 }
 
 /// Follows no symlink at the end of the path, and waits for no FIFO.

@@ -4,8 +4,11 @@ use std::{
     collections::BTreeMap,
     ffi::OsStr,
     fs::{File, Metadata},
-    io::{self, Read, Write},
-    os::unix::{ffi::OsStrExt, fs::MetadataExt},
+    io::{self, Write},
+    os::unix::{
+        ffi::OsStrExt,
+        fs::{FileExt, MetadataExt},
+    },
     path::{Path, PathBuf},
 };
 
@@ -25,9 +28,24 @@ use crate::image::at;
 const EXTENTS_MAX: usize = 20_000;
 /// Linux has no larger attribute, and no longer list of them.
 const ATTRIBUTE_BYTES: usize = 64 * 1024;
+const READ_BYTES: u64 = 256 * 1024;
+
+/// Takes the entries of an archive.
+pub(super) trait Output: Write {
+    /// Adds a part of a file.
+    fn copy(&mut self, file: &File, offset: u64, bytes: u64) -> io::Result<()>;
+
+    /// Comes before each entry below the top. Returns whether the packer has to write it.
+    fn begin_entry(&mut self, _parent: &File, _name: &OsStr, _path: &Path) -> io::Result<bool> {
+        Ok(true)
+    }
+}
+
+/// Writes an archive with its checksum.
+pub(super) struct ArchiveWriter<'a>(CrcWriter<&'a mut dyn Write>);
 
 struct Packer<'a> {
-    output: CrcWriter<&'a mut dyn Write>,
+    output: &'a mut dyn Output,
     owners: Owners,
     /// The first path of each file with several, by device and inode.
     linked: BTreeMap<(u64, u64), PathBuf>,
@@ -36,8 +54,18 @@ struct Packer<'a> {
 }
 
 pub(super) fn pack(top: &File, record: &[u8], owners: Owners, output: &mut dyn Write) -> io::Result<()> {
-    let mut packer =
-        Packer { output: CrcWriter::new(output), owners, linked: BTreeMap::new(), records: Vec::new() };
+    let mut archive = ArchiveWriter::new(output);
+    write_entries(top, record, owners, &mut archive)?;
+    archive.finish()
+}
+
+pub(super) fn write_entries(
+    top: &File,
+    record: &[u8],
+    owners: Owners,
+    output: &mut dyn Output,
+) -> io::Result<()> {
+    let mut packer = Packer { output, owners, linked: BTreeMap::new(), records: Vec::new() };
     packer.record("comment", [MARK, record].concat());
     let mut stack = Vec::from_iter(packer.add(top, ".".as_ref(), ".".as_ref())?);
     while let Some((path, directory, entries)) = stack.last_mut() {
@@ -48,17 +76,63 @@ pub(super) fn pack(top: &File, record: &[u8], owners: Owners, output: &mut dyn W
         let name = OsStr::from_bytes(entry.file_name().to_bytes());
         if name != "." && name != ".." {
             let path = path.join(name);
-            match packer.add(directory, name, &path) {
-                // Only in a live export.
+            let is_wanted = packer.output.begin_entry(directory, name, &path);
+            match is_wanted
+                .and_then(|is_wanted| if is_wanted { packer.add(directory, name, &path) } else { Ok(None) })
+            {
+                // Only while programs use the volume.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 added => stack.extend(added.map_err(at(&path))?),
             }
         }
     }
-    packer.output.write_all(&[0; 512])?;
-    let end = [vec![0; 512], trailer(packer.output.crc())].concat();
-    packer.output.write_all(&padded(end))?;
-    packer.output.flush()
+    Ok(())
+}
+
+impl<'a> ArchiveWriter<'a> {
+    pub(super) fn new(output: &'a mut dyn Write) -> Self {
+        Self(CrcWriter::new(output))
+    }
+
+    pub(super) fn finish(mut self) -> io::Result<()> {
+        self.write_all(&[0; 512])?;
+        let end = [vec![0; 512], trailer(self.0.crc())].concat();
+        self.write_all(&padded(end))?;
+        self.flush()
+    }
+}
+
+impl Write for ArchiveWriter<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+impl Output for ArchiveWriter<'_> {
+    fn copy(&mut self, file: &File, offset: u64, bytes: u64) -> io::Result<()> {
+        copy_range(file, offset, bytes, self)
+    }
+}
+
+pub(super) fn copy_range(file: &File, offset: u64, bytes: u64, to: &mut dyn Write) -> io::Result<()> {
+    let mut buffer = vec![0; bytes.min(READ_BYTES) as usize];
+    for start in (0..bytes).step_by(READ_BYTES as usize) {
+        let chunk = &mut buffer[..(bytes - start).min(READ_BYTES) as usize];
+        file.read_exact_at(chunk, offset + start).map_err(|error| match error.kind() {
+            io::ErrorKind::UnexpectedEof => shortened(),
+            _ => error,
+        })?;
+        to.write_all(chunk)?;
+    }
+    Ok(())
+}
+
+pub(super) fn shortened() -> io::Error {
+    io::Error::new(io::ErrorKind::UnexpectedEof, "the file became shorter while it was read")
 }
 
 impl Packer<'_> {
@@ -133,10 +207,7 @@ impl Packer<'_> {
         self.header(EntryType::Regular, &path, b"", metadata, map.len() as u64 + bytes)?;
         self.output.write_all(&map)?;
         for (offset, bytes) in extents {
-            seek(&file, SeekFrom::Start(offset))?;
-            if io::copy(&mut (&file).take(bytes), &mut self.output)? < bytes {
-                return Err(io::Error::other("the file became shorter while it was read"));
-            }
+            self.output.copy(&file, offset, bytes)?;
         }
         self.output.write_all(&[0; 512][..(bytes.wrapping_neg() % 512) as usize])
     }

@@ -203,7 +203,7 @@ fn make_directory(parent: &File, name: &Path) -> io::Result<bool> {
 }
 
 /// A directory without an entry gets the owner of its first file.
-fn imply(directory: &File, [user, group]: [u32; 2]) -> io::Result<()> {
+pub(super) fn imply(directory: &File, [user, group]: [u32; 2]) -> io::Result<()> {
     fchown(directory, Some(user), Some(group))?;
     directory.set_permissions(Permissions::from_mode(0o755))
 }

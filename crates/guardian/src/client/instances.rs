@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 
 use super::{Client, GuardianGone, GuardianReply, StartRefused};
 use crate::protocol::{
-    DeletedFiles, StartResponse, ToGuardian,
+    DeletedFiles, FreezeFailure, StartResponse, ToGuardian,
     instance::{
         InstanceEnd, InstanceId, InstanceProcess, InstanceSignal, InstanceSpec, KeptInstance, OwnLines,
         StepId, Usage,
@@ -161,6 +161,32 @@ impl InstanceClient {
         match self.0.ask(|id| ToGuardian::FindDeleted { id, disk_bytes }).await? {
             GuardianReply::Deleted(found) => Ok(found),
             other => unreachable!("asked for deleted files, answered {other:?}"),
+        }
+    }
+
+    /// Freezes instances until [`Self::thaw`], but for at most `within`. Returns once none of their processes runs.
+    ///
+    /// # Errors
+    /// The guardian is gone.
+    pub async fn freeze(
+        &self,
+        instances: Vec<InstanceId>,
+        within: Duration,
+    ) -> Result<Result<(), FreezeFailure>, GuardianGone> {
+        match self.0.ask(|id| ToGuardian::Freeze { id, instances, within }).await? {
+            GuardianReply::Frozen(result) => Ok(result),
+            other => unreachable!("asked to freeze, answered {other:?}"),
+        }
+    }
+
+    /// Returns whether the instances were frozen until now.
+    ///
+    /// # Errors
+    /// The guardian is gone.
+    pub async fn thaw(&self) -> Result<bool, GuardianGone> {
+        match self.0.ask(|id| ToGuardian::Thaw { id }).await? {
+            GuardianReply::Thawed(has_held) => Ok(has_held),
+            other => unreachable!("asked to thaw, answered {other:?}"),
         }
     }
 

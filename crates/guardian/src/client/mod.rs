@@ -38,8 +38,8 @@ pub use self::{
 use crate::{
     clock::BootTime,
     protocol::{
-        DeletedFiles, NotIsolated, OutputPiece, OutputPlace, ProcessStage, QuestionId, StartResponse,
-        StartSpec, ToGuardian,
+        DeletedFiles, FreezeFailure, NotIsolated, OutputPiece, OutputPlace, ProcessStage, QuestionId,
+        StartResponse, StartSpec, ToGuardian,
         frame::{self, FRAME_BYTES_MAX, FrameError},
         instance::{InstanceId, InstanceProcess, KeptInstance, Usage},
         key::ProcessKey,
@@ -79,6 +79,8 @@ enum GuardianReply {
     LogsFlushed,
     Usages(Vec<(InstanceId, Usage)>),
     Deleted(Vec<DeletedFiles>),
+    Frozen(Result<(), FreezeFailure>),
+    Thawed(bool),
     Kept(Vec<KeptInstance>),
     Since(Duration),
     AllEnded,

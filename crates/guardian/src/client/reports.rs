@@ -97,6 +97,8 @@ impl Reports {
             ToNode::Output { id, pieces } => self.answer(id, GuardianReply::Output(pieces)),
             ToNode::LogsFlushed { id } => self.answer(id, GuardianReply::LogsFlushed),
             ToNode::Usages { id, usages } => self.answer(id, GuardianReply::Usages(usages)),
+            ToNode::Frozen { id, result } => self.answer(id, GuardianReply::Frozen(result)),
+            ToNode::Thawed { id, has_held } => self.answer(id, GuardianReply::Thawed(has_held)),
             ToNode::Deleted { id, found } => self.answer(id, GuardianReply::Deleted(found)),
             ToNode::Kept { id, instances } => self.answer(id, GuardianReply::Kept(instances)),
             ToNode::Since { id, since } => self.answer(id, GuardianReply::Since(since)),

@@ -201,6 +201,9 @@ impl EventLoop {
             self.reap(buffer)?;
         }
         self.instances.tick(now);
+        if let Some(response) = self.instances.poll_pause(now) {
+            self.send(&response);
+        }
         self.keepers.tick(now);
         self.settle_ended(now)?;
         for id in self.spool.poll() {

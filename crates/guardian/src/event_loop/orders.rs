@@ -102,6 +102,15 @@ impl EventLoop {
                 let found = deleted_files::of(of_tries.chain(of_instances).collect(), disk_bytes);
                 self.send(&ToNode::Deleted { id, found });
             }
+            ToGuardian::Freeze { id, instances, within } => {
+                if let Some(response) = self.instances.freeze(id, instances, BootTime::now().after(within)) {
+                    self.send(&response);
+                }
+            }
+            ToGuardian::Thaw { id } => {
+                let has_held = self.instances.thaw();
+                self.send(&ToNode::Thawed { id, has_held });
+            }
             ToGuardian::OpenInstance { instance, note } => {
                 if self.incarnation.is_some() {
                     self.instances.open(instance, note);

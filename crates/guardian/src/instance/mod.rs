@@ -160,10 +160,18 @@ impl Instance {
     /// # Errors
     /// A limit cannot be set.
     pub(crate) fn limit(&mut self, id: InstanceId, groups: &Cgroups, limits: &Resources) -> io::Result<()> {
-        if self.last_number == 0 {
-            self.cgroup = groups.make(&id.to_string(), limits)?;
+        if !self.has_started() {
+            self.cgroup = groups.make_freezable(&id.to_string(), limits)?;
         }
         Ok(())
+    }
+
+    pub(crate) fn has_started(&self) -> bool {
+        self.last_number > 0
+    }
+
+    pub(crate) fn cgroup(&self) -> Option<&Cgroup> {
+        self.cgroup.as_ref()
     }
 
     /// The network for a process; `None` is that of the machine.

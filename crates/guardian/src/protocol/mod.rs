@@ -103,6 +103,10 @@ pub enum ToGuardian {
     ExtendWait,
     /// Asks for the deleted files that work has open on a disk of this size. [`ToNode::Deleted`] is the reply.
     FindDeleted { id: QuestionId, disk_bytes: u64 },
+    /// Freezes instances for at most this long, also their later processes. [`ToNode::Frozen`] is the reply.
+    Freeze { id: QuestionId, instances: Vec<InstanceId>, within: Duration },
+    /// Ends that pause. [`ToNode::Thawed`] is the reply.
+    Thaw { id: QuestionId },
 }
 
 /// A message from the guardian to the node. New variants go at the end. An `id` is that of the question.
@@ -180,6 +184,25 @@ pub enum ToNode {
         id: QuestionId,
         found: Vec<DeletedFiles>,
     },
+    /// No process of the instances runs any more.
+    Frozen {
+        id: QuestionId,
+        result: Result<(), FreezeFailure>,
+    },
+    Thawed {
+        id: QuestionId,
+        /// Whether the instances were frozen until now.
+        has_held: bool,
+    },
+}
+
+/// Why instances are not frozen.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FreezeFailure {
+    /// One of them has no group in cgroup v2.
+    Unsupported,
+    /// A process has stayed in the kernel for the whole pause.
+    TooSlow,
 }
 
 /// The deleted files that the processes of one piece of work have open.

@@ -189,6 +189,7 @@ impl Operation {
             Command::Members(command) => return of_members(command),
             Command::Workers(command) => return of_workers(command),
             Command::Stack(command) => return command.operation(),
+            Command::Backups(command) => return command.operation(),
             Command::Blobs(command) if command.is_of_user() => Self::WriteLrps,
             Command::Release => Self::Administer,
             Command::Secrets(_) => Self::WriteSecrets,
@@ -207,6 +208,7 @@ impl Operation {
                 | TransferKind::Import
                 | TransferKind::Create { .. } => Self::WriteLrps,
                 TransferKind::Recover { .. } | TransferKind::Move { .. } => Self::WriteCluster,
+                TransferKind::Restore { .. } => Self::Administer,
             },
             Command::Volume(VolumeCommand::Move { .. }) => Self::WriteCluster,
             Command::Volume(VolumeCommand::Remove { .. }) => Self::Administer,

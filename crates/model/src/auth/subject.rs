@@ -75,6 +75,7 @@ pub(crate) fn subject(command: &Command, names: &MachineNames) -> String {
         Command::Blobs(BlobCommand::RemoveImage(id)) => format!("removed image {id}"),
         Command::PutCompose(put) => format!("changed compose stack {:.256}", put.project),
         Command::Stack(command) => command.describe(),
+        Command::Backups(command) => command.describe(),
         Command::Release => "released the cluster".to_owned(),
         Command::Certificates(command) => match &**command {
             CertificateCommand::Configure { config: Some(_), .. } => "configured the ingress".to_owned(),
@@ -102,6 +103,7 @@ pub(crate) fn subject(command: &Command, names: &MachineNames) -> String {
             TransferKind::Recover { to } | TransferKind::Create { to } => {
                 format!("began to import volume {name} on {}", names.cell(*to))
             }
+            TransferKind::Restore { .. } => format!("began to restore volume {name}"),
             TransferKind::Move { to } => format!("began to move volume {name} to {}", names.cell(*to)),
         },
         Command::Volume(VolumeCommand::Move { name, to }) => {

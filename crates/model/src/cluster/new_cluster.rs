@@ -10,6 +10,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    backups,
     cluster::{self, Cluster, members, nodes},
     ids::{Incarnation, NodeId},
     machine::{
@@ -43,8 +44,17 @@ pub struct ClusterHold {
 /// after the parts before it.
 pub(crate) type ResetStage = fn(&State, Timestamp, &NewCluster) -> Vec<Event>;
 
-static PARTS: [ResetStage; 8] =
-    [found, end_nodes, forget_guardians, undrain, replace_members, take_over, renew_lrps, fail_tasks];
+static PARTS: [ResetStage; 9] = [
+    found,
+    end_nodes,
+    forget_guardians,
+    undrain,
+    replace_members,
+    take_over,
+    renew_lrps,
+    fail_tasks,
+    backups::command::begin_anew,
+];
 
 /// The parts of the change in their order. None if the id or the key of the only member belongs to another or
 /// a removed node, or if there was no cluster.

@@ -239,6 +239,7 @@ impl PublicEvent {
             | Event::Trigger(_)
             | Event::Certificate(_)
             | Event::Compose(_)
+            | Event::Backups(_)
             | Event::Secrets(_)
             | Event::Blob(_)
             | Event::ClusterFounded(_)

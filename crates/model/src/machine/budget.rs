@@ -10,6 +10,7 @@ use std::ops::Add;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    backups::command::BackupsCommand,
     blobs::BlobCommand,
     certificates::CertificateCommand,
     cluster::{labels::MachineNames, workers::WorkersCommand},
@@ -264,6 +265,10 @@ fn grows(state: &State, command: &Command, events: &[Event]) -> bool {
             encoding::encode(&put.record).len() > stored.max(SMALL_RECORD_BYTES)
         }
         Command::Stack(command) => command.grows(state),
+        // Backups and restores must work in a full State.
+        Command::Backups(command) => {
+            matches!(&**command, BackupsCommand::SetPolicy { policy, .. } if policy.command.is_some())
+        }
         // A blob outlives its request.
         Command::Blobs(BlobCommand::Reserve { blob }) => state.blobs.get(*blob).is_none(),
         Command::Blobs(BlobCommand::DeclareImage(new)) => state.blobs.image(&new.id).is_err(),

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     auth::{AuthCommand, Author},
+    backups::command::BackupsCommand,
     blobs::BlobCommand,
     certificates::CertificateCommand,
     cluster::{
@@ -173,6 +174,7 @@ pub enum Command {
     Certificates(Box<CertificateCommand>),
     PutCompose(PutCompose),
     Stack(Box<StackCommand>),
+    Backups(Box<BackupsCommand>),
 }
 
 /// A condition that a variable must meet for a write.
@@ -403,6 +405,7 @@ impl Command {
             | Self::Certificates(_)
             | Self::PutCompose(_)
             | Self::Stack(_)
+            | Self::Backups(_)
             | Self::Release => false,
             Self::Trigger(command) => command.has_natural_key(),
             Self::Blobs(command) => !command.is_of_user(),

@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use crate::{
     auth::AuthEvent,
+    backups::BackupsEvent,
     blobs::BlobEvent,
     certificates::CertificateEvent,
     cluster::{
@@ -117,6 +118,7 @@ pub enum Event {
     Trigger(TriggerEvent),
     Volume(VolumeEvent),
     Compose(ComposeEvent),
+    Backups(BackupsEvent),
     Blob(BlobEvent),
     /// A worker was admitted, changed, or forgotten (`None`). The events of nodes change its record.
     WorkerChanged {

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     auth::{Denial, NotAuthenticated, token::TokenId},
+    backups::BackupRefusal,
     blobs::BlobError,
     cluster::labels::MachineNames,
     ids::{DiskId, Epoch, Incarnation, JobId, NodeId, RequestId, TryNo, VariableName},
@@ -355,6 +356,8 @@ pub enum Rejection {
     ProjectExists { name: Arc<str> },
     #[error(transparent)]
     Compose(#[from] ComposeRefusal),
+    #[error(transparent)]
+    Backups(#[from] BackupRefusal),
 }
 
 impl Rejection {

@@ -63,6 +63,10 @@ pub enum CommandOutput {
         /// Whether the command created the version.
         created: bool,
     },
+    /// The job that the command has started, or that it has found waiting.
+    BackupJob {
+        number: u64,
+    },
 }
 
 /// Its name in 0.2.0.

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     auth::{Auth, Author, Caller, Credential, NotAuthenticated},
+    backups::Backups,
     blobs::Blobs,
     certificates::Certificates,
     cluster::{
@@ -85,6 +86,7 @@ pub struct State {
     pub triggers: Triggers,
     pub volumes: Volumes,
     pub compose: Stacks,
+    pub backups: Backups,
     pub blobs: Blobs,
     /// The range of public events that are kept as rows.
     pub history: History,
@@ -163,12 +165,13 @@ impl State {
         self.tasks.callbacks().filter(move |_| !is_held)
     }
 
-    /// The caller behind a command or an API call. A release has the rights that its caller had when it began.
+    /// The caller behind a command or an API call. A release or a restore has the rights that its caller had when it began.
     pub fn caller(&self, author: &Author) -> Result<Caller, NotAuthenticated> {
         let Credential::Release(attempt) = author.credential else {
             return self.auth.caller(author, self.log_time);
         };
-        self.compose.run_of(attempt).map(|(_, run)| run.caller()).ok_or(NotAuthenticated::NoSuchToken)
+        let of_release = self.compose.run_of(attempt).map(|(_, run)| run.caller());
+        of_release.or_else(|| self.backups.job_of(attempt)?.caller()).ok_or(NotAuthenticated::NoSuchToken)
     }
 
     /// The record of a server or a worker that has started.
@@ -349,6 +352,13 @@ impl State {
             Table::Compose | Table::Release | Table::Manifest | Table::StackHolder => {
                 self.compose.load_row(table, key, value)?;
             }
+            Table::BackupRepository
+            | Table::Backup
+            | Table::BackupSubject
+            | Table::BackupPolicy
+            | Table::BackupJob => {
+                self.backups.load_row(table, key, value)?;
+            }
             Table::Volume => self.volumes.load_row(key, value)?,
             Table::Worker | Table::HighestWorker => self.workers.load_row(table, key, value)?,
             Table::Labels => self.labels.load_row(key, value)?,
@@ -423,6 +433,7 @@ impl State {
             Event::Trigger(event) => self.triggers.evolve(event, sink),
             Event::Blob(event) => self.blobs.evolve(event, sink),
             Event::Compose(event) => self.compose.evolve(event, sink),
+            Event::Backups(event) => self.backups.evolve(event, sink),
             Event::Volume(event) => self.volumes.evolve(event, sink),
             Event::Lrp(event) => {
                 self.lrps.evolve(event, sink);
@@ -472,6 +483,7 @@ impl State {
         self.volumes.dump(sink);
         self.blobs.dump(sink);
         self.compose.dump(sink);
+        self.backups.dump(sink);
         History::default().replace_with(&self.history, sink);
         Archive::default().replace_with(&self.archive, sink);
     }

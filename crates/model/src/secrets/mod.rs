@@ -43,8 +43,13 @@ pub const SECRETS_USED_MAX: usize = 64;
 /// Nodes keep a key for this time after its last use, for backups that were begun before.
 pub const RETIRED_KEY_KEPT: Duration = Duration::from_secs(24 * 3_600);
 
-/// Begins the names of managed secrets. Those of users have no colon.
-const MANAGED: &str = "ingress:";
+/// These begin the names of managed secrets. Those of users have no colon.
+const OF_INGRESS: &str = "ingress:";
+const OF_BACKUPS: &str = "backups:";
+
+fn is_managed(name: &str) -> bool {
+    name.starts_with(OF_INGRESS) || name.starts_with(OF_BACKUPS)
+}
 
 /// The name of a secret, such as `shop/db`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Into, Display)]
@@ -100,7 +105,7 @@ pub struct Secrets {
 impl Secrets {
     /// A secret of a user.
     pub fn get(&self, name: &str) -> Option<&Arc<Secret>> {
-        self.by_name.get(name).filter(|_| !name.starts_with(MANAGED))
+        self.by_name.get(name).filter(|_| !is_managed(name))
     }
 
     /// Also a managed secret.
@@ -208,12 +213,16 @@ impl SecretName {
     pub const LEN_MAX: usize = 256;
 
     pub(crate) fn managed(name: &str) -> Self {
-        Self(format!("{MANAGED}{name}").into())
+        Self(format!("{OF_INGRESS}{name}").into())
     }
 
-    /// Whether it is one of [`crate::certificates`], which no caller and no process can use.
+    pub(crate) fn of_backups(name: &str) -> Self {
+        Self(format!("{OF_BACKUPS}{name}").into())
+    }
+
+    /// Whether it is one of [`crate::certificates`] or [`crate::backups`], which no caller and no process can use.
     pub fn is_managed(&self) -> bool {
-        self.0.starts_with(MANAGED)
+        is_managed(&self.0)
     }
 
     pub fn as_str(&self) -> &str {
@@ -226,7 +235,7 @@ impl TryFrom<Arc<str>> for SecretName {
     type Error = InvalidId;
 
     fn try_from(text: Arc<str>) -> Result<Self, InvalidId> {
-        if text.starts_with(MANAGED) { Ok(Self(text)) } else { text.parse() }
+        if is_managed(&text) { Ok(Self(text)) } else { text.parse() }
     }
 }
 

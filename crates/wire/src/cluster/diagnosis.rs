@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{HostCertificate, WorkerHealth};
+use super::{BackupHealth, HostCertificate, WorkerHealth};
 use crate::{doctor::Problem, spin_cycle::UtcTime};
 
 /// What the responding node knows about itself, its machine, and work that waits.
@@ -73,6 +73,9 @@ pub struct Diagnosis {
     /// Volumes on removed nodes; absent if there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lost_volumes: Option<Waiting>,
+    /// The state of the backups in a repository; absent before cluster version 7.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub repository: Option<BackupHealth>,
     /// The volumes that single instances have left when they moved; absent if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub left_volumes: Option<Waiting>,

@@ -2,6 +2,7 @@
 
 mod artifacts;
 mod auth;
+mod backups;
 mod causes;
 mod cells;
 mod certificates;
@@ -42,6 +43,12 @@ pub use artifacts::ArtifactEntry;
 pub use auth::{
     AuditPage, AuditRecord, AuthChange, AuthStatus, CallerStatus, TokenCreate, TokenCreated, TokenEntry,
     TokenList,
+};
+pub use backups::{
+    BackupCatalog, BackupCommand, BackupEntry, BackupFailure, BackupHealth, BackupJob, BackupJobKind,
+    BackupJobStart, BackupMethod, BackupOverview, BackupPolicy, BackupProgress, BackupRepository,
+    BackupSetup, BackupSubject, BackupSummary, InvalidBackupSubject, RestorePlan, RestoreRequest,
+    VolumeCoverage, VolumeCoverageList,
 };
 pub use causes::{CrashCause, PlacementError, PlacementErrorKind, UpdateFailure};
 pub use cells::{CellDetail, CellIsolation, CellRestart, CellState, CellStatus, HostedInstance, Unlimited};

@@ -42,6 +42,8 @@ pub enum StackOperation {
     Stop,
     /// `compose down`.
     Down,
+    /// `compose restore`.
+    Restore,
 }
 
 /// The response to the upload of a manifest.
@@ -337,6 +339,7 @@ impl StackOperation {
             Self::Start => "start",
             Self::Restart => "restart",
             Self::Rollback => "rollback",
+            Self::Restore => "restore",
             Self::Stop => "stop",
             Self::Down => "down",
         }

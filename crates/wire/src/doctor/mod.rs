@@ -20,6 +20,7 @@ mod ingress;
 mod machines;
 mod members;
 mod network;
+mod repository;
 mod seen;
 #[cfg(test)]
 mod tests;
@@ -85,9 +86,9 @@ pub enum Problem {
     CertificateExpires,
     /// Calls need no token, although other machines can reach the nodes.
     AuthOff,
-    /// No node makes backups.
+    /// No node makes backups, or volumes have none.
     NoBackups,
-    /// The newest backup of a node is too old.
+    /// The newest backup is too old, or a backup or its check has failed.
     OldBackup,
     /// A restored cluster runs nothing before its release.
     NotReleased,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Finding, NextStep, Problem, containers, seen::Observations};
+use super::{Finding, NextStep, Problem, containers, repository, seen::Observations};
 use crate::{
     cluster::{BackupStatus, Waiting},
     input::search::quoted,
@@ -17,15 +17,19 @@ const INTERVALS_MAX: u32 = 2;
 pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
     let waiting =
         if is_held(seen) { vec![not_released()] } else { [waiting(seen), containers::find(seen)].concat() };
-    backups(seen).into_iter().chain(waiting).collect()
+    [backups(seen), repository::find(seen), waiting].concat()
 }
 
 fn backups(seen: &Observations<'_>) -> Vec<Finding> {
-    let makes_some = seen.diagnoses().any(|(_, facts)| facts.backups.is_some());
+    let makes_some =
+        seen.diagnoses().any(|(_, facts)| facts.backups.is_some()) || repository::is_enabled(seen);
     // A node that did not respond may make them.
     let all_answered = seen.best.nodes.iter().all(|node| seen.answered(node.id));
     let is_known = seen.diagnoses().next().is_some() && all_answered;
     if is_known && !makes_some && !seen.is_local() {
+        if let Some(finding) = repository::not_enabled(seen) {
+            return vec![finding];
+        }
         return vec![Finding::new(
             Problem::NoBackups,
             "no node makes backups",
@@ -35,7 +39,8 @@ fn backups(seen: &Observations<'_>) -> Vec<Finding> {
         )];
     }
     let made = seen.diagnoses().filter_map(|(node, facts)| Some((node, facts.backups.as_ref()?)));
-    made.filter_map(|(node, backups)| old_backup(node, backups, seen)).collect()
+    let old = made.filter_map(|(node, backups)| old_backup(node, backups, seen));
+    old.chain(repository::unprotected_volumes(seen)).collect()
 }
 
 fn old_backup(node: u64, backups: &BackupStatus, seen: &Observations<'_>) -> Option<Finding> {

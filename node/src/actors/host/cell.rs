@@ -10,6 +10,7 @@ use std::{
 use actix::{Actor, ActorFutureExt, Addr, AsyncContext, Context, Handler, Message, WrapFuture};
 use capstan_api::ports::{RunningUnit, UnitName};
 use capstan_model::{
+    backups::method,
     failpoint, mutant,
     placement::assignment::{AssignedInstance, Assignment, DesiredState, HostReport},
     processes::{
@@ -40,6 +41,7 @@ use crate::{
         cell::{
             CellTools,
             healing::Healer,
+            pauses::WriterGuard,
             plan::{CellAction, Unit, UnitStage, plan},
             preparation::{Preparation, Preparations},
             report::{Reporter, Subject},
@@ -99,6 +101,8 @@ struct HeldUnit {
     /// Cancelling it ends the instance or task.
     stop: CancellationToken,
     bindings: Option<Arc<Bindings>>,
+    /// `None` if it writes to no volume.
+    _writer: Option<WriterGuard>,
 }
 
 impl Cell {
@@ -313,6 +317,7 @@ impl Cell {
             continues,
             was_healthy: continues && given.net.as_ref() == Some(&subject.net),
             checks: Arc::clone(&self.cell.checks),
+            pauses: self.cell.pauses.clone(),
             stop,
             stop_rules: StopRules::from(&*given),
             observations,
@@ -368,7 +373,8 @@ impl Cell {
         refs: SecretRefs,
         continues: bool,
     ) -> StartPermission {
-        let HeldUnit { stop, bindings } = &self.held[unit];
+        let HeldUnit { stop, bindings, .. } = &self.held[unit];
+        let pauses = self.cell.pauses.clone();
         // A kept unit has got its volumes before it was opened.
         let names = bindings.iter().filter(|_| !continues).flat_map(|bindings| bindings.volumes.clone());
         let (names, stop): (Vec<_>, _) = (names.collect(), stop.clone());
@@ -381,6 +387,8 @@ impl Cell {
                     stop.run_until_cancelled(reporter.attach(&instance, drivers.address_pool())).await;
                 attached.ok_or_else(|| OpenError::Failed("cancelled".to_owned()))??;
             }
+            let thawed = stop.run_until_cancelled(pauses.await_thaw(&names)).await;
+            thawed.ok_or_else(|| OpenError::Failed("cancelled".to_owned()))?;
             for name in &names {
                 let provided = stop.run_until_cancelled(volumes::provide(name, &*drivers, &reporter)).await;
                 provided.ok_or_else(|| OpenError::Failed("cancelled".to_owned()))??;
@@ -421,8 +429,27 @@ impl Cell {
 
     fn hold(&mut self, unit: &Unit) -> CancellationToken {
         let (stop, bindings) = (self.cell.shutdown.token(), self.bindings(unit));
-        self.held.insert(unit.clone(), HeldUnit { stop: stop.clone(), bindings });
+        let writer = self.register_writer(unit, bindings.as_deref());
+        self.held.insert(unit.clone(), HeldUnit { stop: stop.clone(), bindings, _writer: writer });
         stop
+    }
+
+    fn register_writer(&self, unit: &Unit, bindings: Option<&Bindings>) -> Option<WriterGuard> {
+        let mounted = &bindings?.volumes;
+        let (guid, sandbox) = match unit {
+            Unit::Instance { instance, .. } => {
+                let program = self.known.programs.get(&self.given(*instance).program_key());
+                (instance.instance_guid, program.map(|program| &program.definition.sandbox))
+            }
+            Unit::Task { guid, .. } => {
+                let task = &self.known.tasks[guid];
+                (task.instance_guid(), Some(&task.definition.sandbox))
+            }
+        };
+        // An instance that has to stop comes without its program.
+        let written =
+            sandbox.map_or_else(|| mounted.clone(), |sandbox| method::written(sandbox).cloned().collect());
+        self.cell.pauses.register(guid, written)
     }
 
     /// An instance that the plan has found in the assignment.

@@ -3,6 +3,7 @@
 //! If one of them proposes a change after that, apply or the log refuses it.
 
 pub mod auctioneer;
+pub mod backups;
 mod certifier;
 pub mod converger;
 mod expirer;
@@ -40,6 +41,7 @@ struct LeaderActors {
     incidents: JoinHandle<()>,
     certifier: JoinHandle<()>,
     releaser: JoinHandle<()>,
+    backups: JoinHandle<()>,
     resolver: Addr<Resolver>,
     scheduler: JoinHandle<()>,
     steward: Addr<Steward>,
@@ -58,6 +60,7 @@ impl LeaderActors {
             incidents: actix::spawn(incidents::run(term, tools.clone())),
             certifier: actix::spawn(certifier::run(tools.clone())),
             releaser: actix::spawn(releaser::run(term, tools.clone())),
+            backups: actix::spawn(backups::run(term, tools.clone())),
             resolver: Resolver::new(tools.clone(), changes.clone()).start(),
             scheduler: actix::spawn(scheduler::run(tools.clone())),
             steward: Steward::new(term, tools.clone()).start(),
@@ -74,6 +77,7 @@ impl LeaderActors {
         self.incidents.abort();
         self.certifier.abort();
         self.releaser.abort();
+        self.backups.abort();
         self.resolver.do_send(ResolverMessage::TermEnded);
         self.scheduler.abort();
         self.steward.do_send(StewardMessage::TermEnded);

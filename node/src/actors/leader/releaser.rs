@@ -98,9 +98,7 @@ impl Driver<'_> {
         };
         tracing::info!(stack = %self.stack, release = claimed.number(), "executing a release");
 
-        let transport =
-            OwnApi { api: api.clone(), attempt: ReleaseAttempt(id), entropy: Arc::clone(entropy) };
-        let client = Client::over(Arc::new(transport));
+        let client = client_of_attempt(api, id, entropy);
         let journal = claimed.journal();
         let result = RefCell::new(None);
         let has_ended = Notify::new();
@@ -160,6 +158,15 @@ impl Driver<'_> {
 
 /// The result of a stage; `None` after a transient error.
 type Outcome = Option<Result<(), ReleaseFailure>>;
+
+/// Has the rights of the caller of a release or a restore, for as long as this attempt may execute that.
+pub(super) fn client_of_attempt(api: &Api, attempt: u128, entropy: &Arc<dyn Entropy>) -> Client {
+    Client::over(Arc::new(OwnApi {
+        api: api.clone(),
+        attempt: ReleaseAttempt(attempt),
+        entropy: Arc::clone(entropy),
+    }))
+}
 
 /// Calls the API of this node as an attempt.
 struct OwnApi {

@@ -1,6 +1,6 @@
 //! Gives the process of a step its limits and its volumes.
 
-use std::sync::Arc;
+use std::{slice, sync::Arc};
 
 use capstan_container::request::Bind;
 use capstan_guardian::protocol::instance::Resources;
@@ -20,11 +20,15 @@ pub(super) fn limits(&StepResources { memory_mb, cpu_millis, .. }: &StepResource
 
 /// Makes sure that each volume has its directory, as the cell does for a task.
 pub(super) async fn mounts(host: &HostTools, resources: &StepResources) -> Result<Vec<Bind>, Obstacle> {
-    let drivers = &*host.cell.as_ref().ok_or_else(|| "this machine is no longer a cell".to_owned())?.drivers;
+    let cell = host.cell.as_ref().ok_or_else(|| "this machine is no longer a cell".to_owned())?;
+    let drivers = &*cell.drivers;
     let reporter = Reporter::new(Arc::clone(&host.link));
     let mut binds = Vec::new();
     for mount in &resources.volumes {
         if let MountOrigin::Volume(name) = &mount.source {
+            if !mount.read_only {
+                cell.pauses.admit_step(slice::from_ref(name)).await;
+            }
             volumes::provide(name, drivers, &reporter).await.map_err(|error| error.to_string())?;
         }
         binds.push(drivers.bind(mount.clone()).await.map_err(|error| error.to_string())?);

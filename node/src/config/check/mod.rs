@@ -194,9 +194,14 @@ fn start(
 
 /// Checks that the backups of a restore are there.
 fn restoration(start: Option<&Start>, problems: &mut Vec<String>) {
-    let Some(Start::Restore(restoration @ RestoreSource { from, until })) = start else { return };
+    let Some(Start::Restore(restoration @ RestoreSource { from, until, backup })) = start else { return };
+    if restoration.is_repository() {
+        return;
+    }
     let from_text = from.display();
-    if restoration.is_stdin() && io::stdin().is_terminal() {
+    if backup.is_some() {
+        problems.push(format!("--backup chooses in a repository, and {from_text} is none"));
+    } else if restoration.is_stdin() && io::stdin().is_terminal() {
         problems.push("--restore -: standard input is a terminal: pipe a backup into the node".to_owned());
     } else if !restoration.is_stdin() && !from.exists() {
         problems.push(format!("--restore {from_text}: there is no such file or directory"));

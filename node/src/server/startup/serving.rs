@@ -18,7 +18,12 @@ use super::{
     storage, work,
 };
 use crate::{
-    actors::{self, Alarm, BackupFirst, Tools, callbacks::HttpCallbacks, leader::liveness, traces},
+    actors::{
+        self, Alarm, BackupFirst, Tools,
+        callbacks::HttpCallbacks,
+        leader::{backups::BackupTools, liveness},
+        traces,
+    },
     config::{Start, telemetry::Metrics},
     net::{
         blobs::{BlobStore, CHUNK_BYTES},
@@ -30,8 +35,9 @@ use crate::{
         resolver::SERVER_REFRESH,
         tls::{self, authority::RealAuthorities, http::OwnCertificate},
     },
-    os::{clock::SystemClock, entropy::SystemEntropy},
+    os::{clock::SystemClock, entropy::SystemEntropy, restic::Restic},
     rpc::{
+        captures::AllCaptures,
         dispatch::{Dispatcher, ServerHandlers, ServerService},
         exec::AllSessions,
         image_tags::TagResolver,
@@ -100,6 +106,7 @@ impl PreparedNode {
             blobs: blobs.clone(),
             gateway: gateway.clone(),
             api: Arc::default(),
+            backups: Arc::default(),
         };
         let mut dispatcher = node.host.dispatcher(config, cell.as_ref(), TryList::State(cluster.clone()));
         dispatcher.server = Some(handlers.clone());
@@ -201,6 +208,7 @@ fn tools(
         specs: Arc::default(),
         secret_keys: Arc::new(server.keyring.clone()),
         api: Arc::clone(&server.api),
+        backups: Arc::clone(&server.backups),
         blobs: server.blobs.clone(),
         clock: Arc::new(SystemClock),
         cell,
@@ -243,6 +251,11 @@ fn api(
     tokio::spawn(Arc::clone(&tries).prune_logs(node.cluster.clone(), PRUNE_EVERY));
     let cluster = node.cluster.clone();
     let has_tags = Arc::new(move |node| cluster.view().state().allows_on(node, versions::V5));
+    let backups = BackupTools {
+        repositories: Arc::new(Restic::new(&config.data, &config.name())),
+        captures: Arc::new(AllCaptures { own: cell.clone(), me, transport: transport() }),
+        sessions: Arc::new(AllSessions { own: sessions, me, transport: transport() }),
+    };
     let parts = capstan_api::ApiParts {
         cluster: node.cluster.clone(),
         workflows: Arc::new(shown.specs.clone()),
@@ -251,7 +264,9 @@ fn api(
         output: Arc::new(Outputs { directories, me, transport: transport(), has_tags }),
         job_output: tries,
         instance_usage: Arc::new(Usages { guardian, sampler, cell, me, transport: transport() }),
-        exec: Arc::new(AllSessions { own: sessions, me, transport: transport() }),
+        exec: Arc::clone(&backups.sessions),
+        repositories: Arc::clone(&backups.repositories),
+        captures: Arc::clone(&backups.captures),
         image_tags: Arc::new(TagResolver {
             blobs: server.blobs.clone(),
             cluster: node.cluster.clone(),
@@ -276,8 +291,9 @@ fn api(
         heartbeat_after: capstan_api::HEARTBEAT_AFTER,
     };
     let api = Api::guarded(parts, config.receptor.clone(), config.http_names.clone());
-    // Nothing else sets it.
+    // Nothing else sets them.
     let _ = server.api.set(api.clone());
+    let _ = server.backups.set(backups);
     api
 }
 

@@ -180,6 +180,9 @@ pub fn tools(config: &CellSettings, machine: CellMachine, kept: Vec<KeptInstance
         isolation: Isolation { own_network: config.netns, unlimited },
         drivers: Arc::new(drivers),
         transfers: None,
+        readers: None,
+        captures: Default::default(),
+        pauses: Default::default(),
         checks: check_permits(),
         shutdown: Default::default(),
     })

@@ -5,7 +5,7 @@ use capstan_model::{
     placement::assignment::HostReport,
     processes::volumes::{
         Volume, VolumeName,
-        transfer::{Transfer, TransferPhase, TransferProgress},
+        transfer::{Transfer, TransferPhase, TransferProgress, set_aside_name},
     },
 };
 use futures::future::BoxFuture;
@@ -23,7 +23,8 @@ pub trait Transfers: Send + Sync {
     /// Stages the client's archive. Returns whether it is complete and durable.
     fn receive<'a>(&'a self, name: &'a str, transfer: Transfer) -> BoxFuture<'a, bool>;
 
-    /// Makes the staged data the volume, durably. A repeat changes nothing.
+    /// Makes the staged data the volume, durably. A restore renames the earlier directory to [`set_aside_name`]. A repeat
+    /// changes nothing.
     fn install<'a>(&'a self, name: &'a str, transfer: Transfer) -> BoxFuture<'a, Result<(), DriverError>>;
 
     /// Deletes what is left of the transfers with the selected numbers.
@@ -57,9 +58,8 @@ pub(crate) async fn advance(
             transfers.send(name.as_str(), transfer).await;
             Ok(TransferProgress::Closed)
         }
-        TransferPhase::Installing => {
-            transfers.install(name.as_str(), transfer).await.map(|()| TransferProgress::Installed)
-        }
+        TransferPhase::Staged => return,
+        TransferPhase::Installing => install(&name, transfer, transfers, drivers).await,
         TransferPhase::Discarding => {
             drivers.delete_volume(name.as_str()).await.map(|()| TransferProgress::Discarded)
         }
@@ -75,6 +75,19 @@ pub(crate) async fn advance(
             sleep(TRY_AGAIN).await;
         }
     }
+}
+
+async fn install(
+    name: &VolumeName,
+    transfer: Transfer,
+    transfers: &dyn Transfers,
+    drivers: &dyn Drivers,
+) -> Result<TransferProgress, DriverError> {
+    transfers.install(name.as_str(), transfer).await?;
+    let is_restore = transfer.restore_job().is_some();
+    let has_set_aside =
+        is_restore && drivers.has_volume(set_aside_name(name, transfer.revision).as_str()).await?;
+    Ok(if has_set_aside { TransferProgress::SetAside } else { TransferProgress::Installed })
 }
 
 /// Deletes partial and replaced data. An old assignment is safe, because later transfers have higher numbers.

@@ -11,7 +11,7 @@ use capstan_model::{
     placement::assignment::{Assignment, HostReport},
     processes::{
         lrp::{bindings::Bindings, cell::cell_id},
-        volumes::{Volume, VolumeName},
+        volumes::{Volume, VolumeName, transfer::TransferPhase},
     },
     sometimes,
 };
@@ -90,7 +90,9 @@ impl VolumeWork {
         }
         let due = assignment.volumes.iter().filter(|(name, volume)| match volume.transfer {
             Some(transfer) => {
-                transfer.actors().any(|node| node == me) && !(volume.is_held() && is_in_use(name))
+                let has_work =
+                    transfer.phase != TransferPhase::Staged && transfer.actors().any(|node| node == me);
+                has_work && !(volume.is_held() && is_in_use(name))
             }
             None => volume.is_removing && !is_in_use(name),
         });

@@ -7,6 +7,7 @@
 
 pub mod helper;
 mod link;
+mod readers;
 mod sessions;
 mod streams;
 pub(crate) mod transfers;

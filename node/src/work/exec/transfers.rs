@@ -2,8 +2,15 @@
 
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
-use capstan_container::{PROGRAM, request::Invocation, transfer::TransferRequest};
-use capstan_model::processes::volumes::transfer::{Transfer, TransferKind};
+use capstan_container::{
+    PROGRAM,
+    request::Invocation,
+    transfer::{TransferMode, TransferRequest},
+};
+use capstan_model::{
+    auth::Author,
+    processes::volumes::transfer::{Transfer, TransferKind, set_aside_name},
+};
 use capstan_types::cluster::{ExecEnd, ExecStart};
 use futures::future::{BoxFuture, FutureExt};
 use nix::unistd::geteuid;
@@ -13,6 +20,7 @@ use super::{
     link,
     sessions::{Session, SessionTable},
 };
+use crate::os::work_user::WorkUser;
 use crate::work::{
     cell::transfers::Transfers,
     helper::{self, Subcommand},
@@ -41,15 +49,43 @@ fn directories(number: u128) -> [String; 2] {
 }
 
 impl HostTransfers {
-    fn open(&self, name: &str, transfer: Transfer, staged: Option<String>) -> Arc<Session> {
-        let (volumes, notes, number) = (self.volumes.clone(), self.notes.clone(), transfer.number());
-        let request = TransferRequest {
-            volume: volumes.path(name),
-            staged: staged.as_ref().map(|staged| volumes.path(staged)),
-            replaces: transfer.receiver().is_some(),
+    pub(super) fn request(&self, name: &str, mode: TransferMode) -> TransferRequest {
+        TransferRequest {
+            volume: self.volumes.path(name),
+            mode,
+            replaces: false,
             has_images: self.images.is_some(),
-            is_for_host: transfer.is_for_host,
+        }
+    }
+
+    /// The user of the helper. Only root can copy the files of all users.
+    pub(super) fn user(&self) -> WorkUser {
+        let mut user = self.volumes.user.clone();
+        user.name.take_if(|_| geteuid().is_root());
+        user
+    }
+
+    fn open_transfer(&self, name: &str, transfer: Transfer, staged: Option<String>) -> Arc<Session> {
+        let mode = match staged.as_ref().map(|staged| self.volumes.path(staged)) {
+            None => TransferMode::Export,
+            Some(staged) if transfer.restore_job().is_some() => TransferMode::Restore { staged },
+            Some(staged) => TransferMode::Import { staged, is_for_host: transfer.is_for_host },
         };
+        let request = TransferRequest { replaces: transfer.receiver().is_some(), ..self.request(name, mode) };
+        self.open_session(&request, transfer.number(), None, staged)
+    }
+
+    /// `staged` is the directory to create first.
+    pub(super) fn open_session(
+        &self,
+        request: &TransferRequest,
+        number: u128,
+        owner: Option<Author>,
+        staged: Option<String>,
+    ) -> Arc<Session> {
+        let volumes = self.volumes.clone();
+        let notes = self.notes.clone();
+        let user = self.user();
         let Invocation { args, env, serves_containers } = request.invocation();
         let start = ExecStart {
             command: [PROGRAM.to_owned()].into_iter().chain(args).collect(),
@@ -61,9 +97,7 @@ impl HostTransfers {
                 fs::File::create(notes.join(number.to_string())).await?.sync_all().await?;
                 volumes.create(&staged).await?;
             }
-            let Volumes { mut user, directory, .. } = volumes;
-            // Only root can copy the files of all users.
-            user.name.take_if(|_| geteuid().is_root());
+            let directory = volumes.directory;
             let input = Some(helper::encode(&(process.invitation, process.command)));
             let helper = Invocation { args: Subcommand::Exec.args(), env, serves_containers };
             let end = async move {
@@ -78,18 +112,18 @@ impl HostTransfers {
             let made = spawn_blocking(move || directories.make().map(|()| directories.downloads)).await;
             link::start(spawn, made.map_err(io::Error::other).flatten()?, number, start).await
         };
-        self.sessions.insert(number, None, streams.boxed())
+        self.sessions.insert(number, owner, streams.boxed())
     }
 }
 
 impl Transfers for HostTransfers {
     fn send<'a>(&'a self, name: &'a str, transfer: Transfer) -> BoxFuture<'a, ()> {
-        self.open(name, transfer, None).closed.clone().cancelled_owned().boxed()
+        self.open_transfer(name, transfer, None).closed.clone().cancelled_owned().boxed()
     }
 
     fn receive<'a>(&'a self, name: &'a str, transfer: Transfer) -> BoxFuture<'a, bool> {
         let [staged, _] = directories(transfer.number());
-        let session = self.open(name, transfer, Some(staged));
+        let session = self.open_transfer(name, transfer, Some(staged));
         async move {
             // Not cancelled, so that the directory cannot appear after the sweep.
             let Ok(streams) = session.streams.clone().await else { return false };
@@ -101,10 +135,10 @@ impl Transfers for HostTransfers {
     fn install<'a>(&'a self, name: &'a str, transfer: Transfer) -> BoxFuture<'a, Result<(), DriverError>> {
         let [staged, old] = directories(transfer.number());
         // A directory that the cluster does not know may be the only copy of its data, as after a restore.
-        let old = if transfer.kind == TransferKind::Import {
-            old
-        } else {
-            format!(".{name}.before-{}", transfer.revision)
+        let old = match (transfer.kind, name.parse()) {
+            (TransferKind::Import, _) => old,
+            (TransferKind::Restore { .. }, Ok(name)) => set_aside_name(&name, transfer.revision).to_string(),
+            _ => format!(".{name}.before-{}", transfer.revision),
         };
         async move { self.volumes.replace(name, &staged, &old).await }.boxed()
     }

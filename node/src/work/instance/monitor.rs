@@ -15,6 +15,7 @@ use super::{
     go_duration,
     run::bounded,
 };
+use crate::work::cell::pauses::Pauses;
 
 /// The time from a result to the next check, until the instance is healthy.
 pub const UNHEALTHY_INTERVAL: Duration = Duration::from_millis(500);
@@ -42,6 +43,8 @@ pub struct Monitor<'a> {
     pub start_timeout_secs: u32,
     /// All instances of the cell share these [`CHECKS_MAX`] permits.
     pub checks: &'a Semaphore,
+    /// A check waits for the pause of a backup, and does not fail because of one.
+    pub pauses: &'a Pauses,
 }
 
 /// The health check of an instance.
@@ -123,6 +126,20 @@ impl Monitor<'_> {
     }
 
     async fn check(&self, driver: &dyn Driver, scope: Scope) -> ActionResult {
+        loop {
+            let before = tokio::select! {
+                biased;
+                () = scope.cancelled() => return Err(ActionFailure::cancelled()),
+                before = self.pauses.await_no_pause() => before,
+            };
+            let result = self.check_once(driver, scope.clone()).await;
+            if result.is_ok() || !self.pauses.has_paused_since(before) {
+                return result;
+            }
+        }
+    }
+
+    async fn check_once(&self, driver: &dyn Driver, scope: Scope) -> ActionResult {
         let _permit = tokio::select! {
             biased;
             () = scope.cancelled() => return Err(ActionFailure::cancelled()),

@@ -132,6 +132,9 @@ impl Fleet {
             isolation: Isolation::default(),
             drivers: Arc::clone(&processes) as _,
             transfers: None,
+            readers: None,
+            captures: Default::default(),
+            pauses: Default::default(),
             checks: check_permits(),
             shutdown: Shutdown::default(),
         };

@@ -224,6 +224,7 @@ impl LocalMount<'_> {
         let volume = Volume {
             source: self.converter.source_of(dir),
             kind: VolumeKind::Directory,
+            backup: None,
             at: node.at.clone(),
         };
         add_volume(mount, &volume, node, &mut self.service.manifest.base.lrp, self.project)?;

@@ -70,6 +70,10 @@ impl<'a> Footprint<'a> {
                 Some(Self::new(state, ObjectKind::Domain.named(&*put.project), volumes.collect()))
             }
             Command::Stack(command) => Some(work::of_stack(state, command)),
+            Command::Backups(command) => {
+                let (subject, reference) = command.objects(state)?;
+                Some(Self::new(state, subject, Vec::from_iter(reference)))
+            }
             Command::Lrp(command) => work::of_lrps(state, command),
             Command::Task(command) => work::of_tasks(state, command),
             Command::Auth(AuthCommand::RecordExec(exec)) => work::of_exec(state, &exec.key),

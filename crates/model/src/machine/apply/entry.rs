@@ -106,7 +106,8 @@ where
     pub(super) fn execute(&mut self, author: Option<&Author>, command: &Command) -> Reply {
         let at = self.state.log_time;
         let (response, events) = (self.decide)(self.state, at, command)?;
-        let attempt = author.and_then(Author::release_attempt);
+        let attempt =
+            author.and_then(Author::release_attempt).filter(|id| self.state.backups.job_of(*id).is_none());
         if let Some(attempt) = attempt {
             compose::run::admit(self.state, attempt, command)?;
         }

@@ -15,7 +15,7 @@ mod once;
 mod panics;
 
 use crate::{
-    auth, blobs, certificates,
+    auth, backups, blobs, certificates,
     cluster::{self, members, new_cluster, nodes, settings, workers},
     history,
     ids::CommandId,
@@ -121,6 +121,7 @@ fn decide(state: &State, at: Timestamp, command: &Command) -> Decision {
         }
         Command::PutCompose(put) => done(compose::put(state, at, put)),
         Command::Stack(command) => done(compose::handle(state, at, command)),
+        Command::Backups(command) => backups::handle(state, command),
         Command::Trigger(command) => triggers::handle(state, at, command),
         Command::Blobs(command) => done_as(Event::Blob, blobs::handle(state, at, command)),
         Command::Volume(command) => done_as(Event::Volume, volumes::handle(state, command)),
@@ -158,6 +159,7 @@ fn consequences(state: &State, at: Timestamp, event: &Event) -> Vec<Event> {
     events.extend(volumes::transfer::follow(state, event).into_iter().map(Event::Volume));
     events.extend(volumes::instance::follow(state, event).into_iter().map(Event::Volume));
     events.extend(compose::follow(state, event));
+    events.extend(backups::follow(state, event));
     events
 }
 
@@ -199,6 +201,7 @@ fn for_requests(state: &State, at: Timestamp, event: &Event) -> Vec<Event> {
         | Event::Secrets(_)
         | Event::Certificate(_)
         | Event::Compose(_)
+        | Event::Backups(_)
         | Event::Trigger(_)
         | Event::Volume(_)
         | Event::Blob(_)

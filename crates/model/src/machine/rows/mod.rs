@@ -147,6 +147,16 @@ pub enum Table {
     Manifest = 0x47,
     /// By stack: its lock, and its running release.
     StackHolder = 0x48,
+    /// The repository of backups.
+    BackupRepository = 0x49,
+    /// By the id of its index snapshot: a backup.
+    Backup = 0x4a,
+    /// By subject: its last backup, and its failures.
+    BackupSubject = 0x4b,
+    /// By volume: how backups take it.
+    BackupPolicy = 0x4c,
+    /// By number: a job of the backups.
+    BackupJob = 0x4d,
     /// By request: a finished one.
     FinishedRequest = 0x80,
     /// By request: the chain of a finished one.
@@ -191,7 +201,7 @@ pub enum Table {
 pub const ARCHIVE_FROM: u8 = 0x80;
 
 impl Table {
-    const ALL: [Self; 78] = [
+    const ALL: [Self; 83] = [
         Self::Store,
         Self::Tick,
         Self::Cluster,
@@ -251,6 +261,11 @@ impl Table {
         Self::Release,
         Self::Manifest,
         Self::StackHolder,
+        Self::BackupRepository,
+        Self::Backup,
+        Self::BackupSubject,
+        Self::BackupPolicy,
+        Self::BackupJob,
         Self::FinishedRequest,
         Self::FinishedChain,
         Self::FinishedJobs,

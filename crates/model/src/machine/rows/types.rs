@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 
 use super::{ArchiveRow, LiveRow, Table};
 use crate::{
-    auth, blobs, certificates,
+    auth, backups, blobs, certificates,
     cluster::{self, members, workers},
     history,
     ids::{NodeId, RequestId},
@@ -87,6 +87,11 @@ impl Table {
             Self::Release => visitor.visit::<LiveRow<compose::Release>>(),
             Self::Manifest => visitor.visit::<LiveRow<compose::manifest::SizedManifest>>(),
             Self::StackHolder => visitor.visit::<LiveRow<compose::Holder>>(),
+            Self::BackupRepository => visitor.visit::<LiveRow<backups::Repository>>(),
+            Self::Backup => visitor.visit::<LiveRow<backups::catalog::BackupRecord>>(),
+            Self::BackupSubject => visitor.visit::<LiveRow<backups::SubjectStatus>>(),
+            Self::BackupPolicy => visitor.visit::<LiveRow<backups::PolicyRow>>(),
+            Self::BackupJob => visitor.visit::<LiveRow<backups::job::Job>>(),
             Self::Incident => visitor.visit::<LiveRow<triggers::IncidentReason>>(),
             Self::RetainedPause => visitor.visit::<LiveRow<triggers::RetainedPause>>(),
             Self::FinishedRequest => visitor.visit::<ArchiveRow<requests::FinishedRow>>(),

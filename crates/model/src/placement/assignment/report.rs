@@ -254,6 +254,11 @@ impl HostReport {
             Self::VolumeRemoved { name, revision } => {
                 Command::Volume(VolumeCommand::Removed { name: volume(&name)?, revision })
             }
+            Self::VolumeTransfer { progress: TransferProgress::SetAside, .. }
+                if !state.allows(versions::V7) =>
+            {
+                return Err(ForeignReport::NotOwn);
+            }
             Self::VolumeTransfer { .. } if !state.allows(versions::V5) => return Err(ForeignReport::NotOwn),
             Self::VolumeTransfer { name, revision, progress } => {
                 Command::Volume(VolumeCommand::AdvanceTransfer { name, revision, node: from.node, progress })

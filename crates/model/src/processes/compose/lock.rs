@@ -13,6 +13,7 @@ use super::{
     run::{Run, STEPS_MAX},
 };
 use crate::{
+    backups,
     machine::{encoding::added, event::Event, rejection::Rejection, state::State},
     requests::steps::is_project_name,
     time::Timestamp,
@@ -38,6 +39,11 @@ pub struct Holder {
 }
 
 impl Holder {
+    /// Whether it has a release, or its lock has not expired.
+    pub fn is_alive(&self, at: Timestamp) -> bool {
+        self.run.is_some() || at < self.expires_at
+    }
+
     fn check_yields(&self, lock: &Lock, at: Timestamp) -> Result<(), ComposeRefusal> {
         mutant!("stack-lock-ignored", return Ok(()));
         let by = Arc::clone(&self.by);
@@ -73,6 +79,7 @@ pub(super) fn lock(
             holder.run.is_none() && holder.expires_at <= at
         );
     }
+    let yielded = backups::job::yield_to_lock(state, name, &lock.ticket, lock.operation.is_urgent())?;
     stack.forget_deleted_volumes(state);
     stack.fail(state, name, &lock.superseded);
     stack.complete_running_release(state, name);
@@ -91,7 +98,7 @@ pub(super) fn lock(
     let forgotten =
         state.compose.iter().filter(|(other, it)| *other != name && it.holder().is_some_and(is_forgotten));
     let forgotten = forgotten.map(|(other, it)| it.clone().unlocked(state).into_event(other));
-    Ok(forgotten.chain([stack.into_event(name)]).collect())
+    Ok(forgotten.chain(yielded).chain([stack.into_event(name)]).collect())
 }
 
 pub(super) fn renew(
@@ -101,8 +108,16 @@ pub(super) fn renew(
     ticket: &str,
 ) -> Result<Vec<Event>, Rejection> {
     let mut stack = state.compose.draft(name);
-    stack.held_by(name, ticket)?.expires_at = at.after(LOCK_LIFETIME);
-    Ok(vec![stack.into_event(name)])
+    let holder = stack.held_by(name, ticket)?;
+    // A backup or a restore may have begun while the lock was expired.
+    let mut events = match holder.is_alive(at) {
+        true => Vec::new(),
+        false => backups::job::yield_to_lock(state, name, ticket, true)
+            .map_err(|_| ComposeRefusal::LockLost(Arc::clone(name)))?,
+    };
+    holder.expires_at = at.after(LOCK_LIFETIME);
+    events.push(stack.into_event(name));
+    Ok(events)
 }
 
 /// Changes nothing if the lock is lost, or has passed to a release.

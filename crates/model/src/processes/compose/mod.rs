@@ -19,7 +19,7 @@ mod stacks;
 
 use std::sync::Arc;
 
-use capstan_types::cluster::{ComposeRecord, StackOperation};
+use capstan_types::cluster::{BackupJobKind, ComposeRecord, StackOperation};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::{command::handle, record::put, stacks::RecordRow};
@@ -27,7 +27,7 @@ pub use self::{
     history::{GOOD_RELEASES_KEPT, HISTORY_BYTES_MAX, LOG_BYTES_MAX, REMOVED_STACKS_MAX, Release},
     lock::{Holder, LOCK_LIFETIME},
     record::{COMPOSE_RECORD_BYTES_MAX, PutCompose},
-    services::{fingerprint, service_of},
+    services::{fingerprint, is_rehearsal, present_manifests, service_of},
     stacks::{COMPOSE_PROJECTS_MAX, ComposeEvent, Stack, Stacks},
 };
 use crate::{
@@ -71,6 +71,8 @@ pub enum ComposeRefusal {
     TaskStarted(Arc<str>),
     #[error("a plan has at most {} steps, and one for each service", run::STEPS_MAX)]
     InvalidPlan,
+    #[error("a {} is running; capstan backup cancel {number} ends it", kind.name())]
+    BackupJob { number: u64, kind: BackupJobKind },
 }
 
 /// ` by NAME`, or nothing for a caller without a name.

@@ -26,6 +26,8 @@ struct Marker {
     stopped: Option<u32>,
     #[serde(default)]
     one_off: bool,
+    #[serde(default)]
+    rehearsal: bool,
 }
 
 /// The LRP of a service.
@@ -39,6 +41,16 @@ pub(super) struct Service<'a> {
 /// The name of the service that an LRP runs. Its stack is the domain.
 pub fn service_of(lrp: &DesiredRecord) -> Option<String> {
     marker(lrp).map(|marker| marker.compose_service)
+}
+
+/// Whether an LRP is a service of a copy that `compose restore --as` has made.
+pub fn is_rehearsal(lrp: &DesiredRecord) -> bool {
+    marker(lrp).is_some_and(|marker| marker.rehearsal)
+}
+
+/// The manifests that would create the services of a stack as they are now.
+pub fn present_manifests(state: &State, stack: &str) -> Vec<Manifest> {
+    Service::all(state, stack).values().map(Service::manifest).collect()
 }
 
 fn marker(lrp: &DesiredRecord) -> Option<Marker> {

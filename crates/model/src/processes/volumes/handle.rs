@@ -84,7 +84,17 @@ impl VolumeCommand {
     }
 }
 
-pub(crate) fn handle(state: &State, command: &VolumeCommand) -> Result<Option<VolumeEvent>, Rejection> {
+pub(crate) fn handle(state: &State, command: &VolumeCommand) -> Result<Vec<VolumeEvent>, Rejection> {
+    let set_aside = match *command {
+        VolumeCommand::AdvanceTransfer { revision, node, progress: TransferProgress::SetAside, .. } => {
+            transfer::set_aside(state, command.name(), revision, node)
+        }
+        _ => None,
+    };
+    Ok(set_aside.into_iter().chain(change(state, command)?).collect())
+}
+
+fn change(state: &State, command: &VolumeCommand) -> Result<Option<VolumeEvent>, Rejection> {
     let name = command.name();
     let before = state.volumes.get(name.as_str()).copied();
     let missing = || Rejection::NoSuchVolume { name: name.clone() };

@@ -215,7 +215,7 @@ pub fn users(state: &State, name: &VolumeName) -> Users {
 }
 
 /// The users that a cell has been told to run, and that have not ended.
-fn placed_users(state: &State, name: &VolumeName) -> Users {
+pub fn placed_users(state: &State, name: &VolumeName) -> Users {
     let Some(volume) = state.volumes.get(name.as_str()) else { return Users::default() };
     let records = state.lrps.bound_to(volume.node).filter(|record| record.actual.volumes().contains(name));
     let tasks = state.tasks.on_node(volume.node).filter(|task| task.definition.sandbox.mounts(name));

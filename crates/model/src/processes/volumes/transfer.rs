@@ -16,6 +16,9 @@ use crate::{
     machine::{event::Event, rejection::Rejection, state::State, versions},
 };
 
+/// Precedes the revision in the name of a volume whose data a restore has replaced.
+const SET_ASIDE: &str = ".before-";
+
 /// The kind of a transfer of a volume's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TransferKind {
@@ -35,6 +38,14 @@ pub enum TransferKind {
     Create {
         to: NodeId,
     },
+    /// Stages the data of a backup while the volume is in use. The [restore](crate::backups::restore) commits it, and the
+    /// directory that it replaces becomes a volume. Since version 7.
+    Restore {
+        to: NodeId,
+        job: u64,
+        /// Whether it has added the record.
+        is_new: bool,
+    },
 }
 
 /// The phase of a transfer of a volume's data, which is a two-phase commit.
@@ -45,6 +56,8 @@ pub enum TransferPhase {
     Installing,
     /// The sender deletes the old directory.
     Discarding,
+    /// The receiver keeps the new directory until the restore commits it.
+    Staged,
 }
 
 /// A transfer of a volume's data that is in progress.
@@ -71,6 +84,8 @@ pub enum TransferProgress {
     Received,
     Installed,
     Discarded,
+    /// As `Installed`, and the receiver has renamed the earlier directory to [`set_aside_name`].
+    SetAside,
 }
 
 /// Why a command about the transfer of a volume's data is refused.
@@ -111,9 +126,17 @@ impl Transfer {
         match self.kind {
             TransferKind::Export | TransferKind::LiveExport => None,
             TransferKind::Import => Some(self.from),
-            TransferKind::Recover { to } | TransferKind::Move { to } | TransferKind::Create { to } => {
-                Some(to)
-            }
+            TransferKind::Recover { to }
+            | TransferKind::Move { to }
+            | TransferKind::Create { to }
+            | TransferKind::Restore { to, .. } => Some(to),
+        }
+    }
+
+    pub fn restore_job(&self) -> Option<u64> {
+        match self.kind {
+            TransferKind::Restore { job, .. } => Some(job),
+            _ => None,
         }
     }
 
@@ -127,8 +150,11 @@ impl Transfer {
 impl Volume {
     /// Whether nothing may start with it now.
     pub fn is_held(&self) -> bool {
-        self.transfer
-            .is_some_and(|it| it.kind != TransferKind::LiveExport && it.phase != TransferPhase::Discarding)
+        self.transfer.is_some_and(|transfer| match transfer.kind {
+            TransferKind::LiveExport => false,
+            TransferKind::Restore { is_new, .. } => is_new || transfer.phase == TransferPhase::Installing,
+            _ => transfer.phase != TransferPhase::Discarding,
+        })
     }
 
     /// Makes the record outlast the failure of the import that has added it.
@@ -155,6 +181,7 @@ pub(super) fn begin(
     is_for_host: bool,
 ) -> Result<Volume, Rejection> {
     let volume = match (kind, state.volumes.get(name.as_str())) {
+        (TransferKind::Restore { .. }, _) => return Err(TransferRefusal::Ended.of(name)),
         (TransferKind::Create { to }, None) => create(state, name, to)?,
         (TransferKind::Create { .. }, Some(old)) => {
             return Err(Rejection::VolumeExists { name: name.clone(), node: old.node });
@@ -188,16 +215,114 @@ pub(super) fn begin(
         phase: TransferPhase::Copying,
         is_for_host,
     };
+    check_actors(state, name, &transfer, versions::V5)?;
+    Ok(Volume { transfer: Some(transfer), ..volume })
+}
+
+fn check_actors(
+    state: &State,
+    name: &VolumeName,
+    transfer: &Transfer,
+    version: u32,
+) -> Result<(), Rejection> {
     transfer.receiver().map_or(Ok(()), |node| check_cell(state, node))?;
     for node in transfer.actors() {
         if state.lrps.cell_on(node).is_none_or(|cell| cell.silent) {
             return Err(Rejection::NoSuchCell { node });
         }
-        if !state.allows_on(node, versions::V5) {
+        if !state.allows_on(node, version) {
             return Err(TransferRefusal::OldWorker.of(name));
         }
     }
+    Ok(())
+}
+
+/// The volume that gets the data which a restore replaces.
+pub fn set_aside_name(name: &VolumeName, revision: u64) -> VolumeName {
+    VolumeName(format!("{:.100}{SET_ASIDE}{revision}", name.as_str()).into())
+}
+
+pub fn is_set_aside(name: &str) -> bool {
+    name.rsplit_once(SET_ASIDE).is_some_and(|(_, revision)| revision.parse::<u64>().is_ok())
+}
+
+pub(crate) fn begin_restore(
+    state: &State,
+    name: &VolumeName,
+    to: NodeId,
+    job: u64,
+    ticket: u64,
+) -> Result<Volume, Rejection> {
+    let (volume, is_new) = match state.volumes.get(name.as_str()) {
+        None => (create(state, name, to)?, true),
+        Some(_) => {
+            let volume = *state.volumes.usable(name)?;
+            match volume.transfer.map(|transfer| transfer.kind) {
+                Some(TransferKind::Restore { job: own, is_new, .. }) if own == job => (volume, is_new),
+                Some(_) => return Err(TransferRefusal::Busy.of(name)),
+                None => (volume, false),
+            }
+        }
+    };
+    if volume.node != to && !state.is_gone(volume.node) {
+        return Err(TransferRefusal::NotLost.of(name));
+    }
+    let kind = TransferKind::Restore { to, job, is_new };
+    let transfer = Transfer {
+        revision: state.index(),
+        ticket,
+        kind,
+        from: volume.node,
+        phase: TransferPhase::Copying,
+        is_for_host: false,
+    };
+    check_actors(state, name, &transfer, versions::V7)?;
     Ok(Volume { transfer: Some(transfer), ..volume })
+}
+
+pub(crate) fn commit_restore(state: &State, name: &VolumeName, job: u64) -> Result<Volume, Rejection> {
+    let volume = *state.volumes.usable(name)?;
+    let staged =
+        volume.transfer.filter(|it| it.restore_job() == Some(job) && it.phase == TransferPhase::Staged);
+    let Some((transfer, node)) = staged.and_then(|transfer| Some((transfer, transfer.receiver()?))) else {
+        return Err(TransferRefusal::Ended.of(name));
+    };
+    if !mutant!("restore-commits-a-mounted-volume") {
+        check_unmounted(state, name, &volume)?;
+    }
+    let transfer = Transfer { phase: TransferPhase::Installing, ..transfer };
+    Ok(Volume {
+        node,
+        revision: transfer.revision,
+        was_used: true,
+        is_imported: true,
+        transfer: Some(transfer),
+        ..volume
+    })
+}
+
+/// Ends a transfer whose data is not committed.
+pub(crate) fn abort(state: &State, name: &VolumeName) -> VolumeEvent {
+    let now = state.volumes.get(name.as_str()).and_then(|volume| end(state, name, *volume));
+    VolumeEvent { name: name.clone(), now }
+}
+
+/// The record of the directory that a report says was set aside.
+pub(super) fn set_aside(
+    state: &State,
+    name: &VolumeName,
+    revision: u64,
+    node: NodeId,
+) -> Option<VolumeEvent> {
+    let transfer = state.volumes.get(name.as_str())?.transfer?;
+    let is_meant = transfer.revision == revision
+        && transfer.phase == TransferPhase::Installing
+        && transfer.receiver() == Some(node);
+    let name = set_aside_name(name, revision);
+    let is_free = state.volumes.get(name.as_str()).is_none();
+    mutant!("replaced-data-not-recorded", return None);
+    let now = Some(Volume { was_used: true, ..Volume::new(node, revision) });
+    (is_meant && is_free && transfer.restore_job().is_some()).then_some(VolumeEvent { name, now })
 }
 
 /// A late report changes nothing, nor does that of another node.
@@ -214,6 +339,9 @@ pub(super) fn advance(
     let Some(transfer) = volume.transfer.filter(is_meant) else { return Some(volume) };
     let next = |phase| Volume { transfer: Some(Transfer { phase, ..transfer }), ..volume };
     match (transfer.phase, progress) {
+        (Copying, TransferProgress::Received) if transfer.restore_job().is_some() => {
+            Some(next(TransferPhase::Staged))
+        }
         (Copying, TransferProgress::Received) if transfer.receiver() == Some(node) => {
             Some(Volume { node, revision, was_used: true, is_imported: true, ..next(Installing) })
         }
@@ -223,7 +351,7 @@ pub(super) fn advance(
             Some(next(Discarding))
         }
         (Copying, TransferProgress::Closed)
-        | (Installing, TransferProgress::Installed)
+        | (Installing, TransferProgress::Installed | TransferProgress::SetAside)
         | (Discarding, TransferProgress::Discarded) => end(state, name, volume),
         _ => Some(volume),
     }
@@ -231,7 +359,9 @@ pub(super) fn advance(
 
 /// The volume after its transfer. Unlike `volume rm`, `None` asks no cell to delete a directory.
 fn end(state: &State, name: &VolumeName, volume: Volume) -> Option<Volume> {
-    let is_new = volume.transfer.is_some_and(|it| matches!(it.kind, TransferKind::Create { .. }));
+    let is_new = volume.transfer.is_some_and(|it| {
+        matches!(it.kind, TransferKind::Create { .. } | TransferKind::Restore { is_new: true, .. })
+    });
     let stays = !is_new || volume.was_used || users(state, name) != Users::default();
     stays.then_some(Volume { transfer: None, ..volume })
 }

@@ -1,8 +1,9 @@
 //! Bootstraps a new cluster with the content of a backup, before the first start of its node.
 //!
-//! `files` chooses the backup, and reads the changes after it.
+//! `files` chooses the backup, and reads the changes after it. `repository` fetches a backup with restic.
 
 mod files;
+mod repository;
 
 use std::{
     fs::{self, File},
@@ -26,11 +27,12 @@ use tracing::{info, warn};
 
 use self::files::Files;
 pub use self::files::FilesError;
+pub(crate) use self::repository::FetchError;
 use super::joining::Member;
 use crate::{
     config::{Config, RestoreSource},
     net::{keyring::KeyFile, tls::NodeKey},
-    os::{clock::SystemClock, entropy::SystemEntropy},
+    os::{clock::SystemClock, entropy::SystemEntropy, restic::Restic},
     server::{ADMIN_TOKEN_WANTED, error::ServerError},
 };
 
@@ -51,13 +53,22 @@ pub(crate) async fn begin(
         is_held: true,
         now: SystemClock.wall(),
     };
-    let (restoration, data) = (restoration.clone(), config.data.clone());
+    let mut fetched = None;
+    if restoration.is_repository() {
+        fetched = Some(
+            repository::fetch(restoration, &Restic::new(&config.data, &config.name()), &config.data).await?,
+        );
+        // The old tokens may have been lost with the machines.
+        File::create(config.data.join(ADMIN_TOKEN_WANTED)).map_err(ServerError::data(&config.data))?;
+    }
+    let source = restoration.clone();
+    let data = config.data.clone();
     let restored =
-        spawn_blocking(move || run(&restoration, &data, first, &(Arc::new(disk) as Arc<dyn Disk>)));
+        spawn_blocking(move || run(&source, fetched, &data, first, &(Arc::new(disk) as Arc<dyn Disk>)));
     let (restored, keys) =
         restored.await.map_err(io::Error::other).map_err(ServerError::system("restore the backup"))??;
     // Standard output may be closed; the node starts all the same.
-    let _ = writeln!(io::stdout(), "{}", greeting(&restored, &config.data));
+    let _ = writeln!(io::stdout(), "{}", greeting(&restored, restoration, &config.data));
     let lost = restored.secrets.count_without(&keys);
     if lost > 0 {
         let _ = writeln!(
@@ -74,13 +85,19 @@ pub(crate) async fn begin(
 /// Also returns the keys of secrets that the node has now.
 fn run(
     restoration: &RestoreSource,
+    fetched: Option<File>,
     data: &Path,
     first: Restore,
     disk: &Arc<dyn Disk>,
 ) -> Result<(RestoredCluster, Vec<Key>), ServerError> {
-    let Files { backup, logs } = Files::choose(&restoration.from, restoration.until)?;
+    let Files { backup, logs } = match fetched {
+        Some(_) => Files { backup: "the backup in the repository".into(), logs: Vec::new() },
+        None => Files::choose(&restoration.from, restoration.until)?,
+    };
     info!(backup = %backup.display(), logs = logs.len(), "restoring");
-    let file = if restoration.is_stdin() {
+    let file = if let Some(file) = fetched {
+        Ok(file)
+    } else if restoration.is_stdin() {
         spool(io::stdin(), data)
     } else {
         File::open(&backup).and_then(|file| if backup.is_file() { Ok(file) } else { spool(file, data) })
@@ -108,8 +125,11 @@ fn run(
     Ok((restored, keys))
 }
 
-/// Finds the errors that [`begin`] would find in the files, and writes nothing. It leaves a pipe unread.
+/// Finds the errors that [`begin`] would find in the files, and writes nothing. It reads neither a pipe nor a repository.
 pub(crate) fn check(restoration: &RestoreSource) -> Result<(), ServerError> {
+    if restoration.is_repository() {
+        return Ok(repository::access_of(restoration).map(drop)?);
+    }
     let Files { backup, .. } = Files::choose(&restoration.from, restoration.until)?;
     if restoration.is_stdin() || !backup.is_file() {
         return Ok(());
@@ -124,18 +144,31 @@ fn failed(backup: &Path, source: RestoreError) -> ServerError {
 
 /// Copies a pipe into a file without a name, because a restore reads the backup twice.
 fn spool(mut pipe: impl Read, data: &Path) -> io::Result<File> {
-    let path = data.join("restore.part");
-    let mut file =
-        File::options().read(true).write(true).create(true).truncate(true).mode(0o600).open(&path)?;
-    fs::remove_file(&path)?;
+    let mut file = nameless_file(data)?;
     io::copy(&mut pipe, &mut file)?;
     file.rewind()?;
     Ok(file)
 }
 
+fn nameless_file(data: &Path) -> io::Result<File> {
+    let path = data.join("restore.part");
+    let file = File::options().read(true).write(true).create(true).truncate(true).mode(0o600).open(&path)?;
+    fs::remove_file(&path)?;
+    Ok(file)
+}
+
 /// The text for the operator, who may have lost the admin token together with the old machines.
-fn greeting(restored: &RestoredCluster, data: &Path) -> String {
+fn greeting(restored: &RestoredCluster, source: &RestoreSource, data: &Path) -> String {
     let RestoredCluster { cluster, node, time, .. } = restored;
+    if source.is_repository() {
+        return format!(
+            "restored the state of {} as the new cluster {}, with this machine as node {node}\n\
+             next: start this node without --restore: systemctl enable --now capstan\n\
+             next: let the cluster work, and bring back its stacks and volumes: capstan cluster release --restore",
+            files::shown(*time),
+            cluster.short(),
+        );
+    }
     format!(
         "restored the state of {} as the new cluster {}, with this machine as node {node}\n\
          Nothing runs yet, because jobs that ended after that time would run again.\n\
@@ -164,7 +197,8 @@ mod tests {
             time: Timestamp(1_797_595_500_000_000_000),
             secrets: Default::default(),
         };
-        let text = greeting(&restored, Path::new("/d"));
+        let source = RestoreSource { from: "/srv/backup".into(), until: None, backup: None };
+        let text = greeting(&restored, &source, Path::new("/d"));
         let first = "restored the state of 2026-12-18T12:05:00Z as the new cluster 4c532f13, \
                      with this machine as node 4\n";
         assert!(text.starts_with(first), "{text}");

@@ -18,6 +18,7 @@ use super::{
     readiness::Readiness,
     stop::{StopRules, pass_on},
 };
+use crate::work::cell::pauses::Pauses;
 
 /// Longer crash reasons are truncated.
 pub const REASON_BYTES_MAX: usize = 1024;
@@ -43,6 +44,7 @@ pub struct InstanceRun {
     /// The permits for health checks, which all instances of the cell share:
     /// [`super::monitor::check_permits`].
     pub checks: Arc<Semaphore>,
+    pub pauses: Pauses,
     /// Cancelling it ends the instance.
     pub stop: CancellationToken,
     pub stop_rules: StopRules,
@@ -119,6 +121,7 @@ impl InstanceRun {
                     was_healthy: self.was_healthy,
                     start_timeout_secs: self.definition.start_timeout_secs,
                     checks: &self.checks,
+                    pauses: &self.pauses,
                 };
                 let watching = scope.at(StepId::ROOT.named("monitor")).child();
                 self.run_watched(&monitor, watching, acting.child(), readiness).await

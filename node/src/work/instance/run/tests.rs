@@ -53,6 +53,7 @@ pub(super) fn start_as(
         continues: false,
         was_healthy: false,
         checks: check_permits(),
+        pauses: Default::default(),
         stop: stop.clone(),
         stop_rules: StopRules::default(),
         observations: sender,

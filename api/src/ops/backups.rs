@@ -1,0 +1,35 @@
+//! The backups that a caller may see, and their problems.
+
+use capstan_model::{
+    auth::{Caller, Operation},
+    backups::view,
+    machine::{state::State, versions},
+};
+use capstan_types::cluster::{BackupHealth, BackupSubject};
+
+use crate::context::{Context, VisibleObjects};
+
+/// Only an unscoped role sees the backups of the cluster itself.
+pub(crate) fn visible_subjects(
+    state: &State,
+    caller: &Caller,
+    operation: Operation,
+) -> impl Fn(&BackupSubject) -> bool + use<> {
+    let visible = VisibleObjects::new(state, caller, operation);
+    move |subject| {
+        view::object_of(subject).map_or(visible.is_all(), |object| visible.has(object.kind, &object.name))
+    }
+}
+
+/// `None` before cluster version 7.
+pub(crate) fn health(
+    api: &Context,
+    state: &State,
+    is_visible: impl Fn(&BackupSubject) -> bool,
+) -> Option<BackupHealth> {
+    state.allows(versions::V7).then(|| {
+        let mut health = view::health(state, is_visible, api.parts.clock.wall());
+        health.has_restic = api.parts.repositories.is_installed();
+        health
+    })
+}

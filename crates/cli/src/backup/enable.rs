@@ -1,0 +1,174 @@
+//! `capstan backup enable` and `disable`.
+
+use std::{collections::BTreeMap, env, time::Duration};
+
+use capstan_client::{
+    CallError, Client,
+    cluster::{BackupJobKind, BackupOverview, BackupRepository, BackupSetup},
+    words::duration,
+};
+use capstan_model::backups::RepositoryAccess;
+use rand::distr::{Alphanumeric, SampleString};
+use tokio::time::sleep;
+
+use super::{jobs, list};
+use crate::{
+    confirm::{self, Consent},
+    console::Console,
+    failure::{Exit, Failure},
+    options::{CallOptions, Output},
+    text::escape,
+};
+
+const PASSWORD_VARIABLE: &str = "RESTIC_PASSWORD";
+/// Letters and digits: 190 bits.
+const PASSWORD_CHARS: usize = 32;
+
+#[derive(Debug, clap::Args)]
+pub struct Enable {
+    /// Repository of restic, such as s3:https://s3.example.com/BUCKET [default: the present one]
+    repository: Option<String>,
+    /// Interval of backups [default: 1h, or the present one]
+    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    every: Option<Duration>,
+    /// Let a backup freeze the writers of a volume for up to two seconds [default: ask]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    allow_pauses: Option<bool>,
+    /// Give restic a further variable of your environment, such as AWS_DEFAULT_REGION; may be repeated
+    #[arg(long = "env", value_name = "NAME")]
+    variables: Vec<String>,
+    /// Do not wait for the first backups
+    #[arg(long)]
+    no_wait: bool,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+pub(super) async fn run(args: &Enable, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
+    let client = options.client()?;
+    let known = client.backups().await?.repository;
+    let setup = args.setup(known.as_ref(), console)?;
+    let is_new = args.repository.as_ref().is_some_and(|address| !is_known(address, known.as_ref()));
+    let repository = if is_new && setup.password.is_none() {
+        enable_without_password(setup, &client, console).await?
+    } else {
+        client.enable_backups(&setup).await.map_err(refused)?
+    };
+    let interval = duration(Duration::from_secs(repository.every_seconds));
+    console.note(&format!("backups go to {}, every {interval}", escape::line(&repository.address)))?;
+    let coverage = client.backup_coverage(None).await?;
+    if options.output == Output::Table && !coverage.is_empty() {
+        console.line(list::coverage_table(&coverage).render(console))?;
+    }
+    let mut jobs = Vec::new();
+    if !args.no_wait {
+        let subjects = until_scanned(&client).await?.subjects.into_iter();
+        let unprotected = subjects.filter(|summary| summary.active && summary.count == 0);
+        let starts = unprotected.map(|summary| jobs::start_of(BackupJobKind::Backup, summary.subject));
+        jobs = jobs::run_each(&Vec::from_iter(starts), &client, console).await?;
+    }
+    list::overview(&client, options.output, console).await?;
+    jobs::conclude(&jobs, console)
+}
+
+pub(super) async fn disable(options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
+    let client = options.client()?;
+    client.disable_backups().await?;
+    let text = "the cluster makes no more backups; the repository keeps its backups, and restores still work";
+    options.output.print(&client.backups().await?.repository, text, console)
+}
+
+impl Enable {
+    fn setup(&self, known: Option<&BackupRepository>, console: &mut Console) -> Result<BackupSetup, Failure> {
+        let mut setup = BackupSetup::default();
+        setup.repository.clone_from(&self.repository);
+        setup.every_seconds = self.every.map(|every| every.as_secs());
+        setup.allow_pauses = self.allow_pauses;
+        if let Some(address) = &self.repository {
+            setup.password = env::var(PASSWORD_VARIABLE).ok();
+            setup.env = Some(self.environment(address, console)?);
+        } else if !self.variables.is_empty() {
+            let next = "name the repository too, so that all its variables are set together";
+            return Err(Failure::new(Exit::Usage, "--env needs the repository", next));
+        }
+        if known.is_none() && self.repository.is_some() && setup.allow_pauses.is_none() {
+            let question = "A consistent copy of most databases needs a pause: each backup freezes the service \
+                            for up to two seconds. Allow that?";
+            setup.allow_pauses = Some(confirm::ask(question, self.consent, console).is_ok());
+        }
+        Ok(setup)
+    }
+
+    fn environment(&self, address: &str, console: &mut Console) -> Result<BTreeMap<String, String>, Failure> {
+        let credentials = RepositoryAccess::credentials_of(address).iter().copied();
+        let names = credentials.chain(self.variables.iter().map(String::as_str));
+        names.map(|name| Ok((name.to_owned(), variable(name, console)?))).collect()
+    }
+}
+
+fn is_known(address: &str, known: Option<&BackupRepository>) -> bool {
+    let access = RepositoryAccess { address: address.to_owned(), ..RepositoryAccess::default() };
+    known.is_some_and(|known| known.address == access.public_address())
+}
+
+/// Creates the repository with a new password. If it exists, asks for the password that it has.
+async fn enable_without_password(
+    mut setup: BackupSetup,
+    client: &Client,
+    console: &mut Console,
+) -> Result<BackupRepository, Failure> {
+    let password = Alphanumeric.sample_string(&mut rand::rng(), PASSWORD_CHARS);
+    setup.password = Some(password.clone());
+    match client.enable_backups(&setup).await {
+        Ok(repository) => {
+            console.note(&format!("the password of the repository is {password}"))?;
+            console
+                .note("keep it outside this cluster: it is shown only now, and no backup opens without it")?;
+            Ok(repository)
+        }
+        Err(error) if error.code() == Some("wrong_password") => {
+            console.note("the repository exists")?;
+            setup.password = Some(variable(PASSWORD_VARIABLE, console)?);
+            client.enable_backups(&setup).await.map_err(refused)
+        }
+        Err(error) if error.code().is_some() && !error.is_unavailable() => Err(refused(error)),
+        Err(error) => {
+            console.note(&format!("if the repository was created, its password is {password}"))?;
+            Err(refused(error))
+        }
+    }
+}
+
+/// Reads a secret from the environment, or else from the terminal.
+fn variable(name: &str, console: &mut Console) -> Result<String, Failure> {
+    if let Ok(value) = env::var(name) {
+        return Ok(value);
+    }
+    let name = escape::line(name);
+    let next = format!("set {name} in the environment of this command");
+    if !(console.terminal.input && console.terminal.err) {
+        return Err(Failure::new(Exit::Usage, format!("the repository needs {name}"), next));
+    }
+    confirm::ask_hidden(&name, console)?.map_err(|reason| Failure::new(Exit::Usage, reason, next))
+}
+
+fn refused(error: CallError) -> Failure {
+    let is_password = error.code() == Some("wrong_password");
+    let next = format!("set {PASSWORD_VARIABLE} to its password, or name another repository");
+    Failure::from(error).suggesting_if(is_password, next)
+}
+
+/// Waits until the cluster has read the list of the backups that the repository already has.
+pub(super) async fn until_scanned(client: &Client) -> Result<BackupOverview, Failure> {
+    loop {
+        let overview = client.backups().await?;
+        match overview.repository.as_ref().filter(|repository| !repository.scanned) {
+            None => return Ok(overview),
+            Some(BackupRepository { failure: Some(failure), .. }) => {
+                let text = format!("cannot list the backups of the repository: {}", failure.message);
+                return Err(Failure::new(Exit::Refused, escape::line(&text), escape::line(&failure.next)));
+            }
+            Some(_) => sleep(jobs::POLL_INTERVAL).await,
+        }
+    }
+}

@@ -1,0 +1,194 @@
+//! `capstan backup restore` and `capstan compose restore`.
+
+use std::fmt::Write;
+
+use capstan_client::{
+    Client,
+    cluster::{BackupJob, BackupSubject, BackupSummary, RestorePlan, RestoreRequest},
+    words::{ago, size},
+};
+use capstan_compose::{Observer, release::follow};
+use futures::StreamExt;
+
+use super::{enable::until_scanned, jobs};
+use crate::{
+    compose::{Reporter, WaitOptions},
+    confirm::{self, Consent},
+    console::Console,
+    failure::{self, Exit, Failure},
+    options::{CallOptions, Output},
+    text::escape,
+};
+
+#[derive(Debug, clap::Args)]
+pub struct Restore {
+    /// stack/NAME or volume/NAME; cluster brings back the stored images that are lost
+    #[arg(required_unless_present = "lost")]
+    subject: Option<BackupSubject>,
+    #[command(flatten)]
+    choice: RestoreChoice,
+    /// Restore all that was on removed nodes, each from its newest backup
+    #[arg(long, conflicts_with_all = ["subject", "backup", "copy"])]
+    lost: bool,
+}
+
+/// The arguments of all restores.
+#[derive(Debug, clap::Args)]
+pub(crate) struct RestoreChoice {
+    /// Id of the backup, as `capstan backup ls SUBJECT` shows it [default: the newest]
+    backup: Option<String>,
+    /// Restore to a new name, and change nothing else; such a stack is cut off from the outside
+    #[arg(long = "as", value_name = "NAME")]
+    copy: Option<String>,
+    /// Name or id of the machine for lost and new volumes [default: the one with the most free memory]
+    #[arg(long, visible_alias = "node", value_name = "NODE")]
+    cell: Option<String>,
+    #[command(flatten)]
+    patience: WaitOptions,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+pub(super) async fn run(args: Restore, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
+    let client = options.client()?;
+    let jobs = match args.subject {
+        Some(subject) => vec![args.choice.restore(subject, &client, console).await?],
+        None => args.choice.restore_lost(&client, console).await?,
+    };
+    if options.output == Output::Json {
+        console.json(&jobs)?;
+    }
+    Ok(())
+}
+
+impl RestoreChoice {
+    /// The newest backups, on any machine.
+    pub(crate) fn newest(consent: Consent) -> Self {
+        Self { backup: None, copy: None, cell: None, patience: WaitOptions::default(), consent }
+    }
+
+    /// Returns when the services run again.
+    pub(crate) async fn restore(
+        &self,
+        subject: BackupSubject,
+        client: &Client,
+        console: &mut Console,
+    ) -> Result<BackupJob, Failure> {
+        until_scanned(client).await?;
+        let confirmed = self.confirm(self.request(subject), client, console).await?;
+        self.execute(&confirmed, client, console).await
+    }
+
+    /// Restores the stored images, and each subject with a lost volume. A failure of one does not stop the others.
+    pub(crate) async fn restore_lost(
+        &self,
+        client: &Client,
+        console: &mut Console,
+    ) -> Result<Vec<BackupJob>, Failure> {
+        let subjects = until_scanned(client).await?.subjects;
+        let has_images =
+            |summary: &BackupSummary| summary.subject == BackupSubject::Cluster && summary.count > 0;
+        let mut lost =
+            Vec::from_iter(subjects.into_iter().filter(|it| has_images(it) || !it.lost_volumes.is_empty()));
+        if lost.is_empty() {
+            console.note("nothing is lost")?;
+        }
+        // A stack may mount a volume that is not its own, and needs its images.
+        lost.sort_by_key(|summary| summary.subject.stack().is_some());
+        let mut jobs = Vec::new();
+        let mut outcome = Ok(());
+        for summary in lost {
+            let mut request = self.request(summary.subject);
+            request.only_lost = true;
+            let restored = match self.confirm(request, client, console).await {
+                Ok(confirmed) => self.execute(&confirmed, client, console).await,
+                Err(failure) => Err(failure),
+            };
+            match restored {
+                Ok(job) => jobs.push(job),
+                Err(failure) => outcome = Err(Failure::Shown(failure::conclude(Err(failure), console))),
+            }
+        }
+        outcome.map(|()| jobs)
+    }
+
+    fn request(&self, subject: BackupSubject) -> RestoreRequest {
+        let mut request = RestoreRequest::default();
+        request.subject = subject;
+        request.backup.clone_from(&self.backup);
+        request.copy.clone_from(&self.copy);
+        request.node.clone_from(&self.cell);
+        request
+    }
+
+    /// Shows the plan. The result names the backup that the user has seen, because a newer one may appear.
+    async fn confirm(
+        &self,
+        mut request: RestoreRequest,
+        client: &Client,
+        console: &mut Console,
+    ) -> Result<RestoreRequest, Failure> {
+        let plan = client.plan_restore(&request).await?;
+        for line in described(&plan, console) {
+            console.note(&escape::line(&line))?;
+        }
+        let changes_nothing =
+            plan.replaces.is_empty() && plan.lost_volumes.is_empty() && plan.stops.is_empty();
+        if !changes_nothing || !plan.warnings.is_empty() {
+            confirm::ask(
+                &format!("Restore {}?", escape::line(&plan.target.described())),
+                self.consent,
+                console,
+            )?;
+        }
+        request.backup = Some(plan.backup.id);
+        Ok(request)
+    }
+
+    async fn execute(
+        &self,
+        request: &RestoreRequest,
+        client: &Client,
+        console: &mut Console,
+    ) -> Result<BackupJob, Failure> {
+        let started = client.start_restore(request).await?;
+        let job = jobs::follow(started.number, client, console).await?;
+        if let Some(failure) = jobs::failure_of(&job) {
+            return Err(failure);
+        }
+        let Some(stack) = job.subject.stack().filter(|_| job.release.is_some()) else { return Ok(job) };
+        let reporter = &mut Reporter::new(console);
+        // The wait for the job has taken the signals over, so they no longer end the process.
+        let mut signals = reporter.signals();
+        tokio::select! {
+            released = follow::wait(stack, self.patience.limit(), client, reporter) => released?,
+            _ = signals.next() => {
+                let text = "the data is restored, but the wait for the services was interrupted";
+                return Err(Failure::new(Exit::Unknown, text, format!("capstan compose -p {stack} wait")));
+            }
+        }
+        Ok(job)
+    }
+}
+
+fn described(plan: &RestorePlan, console: &Console) -> Vec<String> {
+    let backup = &plan.backup;
+    let mut first =
+        format!("{} gets backup {}, of {}", plan.target.described(), backup.id, size(backup.bytes));
+    if let Some(at) = backup.at {
+        let _ = write!(first, ", taken {}", ago(at, (console.now)()));
+    }
+    if let Some(release) = backup.release {
+        let _ = write!(first, ", with release {release}");
+    }
+    let lists = [
+        ("lost volumes", &plan.lost_volumes),
+        ("volumes whose present data is kept under another name", &plan.replaces),
+        ("stopped while the data is exchanged", &plan.stops),
+    ];
+    let lists = lists.into_iter().filter(|(_, names)| !names.is_empty());
+    let mut lines = vec![first];
+    lines.extend(lists.map(|(title, names)| format!("  {title}: {}", names.join(", "))));
+    lines.extend(plan.warnings.iter().map(|warning| format!("warning: {warning}")));
+    lines
+}

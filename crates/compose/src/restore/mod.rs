@@ -1,0 +1,203 @@
+//! The part of a restore that concerns the services of a stack. The leader calls it with the rights of the caller.
+//!
+//! A restore ends with an ordinary release of the manifests in its backup. `copy` gives those another name for `--as`,
+//! and `place` moves them away from a removed node.
+
+mod copy;
+mod place;
+
+use std::{collections::BTreeMap, time::Duration};
+
+use capstan_client::{
+    Client, Extended,
+    cluster::{ComposeRecord, ComposeVolumeKind, LrpManifest, StackOperation},
+    receptor::DesiredLrpUpdate,
+};
+
+pub use self::{copy::volume_name, place::place};
+use crate::{
+    Error, Observer, control,
+    convert::secret_prefix,
+    deployed::{self, DeployedLrp, Marker},
+    down,
+    plan::{ProjectPlan, UpOptions},
+    record::{self, ExistingData, or_default},
+    release::{lock::StackLock, prepared::PreparedRelease},
+    survey::Survey,
+};
+
+/// The time limit of each stop, and of each comparison of local files.
+const WAIT_MAX: Duration = Duration::from_secs(600);
+
+/// What a backup has of a stack, beside its volumes and images.
+pub struct StackBackup {
+    pub manifests: Vec<Extended<LrpManifest>>,
+    pub record: ComposeRecord,
+    /// The values, by name.
+    pub secrets: BTreeMap<String, Vec<u8>>,
+    pub commit: String,
+}
+
+/// The guids of services, each after those that it depends on.
+pub fn start_order(manifests: Vec<Extended<LrpManifest>>) -> Vec<String> {
+    deployed::in_start_order(manifests)
+        .into_iter()
+        .map(|(_, manifest)| manifest.lrp.process_guid.clone())
+        .collect()
+}
+
+/// Stops LRPs, and waits for the end of their processes. Services stop as with `compose stop`.
+pub async fn stop(guids: &[String], client: &Client, observer: &mut dyn Observer) -> Result<(), Error> {
+    let mut services = Vec::new();
+    for guid in guids {
+        let Some(found) = or_default(client.desired_lrp(guid).await.map(Some))? else { continue };
+        match Marker::of(&found.manifest.annotation) {
+            Some(marker) => services.push(DeployedLrp {
+                marker,
+                is_classic: found.extras.is_empty(),
+                lrp: found.manifest,
+                extras: found.extras,
+            }),
+            None => {
+                scale(guid, 0, client).await?;
+                down::until_gone(client, guid, WAIT_MAX, observer).await?;
+            }
+        }
+    }
+    control::stop_all(services, WAIT_MAX, client, observer).await
+}
+
+/// Undoes [`stop`] for one LRP, unless somebody has given it instances meanwhile.
+pub async fn resume(guid: &str, count: u32, client: &Client) -> Result<(), Error> {
+    let Some(found) = or_default(client.desired_lrp(guid).await.map(Some))? else { return Ok(()) };
+    if found.manifest.instances > 0 {
+        return Ok(());
+    }
+    if Marker::of(&found.manifest.annotation).is_none() {
+        return scale(guid, count, client).await;
+    }
+    let started = deployed::change(client, guid, |marker, instances| {
+        marker.stopped = None;
+        *instances = count.into();
+    });
+    Ok(or_default(started.await)?)
+}
+
+async fn scale(guid: &str, count: u32, client: &Client) -> Result<(), Error> {
+    let update = DesiredLrpUpdate { instances: Some(count.into()), ..DesiredLrpUpdate::default() };
+    Ok(or_default(client.update_lrp(guid, &update).await)?)
+}
+
+/// A manifest that the cluster can plan although its volumes and secrets may be missing.
+fn without_data(manifest: &Extended<LrpManifest>) -> Extended<LrpManifest> {
+    let mut probe = manifest.clone();
+    probe.lrp.volumes.retain(|mount| mount.name.is_empty());
+    probe.lrp.secrets.clear();
+    probe.lrp.secret_files.clear();
+    probe.extras.paths.clear();
+    probe.extras.overlap = false;
+    probe
+}
+
+impl StackBackup {
+    /// The named volumes that its services mount.
+    pub fn volumes(&self) -> impl Iterator<Item = &str> {
+        self.manifests.iter().flat_map(volumes_of)
+    }
+
+    /// Finds what would refuse the release, while the services still run. It also lets the stack claim its volumes.
+    pub async fn check(&self, stack: &str, client: &Client) -> Result<(), Error> {
+        for manifest in &self.manifests {
+            let guid = &manifest.lrp.process_guid;
+            let planned = client.plan_extended_lrp(&without_data(manifest), None).await;
+            let before = planned.map_err(|error| Error::from(error).of_service(guid))?.before;
+            if let Some(other) = before.filter(|before| before.lrp.domain != stack) {
+                let text = format!("the LRP {guid} exists in the domain {}", other.lrp.domain);
+                return Err(Error::refused(
+                    text,
+                    "remove it, or restore the stack under another name with --as",
+                ));
+            }
+        }
+        let claimed = record::update(client, stack, None, |shown| {
+            for (name, volume) in
+                self.record.volumes.iter().filter(|(_, it)| it.kind != ComposeVolumeKind::Instance)
+            {
+                shown.record.volumes.entry(name.clone()).or_insert_with(|| volume.clone());
+            }
+        });
+        claimed.await.map(drop).map_err(Error::from)
+    }
+
+    /// Gives the stack's own secrets the values that fit the data, and keeps each `present` one under another name. A
+    /// secret from outside the stack is set only if it is missing.
+    pub async fn set_secrets(
+        &self,
+        stack: &str,
+        present: &BTreeMap<String, Vec<u8>>,
+        job: u64,
+        client: &Client,
+        observer: &mut dyn Observer,
+    ) -> Result<(), Error> {
+        for (name, value) in self.secrets.iter().filter(|(name, value)| present.get(*name) != Some(*value)) {
+            match present.get(name) {
+                Some(_) if !name.starts_with(&secret_prefix(stack)) => {
+                    observer.warn(format!(
+                        "the secret {name} has changed since the backup, and keeps its present value"
+                    ));
+                    continue;
+                }
+                Some(present) => {
+                    let kept = format!("{name}.before-{job}");
+                    client.put_secret_if_changed(&kept, present.clone()).await?;
+                    observer.status(format!("the earlier value of the secret {name} is now {kept}"));
+                }
+                None => {}
+            }
+            client.put_secret_if_changed(name, value.clone()).await?;
+        }
+        Ok(())
+    }
+
+    /// Submits the release of its manifests. The tasks that have run since the backup are due again.
+    pub async fn release(
+        &self,
+        stack: &str,
+        ticket: &str,
+        message: String,
+        client: &Client,
+        observer: &mut dyn Observer,
+    ) -> Result<(), Error> {
+        let options = &UpOptions { wait_max: WAIT_MAX, message, ..UpOptions::default() };
+        let lock = StackLock::acquire_as(
+            ticket.to_owned(),
+            client,
+            stack,
+            StackOperation::Restore,
+            None,
+            WAIT_MAX,
+            observer,
+        )
+        .await?;
+        let submit = async {
+            let restored = record::update(client, stack, None, |shown| {
+                shown.record.tasks.clone_from(&self.record.tasks);
+                shown.record.services.extend(self.record.services.clone());
+            });
+            restored.await?;
+            let survey = Survey::read(client, stack, &ExistingData::read(client).await?).await?;
+            let mut plan =
+                Box::pin(ProjectPlan::of_backup(stack, self.manifests.clone(), survey, client, observer))
+                    .await?;
+            plan.project.commit.clone_from(&self.commit);
+            let approved = plan.approve(options, Some(&lock), client, observer).await?;
+            let (release, _) = approved.prepare(options, client, observer).await?;
+            PreparedRelease { is_release: true, ..release }.upload(ticket, options, client).await.map(drop)
+        };
+        lock.hold(Box::pin(submit)).await
+    }
+}
+
+fn volumes_of(manifest: &Extended<LrpManifest>) -> impl Iterator<Item = &str> {
+    manifest.lrp.volumes.iter().map(|mount| &*mount.name).filter(|name| !name.is_empty())
+}

@@ -1,0 +1,101 @@
+//! Chooses a cell for the volumes that a restore brings back, and for the services whose node was removed.
+
+use std::{cmp::Reverse, collections::BTreeMap};
+
+use capstan_client::{
+    Client, Extended,
+    cluster::{CellState, CellStatus, LrpManifest, VolumeState},
+};
+
+use super::{StackBackup, volumes_of, without_data};
+use crate::{Error, Observer, survey::Survey};
+
+/// So many cells are tried for services that have no place yet.
+const CANDIDATES_MAX: usize = 8;
+
+/// Returns the cell of each volume in `wanted`, which has those that an earlier attempt has chosen. Nothing that exists
+/// moves. All else goes beside the volumes of its services, or to one cell: `chosen`, or the emptiest that can run it.
+pub async fn place(
+    stack: Option<&mut StackBackup>,
+    wanted: BTreeMap<String, Option<String>>,
+    chosen: Option<String>,
+    client: &Client,
+    observer: &mut dyn Observer,
+) -> Result<BTreeMap<String, String>, Error> {
+    let manifests = stack.map_or(&mut [][..], |stack| &mut stack.manifests);
+    let survey = Survey::of_cluster(client).await?;
+    let existing = survey.volumes.iter().filter(|volume| volume.state != VolumeState::Lost);
+    let mut cells = BTreeMap::from_iter(existing.map(|volume| (volume.name.clone(), volume.cell.clone())));
+    cells.extend(wanted.iter().filter_map(|(name, cell)| Some((name.clone(), cell.clone()?))));
+    let has_pin = |manifest: &Extended<LrpManifest>| survey.machine(&manifest.lrp.cell).is_some();
+    let cell_of = |manifest: &Extended<LrpManifest>, cells: &BTreeMap<String, String>| {
+        let of_volume = volumes_of(manifest).find_map(|name| cells.get(name)).cloned();
+        of_volume.or_else(|| has_pin(manifest).then(|| manifest.lrp.cell.clone()))
+    };
+    loop {
+        let next = manifests.iter().find_map(|manifest| {
+            let volume =
+                volumes_of(manifest).find(|name| !cells.contains_key(*name) && wanted.contains_key(*name))?;
+            Some((volume.to_owned(), cell_of(manifest, &cells)?))
+        });
+        let Some((volume, cell)) = next else { break };
+        cells.insert(volume, cell);
+    }
+
+    let is_tied = |manifest: &&Extended<LrpManifest>| {
+        !manifest.lrp.cell.is_empty() || volumes_of(manifest).any(|it| wanted.contains_key(it))
+    };
+    let homeless =
+        Vec::from_iter(manifests.iter().filter(is_tied).filter(|it| cell_of(it, &cells).is_none()));
+    let needs_home = !homeless.is_empty() || wanted.keys().any(|name| !cells.contains_key(name));
+    let earlier = wanted.values().flatten().next().cloned();
+    let home = match chosen.or(earlier) {
+        None if needs_home => Some(emptiest(&survey, &homeless, client).await?),
+        home => home,
+    };
+    for (name, home) in wanted.keys().zip(home.iter().cycle()) {
+        cells.entry(name.clone()).or_insert_with(|| home.clone());
+    }
+    for manifest in manifests.iter_mut().filter(|manifest| !manifest.lrp.cell.is_empty()) {
+        let cell = cell_of(manifest, &cells).or(home.clone()).unwrap_or_default();
+        if cell != manifest.lrp.cell {
+            let guid = &manifest.lrp.process_guid;
+            observer.note(format!(
+                "{guid} moves to {}; if x-capstan.cell names its old node, change that",
+                survey.name_of(&cell)
+            ));
+            manifest.lrp.cell = cell;
+        }
+    }
+    cells.retain(|name, _| wanted.contains_key(name));
+    Ok(cells)
+}
+
+async fn emptiest(
+    survey: &Survey,
+    services: &[&Extended<LrpManifest>],
+    client: &Client,
+) -> Result<String, Error> {
+    let mut open = Vec::from_iter(survey.cells.iter().filter(|cell| cell.state == CellState::Open));
+    let free_mb = |cell: &CellStatus| cell.capacity.memory_mb.saturating_sub(cell.used.memory_mb);
+    open.sort_by_key(|cell| (!cell.runs_images(), cell.reserved, Reverse(free_mb(cell)), cell.instances));
+    'cells: for cell in open.iter().take(CANDIDATES_MAX) {
+        for service in services {
+            let mut probe = without_data(service);
+            probe.lrp.cell.clone_from(&cell.cell_id);
+            match client.plan_extended_lrp(&probe, None).await.map_err(Error::from) {
+                Ok(plan) if plan.unplaced.is_some() => continue 'cells,
+                // Its image may be lost yet. The restore checks the manifest later.
+                Err(error) if !error.is_refusal() => return Err(error),
+                _ => {}
+            }
+        }
+        return Ok(cell.cell_id.clone());
+    }
+    let text = if open.is_empty() {
+        "no node takes work"
+    } else {
+        "no node can run the services that have lost theirs"
+    };
+    Err(Error::refused(text, "capstan cell ls; --cell NODE chooses one anyway"))
+}

@@ -1,0 +1,91 @@
+//! Freezes instances with the freezer of cgroup v2, while a backup copies their volumes.
+//!
+//! The guardian thaws them at a deadline, whatever becomes of the node that has asked for the pause.
+
+use std::time::Duration;
+
+use crate::{
+    cgroup::Cgroup,
+    clock::BootTime,
+    protocol::{FreezeFailure, QuestionId, ToNode, instance::InstanceId},
+};
+
+/// The kernel freezes a process when that leaves its system call, which is soon.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// The one pause of a guardian. Dropping it thaws the instances.
+#[derive(Debug)]
+pub(crate) struct Pause {
+    instances: Vec<InstanceId>,
+    groups: Vec<Cgroup>,
+    ends_at: BootTime,
+    /// The question to respond to once all processes are frozen.
+    question: Option<QuestionId>,
+    /// Whether a group that was created meanwhile could not be frozen.
+    has_failed: bool,
+}
+
+impl Pause {
+    /// `groups` are those of the instances that have processes.
+    pub(crate) fn begin(
+        question: QuestionId,
+        instances: Vec<InstanceId>,
+        groups: Vec<Cgroup>,
+        ends_at: BootTime,
+    ) -> Result<Self, FreezeFailure> {
+        let pause = Self { instances, groups, ends_at, question: Some(question), has_failed: false };
+        let is_begun = pause.groups.iter().all(|group| group.set_frozen(true).is_ok());
+        is_begun.then_some(pause).ok_or(FreezeFailure::Unsupported)
+    }
+
+    /// Freezes the new group of an instance, before its first process joins that.
+    pub(crate) fn add(&mut self, instance: InstanceId, group: Option<&Cgroup>) {
+        if self.instances.contains(&instance) {
+            self.has_failed |= group.is_none_or(|group| group.set_frozen(true).is_err());
+            self.groups.extend(group.cloned());
+        }
+    }
+
+    pub(crate) fn due_at(&self) -> BootTime {
+        if self.question.is_some() { BootTime::now().after(POLL_INTERVAL) } else { self.ends_at }
+    }
+
+    pub(crate) fn is_over(&self, now: BootTime) -> bool {
+        self.ends_at <= now
+    }
+
+    /// The response to the node, once the processes are frozen or the time is over.
+    pub(crate) fn poll(&mut self, now: BootTime) -> Option<ToNode> {
+        let id = self.question?;
+        let result = match self.groups.iter().all(Cgroup::is_frozen) {
+            _ if self.is_over(now) => Err(FreezeFailure::TooSlow),
+            true => Ok(()),
+            false => return None,
+        };
+        self.question = None;
+        Some(ToNode::Frozen { id, result })
+    }
+
+    /// Forgets the question of a node that is gone.
+    pub(crate) fn forget_question(&mut self) {
+        self.question = None;
+    }
+
+    /// Whether no process of the instances has run since they were frozen.
+    pub(crate) fn has_held(&self) -> bool {
+        !self.has_failed && self.question.is_none() && self.groups.iter().all(Cgroup::is_frozen)
+    }
+
+    pub(crate) fn thaw(&self) {
+        for group in &self.groups {
+            // The group may be gone with its instance.
+            let _ = group.set_frozen(false);
+        }
+    }
+}
+
+impl Drop for Pause {
+    fn drop(&mut self) {
+        self.thaw();
+    }
+}

@@ -1,0 +1,120 @@
+//! The start of jobs, and of their attempts.
+
+use std::sync::Arc;
+
+use capstan_types::cluster::{BackupJobKind, BackupSubject};
+
+use super::RestoreOrder;
+use crate::{
+    auth::Caller,
+    backups::{
+        BackupRefusal, BackupsEvent, Repository, SubjectStatus,
+        job::{ENDED_JOBS_KEPT, Job, OPEN_JOBS_MAX, Restore},
+        restore, subjects,
+    },
+    machine::{event::Event, rejection::Rejection, reply::CommandOutput, state::State},
+};
+
+type Started = Result<(CommandOutput, Vec<Event>), Rejection>;
+
+pub(super) fn start(
+    state: &State,
+    kind: BackupJobKind,
+    subject: &BackupSubject,
+    backup: Option<&str>,
+    by: Option<Arc<str>>,
+) -> Started {
+    let backups = &state.backups;
+    backups.repository().ok_or(BackupRefusal::NoRepository)?;
+    let mut events = Vec::new();
+    let backup = match (kind, backup) {
+        (BackupJobKind::Check, id) => Some(backups.choose(subject, id)?.id),
+        (BackupJobKind::Backup, None) => {
+            backups.enabled().ok_or(BackupRefusal::Disabled)?;
+            if by.is_some() && !subjects::all(state).contains_key(subject) {
+                return Err(BackupRefusal::NoSuchSubject(subject.clone()).into());
+            }
+            if backups.status(subject).is_none() {
+                let now =
+                    Some(Arc::new(SubjectStatus { since: state.log_time(), ..SubjectStatus::default() }));
+                events.push(Event::Backups(BackupsEvent::Status { subject: subject.clone(), now }));
+            }
+            None
+        }
+        (BackupJobKind::Scan | BackupJobKind::Prune, None) if *subject == BackupSubject::Cluster => None,
+        _ => {
+            let reason = "only a check takes a backup, a scan and a prune take no subject, and restores have their own route";
+            return Err(BackupRefusal::invalid(reason).into());
+        }
+    };
+    // A caller wants a backup that begins after its call. The schedule is content with any.
+    let is_same = |job: &&Job| (job.kind, &job.subject, job.backup) == (kind, subject, backup);
+    if let Some(same) = backups.open_jobs().filter(is_same).find(|job| !job.is_running() || by.is_none()) {
+        let job = Job { by: same.by.clone().or(by), ..same.clone() };
+        return Ok((CommandOutput::BackupJob { number: job.number }, vec![job.into_event()]));
+    }
+    add(state, Job { kind, subject: subject.clone(), backup, by, ..Job::default() }, events)
+}
+
+pub(super) fn start_restore(state: &State, order: &RestoreOrder) -> Started {
+    let caller = Caller { name: Arc::clone(&order.caller), roles: order.roles.clone().into() };
+    let plan = restore::plan(state, &caller, &order.request)?;
+    if let Some(node) = order.node.filter(|node| state.lrps.cell_on(*node).is_none()) {
+        return Err(Rejection::NoSuchCell { node });
+    }
+    let restore = Restore {
+        source: order.request.subject.clone(),
+        node: order.node,
+        only_lost: plan.only_lost,
+        caller: Arc::clone(&order.caller),
+        roles: order.roles.clone(),
+        ..Restore::default()
+    };
+    // A restore waits neither for a prune nor for a backup of the data that it replaces.
+    let makes_way = |job: &&Job| match job.kind {
+        BackupJobKind::Prune => !mutant!("restore-begins-during-a-prune"),
+        BackupJobKind::Backup => job.subject == plan.target,
+        _ => false,
+    };
+    let events =
+        state.backups.open_jobs().filter(makes_way).map(|job| job.interrupted().into_event()).collect();
+    let job = Job {
+        kind: BackupJobKind::Restore,
+        subject: plan.target,
+        backup: Some(plan.backup.id),
+        by: Some(Arc::clone(&order.caller)),
+        restore: Some(restore),
+        ..Job::default()
+    };
+    add(state, job, events)
+}
+
+fn add(state: &State, mut job: Job, mut events: Vec<Event>) -> Started {
+    let backups = &state.backups;
+    let repository = backups.repository().ok_or(BackupRefusal::NoRepository)?;
+    if backups.open_jobs().count() >= OPEN_JOBS_MAX {
+        return Err(Rejection::too_many("backup jobs that have not ended", OPEN_JOBS_MAX));
+    }
+    job.number = repository.last_job + 1;
+    job.at = state.log_time();
+    // Such a prune waits for a restore, and must hold up no backup meanwhile.
+    job.has_yielded = job.kind == BackupJobKind::Prune && backups.open_jobs().any(|it| it.restore.is_some());
+    let repository = Repository { last_job: job.number, ..repository.clone() };
+    events.push(Event::Backups(BackupsEvent::Repository(Arc::new(repository))));
+    for old in backups.jobs().rev().filter(|job| job.has_ended).skip(ENDED_JOBS_KEPT) {
+        events.push(Event::Backups(BackupsEvent::Job { number: old.number, now: None }));
+    }
+    let output = CommandOutput::BackupJob { number: job.number };
+    events.push(job.into_event());
+    Ok((output, events))
+}
+
+pub(super) fn claim(state: &State, number: u64, attempt: u128, term: u64) -> Result<Vec<Event>, Rejection> {
+    let job = state.backups.job(number).filter(|job| !job.has_ended && term == state.term());
+    let job = job.ok_or(BackupRefusal::StaleAttempt)?;
+    if let Some(obstacle) = job.obstacle(state, state.log_time()) {
+        return Err(BackupRefusal::Waiting(obstacle.into()).into());
+    }
+    sometimes!("an attempt continues a backup job that another one has begun", job.is_running());
+    Ok(vec![Job { attempt: Some(attempt), progress: None, ..job.clone() }.into_event()])
+}

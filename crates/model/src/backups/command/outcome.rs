@@ -1,0 +1,205 @@
+//! The ends of jobs, and what they change in the catalog.
+
+use std::sync::Arc;
+
+use capstan_types::cluster::{BackupFailure, BackupJobKind, BackupSubject};
+
+use super::JobOutcome;
+use crate::{
+    backups::{
+        BackupRefusal, BackupsEvent, Repository, SubjectStatus,
+        catalog::{BACKUPS_MAX, BackupRecord, CheckResult, Part, SnapshotId},
+        job::{Job, RestoreStage},
+        restore, retention, subjects,
+    },
+    machine::{command::NewCluster, event::Event, rejection::Rejection, state::State},
+    processes::compose::of_caller,
+    time::Timestamp,
+};
+
+pub(super) fn end(state: &State, job: &Job, outcome: &JobOutcome) -> Vec<Event> {
+    let now = state.log_time();
+    let mut job = job.clone();
+    let failure = match outcome {
+        JobOutcome::Failed(failure) | JobOutcome::Damaged(failure) => Some(failure.clone()),
+        JobOutcome::Succeeded | JobOutcome::Saved { .. } => None,
+    };
+    if failure.is_some() && job.stage() == Some(RestoreStage::Stopping) && job.failure.is_none() {
+        return undo_stop(state, job, failure);
+    }
+
+    let mut events = restore::discard(state, job.number);
+    let mut status = state.backups.status(&job.subject).cloned();
+    let timed = failure.clone().map(|failure| (now, failure));
+    match (job.kind, outcome, &mut status) {
+        (_, JobOutcome::Saved { record, parts }, status) => {
+            job.backup = Some(record.id);
+            events.extend(save(state, record, parts, status.get_or_insert_default()));
+        }
+        (BackupJobKind::Backup, JobOutcome::Failed(_) | JobOutcome::Damaged(_), Some(status)) => {
+            status.failure = timed;
+            status.failures += 1;
+        }
+        (BackupJobKind::Check, _, Some(status)) => {
+            status.checked_at = if timed.is_none() { Some(now) } else { status.checked_at };
+            status.check_failure = timed;
+        }
+        (BackupJobKind::Scan | BackupJobKind::Prune, ..) => events.extend(maintained(state, job.kind, timed)),
+        _ => {}
+    }
+    if status.as_ref() != state.backups.status(&job.subject) {
+        events.push(Event::Backups(BackupsEvent::Status {
+            subject: job.subject.clone(),
+            now: status.map(Arc::new),
+        }));
+    }
+    events.extend(checked(state, &job, outcome));
+    job.failure = job.failure.or(failure);
+    events.push(ended(job));
+    events
+}
+
+/// Lets the next attempt start the services again. The job ends after that.
+fn undo_stop(state: &State, mut job: Job, failure: Option<BackupFailure>) -> Vec<Event> {
+    sometimes!("a restore fails after it has stopped services");
+    mutant!("failed-restore-leaves-services-stopped", return vec![ended(Job { failure, ..job })]);
+    let mut events = restore::discard(state, job.number);
+    job.failure = failure;
+    job.attempt = None;
+    events.push(job.into_event());
+    events
+}
+
+fn ended(job: Job) -> Event {
+    Job { attempt: None, progress: None, has_ended: true, ..job }.into_event()
+}
+
+fn save(state: &State, record: &BackupRecord, parts: &[Part], status: &mut SubjectStatus) -> Vec<Event> {
+    status.last = Some(record.id);
+    status.parts = parts.to_vec();
+    status.failure = None;
+    status.failures = 0;
+    let earlier = state.backups.catalog_of(&record.subject).filter(|other| other.id != record.id);
+    let backups = Vec::from_iter(earlier.chain([record]));
+    let mut events = expire(state, &backups, record.at);
+    events.push(record_event(record.clone()));
+    events
+}
+
+/// A backup that a job reads expires later.
+fn expire(state: &State, backups: &[&BackupRecord], until: Timestamp) -> Vec<Event> {
+    let expired = state.cluster.iter().flat_map(|cluster| retention::expired(backups, cluster.id, until));
+    let unread = expired.filter(|id| state.backups.open_jobs().all(|job| job.backup != Some(*id)));
+    let records = unread.filter_map(|id| state.backups.record(id));
+    records.map(|record| record_event(BackupRecord { is_expired: true, ..record.clone() })).collect()
+}
+
+/// Notes what a check or a restore has learnt about its backup.
+fn checked(state: &State, job: &Job, outcome: &JobOutcome) -> Option<Event> {
+    let damage = match (job.kind, outcome) {
+        (_, JobOutcome::Damaged(failure)) => Some(failure.message.as_str().into()),
+        (BackupJobKind::Check, JobOutcome::Succeeded) => None,
+        _ => return None,
+    };
+    let record = state.backups.record(job.backup?)?;
+    Some(record_event(BackupRecord {
+        check: Some(CheckResult { at: state.log_time(), damage }),
+        ..record.clone()
+    }))
+}
+
+fn maintained(
+    state: &State,
+    kind: BackupJobKind,
+    failure: Option<(Timestamp, BackupFailure)>,
+) -> Option<Event> {
+    let mut repository = state.backups.repository()?.clone();
+    repository.is_scanned |= failure.is_none();
+    if failure.is_none() && kind == BackupJobKind::Prune {
+        repository.pruned_at = Some(state.log_time());
+    }
+    repository.failure = failure;
+    Some(Event::Backups(BackupsEvent::Repository(Arc::new(repository))))
+}
+
+pub(super) fn record_event(record: BackupRecord) -> Event {
+    Event::Backups(BackupsEvent::Record { id: record.id, now: Some(Arc::new(record)) })
+}
+
+pub(super) fn scanned(
+    state: &State,
+    found: &[BackupRecord],
+    missing: &[SnapshotId],
+) -> Result<Vec<Event>, Rejection> {
+    if state.backups.record_count() + found.len() > BACKUPS_MAX && !found.is_empty() {
+        return Err(Rejection::too_many("backups in one repository", BACKUPS_MAX));
+    }
+    let new = found.iter().filter(|record| state.backups.record(record.id).is_none());
+    let gone = missing.iter().map(|id| Event::Backups(BackupsEvent::Record { id: *id, now: None }));
+    Ok(new.cloned().map(record_event).chain(gone).collect())
+}
+
+pub(super) fn tidy(state: &State) -> Vec<Event> {
+    let backups = &state.backups;
+    let active = subjects::all(state);
+    let is_vanished = |subject: &&BackupSubject| !active.contains_key(*subject);
+    let mut events = Vec::new();
+    for subject in backups.recorded_subjects().filter(is_vanished) {
+        events.extend(expire(state, &Vec::from_iter(backups.catalog_of(subject)), state.log_time()));
+    }
+    // A subject that returns begins a new lineage.
+    for subject in backups.statuses().map(|(subject, _)| subject).filter(is_vanished) {
+        events.push(Event::Backups(BackupsEvent::Status { subject: subject.clone(), now: None }));
+    }
+    // A release sets the policy of a volume just before it creates that.
+    let has_locked_stack = state.compose.iter().any(|(_, stack)| stack.holder().is_some());
+    for volume in backups
+        .policies()
+        .keys()
+        .filter(|name| !has_locked_stack && state.volumes.get(name.as_str()).is_none())
+    {
+        events.push(Event::Backups(BackupsEvent::Policy { volume: volume.clone(), now: None }));
+    }
+    events
+}
+
+pub(super) fn cancel(state: &State, number: u64, by: &str) -> Result<Vec<Event>, Rejection> {
+    let job = state.backups.job(number).ok_or(BackupRefusal::NoSuchJob(number))?;
+    if job.has_ended || job.failure.is_some() {
+        return Ok(Vec::new());
+    }
+    if job.stage() == Some(RestoreStage::Committed) {
+        return Err(
+            BackupRefusal::invalid("the restore has replaced the data already, so it continues").into()
+        );
+    }
+    let message = format!("the {} was cancelled{}", job.kind.name(), of_caller(by));
+    Ok(end(state, job, &JobOutcome::Failed(BackupFailure::new(message, "capstan backup ls"))))
+}
+
+/// Ends a job without a trace in the status of its subject.
+pub(super) fn abandon(job: &Job, reason: &str) -> Event {
+    ended(Job { failure: Some(BackupFailure::new(reason, "capstan backup ls")), ..job.clone() })
+}
+
+pub(super) fn abandon_all(state: &State, reason: &str) -> Vec<Event> {
+    state.backups.open_jobs().map(|job| abandon(job, reason)).collect()
+}
+
+/// A new cluster reads the repository again, which may have later backups. It shares no part with those of the old one.
+pub(crate) fn begin_anew(state: &State, _: Timestamp, _: &NewCluster) -> Vec<Event> {
+    let Some(repository) = state.backups.repository() else { return Vec::new() };
+    let enabled_at = repository.enabled_at.map(|_| state.log_time());
+    let repository =
+        Repository { is_scanned: false, failure: None, pruned_at: None, enabled_at, ..repository.clone() };
+    let mut changes = vec![BackupsEvent::Repository(Arc::new(repository))];
+    changes.extend(
+        state
+            .backups
+            .statuses()
+            .map(|(subject, _)| BackupsEvent::Status { subject: subject.clone(), now: None }),
+    );
+    let mut events = abandon_all(state, "the cluster was restored or recovered during this job");
+    events.extend(changes.into_iter().map(Event::Backups));
+    events
+}

@@ -1,0 +1,83 @@
+//! The problems of backups.
+
+use std::time::Duration;
+
+use capstan_types::{
+    cluster::{BackupFailure, BackupSubject},
+    words,
+};
+
+use super::subjects;
+use crate::{machine::state::State, processes::volumes::VolumeName, time::Timestamp};
+
+/// A backup is overdue after so many intervals.
+const INTERVALS_MAX: u32 = 2;
+/// With a short interval, the queue and the transfer get at least so much time.
+const OVERDUE_MIN: Duration = Duration::from_secs(5 * 60);
+
+/// The problem of a subject that gets backups.
+pub(super) fn problem(
+    state: &State,
+    subject: &BackupSubject,
+    volumes: &[VolumeName],
+    now: Timestamp,
+) -> Option<BackupFailure> {
+    let backups = &state.backups;
+    let enabled_at = backups.enabled()?.enabled_at?;
+    let name = subject.described();
+    let age = |at: Timestamp| words::duration(Duration::from_secs(now.since(at).as_secs()));
+    let newest = match backups.newest(subject) {
+        Some(newest) => format!("the newest is {} old", age(newest.at)),
+        None => "it has none".to_owned(),
+    };
+    if let Some(lost) = subjects::lost(state, volumes).next() {
+        let next = match backups.newest(subject) {
+            Some(_) => subject.restore_command(),
+            None => format!("capstan volume move {lost} --cell NODE --empty"),
+        };
+        return Some(BackupFailure::new(
+            format!("{name} gets no backups, because the volume {lost} is lost; {newest}"),
+            next,
+        ));
+    }
+    let status = backups.status(subject)?;
+    if let Some((_, failure)) = &status.failure {
+        return Some(BackupFailure::new(
+            format!("the backup of {name} has failed, and {newest}: {}", failure.message),
+            &failure.next,
+        ));
+    }
+    if let Some((_, failure)) = &status.check_failure {
+        return Some(BackupFailure::new(
+            format!("the check of a backup of {name} has failed: {}", failure.message),
+            &failure.next,
+        ));
+    }
+
+    let since = backups.last_own(subject).map_or(status.since, |last| last.at).max(enabled_at);
+    let age_max = (subjects::shortest_interval(state, volumes) * INTERVALS_MAX).max(OVERDUE_MIN);
+    if now.since(since) <= age_max || state.is_held() {
+        return None;
+    }
+    let job = backups.open_jobs().find(|job| job.subject == *subject);
+    let reason = match job.map(|job| job.obstacle(state, now)) {
+        Some(Some(obstacle)) => format!("it waits, because {obstacle}"),
+        Some(None) => "the next one is still running".to_owned(),
+        None => "other jobs come first".to_owned(),
+    };
+    Some(BackupFailure::new(
+        format!("the backup of {name} is overdue, and {newest}: {reason}"),
+        "capstan backup ls",
+    ))
+}
+
+/// The problem of the repository itself.
+pub(super) fn of_repository(state: &State) -> Option<BackupFailure> {
+    let repository = state.backups.enabled()?;
+    let (_, failure) = repository.failure.as_ref()?;
+    let work = if repository.is_scanned { "prune" } else { "read" };
+    Some(BackupFailure::new(
+        format!("cannot {work} the repository of backups: {}", failure.message),
+        &failure.next,
+    ))
+}

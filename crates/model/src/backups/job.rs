@@ -1,0 +1,201 @@
+//! A job: one backup, check, restore, scan or prune. The leader executes it in attempts, as it does a release.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use capstan_types::cluster::{BackupFailure, BackupJobKind, BackupProgress, BackupSubject, ReleaseLine};
+use serde::{Deserialize, Serialize};
+
+use super::{Backups, BackupsEvent, catalog::SnapshotId};
+use crate::{
+    auth::Caller,
+    ids::NodeId,
+    machine::{encoding::added, event::Event, state::State},
+    processes::{compose::ComposeRefusal, lrp::guid::ProcessGuid},
+    time::Timestamp,
+};
+
+/// The most jobs that have not ended.
+pub const OPEN_JOBS_MAX: usize = 256;
+/// So many jobs stay after their end, for the callers that follow them.
+pub const ENDED_JOBS_KEPT: usize = 128;
+/// The most backups and checks at once. Each has a process of restic on the leader.
+pub const RUNNING_JOBS_MAX: usize = 2;
+pub const RUNNING_RESTORES_MAX: usize = 4;
+/// A job keeps the end of its log.
+const LINES_KEPT: usize = 64;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Job {
+    pub number: u64,
+    pub kind: BackupJobKind,
+    /// What it reads from, or restores to.
+    pub subject: BackupSubject,
+    /// `None` if the schedule has started it.
+    pub by: Option<Arc<str>>,
+    pub at: Timestamp,
+    /// The attempt that may execute it. It is `None` while the job waits.
+    pub attempt: Option<u128>,
+    /// Whether it has made way for a command of its stack. It does that once, unless the command is urgent.
+    pub has_yielded: bool,
+    /// The backup that it reads, or has made.
+    pub backup: Option<SnapshotId>,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub restore: Option<Restore>,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub lines: Vec<ReleaseLine>,
+    pub line_count: u64,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub progress: Option<BackupProgress>,
+    /// A restore may have it before its end, while it starts the services again.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub failure: Option<BackupFailure>,
+    pub has_ended: bool,
+}
+
+/// The options and the progress of a restore.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restore {
+    /// The stack or the volume in the backup. It differs from the subject of the job for a copy.
+    pub source: BackupSubject,
+    /// For the volumes that are lost or new.
+    pub node: Option<NodeId>,
+    /// Whether the volumes that are not lost keep their data.
+    pub only_lost: bool,
+    pub stage: RestoreStage,
+    /// The instances that each LRP had before the restore stopped it.
+    pub stopped: BTreeMap<ProcessGuid, u32>,
+    /// The caller with its roles, whose rights the restore has until its end.
+    pub(super) caller: Arc<str>,
+    pub(super) roles: Vec<Arc<str>>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RestoreStage {
+    /// The data arrives beside the volumes, while the services run.
+    #[default]
+    Staging,
+    /// The services stop. After a failure they start again.
+    Stopping,
+    /// All volumes have their new data, or get it without the leader. There is no way back.
+    Committed,
+}
+
+impl Job {
+    pub fn is_running(&self) -> bool {
+        self.attempt.is_some()
+    }
+
+    /// The ticket with which a restore locks its stack, and submits its release.
+    pub fn ticket(&self) -> String {
+        format!("restore{}", self.number)
+    }
+
+    /// The rights of a restore.
+    pub fn caller(&self) -> Option<Caller> {
+        let restore = self.restore.as_ref()?;
+        Some(Caller { name: Arc::clone(&restore.caller), roles: restore.roles.clone().into() })
+    }
+
+    pub fn stage(&self) -> Option<RestoreStage> {
+        self.restore.as_ref().map(|restore| restore.stage)
+    }
+
+    pub(super) fn log(&mut self, lines: &[ReleaseLine]) {
+        self.lines.extend_from_slice(lines);
+        self.lines.drain(..self.lines.len().saturating_sub(LINES_KEPT));
+        self.line_count += lines.len() as u64;
+    }
+
+    pub(super) fn into_event(self) -> Event {
+        Event::Backups(BackupsEvent::Job { number: self.number, now: Some(Arc::new(self)) })
+    }
+
+    fn changes_data(&self) -> bool {
+        matches!(self.kind, BackupJobKind::Backup | BackupJobKind::Restore)
+    }
+
+    /// Why no attempt may begin now.
+    pub fn obstacle(&self, state: &State, now: Timestamp) -> Option<String> {
+        if state.is_held() && self.kind != BackupJobKind::Scan {
+            return Some("the cluster is not released".to_owned());
+        }
+        if self.is_running() {
+            return None;
+        }
+        let is_restore = |job: &Job| job.kind == BackupJobKind::Restore;
+        let others = || state.backups.open_jobs().filter(|other| other.number != self.number);
+        if let Some(other) = others().find(|other| self.waits_for(other)) {
+            return Some(format!(
+                "job {}, a {} of {}, comes first",
+                other.number,
+                other.kind.name(),
+                other.subject.described()
+            ));
+        }
+        let holder = self.subject.stack().and_then(|name| state.compose.get(name)?.holder());
+        let holder = holder.filter(|holder| self.changes_data() && holder.is_alive(now));
+        mutant!("backup-ignores-a-release", return None);
+        if let Some(holder) = holder {
+            return Some(format!("compose {} is running", holder.operation.name()));
+        }
+        let count_max = if is_restore(self) { RUNNING_RESTORES_MAX } else { RUNNING_JOBS_MAX };
+        let running = others().filter(|other| other.is_running() && is_restore(other) == is_restore(self));
+        (running.count() >= count_max).then(|| format!("{count_max} other jobs are running"))
+    }
+
+    fn waits_for(&self, other: &Self) -> bool {
+        use BackupJobKind::{Prune, Restore};
+        match (self.kind, other.kind) {
+            (Prune, Restore) => !mutant!("prune-runs-during-a-restore"),
+            (Prune, _) => other.is_running(),
+            (Restore, Prune) => false,
+            // Otherwise a steady series of backups would keep the prune waiting for ever.
+            (_, Prune) => other.is_running() || other.number < self.number && !other.has_yielded,
+            _ if self.subject != other.subject || !self.changes_data() || !other.changes_data() => false,
+            (_, Restore) => true,
+            _ => other.is_running(),
+        }
+    }
+}
+
+impl Backups {
+    /// Those that have not ended, the oldest first.
+    pub fn open_jobs(&self) -> impl Iterator<Item = &Job> {
+        self.jobs().filter(|job| !job.has_ended)
+    }
+
+    /// The job that this attempt may execute.
+    pub fn job_of(&self, attempt: u128) -> Option<&Job> {
+        self.open_jobs().find(|job| job.attempt == Some(attempt))
+    }
+}
+
+/// Lets a command take the lock of a stack. A backup makes way, and begins again afterwards. A restore does not.
+pub(crate) fn yield_to_lock(
+    state: &State,
+    stack: &str,
+    ticket: &str,
+    is_urgent: bool,
+) -> Result<Vec<Event>, ComposeRefusal> {
+    let mut events = Vec::new();
+    for job in state.backups.open_jobs().filter(|job| job.subject.stack() == Some(stack)) {
+        let busy = ComposeRefusal::BackupJob { number: job.number, kind: job.kind };
+        match job.kind {
+            BackupJobKind::Restore if job.ticket() != ticket => return Err(busy),
+            BackupJobKind::Backup if job.is_running() && job.has_yielded && !is_urgent => return Err(busy),
+            BackupJobKind::Backup if job.is_running() => {
+                sometimes!("a backup makes way for a command of its stack");
+                events.push(job.interrupted().into_event());
+            }
+            _ => {}
+        }
+    }
+    Ok(events)
+}
+
+impl Job {
+    /// It waits again, and its attempt can change nothing from now on.
+    pub(super) fn interrupted(&self) -> Self {
+        Self { attempt: None, has_yielded: true, progress: None, ..self.clone() }
+    }
+}

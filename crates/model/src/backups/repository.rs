@@ -1,0 +1,141 @@
+//! The repository of a cluster, and the secret with which servers open it.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use capstan_types::cluster::BackupFailure;
+use serde::{Deserialize, Serialize};
+
+use super::BackupRefusal;
+use crate::{machine::encoding::added, secrets::SecretName, time::Timestamp};
+
+pub const INTERVAL_DEFAULT: Duration = Duration::from_secs(3_600);
+pub const INTERVAL_MIN: Duration = Duration::from_secs(10);
+pub const INTERVAL_MAX: Duration = Duration::from_secs(31 * 24 * 3_600);
+
+const ADDRESS_BYTES_MAX: usize = 1_024;
+/// The variables of restic's backends and of Go's HTTP client. Others could make a server run another program.
+const VARIABLE_PREFIXES: [&str; 12] = [
+    "AWS_",
+    "AZURE_",
+    "B2_",
+    "GOOGLE_",
+    "OS_",
+    "ST_",
+    "RESTIC_REST_",
+    "RESTIC_CACERT",
+    "SSL_CERT_",
+    "HTTP_PROXY",
+    "HTTPS_PROXY",
+    "NO_PROXY",
+];
+
+/// The settings of backups, and the state of their repository.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Repository {
+    /// The id in restic's configuration, which stays when the repository moves.
+    pub id: Arc<str>,
+    /// Without a password.
+    pub address: Arc<str>,
+    /// `None` while the cluster makes no backups.
+    pub enabled_at: Option<Timestamp>,
+    pub every_secs: u64,
+    pub allows_pauses: bool,
+    /// Whether the catalog has all backups that the repository had when this cluster began to use it.
+    pub is_scanned: bool,
+    pub pruned_at: Option<Timestamp>,
+    /// That of the last scan or prune, with its time.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub failure: Option<(Timestamp, BackupFailure)>,
+    pub(super) last_job: u64,
+}
+
+/// All that restic needs. It is the JSON in a managed secret, which no caller and no process can name.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RepositoryAccess {
+    pub address: String,
+    pub password: String,
+    pub env: BTreeMap<String, String>,
+}
+
+impl Repository {
+    pub fn interval(&self) -> Duration {
+        Duration::from_secs(self.every_secs)
+    }
+}
+
+pub fn check_interval(secs: u64) -> Result<(), BackupRefusal> {
+    if (INTERVAL_MIN..=INTERVAL_MAX).contains(&Duration::from_secs(secs)) {
+        return Ok(());
+    }
+    Err(BackupRefusal::invalid("the interval of backups must be from 10 seconds to 31 days"))
+}
+
+impl RepositoryAccess {
+    pub fn secret_name() -> SecretName {
+        SecretName::of_backups("repository")
+    }
+
+    /// Whether a string names a repository rather than a file.
+    pub fn is_remote(address: &str) -> bool {
+        let schemes = ["s3", "b2", "azure", "gs", "swift", "rest", "sftp", "rclone", "local"];
+        address.split_once(':').is_some_and(|(scheme, rest)| schemes.contains(&scheme) && !rest.is_empty())
+    }
+
+    /// The variables without which restic cannot reach a repository of this kind.
+    pub fn credentials_of(address: &str) -> &'static [&'static str] {
+        match address.split_once(':') {
+            Some(("s3", _)) => &["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"],
+            Some(("b2", _)) => &["B2_ACCOUNT_ID", "B2_ACCOUNT_KEY"],
+            Some(("azure", _)) => &["AZURE_ACCOUNT_NAME", "AZURE_ACCOUNT_KEY"],
+            _ => &[],
+        }
+    }
+
+    pub fn allows_variable(name: &str) -> bool {
+        let is_name = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+        is_name && VARIABLE_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+    }
+
+    pub fn check(&self) -> Result<(), BackupRefusal> {
+        let path = self.address.strip_prefix("local:").unwrap_or(&self.address);
+        let is_address = Self::is_remote(path) || path.starts_with('/');
+        if !is_address || self.address.len() > ADDRESS_BYTES_MAX || self.address.contains(char::is_control) {
+            return Err(BackupRefusal::invalid(
+                "the repository must be an address such as s3:https://s3.example.com/BUCKET, or an absolute path",
+            ));
+        }
+        if self.password.trim().is_empty() || self.password.contains(char::is_control) {
+            return Err(BackupRefusal::invalid("the repository needs a password, on one line"));
+        }
+        match self.env.iter().find(|(name, value)| !Self::allows_variable(name) || value.contains('\0')) {
+            Some((name, _)) => Err(BackupRefusal::invalid(format!(
+                "restic cannot get the variable {:.64}: its name must begin with one of {}",
+                name.escape_debug().to_string(),
+                VARIABLE_PREFIXES.join(", ")
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// The address without the password that `rest:https://USER:PASSWORD@HOST` has.
+    pub fn public_address(&self) -> String {
+        let parts = self.address.split_once("://").and_then(|(scheme, rest)| {
+            let (login, place) = rest.rsplit_once('@')?;
+            Some((scheme, login.split_once(':')?.0, place))
+        });
+        parts.map_or_else(
+            || self.address.clone(),
+            |(scheme, user, place)| format!("{scheme}://{user}:***@{place}"),
+        )
+    }
+
+    /// Replaces the address and the secrets in a message of restic.
+    pub fn mask(&self, message: &str) -> String {
+        let message = message.replace(&self.address, &self.public_address());
+        let is_secret =
+            |name: &str| ["KEY", "SECRET", "PASSWORD", "TOKEN", "SAS"].iter().any(|it| name.contains(it));
+        let credentials = self.env.iter().filter(|(name, _)| is_secret(name)).map(|(_, value)| value);
+        let secrets = credentials.chain([&self.password]).filter(|secret| secret.len() >= 8);
+        secrets.fold(message, |message, secret| message.replace(secret, "***"))
+    }
+}

@@ -1,0 +1,272 @@
+//! Plans a restore, and takes it through its stages.
+//!
+//! Each volume is *staged*: its cell unpacks the data beside it, and keeps that. One command then commits all volumes,
+//! once nothing uses them. Until then a failure changes nothing.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use capstan_types::{
+    cluster::{BackupJobKind, BackupSubject, RestorePlan, RestoreRequest},
+    spin_cycle::UtcTime,
+};
+
+use super::{
+    BackupRefusal,
+    catalog::BackupRecord,
+    job::{Job, RestoreStage},
+    retention::ends_lineage,
+    subjects, view,
+};
+use crate::{
+    auth::{Caller, Operation, authorise, projects::authorise_on},
+    ids::NodeId,
+    machine::{event::Event, rejection::Rejection, state::State},
+    processes::{
+        compose::service_of,
+        lrp::{desired::DesiredRecord, guid::ProcessGuid},
+        volumes::{
+            VolumeEvent, VolumeName,
+            transfer::{self, TransferPhase},
+        },
+    },
+    requests::steps::is_project_name,
+    time::Timestamp,
+};
+
+/// For so long after a volume was emptied or replaced, a restore of the newest backup names the last one before that.
+const BOUNDARY_WARNING: Duration = Duration::from_secs(14 * 24 * 3_600);
+
+/// A restore that may begin.
+pub struct PlannedRestore<'a> {
+    pub backup: &'a BackupRecord,
+    pub target: BackupSubject,
+    pub only_lost: bool,
+    /// The present volumes of the target.
+    volumes: Vec<VolumeName>,
+    is_default_backup: bool,
+}
+
+/// Checks the rights of the caller first, so that it learns nothing about the backups of other projects.
+pub fn plan<'a>(
+    state: &'a State,
+    caller: &Caller,
+    request: &RestoreRequest,
+) -> Result<PlannedRestore<'a>, Rejection> {
+    let source = &request.subject;
+    check_rights(state, caller, source)?;
+    let repository = state.backups.repository().ok_or(BackupRefusal::NoRepository)?;
+    if !repository.is_scanned {
+        return Err(BackupRefusal::NotScanned.into());
+    }
+    let subjects = subjects::all(state);
+    let backup = match (source, request.backup.as_deref()) {
+        (BackupSubject::Volume(_), Some(id)) => {
+            let found = state.backups.find(id, source)?;
+            let is_visible = check_rights(state, caller, &found.subject).is_ok();
+            is_visible
+                .then_some(found)
+                .ok_or(BackupRefusal::NoSuchBackup { subject: source.clone(), id: Some(id.into()) })?
+        }
+        (BackupSubject::Volume(name), None) => {
+            let owner = subjects.iter().find(|(_, volumes)| volumes.iter().any(|it| it.as_str() == name));
+            let owner =
+                owner.map(|(owner, _)| owner).filter(|owner| check_rights(state, caller, owner).is_ok());
+            state.backups.choose(owner.unwrap_or(source), None)?
+        }
+        (_, id) => state.backups.choose(source, id)?,
+    };
+    let target = match &request.copy {
+        Some(name) => new_subject(state, source, name)?,
+        None => source.clone(),
+    };
+    check_rights(state, caller, &target)?;
+    let is_rival = |job: &&Job| job.kind == BackupJobKind::Restore && job.subject == target;
+    if let Some(job) = state.backups.open_jobs().find(is_rival) {
+        return Err(BackupRefusal::Busy { number: job.number, kind: job.kind }.into());
+    }
+
+    let volumes = match &target {
+        BackupSubject::Volume(name) => Vec::from_iter(name.parse().ok()),
+        other => subjects.get(other).cloned().unwrap_or_default(),
+    };
+    let release = target.stack().and_then(|name| Some(state.compose.get(name)?.entries().last()?.number));
+    let only_lost = request.only_lost && release == backup.release.filter(|_| target.stack().is_some());
+    Ok(PlannedRestore { backup, target, only_lost, volumes, is_default_backup: request.backup.is_none() })
+}
+
+/// A restore reads and replaces data, so it needs the rights of an import.
+pub fn check_rights(state: &State, caller: &Caller, subject: &BackupSubject) -> Result<(), Rejection> {
+    let policy = state.auth.policy();
+    let Some(object) = view::object_of(subject) else {
+        return Ok(authorise(policy, caller, Operation::Administer, None)?);
+    };
+    for operation in [Operation::WriteLrps, Operation::ExecInLrps] {
+        authorise_on(policy, caller, operation, None, &object)?;
+    }
+    Ok(())
+}
+
+fn new_subject(state: &State, source: &BackupSubject, name: &str) -> Result<BackupSubject, BackupRefusal> {
+    let (target, is_valid, exists) = match source {
+        BackupSubject::Cluster => {
+            return Err(BackupRefusal::invalid("only a stack or a volume can be restored under another name"));
+        }
+        BackupSubject::Stack(_) => {
+            let has_services = state.lrps.all_desired().any(|lrp| *lrp.definition.domain == *name);
+            let record = state.compose.get(name).and_then(|stack| stack.record());
+            let has_volumes = record.is_some_and(|record| !record.volumes.is_empty());
+            (BackupSubject::Stack(name.to_owned()), is_project_name(name), has_services || has_volumes)
+        }
+        BackupSubject::Volume(_) => (
+            BackupSubject::Volume(name.to_owned()),
+            name.parse::<VolumeName>().is_ok(),
+            state.volumes.get(name).is_some(),
+        ),
+    };
+    let projects = &state.auth.policy().projects;
+    let project_of = |subject| view::object_of(subject).and_then(|object| projects.owner(&object));
+    let reason = match project_of(source) {
+        _ if !is_valid => {
+            format!("{:.256} is not a valid name: use a-z, 0-9, - and _", name.escape_debug().to_string())
+        }
+        _ if exists || target == *source => {
+            format!("{} exists: choose a new name for the copy", target.described())
+        }
+        own if own == project_of(&target) => return Ok(target),
+        Some(project) => {
+            format!("the copy must belong to the project {project} too: begin its name with {project}-")
+        }
+        None => format!(
+            "{} would belong to a project, unlike the original: choose another name",
+            target.described()
+        ),
+    };
+    Err(BackupRefusal::invalid(reason))
+}
+
+impl PlannedRestore<'_> {
+    pub fn to_wire(&self, state: &State, now: Timestamp) -> RestorePlan {
+        let lost = Vec::from_iter(subjects::lost(state, &self.volumes));
+        let is_replaced = |name: &&VolumeName| {
+            let has_content =
+                state.volumes.get(name.as_str()).is_some_and(|it| subjects::has_content(state, name, it));
+            has_content && !self.only_lost && !lost.contains(name)
+        };
+        let mut plan = RestorePlan::default();
+        plan.backup = view::entry(state, self.backup);
+        plan.target = self.target.clone();
+        plan.replaces = self.volumes.iter().filter(is_replaced).map(ToString::to_string).collect();
+        plan.lost_volumes = lost.iter().map(ToString::to_string).collect();
+        plan.stops = to_stop(state, &self.target).into_keys().map(|guid| guid.to_string()).collect();
+        plan.warnings = self.warnings(state, now);
+        plan
+    }
+
+    fn warnings(&self, state: &State, now: Timestamp) -> Vec<String> {
+        let backups = Vec::from_iter(state.backups.catalog_of(&self.backup.subject));
+        let mut warnings = Vec::from_iter(
+            self.backup.damage().map(|damage| format!("the check of this backup has failed: {damage}")),
+        );
+        let is_boundary = |it: &&&BackupRecord| {
+            it.cluster == self.backup.cluster
+                && it.lineage != self.backup.lineage
+                && ends_lineage(it, &backups)
+        };
+        let before = backups.iter().filter(|it| it.at < self.backup.at).rfind(is_boundary);
+        if let Some(before) =
+            before.filter(|it| self.is_default_backup && now.since(it.at) < BOUNDARY_WARNING)
+        {
+            warnings.push(format!(
+                "a volume was emptied, moved or replaced before this backup; the last backup before that is {} of {}",
+                before.id.short(),
+                UtcTime::from_unix_nanos(before.at.as_secs() * 1_000_000_000)
+            ));
+        }
+        if backups
+            .last()
+            .is_some_and(|it| it.cluster == self.backup.cluster && it.lineage != self.backup.lineage)
+        {
+            warnings.push("a volume was emptied, moved or replaced after this backup".to_owned());
+        }
+        warnings
+    }
+}
+
+/// The instances of the LRPs that a restore stops: the services of a stack, or the users of a volume.
+fn to_stop(state: &State, target: &BackupSubject) -> BTreeMap<ProcessGuid, u32> {
+    let lrps: Vec<&Arc<DesiredRecord>> = match target {
+        BackupSubject::Cluster => Vec::new(),
+        BackupSubject::Stack(name) => state
+            .lrps
+            .all_desired()
+            .filter(|lrp| *lrp.definition.domain == **name && service_of(lrp).is_some())
+            .collect(),
+        BackupSubject::Volume(name) => {
+            let name = name.parse::<VolumeName>().ok();
+            let guids = name.iter().flat_map(|name| state.lrps.mounting(name));
+            guids.filter_map(|guid| state.lrps.desired(guid.as_str())).collect()
+        }
+    };
+    let running = lrps.into_iter().filter(|lrp| !lrp.is_system() && lrp.instances() > 0);
+    running.map(|lrp| (lrp.guid.clone(), lrp.instances())).collect()
+}
+
+/// Begins to stage a volume. That replaces what an earlier attempt has begun.
+pub(super) fn stage(
+    state: &State,
+    job: &Job,
+    name: &VolumeName,
+    to: NodeId,
+    ticket: u64,
+) -> Result<Vec<Event>, Rejection> {
+    let caller = job
+        .caller()
+        .filter(|_| job.stage() == Some(RestoreStage::Staging))
+        .ok_or(BackupRefusal::StaleAttempt)?;
+    check_rights(state, &caller, &BackupSubject::Volume(name.to_string()))?;
+    let now = transfer::begin_restore(state, name, to, job.number, ticket)?;
+    Ok(vec![Event::Volume(VolumeEvent { name: name.clone(), now: Some(now) })])
+}
+
+/// Notes the instances that the services have, before the restore stops them.
+pub(super) fn begin_stop(state: &State, job: &Job) -> Result<Vec<Event>, Rejection> {
+    let mut job = job.clone();
+    let stopped = to_stop(state, &job.subject);
+    let restore = job.restore.as_mut().ok_or(BackupRefusal::StaleAttempt)?;
+    if restore.stage == RestoreStage::Staging {
+        restore.stage = RestoreStage::Stopping;
+        restore.stopped = stopped;
+    }
+    Ok(vec![job.into_event()])
+}
+
+/// Makes the staged data that of all these volumes, or of none.
+pub(super) fn commit(state: &State, job: &Job, volumes: &[VolumeName]) -> Result<Vec<Event>, Rejection> {
+    let mut job = job.clone();
+    let number = job.number;
+    let is_cancelled = job.failure.is_some();
+    let restore = job.restore.as_mut().filter(|it| it.stage == RestoreStage::Stopping && !is_cancelled);
+    restore.ok_or(BackupRefusal::StaleAttempt)?.stage = RestoreStage::Committed;
+    let mut events = vec![job.into_event()];
+    for name in volumes {
+        let now = transfer::commit_restore(state, name, number)?;
+        events.push(Event::Volume(VolumeEvent { name: name.clone(), now: Some(now) }));
+    }
+    sometimes!("a restore commits several volumes", volumes.len() > 1);
+    Ok(events)
+}
+
+/// The phase of each volume that a restore has begun to stage, and that its cell has not installed yet.
+pub fn transfers(state: &State, job: u64) -> BTreeMap<&VolumeName, TransferPhase> {
+    let own = state.volumes.iter().filter_map(|(name, volume)| {
+        Some((name, volume.transfer.filter(|it| it.restore_job() == Some(job))?))
+    });
+    own.map(|(name, transfer)| (name, transfer.phase)).collect()
+}
+
+/// Drops the staged data that was not committed.
+pub(super) fn discard(state: &State, job: u64) -> Vec<Event> {
+    let uncommitted =
+        transfers(state, job).into_iter().filter(|(_, phase)| *phase != TransferPhase::Installing);
+    uncommitted.map(|(name, _)| Event::Volume(transfer::abort(state, name))).collect()
+}

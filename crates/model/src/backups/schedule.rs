@@ -1,0 +1,145 @@
+//! Finds the jobs that are due.
+
+use std::time::Duration;
+
+use capstan_types::cluster::{BackupFailure, BackupJobKind, BackupSubject};
+
+use super::{
+    Repository, SubjectStatus,
+    catalog::{Part, PartKind},
+    job::RUNNING_JOBS_MAX,
+    method::Method,
+    subjects::{self, Subjects},
+};
+use crate::{machine::state::State, processes::volumes::VolumeName, time::Timestamp};
+
+pub const CHECK_INTERVAL: Duration = Duration::from_secs(7 * 24 * 3_600);
+pub const PRUNE_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
+/// The wait after the first failure. It doubles with each further one, up to a quarter of an hour.
+const RETRY_FIRST: Duration = Duration::from_secs(15);
+const RETRY_DOUBLINGS_MAX: u32 = 6;
+/// The wait after a failed check or prune. restic ignores the lock of a dead machine after half an hour.
+const SLOW_RETRY: Duration = Duration::from_secs(35 * 60);
+/// The state gets a new backup soon after a release, so that a restored cluster knows the services that ran last.
+const STATE_INTERVAL_MIN: Duration = Duration::from_secs(60);
+
+/// The jobs to start now, the most urgent first.
+pub fn due(state: &State, now: Timestamp) -> Vec<(BackupJobKind, BackupSubject)> {
+    let backups = &state.backups;
+    let Some(repository) = backups.repository() else { return Vec::new() };
+    let has_job = |kind, subject: &BackupSubject| {
+        backups.open_jobs().any(|it| it.kind == kind && it.subject == *subject)
+    };
+    if !repository.is_scanned {
+        let is_due = has_waited(&repository.failure, RETRY_FIRST, now)
+            && !has_job(BackupJobKind::Scan, &BackupSubject::Cluster);
+        return Vec::from_iter(is_due.then_some((BackupJobKind::Scan, BackupSubject::Cluster)));
+    }
+    if backups.enabled().is_none() || state.is_held() {
+        return Vec::new();
+    }
+
+    let mut due = Vec::new();
+    for (subject, volumes) in subjects::all(state) {
+        due.extend(
+            backup_at(state, &subject, &volumes).map(|at| (at, BackupJobKind::Backup, subject.clone())),
+        );
+        due.extend(check_at(state, &subject).map(|at| (at, BackupJobKind::Check, subject)));
+    }
+    due.extend(prune_at(repository).map(|at| (at, BackupJobKind::Prune, BackupSubject::Cluster)));
+    due.retain(|(at, kind, subject)| *at <= now && !has_job(*kind, subject));
+    due.sort_by_key(|(at, ..)| *at);
+
+    // A job that waits for its stack takes no place.
+    let active = backups
+        .open_jobs()
+        .filter(|job| job.kind != BackupJobKind::Restore && job.obstacle(state, now).is_none());
+    let has_prune = backups.open_jobs().any(|job| job.kind == BackupJobKind::Prune && !job.has_yielded);
+    let room = if has_prune { 0 } else { RUNNING_JOBS_MAX.saturating_sub(active.count()) };
+    due.into_iter().take(room).map(|(_, kind, subject)| (kind, subject)).collect()
+}
+
+fn has_waited(failure: &Option<(Timestamp, BackupFailure)>, wait: Duration, now: Timestamp) -> bool {
+    failure.as_ref().is_none_or(|(at, _)| at.after(wait) <= now)
+}
+
+/// `None` while a volume is lost: a backup without it would hide the ones that can bring it back.
+fn backup_at(state: &State, subject: &BackupSubject, volumes: &[VolumeName]) -> Option<Timestamp> {
+    if subjects::lost(state, volumes).next().is_some() {
+        return None;
+    }
+    let interval = subjects::shortest_interval(state, volumes);
+    if let Some(SubjectStatus { failure: Some((at, _)), failures, .. }) = state.backups.status(subject) {
+        let wait = RETRY_FIRST * (1 << failures.saturating_sub(1).min(RETRY_DOUBLINGS_MAX));
+        return Some(at.after(wait.min(interval)));
+    }
+    let Some(last) = state.backups.last_own(subject) else { return Some(Timestamp::ZERO) };
+    let is_outdated = *subject == BackupSubject::Cluster && has_release_since(state, last.at);
+    let parts = state.backups.status(subject).map_or(&[][..], |status| &status.parts);
+    let is_new = |name: &VolumeName| {
+        let has_content =
+            state.volumes.get(name.as_str()).is_some_and(|it| subjects::has_content(state, name, it));
+        has_content && parts.iter().all(|part| *part.name != *name.as_str())
+    };
+    let is_early = is_outdated || volumes.iter().any(is_new);
+    Some(last.at.after(if is_early { interval.min(STATE_INTERVAL_MIN) } else { interval }))
+}
+
+fn has_release_since(state: &State, time: Timestamp) -> bool {
+    let mut newest = state.compose.iter().filter_map(|(_, stack)| stack.entries().last()?.at);
+    // A release may still have been running then.
+    let began_after = time.before(STATE_INTERVAL_MIN);
+    newest.any(|at| at.unix_nanos() > i128::from(began_after.0))
+}
+
+/// The first backup of a subject is checked at once.
+fn check_at(state: &State, subject: &BackupSubject) -> Option<Timestamp> {
+    let last = state.backups.last_own(subject)?;
+    let status = state.backups.status(subject)?;
+    match (&status.check_failure, status.checked_at) {
+        (Some(_), _) if last.damage().is_some() => None,
+        (Some((failed_at, _)), _) => Some(failed_at.after(SLOW_RETRY)),
+        (None, Some(checked_at)) => Some(checked_at.after(CHECK_INTERVAL)),
+        (None, None) => Some(last.at),
+    }
+}
+
+fn prune_at(repository: &Repository) -> Option<Timestamp> {
+    Some(match &repository.failure {
+        Some((at, _)) => at.after(SLOW_RETRY),
+        None => repository.pruned_at.or(repository.enabled_at)?.after(PRUNE_INTERVAL),
+    })
+}
+
+/// The part of the last backup that the next scheduled one takes over, because the volume has a longer interval.
+pub fn reusable_volume<'a>(
+    state: &'a State,
+    subject: &BackupSubject,
+    (name, method): &(VolumeName, Method),
+    release: Option<u32>,
+    subjects: &Subjects,
+    now: Timestamp,
+) -> Option<&'a Part> {
+    let last = state.backups.last_own(subject).filter(|last| last.damage().is_none())?;
+    let parts = &state.backups.status(subject)?.parts;
+    let part = parts.iter().find(|part| part.kind == PartKind::Volume && *part.name == *name.as_str())?;
+    let is_same_volume = part.source.as_ref()?.revision == state.volumes.get(name.as_str())?.revision;
+    // A migration may have changed a database, so its data must not return with a later release.
+    let fits_release = last.release == release || *method == Method::Live;
+    let next_backup = now.after(subjects::shortest_interval(state, subjects.get(subject)?) / 2);
+    let is_fresh = next_backup < part.taken_at.after(subjects::interval_of(state, name));
+    let has_longer_interval =
+        subjects::interval_of(state, name) > subjects::shortest_interval(state, subjects.get(subject)?);
+    (is_same_volume && fits_release && is_fresh && has_longer_interval).then_some(part)
+}
+
+/// The part with an image in the last backup of any subject.
+pub fn reusable_image<'a>(state: &'a State, image: &str) -> Option<&'a Part> {
+    let is_sound = |subject: &BackupSubject, status: &SubjectStatus| {
+        status.check_failure.is_none() && state.backups.last_own(subject).is_some()
+    };
+    let sound = state.backups.statuses().filter(|(subject, status)| is_sound(subject, status));
+    sound
+        .flat_map(|(_, status)| &status.parts)
+        .find(|part| part.kind == PartKind::Image && *part.name == *image)
+}

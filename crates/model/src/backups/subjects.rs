@@ -1,0 +1,86 @@
+//! Finds what gets backups: the cluster, each stack that has services, and each other named volume.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use capstan_types::cluster::{BackupMethod, BackupSubject, ComposeVolumeKind};
+
+use super::{INTERVAL_DEFAULT, Repository};
+use crate::{
+    machine::state::State,
+    processes::{
+        compose::{is_rehearsal, service_of},
+        volumes::{self, Users, Volume, VolumeName, instance, transfer},
+    },
+};
+
+/// The volumes of each subject, by name. They include those without data, and those with the method `off`.
+pub type Subjects = BTreeMap<BackupSubject, Vec<VolumeName>>;
+
+/// It reads all LRPs and volumes.
+pub fn all(state: &State) -> Subjects {
+    let mut stacks = BTreeSet::new();
+    for lrp in state.lrps.all_desired().filter(|lrp| service_of(lrp).is_some() && !is_rehearsal(lrp)) {
+        stacks.insert(&*lrp.definition.domain);
+    }
+    let mut listed = BTreeMap::<&str, BTreeSet<&str>>::new();
+    for (name, stack) in state.compose.iter().filter(|(name, _)| stacks.contains(&***name)) {
+        let volumes = stack.record().into_iter().flat_map(|record| &record.volumes);
+        for (volume, _) in volumes.filter(|(_, it)| it.kind != ComposeVolumeKind::External) {
+            listed.entry(volume).or_default().insert(name);
+        }
+    }
+
+    let mut subjects = Subjects::from([(BackupSubject::Cluster, Vec::new())]);
+    subjects.extend(stacks.iter().map(|name| (BackupSubject::Stack((*name).to_owned()), Vec::new())));
+    for (name, volume) in state.volumes.iter().filter(|(name, volume)| is_named(state, name, volume)) {
+        let mounting = state.lrps.mounting(name).filter_map(|guid| state.lrps.desired(guid.as_str()));
+        let mounting = mounting.map(|lrp| &*lrp.definition.domain).filter(|domain| stacks.contains(domain));
+        let owners = listed.remove(name.as_str()).unwrap_or_else(|| mounting.collect());
+        // A restore of one stack must not take back the data of another.
+        let subject = match Vec::from_iter(owners)[..] {
+            [stack] => BackupSubject::Stack(stack.to_owned()),
+            _ if has_content(state, name, volume) => BackupSubject::Volume(name.to_string()),
+            _ => continue,
+        };
+        subjects.entry(subject).or_default().push(name.clone());
+    }
+    subjects
+}
+
+/// The volumes of instances and those that a restore has set aside count only once something mounts them by name.
+fn is_named(state: &State, name: &VolumeName, volume: &Volume) -> bool {
+    let is_generated = instance::owner(name.as_str()).is_some() || transfer::is_set_aside(name.as_str());
+    let is_adopted = || !volume.is_attached && volumes::users(state, name) != Users::default();
+    !volume.is_removing && (!is_generated || is_adopted())
+}
+
+/// Whether a backup has to read a volume.
+pub fn has_content(state: &State, name: &VolumeName, volume: &Volume) -> bool {
+    let is_off = state.backups.policy(name.as_str()).is_some_and(|it| it.method == Some(BackupMethod::Off));
+    volume.was_used && !is_off
+}
+
+/// Those of these volumes that were on a removed node.
+pub fn lost<'a>(state: &'a State, volumes: &'a [VolumeName]) -> impl Iterator<Item = &'a VolumeName> {
+    volumes.iter().filter(|name| state.volumes.get(name.as_str()).is_some_and(|it| state.is_gone(it.node)))
+}
+
+pub fn interval_of(state: &State, volume: &VolumeName) -> Duration {
+    let own = state.backups.policy(volume.as_str()).and_then(|policy| policy.every_seconds);
+    own.map_or_else(|| default_interval(state), Duration::from_secs)
+}
+
+/// The shortest interval of the volumes of a subject.
+pub fn shortest_interval(state: &State, volumes: &[VolumeName]) -> Duration {
+    let read = volumes
+        .iter()
+        .filter(|name| state.volumes.get(name.as_str()).is_some_and(|it| has_content(state, name, it)));
+    read.map(|name| interval_of(state, name)).min().unwrap_or_else(|| default_interval(state))
+}
+
+fn default_interval(state: &State) -> Duration {
+    state.backups.repository().map_or(INTERVAL_DEFAULT, Repository::interval)
+}

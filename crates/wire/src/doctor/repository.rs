@@ -1,0 +1,58 @@
+//! The backups in a repository.
+
+use super::{Finding, NextStep, Problem, seen::Observations};
+use crate::{cluster::BackupHealth, words};
+
+pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
+    let problems = health(seen).into_iter().flat_map(|health| &health.problems);
+    let problems = problems.map(|problem| {
+        Finding::new(Problem::OldBackup, "backups are not up to date", &problem.message, &problem.next)
+    });
+    problems.chain(without_restic(seen)).collect()
+}
+
+pub(super) fn is_enabled(seen: &Observations<'_>) -> bool {
+    health(seen).is_some_and(|health| health.enabled)
+}
+
+/// For a cluster without any backups. `None` if its version is too old for a repository.
+pub(super) fn not_enabled(seen: &Observations<'_>) -> Option<Finding> {
+    let evidence = match health(seen)? {
+        BackupHealth { unprotected_count: 0, .. } => "backups are not enabled".to_owned(),
+        health => format!("backups are not enabled, so {}", have_no_backup(health)),
+    };
+    Some(Finding::new(Problem::NoBackups, "no node makes backups", evidence, enable()))
+}
+
+/// The backups in `backup.directory` have only the state.
+pub(super) fn unprotected_volumes(seen: &Observations<'_>) -> Option<Finding> {
+    let health = health(seen).filter(|health| health.unprotected_count > 0 && !seen.is_local())?;
+    let evidence = format!("backups to a repository are not enabled, so {}", have_no_backup(health));
+    Some(Finding::new(Problem::NoBackups, "the loss of a machine would lose data", evidence, enable()))
+}
+
+/// Any server may become the leader, which runs restic.
+fn without_restic(seen: &Observations<'_>) -> Option<Finding> {
+    let lacks_it = |health: &BackupHealth| health.enabled && !health.has_restic;
+    let servers = seen.diagnoses().filter(|(_, facts)| facts.repository.as_ref().is_some_and(lacks_it));
+    let names = Vec::from_iter(servers.map(|(node, _)| format!("node {}", seen.best.name_of(node))));
+    (!names.is_empty()).then(|| {
+        let evidence = format!("the program restic is missing on {}", names.join(", "));
+        let next = NextStep::run("apt install restic").after("on each of these servers");
+        Finding::new(Problem::OldBackup, "backups will fail when another server leads", evidence, next)
+    })
+}
+
+fn health<'a>(seen: &Observations<'a>) -> Option<&'a BackupHealth> {
+    seen.best.diagnosis.as_ref()?.repository.as_ref()
+}
+
+fn have_no_backup(health: &BackupHealth) -> String {
+    let more = if health.unprotected_count > health.unprotected.len() as u64 { " and more" } else { "" };
+    let count = words::count(health.unprotected_count, "volume");
+    format!("there is no backup of {count}: {}{more}", health.unprotected.join(", "))
+}
+
+fn enable() -> NextStep {
+    NextStep::run("capstan backup enable --help").after("choose a repository, such as a bucket of S3")
+}

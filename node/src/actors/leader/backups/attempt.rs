@@ -1,0 +1,297 @@
+//! The attempts of one job. Each claims the job, reports its log and its progress, and ends when it loses its claim.
+
+use std::{
+    mem,
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
+
+use capstan_api::ports::Repository;
+use capstan_compose::{ConsentReply, Event, Observer};
+use capstan_model::{
+    auth::{Author, Credential},
+    backups::{
+        RepositoryAccess,
+        command::{BackupsCommand, JobNews, JobOutcome},
+        job::{Job, RestoreStage},
+    },
+    ids::ClusterId,
+    machine::{command::Command, rejection::Rejection, state::State},
+};
+use capstan_raft_store::{
+    handle::{Consistency, ProposeOptions},
+    runtime,
+};
+use capstan_types::cluster::{BackupJobKind, BackupProgress, ReleaseLine, ReleaseLineKind};
+use futures::FutureExt;
+use tokio::time::{Instant, sleep};
+
+use super::{BackupTools, failure::JobError, maintenance, restore, save};
+use crate::actors::Tools;
+
+/// The longest time from a new line to its report, and from a cancellation to the end of the attempt.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Each report is an entry of the log.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+const SCHEDULED_PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+const RETRY_PAUSE: Duration = Duration::from_secs(3);
+/// Each attempt of a backup may pause services again.
+const BACKUP_ATTEMPTS_MAX: u32 = 3;
+const ATTEMPTS_MAX: u32 = 20;
+/// After its commit, a restore that gives up leaves its services stopped.
+const COMMITTED_ATTEMPTS_MAX: u32 = 200;
+const LINE_CHARS_MAX: usize = 500;
+
+/// One attempt of a job. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct Attempt {
+    pub(super) tools: Tools,
+    pub(super) ports: BackupTools,
+    pub(super) id: u128,
+    /// As it was at the claim.
+    pub(super) job: Arc<Job>,
+    pub(super) cluster: ClusterId,
+    pub(super) repository: Arc<dyn Repository>,
+    pub(super) journal: Journal,
+}
+
+/// Collects the log and the progress of an attempt between two reports. Cheap to clone.
+#[derive(Clone, Default)]
+pub(super) struct Journal(Arc<Mutex<JournalContent>>);
+
+#[derive(Default)]
+struct JournalContent {
+    lines: Vec<ReleaseLine>,
+    last_line: Option<ReleaseLine>,
+    progress: Option<BackupProgress>,
+}
+
+/// Returns the number of the job once that has ended.
+pub(super) async fn drive(number: u64, term: u64, tools: &Tools) -> u64 {
+    let mut failures = 0;
+    loop {
+        let (job, is_blocked) = {
+            let view = tools.cluster.view();
+            let Some(job) = view.state().backups.job(number).filter(|job| !job.has_ended) else {
+                return number;
+            };
+            (job.clone(), is_blocked(view.state(), job, tools))
+        };
+        let attempts_max = match job.stage() {
+            Some(RestoreStage::Committed) => COMMITTED_ATTEMPTS_MAX,
+            _ if job.failure.is_some() => COMMITTED_ATTEMPTS_MAX,
+            _ if job.kind == BackupJobKind::Backup => BACKUP_ATTEMPTS_MAX,
+            _ => ATTEMPTS_MAX,
+        };
+        let id = tools.entropy.u128();
+        if is_blocked
+            || commit(tools, BackupsCommand::Claim { job: number, attempt: id, term }).await.is_err()
+        {
+            sleep(POLL_INTERVAL * 2).await;
+            continue;
+        }
+        if let Err(error) = run(id, tools, failures + 1 >= attempts_max).await {
+            tracing::info!(job = number, ?error, "a job of the backups continues after an error");
+            failures += 1;
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+/// Log time stands still without entries. So a claim is also tried if a lock has expired by the clock.
+fn is_blocked(state: &State, job: &Job, tools: &Tools) -> bool {
+    let is_ready = tools.api.get().is_some() && tools.backups.get().is_some();
+    !is_ready || job.obstacle(state, tools.clock.wall().max(state.log_time())).is_some()
+}
+
+/// Fails if the job needs another attempt.
+async fn run(id: u128, tools: &Tools, is_last: bool) -> Result<(), JobError> {
+    let journal = Journal::default();
+    let work = async { Attempt::new(id, tools, journal.clone()).await?.execute().await };
+    let result = tokio::select! {
+        biased;
+        () = report_while_claimed(id, tools, &journal) => return Ok(()),
+        result = Box::pin(work) => result,
+    };
+    let lines = journal.take_lines();
+    if !lines.is_empty() {
+        commit(tools, BackupsCommand::report(id, JobNews::Progress { lines, progress: None })).await?;
+    }
+    let outcome = match result {
+        Err(error @ JobError::Transient(_)) if !is_last => return Err(error),
+        Err(error) => error.into_outcome(),
+        Ok(outcome) => outcome,
+    };
+    if let JobOutcome::Failed(failure) | JobOutcome::Damaged(failure) = &outcome {
+        tracing::warn!(reason = failure.message, "a job of the backups has failed");
+    }
+    commit(tools, BackupsCommand::report(id, JobNews::End(outcome))).await
+}
+
+async fn report_while_claimed(id: u128, tools: &Tools, journal: &Journal) {
+    let mut reported_at = Instant::now();
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let Some(job) = tools.cluster.view().state().backups.job_of(id).cloned() else { return };
+        let interval = if job.by.is_some() { PROGRESS_INTERVAL } else { SCHEDULED_PROGRESS_INTERVAL };
+        let progress = journal.content().progress.clone();
+        let is_due = reported_at.elapsed() >= interval;
+        // Nobody waits for the lines of a scheduled job.
+        let lines = if is_due || job.by.is_some() { journal.take_lines() } else { Vec::new() };
+        if !lines.is_empty() || is_due && progress != job.progress {
+            reported_at = Instant::now();
+            // The result does not depend on the log.
+            let _ = commit(tools, BackupsCommand::report(id, JobNews::Progress { lines, progress })).await;
+        }
+    }
+}
+
+async fn propose(tools: &Tools, command: BackupsCommand) -> Result<Result<(), Rejection>, JobError> {
+    let proposed =
+        tools.cluster.propose(Command::Backups(Box::new(command)), ProposeOptions::progress()).await;
+    proposed
+        .map(|committed| committed.reply.map(drop))
+        .map_err(|error| JobError::transient(error.to_string()))
+}
+
+async fn commit(tools: &Tools, command: BackupsCommand) -> Result<(), JobError> {
+    propose(tools, command).await?.map_err(|rejection| refused(tools, &rejection))
+}
+
+pub(super) fn refused(tools: &Tools, rejection: &Rejection) -> JobError {
+    let message = rejection.message(&tools.cluster.view().state().names());
+    match rejection {
+        Rejection::NoSuchCell { .. } => JobError::transient(message),
+        _ => JobError::failed(message, "remove the cause, and run the command again"),
+    }
+}
+
+impl Attempt {
+    async fn new(id: u128, tools: &Tools, journal: Journal) -> Result<Self, JobError> {
+        let state = tools.cluster.view().state().clone();
+        let claimed = state.backups.job_of(id).zip(state.cluster).zip(tools.backups.get());
+        let ((job, cluster), ports) =
+            claimed.ok_or_else(|| JobError::transient("the job has lost its claim"))?;
+        let stored = tools.secret_keys.decrypt(&state, &RepositoryAccess::secret_name()).await;
+        let access = stored
+            .map_err(|error| error.to_string())
+            .and_then(|json| serde_json::from_slice(&json).map_err(|error| error.to_string()));
+        let access = access.map_err(|reason| {
+            JobError::failed(
+                format!("cannot read the password of the repository: {reason}"),
+                "capstan backup enable REPOSITORY",
+            )
+        })?;
+        tracing::info!(job = job.number, kind = job.kind.name(), subject = %job.subject, "executing a job of the backups");
+        Ok(Self {
+            tools: tools.clone(),
+            ports: ports.clone(),
+            id,
+            job: Arc::new(job.clone()),
+            cluster: cluster.id,
+            repository: ports.repositories.open(access),
+            journal,
+        })
+    }
+
+    async fn execute(self) -> Result<JobOutcome, JobError> {
+        match self.job.kind {
+            BackupJobKind::Backup => detached(async move { save::run(&self).await }).await,
+            BackupJobKind::Restore => restore::run(&self).await.map(|()| JobOutcome::Succeeded),
+            _ => detached(async move { maintenance::run(&self).await }).await.map(|()| JobOutcome::Succeeded),
+        }
+    }
+
+    /// This node's newest state.
+    pub(super) fn state(&self) -> State {
+        self.tools.cluster.view().state().clone()
+    }
+
+    /// The cluster's newest state, if this attempt still has its job there.
+    pub(super) async fn confirmed_state(&self) -> Result<State, JobError> {
+        let view = self.tools.cluster.read(Consistency::Linearizable).await;
+        let state = view.map_err(|error| JobError::transient(error.to_string()))?.state().clone();
+        state
+            .backups
+            .job_of(self.id)
+            .is_some()
+            .then_some(state)
+            .ok_or_else(|| JobError::transient("the job has lost its claim"))
+    }
+
+    pub(super) async fn report(&self, news: JobNews) -> Result<(), JobError> {
+        commit(&self.tools, BackupsCommand::report(self.id, news)).await
+    }
+
+    /// As [`Self::report`], for a caller that acts on a refusal.
+    pub(super) async fn propose(&self, news: JobNews) -> Result<Result<(), Rejection>, JobError> {
+        propose(&self.tools, BackupsCommand::report(self.id, news)).await
+    }
+
+    /// The owner of its sessions. No HTTP request from outside has this credential.
+    pub(super) fn author(&self) -> Author {
+        Author { name: "".into(), credential: Credential::Release(self.id), acl: None, project: None }
+    }
+}
+
+/// Runs work that copies and hashes much data on the runtime of the node, so that it does not delay the other actors.
+/// Dropping the future ends the work.
+pub(super) fn detached<T: Send + 'static>(
+    work: impl Future<Output = T> + Send + 'static,
+) -> impl Future<Output = T> {
+    let (remote, handle) = work.boxed().remote_handle();
+    runtime::spawn(remote);
+    handle
+}
+
+impl Journal {
+    fn content(&self) -> MutexGuard<'_, JournalContent> {
+        self.0.lock().expect("no holder panics")
+    }
+
+    fn take_lines(&self) -> Vec<ReleaseLine> {
+        mem::take(&mut self.content().lines)
+    }
+
+    /// A poll may repeat its line.
+    fn write(&self, mut line: ReleaseLine) {
+        line.text = line.text.chars().take(LINE_CHARS_MAX).collect();
+        let mut content = self.content();
+        if content.last_line.replace(line.clone()).as_ref() != Some(&line) {
+            content.lines.push(line);
+        }
+    }
+
+    pub(super) fn status(&self, text: impl Into<String>) {
+        self.write(ReleaseLine::new(ReleaseLineKind::Status, text.into()));
+    }
+
+    pub(super) fn warn(&self, text: impl Into<String>) {
+        self.write(ReleaseLine::new(ReleaseLineKind::Warning, text.into()));
+    }
+
+    pub(super) fn show_progress(&self, part: &str, bytes: u64, total: u64) {
+        let mut content = self.content();
+        let progress = content.progress.get_or_insert_default();
+        part.clone_into(&mut progress.part);
+        progress.bytes = bytes;
+        progress.total = total;
+    }
+
+    pub(super) fn end_progress(&self) {
+        self.content().progress = None;
+    }
+}
+
+impl Observer for Journal {
+    fn event(&mut self, event: Event) {
+        if let Some(line) = event.into_release_line() {
+            self.write(line);
+        }
+    }
+
+    /// The caller has agreed that the stack returns to its backup, and nothing of its present data is deleted.
+    fn ask(&mut self, _question: &str) -> ConsentReply {
+        ConsentReply::Yes
+    }
+}

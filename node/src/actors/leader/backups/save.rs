@@ -1,0 +1,267 @@
+//! Makes one backup: its parts first, and its index last.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base64::{Engine, prelude::BASE64_STANDARD};
+use capstan_api::ports::NewSnapshot;
+use capstan_backup::index::{self, INDEX_FILE, Index, IndexedStack};
+use capstan_compose::restore::start_order;
+use capstan_model::{
+    backups::{
+        catalog::{self, BackupRecord, Part, PartKind, SnapshotId},
+        command::JobOutcome,
+        method::{self, Method},
+        schedule,
+        subjects::{self, Subjects},
+    },
+    blobs::{ImageId, image_users},
+    machine::state::State,
+    mutant,
+    processes::{
+        compose::{manifest::Manifest, present_manifests},
+        volumes::VolumeName,
+    },
+};
+use capstan_raft_store::handle::Consistency;
+use capstan_types::cluster::BackupSubject;
+use serde_json::value::to_raw_value;
+
+use super::{attempt::Attempt, capture, failure::JobError, images, parts::PartWriter};
+
+/// A subject as it was at the start of its backup.
+struct Backup<'a> {
+    attempt: &'a Attempt,
+    state: State,
+    subjects: Subjects,
+    subject: &'a BackupSubject,
+    manifests: Vec<Manifest>,
+    release: Option<u32>,
+}
+
+pub(super) async fn run(attempt: &Attempt) -> Result<JobOutcome, JobError> {
+    let state = attempt.confirmed_state().await?;
+    let subject = &attempt.job.subject;
+    let stack = subject.stack().and_then(|name| state.compose.get(name));
+    let backup = Backup {
+        attempt,
+        subjects: subjects::all(&state),
+        subject,
+        manifests: subject.stack().map(|name| present_manifests(&state, name)).unwrap_or_default(),
+        release: stack.and_then(|stack| stack.entries().last().map(|last| last.number)),
+        state,
+    };
+    if !backup.subjects.contains_key(subject) {
+        return Err(JobError::failed(
+            format!("{} no longer exists", subject.described()),
+            "capstan backup ls",
+        ));
+    }
+    // No service is paused for a repository that takes nothing.
+    check_repository(attempt, &backup.state).await?;
+    let stack = backup.describe_stack().await?;
+    let mut parts = backup.save_volumes().await?;
+    if *subject == BackupSubject::Cluster {
+        parts.push(save_state(attempt).await?);
+    }
+    parts.extend(backup.save_images().await?);
+    backup.check_unchanged(&attempt.confirmed_state().await?, &parts)?;
+    backup.save_index(parts, stack).await
+}
+
+async fn check_repository(attempt: &Attempt, state: &State) -> Result<(), JobError> {
+    let found = attempt.repository.id().await?;
+    if state.backups.repository().is_some_and(|known| *known.id != *found) {
+        let message = "there is another repository at its address than the one that the cluster knows";
+        return Err(JobError::failed(
+            message,
+            "check the storage; capstan backup enable REPOSITORY begins to use the new one",
+        ));
+    }
+    let has_failed =
+        state.backups.status(&attempt.job.subject).is_some_and(|status| status.failure.is_some());
+    if has_failed {
+        // The cause may be the lock of a prune whose server has died.
+        attempt.repository.unlock().await?;
+    }
+    Ok(())
+}
+
+async fn save_state(attempt: &Attempt) -> Result<Part, JobError> {
+    let cluster = &attempt.tools.cluster;
+    let keys = attempt.tools.secret_keys.for_backup(cluster, true);
+    let begun = cluster.backup_with(Consistency::Linearizable, keys).await;
+    let mut pieces = begun.map_err(|error| JobError::transient(error.to_string()))?.pieces;
+    let mut writer = PartWriter::begin(attempt, PartKind::State, "state").await?;
+    while let Some(piece) = pieces.recv().await {
+        writer
+            .write(piece.map_err(|error| JobError::transient(format!("cannot read the state: {error}")))?)
+            .await?;
+    }
+    writer.finish().await
+}
+
+impl Backup<'_> {
+    fn volumes(&self) -> &[VolumeName] {
+        self.subjects.get(self.subject).map_or(&[], Vec::as_slice)
+    }
+
+    async fn describe_stack(&self) -> Result<Option<IndexedStack>, JobError> {
+        let Some(name) = self.subject.stack() else { return Ok(None) };
+        let mut secrets = BTreeMap::new();
+        for manifest in &self.manifests {
+            for secret in manifest.definition.secret_refs().names() {
+                let value = self.attempt.tools.secret_keys.reveal(&self.state, secret).await;
+                let value = value.map_err(|error| {
+                    JobError::failed(error.to_string(), format!("capstan secret put {secret}"))
+                })?;
+                secrets.insert(secret.to_string(), BASE64_STANDARD.encode(value));
+            }
+        }
+        let stack = self.state.compose.get(name);
+        let mut record = stack.and_then(|stack| stack.record().cloned()).unwrap_or_default();
+        record.releases.clear();
+        let plain = "wire types are plain data with string keys";
+        Ok(Some(IndexedStack {
+            release: self.release,
+            commit: stack
+                .and_then(|stack| stack.entries().last().map(|last| last.commit.clone()))
+                .unwrap_or_default(),
+            manifests: self
+                .manifests
+                .iter()
+                .map(|manifest| to_raw_value(&manifest.to_wire()).expect(plain))
+                .collect(),
+            record: to_raw_value(&record).expect(plain),
+            secrets,
+        }))
+    }
+
+    async fn save_volumes(&self) -> Result<Vec<Part>, JobError> {
+        let Self { attempt, state, subject, .. } = self;
+        if let Some(lost) = subjects::lost(state, self.volumes()).next() {
+            return Err(JobError::failed(format!("the volume {lost} is lost"), subject.restore_command()));
+        }
+        let has_content = |name: &&VolumeName| {
+            state.volumes.get(name.as_str()).is_some_and(|it| subjects::has_content(state, name, it))
+        };
+        let names = Vec::from_iter(self.volumes().iter().filter(has_content).cloned());
+        let methods = capture::methods(attempt, state, &names).await?;
+
+        let mut parts = Vec::new();
+        let mut due = Vec::new();
+        for (name, method) in &methods {
+            let volume = (name.clone(), method.clone().unwrap_or(Method::Live));
+            let earlier = schedule::reusable_volume(
+                state,
+                subject,
+                &volume,
+                self.release,
+                &self.subjects,
+                state.log_time(),
+            );
+            match earlier.filter(|_| attempt.job.by.is_none()) {
+                Some(part) => parts.push(part.clone()),
+                None => due.push(volume),
+            }
+        }
+        let order = start_order(self.manifests.iter().map(Manifest::to_wire).collect());
+        let mut groups = method::groups(state, due, &order);
+        mutant!("uploads-saved-before-the-database", groups.reverse());
+        for group in groups {
+            let is_idle = methods.get(&group[0].0).is_some_and(Result::is_err);
+            parts.extend(capture::take(attempt, &group, is_idle).await?);
+        }
+        Ok(parts)
+    }
+
+    async fn save_images(&self) -> Result<Vec<Part>, JobError> {
+        // The backup of the state may name images that were pushed since the start.
+        let state = self.attempt.state();
+        let ids: BTreeSet<ImageId> = match self.subject {
+            BackupSubject::Cluster => state.blobs.images().map(|(id, _)| id.clone()).collect(),
+            _ => self
+                .manifests
+                .iter()
+                .flat_map(|it| image_users::named_by(&it.definition.rootfs, &it.definition.sandbox))
+                .flatten()
+                .collect(),
+        };
+        let mut parts = Vec::new();
+        for id in ids {
+            let earlier = schedule::reusable_image(&state, &id.to_string()).cloned();
+            match (earlier, state.blobs.whole_image(&id)) {
+                (Some(part), _) => parts.push(part),
+                (None, Ok(image)) => {
+                    let saved = images::save(self.attempt, &id, &image.blobs).await;
+                    parts.push(saved.map_err(|error| error.during(&format!("save the image {id}")))?);
+                }
+                // Such as one whose push has not ended.
+                (None, Err(_)) if *self.subject == BackupSubject::Cluster => {}
+                (None, Err(error)) => {
+                    return Err(JobError::failed(
+                        error.to_string(),
+                        "capstan backup restore --lost, or capstan compose up",
+                    ));
+                }
+            }
+        }
+        Ok(parts)
+    }
+
+    /// Imports, removals and single LRPs take no lock of a stack, and a client of 0.5.0 takes none at all.
+    fn check_unchanged(&self, now: &State, parts: &[Part]) -> Result<(), JobError> {
+        for (part, source) in parts.iter().filter_map(|part| Some((part, part.source.as_ref()?))) {
+            let is_same = now
+                .volumes
+                .get(&part.name)
+                .is_some_and(|it| it.revision == source.revision && !it.is_removing);
+            if !is_same {
+                return Err(JobError::transient(format!(
+                    "the volume {} was replaced or removed meanwhile",
+                    part.name
+                )));
+            }
+        }
+        let manifests = self.subject.stack().map(|name| present_manifests(now, name)).unwrap_or_default();
+        if !manifests.iter().map(|it| &it.definition).eq(self.manifests.iter().map(|it| &it.definition)) {
+            return Err(JobError::transient("a service has got another version meanwhile"));
+        }
+        Ok(())
+    }
+
+    async fn save_index(
+        &self,
+        parts: Vec<Part>,
+        stack: Option<IndexedStack>,
+    ) -> Result<JobOutcome, JobError> {
+        let Self { attempt, state, subject, .. } = self;
+        let at = state.log_time();
+        let before = state.backups.status(subject).map_or(&[][..], |status| &status.parts);
+        let last = state.backups.last_own(subject).filter(|_| !catalog::breaks_lineage(before, &parts));
+        let mut record = BackupRecord {
+            id: SnapshotId([0; 32]),
+            subject: (*subject).clone(),
+            at,
+            cluster: attempt.cluster,
+            lineage: last.map_or(at, |last| last.lineage),
+            bytes: parts.iter().map(|part| part.bytes).sum(),
+            release: self.release,
+            is_manual: attempt.job.by.is_some(),
+            check: None,
+            is_expired: false,
+        };
+        let mut index = Index::new(record.subject.clone(), at, state.version(), &parts);
+        let policy = |name: &VolumeName| {
+            (name.clone(), state.backups.policy(name.as_str()).cloned().unwrap_or_default())
+        };
+        index.volumes = self.volumes().iter().map(policy).collect();
+        index.stack = stack;
+        let snapshot = NewSnapshot {
+            host: subject.to_string(),
+            file: INDEX_FILE.to_owned(),
+            tags: index::index_tags(&record, &parts),
+        };
+        record.id = attempt.repository.save_whole(snapshot, index.encode()).await?;
+        Ok(JobOutcome::Saved { record, parts })
+    }
+}

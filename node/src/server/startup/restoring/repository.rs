@@ -1,0 +1,168 @@
+//! Fetches the state of a cluster from its repository of backups.
+
+use std::{
+    collections::BTreeMap,
+    env,
+    fs::File,
+    io::{self, Seek, Write},
+    path::Path,
+    sync::Arc,
+};
+
+use capstan_api::ports::{Repositories, Repository, RepositoryError};
+use capstan_backup::index::{INDEX_BYTES_MAX, INDEX_FILE, Index, IndexError, IndexedPart, Listing, TAG};
+use capstan_model::{
+    backups::{
+        BackupRefusal, RepositoryAccess,
+        catalog::{BackupRecord, PartKind},
+    },
+    ids,
+};
+use capstan_types::cluster::BackupSubject;
+use futures::TryStreamExt;
+use ring::digest::{Context, SHA256};
+
+use super::files::shown;
+use crate::{config::RestoreSource, os::restic::Restic};
+
+const OLDER_BACKUP: &str = "choose an earlier backup with --until TIME";
+
+/// Why a repository cannot give the state of a cluster.
+#[derive(Debug, thiserror::Error)]
+pub enum FetchError {
+    #[error("{0}\nnext: name the repository, and set RESTIC_PASSWORD and its credentials in the environment")]
+    Access(#[from] BackupRefusal),
+    #[error("{0}\nnext: {next}", next = next_step(.0))]
+    Repository(#[from] RepositoryError),
+    #[error(
+        "the repository has no such backup of a cluster\nnext: restic snapshots --tag subject=cluster lists them"
+    )]
+    NoBackup,
+    #[error("several clusters have used the repository at the same time:\n  {}\nnext: choose one with --backup ID", .0.join("\n  "))]
+    SeveralClusters(Vec<String>),
+    #[error("cannot use the backup: {0}\nnext: install a newer Capstan, or {OLDER_BACKUP}")]
+    Index(#[from] IndexError),
+    #[error("the state in the backup differs from its checksum\nnext: {OLDER_BACKUP}")]
+    Damaged,
+    #[error("cannot store the state in the data directory: {0}")]
+    Io(#[from] io::Error),
+}
+
+fn next_step(error: &RepositoryError) -> &'static str {
+    match error {
+        RepositoryError::WrongPassword => "set RESTIC_PASSWORD to the password of the repository",
+        RepositoryError::Missing(_) => "check the address and its bucket",
+        RepositoryError::Denied(_) => "set the credentials in the environment, such as AWS_ACCESS_KEY_ID",
+        RepositoryError::Damaged(_) => OLDER_BACKUP,
+        other => other.next_step(),
+    }
+}
+
+pub(super) fn access_of(source: &RestoreSource) -> Result<RepositoryAccess, FetchError> {
+    let variables =
+        env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+    let access = RepositoryAccess {
+        address: source.from.to_string_lossy().into_owned(),
+        password: env::var("RESTIC_PASSWORD").unwrap_or_default(),
+        env: variables.filter(|(name, _)| RepositoryAccess::allows_variable(name)).collect(),
+    };
+    access.check()?;
+    Ok(access)
+}
+
+/// Returns a file without a name, which has the state.
+pub(super) async fn fetch(source: &RestoreSource, restic: &Restic, data: &Path) -> Result<File, FetchError> {
+    let repository = restic.open(access_of(source)?);
+    repository.id().await?;
+    let snapshots = repository.list(TAG).await?;
+    let listing = Listing::new(snapshots.into_iter().map(|snapshot| (snapshot.id, snapshot.tags)));
+    let backup = choose(listing.backups(), source)?;
+    let mut pieces = repository.read(backup.id, INDEX_FILE);
+    let mut index = Vec::new();
+    while let Some(piece) = pieces.try_next().await?.filter(|_| index.len() <= INDEX_BYTES_MAX) {
+        index.extend_from_slice(&piece);
+    }
+    let index = Index::decode(&index)?;
+    let part = index.parts_of(PartKind::State).next().ok_or(FetchError::NoBackup)?;
+    download(&repository, part, super::nameless_file(data)?).await
+}
+
+async fn download(
+    repository: &Arc<dyn Repository>,
+    part: &IndexedPart,
+    mut file: File,
+) -> Result<File, FetchError> {
+    let mut pieces = repository.read(part.snapshot_id(), &part.file);
+    let mut hash = Context::new(&SHA256);
+    while let Some(piece) = pieces.try_next().await? {
+        hash.update(&piece);
+        file.write_all(&piece)?;
+    }
+    if ids::hex(hash.finish()) != part.sha256 {
+        return Err(FetchError::Damaged);
+    }
+    file.rewind()?;
+    Ok(file)
+}
+
+/// The newest backup. A cluster that began after the last backup of another one is its successor.
+fn choose(mut backups: Vec<BackupRecord>, source: &RestoreSource) -> Result<BackupRecord, FetchError> {
+    backups.retain(|backup| backup.subject == BackupSubject::Cluster);
+    backups.retain(|backup| source.until.is_none_or(|until| backup.at <= until));
+    backups.retain(|backup| {
+        source.backup.as_ref().is_none_or(|digits| backup.id.to_string().starts_with(digits))
+    });
+    backups.sort_by_key(|backup| backup.at);
+    let newest = backups.last().ok_or(FetchError::NoBackup)?;
+    let since_its_first = backups.iter().skip_while(|backup| backup.cluster != newest.cluster);
+    let rivals = BTreeMap::from_iter(since_its_first.map(|backup| (backup.cluster, backup)));
+    if rivals.len() > 1 {
+        let line = |it: &BackupRecord| {
+            format!("cluster {}: backup {} of {}", it.cluster.short(), it.id.short(), shown(it.at))
+        };
+        return Err(FetchError::SeveralClusters(rivals.into_values().map(line).collect()));
+    }
+    Ok(newest.clone())
+}
+
+#[cfg(test)]
+mod tests {
+    use capstan_model::{backups::catalog::SnapshotId, ids::ClusterId, time::Timestamp};
+
+    use super::*;
+
+    /// Each backup has the number of its position as its id and as its time.
+    fn chosen(clusters: &[u128], until: Option<u64>, digits: Option<&str>) -> Result<u64, String> {
+        let backups = (1..).zip(clusters).map(|(number, cluster): (u8, _)| BackupRecord {
+            id: SnapshotId([number; 32]),
+            subject: BackupSubject::Cluster,
+            at: Timestamp(number.into()),
+            cluster: ClusterId(*cluster),
+            lineage: Timestamp::ZERO,
+            bytes: 1,
+            release: None,
+            is_manual: false,
+            check: None,
+            is_expired: false,
+        });
+        let source = RestoreSource {
+            from: "s3:x".into(),
+            until: until.map(Timestamp),
+            backup: digits.map(str::to_owned),
+        };
+        choose(backups.collect(), &source).map(|backup| backup.at.0).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn the_newest_backup_of_the_last_cluster_is_chosen() {
+        assert_eq!(chosen(&[7, 7, 8, 8], None, None), Ok(4));
+        assert_eq!(chosen(&[7, 7, 8, 8], Some(2), None), Ok(2));
+        assert!(chosen(&[7], Some(0), None).unwrap_err().contains("no such backup"));
+    }
+
+    #[test]
+    fn clusters_that_share_a_repository_need_an_id() {
+        assert!(chosen(&[7, 8, 7, 8], None, None).unwrap_err().contains("--backup ID"));
+        assert_eq!(chosen(&[7, 8, 7, 8], None, Some("0303")), Ok(3));
+    }
+}
