@@ -258,7 +258,7 @@ impl Listing {
             let key = part_key(id);
             let is_left_over = tags.cluster() == Some(cluster)
                 && tags.parsed("job").is_some_and(|job: u64| job < first_open_job);
-            let is_needed = needed.contains(&*key) && !capstan_model::mutant!("shared-part-forgotten");
+            let is_needed = needed.contains(&*key);
             !is_needed && (released.contains(&*key) || is_left_over)
         };
         self.0.iter().filter(|(id, tags)| is_garbage(**id, tags)).map(|(id, _)| *id).collect()

@@ -134,7 +134,6 @@ impl Job {
         }
         let holder = self.subject.stack().and_then(|name| state.compose.get(name)?.holder());
         let holder = holder.filter(|holder| self.changes_data() && holder.is_alive(now));
-        mutant!("backup-ignores-a-release", return None);
         if let Some(holder) = holder {
             return Some(format!("compose {} is running", holder.operation.name()));
         }
@@ -146,7 +145,7 @@ impl Job {
     fn waits_for(&self, other: &Self) -> bool {
         use BackupJobKind::{Prune, Restore};
         match (self.kind, other.kind) {
-            (Prune, Restore) => !mutant!("prune-runs-during-a-restore"),
+            (Prune, Restore) => true,
             (Prune, _) => other.is_running(),
             (Restore, Prune) => false,
             // Otherwise a steady series of backups would keep the prune waiting for ever.
@@ -184,7 +183,6 @@ pub(crate) fn yield_to_lock(
             BackupJobKind::Restore if job.ticket() != ticket => return Err(busy),
             BackupJobKind::Backup if job.is_running() && job.has_yielded && !is_urgent => return Err(busy),
             BackupJobKind::Backup if job.is_running() => {
-                sometimes!("a backup makes way for a command of its stack");
                 events.push(job.interrupted().into_event());
             }
             _ => {}

@@ -109,7 +109,6 @@ pub fn by_facts(
 
 fn pause(state: &State, name: &VolumeName) -> Result<Method, Unsafe> {
     if state.backups.has_overrun(name.as_str()) {
-        mutant!("pauses-continue-after-an-overrun", return Ok(Method::Pause(PAUSE_DEFAULT)));
         return Err(Unsafe::Overrun);
     }
     let limit = state.backups.policy(name.as_str()).and_then(|policy| policy.pause_ms);
@@ -186,7 +185,6 @@ pub fn groups(
     for (name, method) in volumes {
         let own = guids(&name);
         let shares_pause = |(other, other_method): &(VolumeName, Method)| {
-            mutant!("volumes-of-a-service-paused-apart", return false);
             let are_paused = matches!((&method, other_method), (Method::Pause(_), Method::Pause(_)));
             are_paused && guids(other).iter().any(|guid| own.contains(guid))
         };

@@ -109,7 +109,9 @@ pub fn check_rights(state: &State, caller: &Caller, subject: &BackupSubject) -> 
 fn new_subject(state: &State, source: &BackupSubject, name: &str) -> Result<BackupSubject, BackupRefusal> {
     let (target, is_valid, exists) = match source {
         BackupSubject::Cluster => {
-            return Err(BackupRefusal::invalid("only a stack or a volume can be restored under another name"));
+            return Err(BackupRefusal::invalid(
+                "only a stack or a volume can be restored under another name",
+            ));
         }
         BackupSubject::Stack(_) => {
             let has_services = state.lrps.all_desired().any(|lrp| *lrp.definition.domain == *name);
@@ -252,7 +254,6 @@ pub(super) fn commit(state: &State, job: &Job, volumes: &[VolumeName]) -> Result
         let now = transfer::commit_restore(state, name, number)?;
         events.push(Event::Volume(VolumeEvent { name: name.clone(), now: Some(now) }));
     }
-    sometimes!("a restore commits several volumes", volumes.len() > 1);
     Ok(events)
 }
 

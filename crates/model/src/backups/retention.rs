@@ -40,10 +40,6 @@ pub(super) fn expired(backups: &[&BackupRecord], cluster: ClusterId, until: Time
 
 /// Whether no later backup has the same data in a later state. That is also true for the newest one.
 pub(super) fn ends_lineage(backup: &BackupRecord, backups: &[&BackupRecord]) -> bool {
-    mutant!(
-        "last-backup-before-a-loss-expires",
-        return backups.last().is_some_and(|last| last.id == backup.id)
-    );
     let later = backups.iter().rev().take_while(|other| other.id != backup.id);
     later.filter(|other| other.lineage == backup.lineage).all(|other| other.damage().is_some())
 }

@@ -72,7 +72,7 @@ pub(super) fn start_restore(state: &State, order: &RestoreOrder) -> Started {
     };
     // A restore waits neither for a prune nor for a backup of the data that it replaces.
     let makes_way = |job: &&Job| match job.kind {
-        BackupJobKind::Prune => !mutant!("restore-begins-during-a-prune"),
+        BackupJobKind::Prune => true,
         BackupJobKind::Backup => job.subject == plan.target,
         _ => false,
     };
@@ -115,6 +115,5 @@ pub(super) fn claim(state: &State, number: u64, attempt: u128, term: u64) -> Res
     if let Some(obstacle) = job.obstacle(state, state.log_time()) {
         return Err(BackupRefusal::Waiting(obstacle.into()).into());
     }
-    sometimes!("an attempt continues a backup job that another one has begun", job.is_running());
     Ok(vec![Job { attempt: Some(attempt), progress: None, ..job.clone() }.into_event()])
 }

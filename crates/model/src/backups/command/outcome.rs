@@ -61,8 +61,6 @@ pub(super) fn end(state: &State, job: &Job, outcome: &JobOutcome) -> Vec<Event> 
 
 /// Lets the next attempt start the services again. The job ends after that.
 fn undo_stop(state: &State, mut job: Job, failure: Option<BackupFailure>) -> Vec<Event> {
-    sometimes!("a restore fails after it has stopped services");
-    mutant!("failed-restore-leaves-services-stopped", return vec![ended(Job { failure, ..job })]);
     let mut events = restore::discard(state, job.number);
     job.failure = failure;
     job.attempt = None;

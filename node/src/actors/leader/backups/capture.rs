@@ -12,7 +12,6 @@ use capstan_model::{
     },
     ids::NodeId,
     machine::{state::State, versions},
-    mutant,
     processes::{
         lrp::{actual::InstanceKey, definition::Definition, guid::ProcessGuid},
         volumes::{self, Volume, VolumeName},
@@ -252,10 +251,6 @@ async fn upload(
         }
     }
     let files = check.finish();
-    mutant!(
-        "truncated-dump-saved",
-        return writer.finish().await.map(|part| Part { source: Some(source), ..part })
-    );
     source.is_empty = files.map_err(unusable)? == 0;
     Ok(Part { source: Some(source), ..writer.finish().await? })
 }

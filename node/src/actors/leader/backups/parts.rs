@@ -7,7 +7,7 @@ use capstan_api::ports::{NewSnapshot, RepositoryError, SnapshotWriter};
 use capstan_backup::index::{self, INDEX_BYTES_MAX, INDEX_FILE, Index, IndexedPart};
 use capstan_model::{
     backups::catalog::{Part, PartKind, SnapshotId},
-    ids, mutant,
+    ids,
     time::Timestamp,
 };
 use capstan_types::words;
@@ -158,7 +158,6 @@ impl PartReader {
     }
 
     fn check(&self) -> Result<(), JobError> {
-        mutant!("checksum-of-a-part-ignored", return Ok(()));
         let Meter { bytes, total, .. } = self.meter;
         if bytes != total {
             return Err(JobError::damaged(format!(

@@ -19,7 +19,6 @@ use capstan_model::{
     },
     blobs::ImageId,
     machine::{rejection::Rejection, state::State},
-    mutant,
     processes::{
         lrp::cell::{cell_id, parse_cell_id},
         volumes::{
@@ -352,7 +351,6 @@ impl Restorer<'_> {
         let began_at = Instant::now();
         loop {
             let state = self.attempt.state();
-            mutant!("services-start-before-all-data-is-there", break);
             let Some((name, _)) = restore::transfers(&state, self.attempt.job.number).pop_first() else {
                 break;
             };

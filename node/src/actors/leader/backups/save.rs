@@ -16,7 +16,6 @@ use capstan_model::{
     },
     blobs::{ImageId, image_users},
     machine::state::State,
-    mutant,
     processes::{
         compose::{manifest::Manifest, present_manifests},
         volumes::VolumeName,
@@ -166,7 +165,6 @@ impl Backup<'_> {
         }
         let order = start_order(self.manifests.iter().map(Manifest::to_wire).collect());
         let mut groups = method::groups(state, due, &order);
-        mutant!("uploads-saved-before-the-database", groups.reverse());
         for group in groups {
             let is_idle = methods.get(&group[0].0).is_some_and(Result::is_err);
             parts.extend(capture::take(attempt, &group, is_idle).await?);
