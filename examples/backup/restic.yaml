@@ -1,4 +1,4 @@
-# Creates, lists or verifies the repository of the other pipelines. docs/guides/data-backups.md explains them all.
+# Creates, lists or verifies the repository of the other pipelines. README.md explains them all.
 #
 #   capstan request start restic command=init --wait
 args:

@@ -1,4 +1,4 @@
-//! Runs `installed/online/run`, which tests ingress, deployments and backups of data on an installed cluster.
+//! Runs `installed/online/run` and `installed/backups/run`, which test ingress, deployments and backups on installed clusters.
 
 use std::process::{Command, Stdio};
 
@@ -16,14 +16,23 @@ fn slow_sites_work_behind_haproxy_with_grpc_and_with_webhooks_of_gitea() {
     run(&["edge"], &["gitea", "grpcurl"]);
 }
 
+#[test]
+fn slow_a_stack_survives_the_loss_of_a_machine_and_of_all() {
+    run_script("backups/run", &[], &["restic"]);
+}
+
 fn run(stages: &[&str], further_programs: &[&str]) {
+    run_script("online/run", stages, further_programs);
+}
+
+fn run_script(script: &str, stages: &[&str], further_programs: &[&str]) {
     let programs = ["dpkg-shlibdeps", "curl", "jq", "openssl", "pebble", "traefik", "weed"];
     if !require_container_programs() || !require_programs(&[&programs, further_programs].concat()) {
         return;
     }
     let mut cluster = Command::new("../script/cluster");
     cluster
-        .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/installed/online/run"))
+        .arg(format!("{}/tests/installed/{script}", env!("CARGO_MANIFEST_DIR")))
         .args(stages)
         .env("CAPSTAN_BIN", program())
         .stdin(Stdio::null());

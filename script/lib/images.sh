@@ -49,7 +49,7 @@ machine_root() (
   set -e
   local debian folder packages
   read -ra packages < <(sed -n 's/^Depends: [^,]*,//p' "$ROOT/deploy/debian/containers/control.in" | tr -d ,)
-  packages+=(systemd buildah curl gcc git jq libc6-dev make npm openssh-client procps python3 python3-venv)
+  packages+=(systemd buildah curl gcc git jq libc6-dev make npm openssh-client procps python3 python3-venv restic)
   debian=$(debian_root)
   folder=$debian-machine-$(sha256sum <<<"${packages[*]}" | cut -c1-8)
   exec 9>"$CACHE/debian.lock"

@@ -42,7 +42,7 @@ prepare_ci() {
   done
   has_releases || die "--ci needs a git clone with the commits of the releases; $help"
   if ! { use_conda_package "$TRAEFIK" && use_conda_package "$SEAWEEDFS" && use_edge_peers && provide_test_programs &&
-    provide "by --ci" "${CONTAINER_PROGRAMS[@]}" dpkg-shlibdeps:dpkg-dev podman pebble openssl valgrind &&
+    provide "by --ci" "${CONTAINER_PROGRAMS[@]}" dpkg-shlibdeps:dpkg-dev podman restic pebble openssl valgrind &&
     ensure_glewlwyd && ensure_oidc_provider; }; then
     die "--ci could not install its programs: see above; $help"
   fi

@@ -150,10 +150,10 @@ fn read_config(body: &[u8]) -> Result<Config, InputError> {
     Config::try_from(given).map_err(|error| refused(error.to_string()))
 }
 
-/// The keys of managed secrets that no member has, as after the restore of a backup without keys.
+/// The keys of the secrets of the ingress that no member has, as after the restore of a backup without keys.
 async fn lost_keys(api: &Context, state: &State) -> Vec<KeyId> {
     let used: BTreeSet<KeyId> =
-        state.secrets.iter().filter(|(name, _)| name.is_managed()).map(|(_, secret)| secret.key).collect();
+        state.secrets.iter().filter(|(name, _)| name.is_of_ingress()).map(|(_, secret)| secret.key).collect();
     let mut lost = Vec::new();
     for key in used {
         if matches!(api.parts.secret_keys.get(key).await, Err(KeyError::Lost(_))) {

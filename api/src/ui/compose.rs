@@ -2,6 +2,7 @@
 
 use capstan_model::{
     auth::{Operation, projects::ObjectKind},
+    backups::view,
     machine::{rejection::Rejection, state::State},
     processes::{
         compose::{Stack, releases, service_of},
@@ -9,10 +10,10 @@ use capstan_model::{
     },
     time::Timestamp,
 };
-use capstan_types::cluster::{ComposeRelease, ComposeTask, ReleaseResult};
+use capstan_types::cluster::{BackupSubject, ComposeRelease, ComposeTask, ReleaseResult};
 use capstan_ui::{
     page::Page,
-    pages::compose::{self as ui, ComposeDetail, TaskOutput},
+    pages::compose::{self as ui, ComposeDetail, StackBackups, TaskOutput},
 };
 use futures::future::join_all;
 
@@ -25,6 +26,7 @@ use crate::{
 
 /// A page reads the output of so many tasks.
 const TASKS_SHOWN: usize = 16;
+const BACKUPS_SHOWN: usize = 5;
 
 pub(super) fn list(reading: &PageInput) -> Page {
     let all = releases::projects(reading.view.state(), |name| reading.objects.has(ObjectKind::Domain, name));
@@ -62,7 +64,18 @@ pub(super) async fn one(reading: &PageInput, name: &str) -> Result<Page, ApiErro
     );
     let tasks = join_all(outputs).await;
     let refused = reading.missing_role(Operation::WriteLrps, None, reading.owner(ObjectKind::Domain, name));
-    Ok(ui::page(&ComposeDetail { project, urls, volumes, tasks, refused }))
+    let backups = backups(state, name, reading.api.parts.clock.wall());
+    Ok(ui::page(&ComposeDetail { project, urls, volumes, tasks, backups, refused }))
+}
+
+fn backups(state: &State, stack: &str, now: Timestamp) -> Option<StackBackups> {
+    state.backups.repository()?;
+    let subject = BackupSubject::Stack(stack.to_owned());
+    let newest = state.backups.catalog_of(&subject).rev().take(BACKUPS_SHOWN);
+    Some(StackBackups {
+        summary: view::overview(state, |other| *other == subject, now).subjects.pop().unwrap_or_default(),
+        newest: newest.map(|record| view::entry(state, record)).collect(),
+    })
 }
 
 async fn output(reading: &PageInput, project: &str, service: &str, task: &ComposeTask) -> TaskOutput {

@@ -200,7 +200,9 @@ impl Screen {
             Self::Processes | Self::Process(_) => lrps(),
             Self::Tasks | Self::Task(_) => !now.tasks.is_unchanged(&before.tasks),
             Self::Cluster | Self::Node(_) => nodes() || lrps(),
-            Self::ComposeProjects | Self::ComposeProject(_) => !now.compose.is_unchanged(&before.compose),
+            Self::ComposeProjects | Self::ComposeProject(_) => {
+                !now.compose.is_unchanged(&before.compose) || !now.backups.is_unchanged(&before.backups)
+            }
             Self::Events => now.history != before.history,
             Self::Start(_) | Self::Specs => now.specs != before.specs,
             Self::Variables => {

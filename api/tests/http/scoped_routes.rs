@@ -176,6 +176,7 @@ fn has_same_objects(before: &State, now: &State) -> bool {
         == (&before.lrps, &before.tasks, &before.volumes, &before.blobs, &before.certificates)
         && (&now.requests, &now.specs, &now.triggers, &now.secrets, &now.variables)
             == (&before.requests, &before.specs, &before.triggers, &before.secrets, &before.variables)
+        && now.backups == before.backups
 }
 
 fn word(line: &str) -> (&str, &str) {

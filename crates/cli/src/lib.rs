@@ -290,7 +290,7 @@ async fn dispatch(
         Command::Cluster(called) => {
             cluster::run(called.command, &called.options.for_all_nodes().await, console).await
         }
-        Command::Backup(called) => backup::run(called.command, &called.options, console).await,
+        Command::Backup(called) => Box::pin(backup::run(called.command, &called.options, console)).await,
         Command::Node(called) => {
             node::run(called.command, &called.options.for_all_nodes().await, console).await
         }

@@ -4,8 +4,7 @@ use std::{collections::BTreeMap, env, time::Duration};
 
 use capstan_client::{
     CallError, Client,
-    cluster::{BackupJobKind, BackupOverview, BackupRepository, BackupSetup},
-    words::duration,
+    cluster::{BackupJob, BackupJobKind, BackupOverview, BackupRepository, BackupSetup},
 };
 use capstan_model::backups::RepositoryAccess;
 use rand::distr::{Alphanumeric, SampleString};
@@ -54,21 +53,35 @@ pub(super) async fn run(args: &Enable, options: &CallOptions, console: &mut Cons
     } else {
         client.enable_backups(&setup).await.map_err(refused)?
     };
-    let interval = duration(Duration::from_secs(repository.every_seconds));
+    let interval = humantime::format_duration(Duration::from_secs(repository.every_seconds));
     console.note(&format!("backups go to {}, every {interval}", escape::line(&repository.address)))?;
     let coverage = client.backup_coverage(None).await?;
     if options.output == Output::Table && !coverage.is_empty() {
         console.line(list::coverage_table(&coverage).render(console))?;
     }
-    let mut jobs = Vec::new();
-    if !args.no_wait {
-        let subjects = until_scanned(&client).await?.subjects.into_iter();
-        let unprotected = subjects.filter(|summary| summary.active && summary.count == 0);
-        let starts = unprotected.map(|summary| jobs::start_of(BackupJobKind::Backup, summary.subject));
-        jobs = jobs::run_each(&Vec::from_iter(starts), &client, console).await?;
-    }
+    let jobs = if args.no_wait { Vec::new() } else { first_backups(&client, console).await? };
     list::overview(&client, options.output, console).await?;
     jobs::conclude(&jobs, console)
+}
+
+/// Waits for a backup of each subject that has none. The schedule may have begun it already.
+async fn first_backups(client: &Client, console: &mut Console) -> Result<Vec<BackupJob>, Failure> {
+    let subjects = until_scanned(client).await?.subjects.into_iter().filter(|summary| summary.active);
+    let mut ended = Vec::new();
+    for subject in subjects.map(|summary| summary.subject) {
+        let now = client.backups().await?;
+        if now.subjects.iter().any(|summary| summary.subject == subject && summary.count > 0) {
+            continue;
+        }
+        let begun =
+            now.jobs.into_iter().find(|job| job.kind == BackupJobKind::Backup && job.subject == subject);
+        let job = match begun {
+            Some(job) => job,
+            None => client.start_backup_job(&jobs::start_of(BackupJobKind::Backup, subject)).await?,
+        };
+        ended.push(jobs::follow(job.number, client, console).await?);
+    }
+    Ok(ended)
 }
 
 pub(super) async fn disable(options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
@@ -152,7 +165,14 @@ fn variable(name: &str, console: &mut Console) -> Result<String, Failure> {
     confirm::ask_hidden(&name, console)?.map_err(|reason| Failure::new(Exit::Usage, reason, next))
 }
 
-fn refused(error: CallError) -> Failure {
+/// The message of a server about its repository ends with the next step.
+fn refused(mut error: CallError) -> Failure {
+    if let CallError::Refused { message, .. } = &mut error
+        && let Some((cause, next)) = message.clone().rsplit_once("\nnext: ")
+    {
+        cause.clone_into(message);
+        return Failure::from(error).suggesting(escape::line(next));
+    }
     let is_password = error.code() == Some("wrong_password");
     let next = format!("set {PASSWORD_VARIABLE} to its password, or name another repository");
     Failure::from(error).suggesting_if(is_password, next)

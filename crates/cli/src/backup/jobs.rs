@@ -104,27 +104,22 @@ async fn run_all(
     console: &mut Console,
 ) -> Result<(), Failure> {
     if starts.is_empty() {
-        return Err(Failure::new(Exit::NotFound, "there is nothing to do that to", "capstan backup ls"));
+        return Err(Failure::new(
+            Exit::NotFound,
+            "there is no such stack, volume or backup",
+            "capstan backup ls",
+        ));
     }
-    let jobs = run_each(&starts, client, console).await?;
+    // One that fails does not keep the others from running.
+    let mut jobs = Vec::new();
+    for start in &starts {
+        let job = client.start_backup_job(start).await?;
+        jobs.push(follow(job.number, client, console).await?);
+    }
     if output == Output::Json {
         console.json(&jobs)?;
     }
     conclude(&jobs, console)
-}
-
-/// Runs one job after the other. One that fails does not keep the others from running.
-pub(super) async fn run_each(
-    starts: &[BackupJobStart],
-    client: &Client,
-    console: &mut Console,
-) -> Result<Vec<BackupJob>, Failure> {
-    let mut jobs = Vec::new();
-    for start in starts {
-        let job = client.start_backup_job(start).await?;
-        jobs.push(follow(job.number, client, console).await?);
-    }
-    Ok(jobs)
 }
 
 /// Shows the failure of each job that has one.

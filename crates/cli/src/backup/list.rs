@@ -6,7 +6,7 @@ use capstan_client::{
     Client,
     cluster::{BackupEntry, BackupMethod, BackupOverview, BackupSubject, BackupSummary, VolumeCoverage},
     spin_cycle::UtcTime,
-    words::{ago, duration, size},
+    words::{ago, size},
 };
 use serde_json::json;
 
@@ -160,7 +160,9 @@ pub(super) fn coverage_table(volumes: &[VolumeCoverage]) -> Table {
             volume
                 .method
                 .map_or_else(|| Cell::text("none").shaded(Shade::Bad), |method| Cell::text(method.name())),
-            Cell::maybe(is_taken.then(|| duration(Duration::from_secs(volume.every_seconds)))),
+            Cell::maybe(
+                is_taken.then(|| humantime::format_duration(Duration::from_secs(volume.every_seconds))),
+            ),
             Cell::text(&volume.detail).or_dash(),
         ]);
     }

@@ -161,7 +161,7 @@ impl RestoreChoice {
         // The wait for the job has taken the signals over, so they no longer end the process.
         let mut signals = reporter.signals();
         tokio::select! {
-            released = follow::wait(stack, self.patience.limit(), client, reporter) => released?,
+            released = Box::pin(follow::wait(stack, self.patience.limit(), client, reporter)) => released?,
             _ = signals.next() => {
                 let text = "the data is restored, but the wait for the services was interrupted";
                 return Err(Failure::new(Exit::Unknown, text, format!("capstan compose -p {stack} wait")));
@@ -173,8 +173,10 @@ impl RestoreChoice {
 
 fn described(plan: &RestorePlan, console: &Console) -> Vec<String> {
     let backup = &plan.backup;
-    let mut first =
-        format!("{} gets backup {}, of {}", plan.target.described(), backup.id, size(backup.bytes));
+    let mut first = match &plan.target {
+        BackupSubject::Cluster => format!("any stored image that is lost comes from backup {}", backup.id),
+        target => format!("{} gets backup {}, of {}", target.described(), backup.id, size(backup.bytes)),
+    };
     if let Some(at) = backup.at {
         let _ = write!(first, ", taken {}", ago(at, (console.now)()));
     }

@@ -1,6 +1,12 @@
 //! `capstan cluster release`.
 
-use capstan_client::{Client, cluster::ClusterRelease, words};
+use std::collections::BTreeMap;
+
+use capstan_client::{
+    Client,
+    cluster::{ClusterRelease, MachineState, VolumeState},
+    words,
+};
 
 use crate::{
     backup::RestoreChoice,
@@ -8,7 +14,9 @@ use crate::{
     console::Console,
     failure::{Exit, Failure},
     machines::CellNames,
+    node,
     options::{CallOptions, Output},
+    text::escape,
 };
 
 #[derive(Debug, clap::Args)]
@@ -28,9 +36,34 @@ pub(super) async fn run(args: &Release, options: &CallOptions, console: &mut Con
     }
     release(&client, options, console).await?;
     if args.restore {
-        RestoreChoice::newest(args.consent).restore_lost(&client, console).await?;
+        Box::pin(RestoreChoice::newest(args.consent).restore_lost(&client, console)).await?;
+        check_workers(&client).await?;
     }
     Ok(())
+}
+
+/// A worker may have survived with newer data, so only the user can give its volumes up.
+async fn check_workers(client: &Client) -> Result<(), Failure> {
+    let used = client.volumes().await?.into_iter().filter(|volume| volume.state == VolumeState::Used);
+    let nodes = used.filter_map(|volume| {
+        Some((words::cell_node(&volume.cell)?, volume.cell_name.unwrap_or(volume.cell)))
+    });
+    let mut silent = Vec::new();
+    for (id, name) in BTreeMap::from_iter(nodes) {
+        let state = node::machine(client, id).await?.map(|machine| machine.state);
+        if matches!(state, Some(MachineState::Unreachable | MachineState::Lost)) {
+            silent.push(escape::line(&name));
+        }
+    }
+    let Some(first) = silent.first() else { return Ok(()) };
+    let text = format!(
+        "some services stay down, because their volumes are on nodes that have not returned: {}",
+        silent.join(", ")
+    );
+    let next = format!(
+        "start those nodes; or, for each that is gone, run: capstan node remove {first} --lost --restore"
+    );
+    Err(Failure::new(Exit::Refused, text, next))
 }
 
 async fn release(client: &Client, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {

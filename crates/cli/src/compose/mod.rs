@@ -162,7 +162,9 @@ pub(crate) async fn run(
         ComposeCommand::Ls(args) => releases::list(&args, options, console).await,
         ComposeCommand::History => releases::history(&name(console)?, options, console).await,
         ComposeCommand::Rollback(args) => releases::rollback(&args, &name(console)?, options, console).await,
-        ComposeCommand::Restore(args) => releases::restore(&args, &name(console)?, options, console).await,
+        ComposeCommand::Restore(args) => {
+            Box::pin(releases::restore(&args, &name(console)?, options, console)).await
+        }
         ComposeCommand::Wait(args) => releases::wait(args, &name(console)?, options, console).await,
         ComposeCommand::Cancel(args) => releases::cancel(args, &name(console)?, options, console).await,
         ComposeCommand::Config(args) => config::run(&args, selection, options.output, console),

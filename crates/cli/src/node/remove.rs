@@ -131,7 +131,7 @@ pub(super) async fn run(
     }
     if restores {
         console.note(&format!("switch node {node} off: if it still runs, it may serve its old data"))?;
-        RestoreChoice::newest(Consent { yes: remove.yes }).restore_lost(&client, console).await?;
+        Box::pin(RestoreChoice::newest(Consent { yes: remove.yes }).restore_lost(&client, console)).await?;
     }
     Ok(())
 }

@@ -108,11 +108,6 @@ pub fn check_rights(state: &State, caller: &Caller, subject: &BackupSubject) -> 
 
 fn new_subject(state: &State, source: &BackupSubject, name: &str) -> Result<BackupSubject, BackupRefusal> {
     let (target, is_valid, exists) = match source {
-        BackupSubject::Cluster => {
-            return Err(BackupRefusal::invalid(
-                "only a stack or a volume can be restored under another name",
-            ));
-        }
         BackupSubject::Stack(_) => {
             let has_services = state.lrps.all_desired().any(|lrp| *lrp.definition.domain == *name);
             let record = state.compose.get(name).and_then(|stack| stack.record());
@@ -124,6 +119,11 @@ fn new_subject(state: &State, source: &BackupSubject, name: &str) -> Result<Back
             name.parse::<VolumeName>().is_ok(),
             state.volumes.get(name).is_some(),
         ),
+        _ => {
+            return Err(BackupRefusal::invalid(
+                "only a stack or a volume can be restored under another name",
+            ));
+        }
     };
     let projects = &state.auth.policy().projects;
     let project_of = |subject| view::object_of(subject).and_then(|object| projects.owner(&object));
@@ -197,7 +197,6 @@ impl PlannedRestore<'_> {
 /// The instances of the LRPs that a restore stops: the services of a stack, or the users of a volume.
 fn to_stop(state: &State, target: &BackupSubject) -> BTreeMap<ProcessGuid, u32> {
     let lrps: Vec<&Arc<DesiredRecord>> = match target {
-        BackupSubject::Cluster => Vec::new(),
         BackupSubject::Stack(name) => state
             .lrps
             .all_desired()
@@ -208,6 +207,7 @@ fn to_stop(state: &State, target: &BackupSubject) -> BTreeMap<ProcessGuid, u32> 
             let guids = name.iter().flat_map(|name| state.lrps.mounting(name));
             guids.filter_map(|guid| state.lrps.desired(guid.as_str())).collect()
         }
+        _ => Vec::new(),
     };
     let running = lrps.into_iter().filter(|lrp| !lrp.is_system() && lrp.instances() > 0);
     running.map(|lrp| (lrp.guid.clone(), lrp.instances())).collect()

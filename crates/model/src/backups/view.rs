@@ -24,9 +24,9 @@ const NAMED_MAX: usize = 10;
 /// The object whose project a subject belongs to; `None` for the cluster.
 pub fn object_of(subject: &BackupSubject) -> Option<Object<'_>> {
     match subject {
-        BackupSubject::Cluster => None,
         BackupSubject::Stack(name) => Some(ObjectKind::Domain.named(name)),
         BackupSubject::Volume(name) => Some(ObjectKind::Volume.named(name)),
+        _ => None,
     }
 }
 

@@ -170,11 +170,11 @@ impl Certificates {
         self.iter().for_each(|(host, record)| sink.replace(&row_key(host), None, Some(record)));
     }
 
-    /// Compares the rows with the managed secrets.
+    /// Compares the rows with the secrets of the ingress.
     pub(crate) fn check(&self, secrets: &Secrets) -> Result<(), Violation> {
         let issued = self.iter().filter(|(_, record)| record.issued.is_some());
         let wanted = issued.map(|(host, _)| host_secret(host)).chain(self.keys().map(|_| keys_secret()));
-        let stored = || secrets.iter().map(|(name, _)| name.clone()).filter(SecretName::is_managed);
+        let stored = || secrets.iter().map(|(name, _)| name.clone()).filter(SecretName::is_of_ingress);
         require(wanted.eq(stored()), "each certificate has its secret", || {
             format!("{:?}", Vec::from_iter(stored()))
         })

@@ -225,6 +225,10 @@ impl SecretName {
         is_managed(&self.0)
     }
 
+    pub fn is_of_ingress(&self) -> bool {
+        self.0.starts_with(OF_INGRESS)
+    }
+
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -1,12 +1,12 @@
-//! Stacks: their services, releases, volumes and migrations.
+//! Stacks: their services, releases, volumes, backups and migrations.
 
 use std::collections::BTreeSet;
 
 use capstan_types::{
     Image,
     cluster::{
-        ComposeProject, ComposeRelease, ComposeRollback, ComposeVolumeKind, ReleaseResult, RollbackPlan,
-        VolumeEntry,
+        BackupEntry, BackupSummary, ComposeProject, ComposeRelease, ComposeRollback, ComposeVolumeKind,
+        ReleaseResult, RollbackPlan, VolumeEntry,
     },
     receptor::{self, OutputStream},
     words,
@@ -53,8 +53,18 @@ pub struct ComposeDetail {
 
     pub volumes: Vec<VolumeEntry>,
     pub tasks: Vec<TaskOutput>,
+    /// `None` if the cluster has no repository.
+    pub backups: Option<StackBackups>,
     /// Why the reader cannot roll back.
     pub refused: Option<String>,
+}
+
+/// The backups of one stack.
+#[derive(Debug, Clone, Default)]
+pub struct StackBackups {
+    pub summary: BackupSummary,
+    /// The newest ones, the newest first.
+    pub newest: Vec<BackupEntry>,
 }
 
 /// The last run of a service that runs to completion.
@@ -110,6 +120,7 @@ pub fn page(shown: &ComposeDetail) -> Page {
         Block::new("services", services(shown)),
         Block::new("releases", releases(shown)),
         Block::new("volumes", volume_table(shown)),
+        Block::new("backups", backups(shown)),
     ];
     blocks.extend(shown.tasks.iter().enumerate().map(|(number, task)| task_output(number, task)));
     let name = capstan_types::input::search::quoted(&project.name);
@@ -253,6 +264,37 @@ fn volume_table(shown: &ComposeDetail) -> Markup {
         }
     };
     table("Volumes", &["Name", "Source", "Cell", "State"], &rows)
+}
+
+fn backups(shown: &ComposeDetail) -> Markup {
+    let Some(StackBackups { summary, newest }) = &shown.backups else {
+        return html! {
+            @if !shown.volumes.is_empty() { p.dim { "These volumes have no backups. " code { "capstan backup enable" } " starts them." } }
+        };
+    };
+    let rows = html! {
+        @for backup in newest {
+            tr {
+                td { code { (backup.id) } }
+                td { @if let Some(time) = backup.at { (at(time)) } }
+                td { @if let Some(number) = backup.release { (number) } }
+                td { (words::size(backup.bytes)) }
+                td {
+                    @if backup.damage.is_some() { (badge(StatusStyle::Bad, "damaged")) }
+                    @else if let Some(time) = backup.checked_at { (at(time)) }
+                }
+            }
+        }
+    };
+    html! {
+        @if let Some(found) = &summary.problem {
+            (problem(StatusStyle::Bad, "backup", html! { (found.message) }, Some(&found.next), html! {}))
+        }
+        (table("Backups", &["Backup", "Taken", "Release", "Size", "Checked"], &rows))
+        @if summary.count > newest.len() as u64 {
+            p.dim { code { "capstan backup ls " (summary.subject) } " lists all " (summary.count) "." }
+        }
+    }
 }
 
 fn task_output(number: usize, task: &TaskOutput) -> Block {

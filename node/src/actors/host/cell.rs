@@ -41,7 +41,6 @@ use crate::{
         cell::{
             CellTools,
             healing::Healer,
-            pauses::WriterGuard,
             plan::{CellAction, Unit, UnitStage, plan},
             preparation::{Preparation, Preparations},
             report::{Reporter, Subject},
@@ -50,6 +49,7 @@ use crate::{
         },
         instance::{
             driver::OpenError,
+            pauses::WriterGuard,
             run::{InstanceRun, StartPermission},
             secrets::Secrets,
             stop::StopRules,

@@ -4,7 +4,7 @@
 //! * `report` reports the events to the cluster, and `counters` has the metrics.
 //! * `healing` restarts crashed instances without the servers. `preparation` pulls the images of updates.
 //! * `volumes` decides when the directories of volumes are created and deleted; [`transfers`] copies them.
-//! * [`captures`] reads volumes for backups, and [`pauses`] holds their writers back meanwhile.
+//! * [`captures`] reads volumes for backups.
 //! * [`Shutdown`] knows which instances and tasks still run, and stops them before the node ends.
 //! * [`local`] makes instances and tasks processes of this machine; `contents` translates their definitions.
 //! * [`capacity`] reads the size of the machine; `group_limit` reads the memory limits of cgroups.
@@ -16,7 +16,6 @@ pub(crate) mod counters;
 mod group_limit;
 pub(crate) mod healing;
 pub mod local;
-pub mod pauses;
 pub(crate) mod plan;
 pub(crate) mod preparation;
 pub(crate) mod report;
@@ -47,7 +46,10 @@ use crate::{
     net::link::Link,
     work::{
         images::ImageQuery,
-        instance::driver::{Crash, Driver, DriverError, ExecProcess, RunningProcess},
+        instance::{
+            driver::{Crash, Driver, DriverError, ExecProcess, RunningProcess},
+            pauses::Pauses,
+        },
     },
 };
 
@@ -65,7 +67,7 @@ pub struct CellTools {
     /// `None` if it takes no part in backups.
     pub readers: Option<Arc<dyn captures::VolumeReaders>>,
     pub captures: captures::Captures,
-    pub pauses: pauses::Pauses,
+    pub pauses: Pauses,
     /// For health checks; see [`crate::work::instance::monitor::check_permits`].
     pub checks: Arc<Semaphore>,
     pub shutdown: Shutdown,

@@ -18,6 +18,7 @@ pub mod go_duration;
 pub mod monitor;
 pub mod network;
 pub mod observation;
+pub mod pauses;
 pub mod ports;
 pub mod readiness;
 pub mod run;

@@ -15,7 +15,7 @@ use super::{
     go_duration,
     run::bounded,
 };
-use crate::work::cell::pauses::Pauses;
+use crate::work::instance::pauses::Pauses;
 
 /// The time from a result to the next check, until the instance is healthy.
 pub const UNHEALTHY_INTERVAL: Duration = Duration::from_millis(500);

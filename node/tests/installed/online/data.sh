@@ -6,7 +6,7 @@ export AWS_ACCESS_KEY_ID=test-key-id AWS_SECRET_ACCESS_KEY=test-secret-key RESTI
 follow_guide() {
   local commands
   commands=$(awk -v wanted="## $1" '/^## / { heading = $0 } /^```/ { is_code = !is_code; next } is_code && heading == wanted' \
-    "$CHECKOUT/docs/guides/data-backups.md")
+    "$CHECKOUT/examples/backup/README.md")
   [[ -n $commands ]]
   bash -euxo pipefail -c "${commands//https:\/\/s3.example.com/http://10.0.0.1:8333}"
 }

@@ -11,6 +11,7 @@ const NAME_BYTES_MAX: usize = 256;
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema), schemars(with = "String"))]
 #[serde(try_from = "String", into = "String")]
+#[non_exhaustive]
 pub enum BackupSubject {
     /// The replicated state, and the stored images.
     #[default]
@@ -24,6 +25,7 @@ pub enum BackupSubject {
 /// A string that is not a [`BackupSubject`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the subject of a backup is cluster, stack/NAME or volume/NAME")]
+#[non_exhaustive]
 pub struct InvalidBackupSubject;
 
 impl BackupSubject {

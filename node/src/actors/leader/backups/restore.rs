@@ -185,7 +185,7 @@ impl Restorer<'_> {
             BackupSubject::Volume(name) if wanted.iter().all(|volume| volume.part.is_none()) => {
                 Err(JobError::failed(
                     format!("the backup has no data of the volume {name}"),
-                    "capstan backup volumes",
+                    "capstan backup ls --volumes",
                 ))
             }
             _ => Ok(wanted),
@@ -295,7 +295,7 @@ impl Restorer<'_> {
                 // It brings back no image that somebody has removed.
                 BackupSubject::Cluster => state.blobs.image(&id).is_ok(),
                 BackupSubject::Stack(_) => true,
-                BackupSubject::Volume(_) => false,
+                _ => false,
             };
             if !is_needed || state.blobs.whole_image(&id).is_ok() {
                 continue;

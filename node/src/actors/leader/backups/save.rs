@@ -164,7 +164,7 @@ impl Backup<'_> {
             }
         }
         let order = start_order(self.manifests.iter().map(Manifest::to_wire).collect());
-        let mut groups = method::groups(state, due, &order);
+        let groups = method::groups(state, due, &order);
         for group in groups {
             let is_idle = methods.get(&group[0].0).is_some_and(Result::is_err);
             parts.extend(capture::take(attempt, &group, is_idle).await?);

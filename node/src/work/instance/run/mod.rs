@@ -18,7 +18,7 @@ use super::{
     readiness::Readiness,
     stop::{StopRules, pass_on},
 };
-use crate::work::cell::pauses::Pauses;
+use crate::work::instance::pauses::Pauses;
 
 /// Longer crash reasons are truncated.
 pub const REASON_BYTES_MAX: usize = 1024;
