@@ -174,7 +174,7 @@ async fn the_doctor_wants_a_third_voter_tokens_and_backups() {
     let planted = [
         ("too_few_voters", "capstan node invite, and the printed command on a third machine"),
         ("auth_off", "capstan auth require"),
-        ("no_backups", "set backup.directory on a node"),
+        ("no_backups", "capstan backup enable"),
     ];
     Doctor::of(&cluster).finds(&planted).await;
     cluster.end().await;

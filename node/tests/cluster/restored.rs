@@ -56,6 +56,8 @@ const LEFT_OUT: &[(&str, &str)] = &[
     ("/cluster/v1/machines/{machine}/stopping", "the nodes are others"),
     ("/cluster/v1/lrps/{process_guid}/stopping", "the nodes are others"),
     ("/cluster/v1/tasks/{task_guid}/stopping", "the nodes are others"),
+    ("/cluster/v1/backups/volumes", "the nodes are others"),
+    ("/cluster/v1/backups/jobs/{job}", "the cluster has no repository"),
     ("/cluster/v1/bundle", "the nodes are others"),
     ("/cluster/v1/cells", "the cells are others"),
     ("/cluster/v1/cells/{cell_id}", "the cells are others"),
