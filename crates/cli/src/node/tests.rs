@@ -319,7 +319,8 @@ async fn a_node_with_volumes_is_removed_only_if_they_may_be_lost() {
     ])
     .await;
     let ran = run(&node, &["node", "remove", "2"]).await;
-    assert!(ran.exit == Exit::Refused && ran.err.ends_with("or add --lose-volumes\n"), "{}", ran.err);
+    let next = "or add --lose-volumes, or --lost --restore\n";
+    assert!(ran.exit == Exit::Refused && ran.err.ends_with(next), "{}", ran.err);
     let ran = run(&node, &["node", "remove", "2", "--lose-volumes"]).await;
     assert_eq!((&*ran.out, ran.exit), ("removed node 2\n", Exit::Done), "{}", ran.err);
 }
