@@ -144,7 +144,7 @@ async fn enable_without_password(
             setup.password = Some(variable(PASSWORD_VARIABLE, console)?);
             client.enable_backups(&setup).await.map_err(refused)
         }
-        Err(error) if error.code().is_some() && !error.is_unavailable() => Err(refused(error)),
+        // The server creates the repository first, so even a refused call may have done that.
         Err(error) => {
             console.note(&format!("if the repository was created, its password is {password}"))?;
             Err(refused(error))
