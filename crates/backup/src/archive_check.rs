@@ -35,7 +35,9 @@ impl ArchiveCheck {
             if self.content_left > 0 {
                 let (content, rest) =
                     bytes.split_at(bytes.len().min(self.content_left.try_into().unwrap_or(usize::MAX)));
-                self.records.iter_mut().for_each(|records| records.extend_from_slice(content));
+                if let Some(records) = &mut self.records {
+                    records.extend_from_slice(content);
+                }
                 self.content_left -= content.len() as u64;
                 bytes = rest;
                 continue;

@@ -163,7 +163,11 @@ impl Snapshot {
         match (self.version.take(), self.settled_before) {
             (Some(version), Some(_)) => drop(self.settled.insert(version, entry.into())),
             (None, Some(_)) => {}
-            (_, None) => entry.into_iter().for_each(|range| append(&mut self.archive, range)),
+            (_, None) => {
+                for range in entry {
+                    append(&mut self.archive, range);
+                }
+            }
         }
     }
 

@@ -98,7 +98,7 @@ pub(super) async fn drive(number: u64, term: u64, tools: &Tools) -> u64 {
     }
 }
 
-/// Log time stands still without entries. So a claim is also tried if a lock has expired by the clock.
+/// Log time advances only with entries. So a lock also counts as expired if the wall clock says so.
 fn is_blocked(state: &State, job: &Job, tools: &Tools) -> bool {
     let is_ready = tools.api.get().is_some() && tools.backups.get().is_some();
     !is_ready || job.obstacle(state, tools.clock.wall().max(state.log_time())).is_some()

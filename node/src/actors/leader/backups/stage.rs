@@ -65,7 +65,8 @@ async fn check_cells(attempt: &Attempt, volumes: &[RestoredVolume]) -> Result<()
         let bytes = needed.entry(*node).or_default();
         *bytes += part.as_ref().map_or(0, |part| part.bytes);
         if *bytes > facts.room_bytes {
-            let (bytes, room) = (words::size(*bytes), words::size(facts.room_bytes));
+            let bytes = words::size(*bytes);
+            let room = words::size(facts.room_bytes);
             let message = format!(
                 "the backup needs {bytes} on {machine} beside the present data, and only {room} are free above the reserve"
             );
