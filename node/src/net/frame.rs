@@ -48,10 +48,20 @@ pub enum ReadError {
 /// # Errors
 /// The message is too large. `out` is unchanged then.
 pub fn encode(message: &impl Serialize, out: &mut BytesMut) -> Result<(), MessageTooLarge> {
+    encode_with(message, &[], out)
+}
+
+/// As [`encode`], for a payload that has `trailing` bytes after the message.
+pub(crate) fn encode_with(
+    message: &impl Serialize,
+    trailing: &[u8],
+    out: &mut BytesMut,
+) -> Result<(), MessageTooLarge> {
     let start = out.len();
     out.put_bytes(0, HEADER_BYTES);
     postcard::to_io(message, (&mut *out).writer())
         .expect("peer messages are serialisable, and memory takes every byte");
+    out.put_slice(trailing);
     let payload = &out[start + HEADER_BYTES..];
     let bytes = payload.len();
     if bytes > PAYLOAD_BYTES_MAX {
@@ -64,6 +74,14 @@ pub fn encode(message: &impl Serialize, out: &mut BytesMut) -> Result<(), Messag
     header.put_u32_le(length);
     header.put_u32_le(checksum);
     Ok(())
+}
+
+pub(crate) fn decode<M: DeserializeOwned>(payload: &[u8]) -> Result<M, ReadError> {
+    match postcard::take_from_bytes(payload) {
+        Ok((message, [])) => Ok(message),
+        Ok((_, rest)) => Err(ReadError::Undecodable(format!("{} bytes too many", rest.len()))),
+        Err(error) => Err(ReadError::Undecodable(error.to_string())),
+    }
 }
 
 /// The reading half of a connection, cut into messages.
@@ -108,6 +126,14 @@ impl Frames {
     /// # Errors
     /// The next bytes are not a valid frame.
     pub fn take_as<M: DeserializeOwned>(&mut self) -> Result<Option<M>, ReadError> {
+        self.take_with(decode)
+    }
+
+    /// As [`Self::take_as`], with another decoder of the payload.
+    pub(crate) fn take_with<M>(
+        &mut self,
+        decode: fn(&[u8]) -> Result<M, ReadError>,
+    ) -> Result<Option<M>, ReadError> {
         let Some(mut header) = self.buffer.get(..HEADER_BYTES) else { return Ok(None) };
         let bytes = header.get_u32_le() as usize;
         let checksum = header.get_u32_le();
@@ -121,11 +147,7 @@ impl Frames {
         if crc32c::crc32c(payload) != checksum {
             return Err(ReadError::Checksum { bytes });
         }
-        let message = match postcard::take_from_bytes(payload) {
-            Ok((message, [])) => message,
-            Ok((_, rest)) => return Err(ReadError::Undecodable(format!("{} bytes too many", rest.len()))),
-            Err(error) => return Err(ReadError::Undecodable(error.to_string())),
-        };
+        let message = decode(payload)?;
         self.buffer.advance(HEADER_BYTES + bytes);
         Ok(Some(message))
     }

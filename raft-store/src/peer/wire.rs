@@ -24,6 +24,22 @@ impl Opaque {
     const LARGE_REPLIES: RangeInclusive<u32> = 40..=55;
 }
 
+impl PeerRequest {
+    /// Its content, if that has no length and fills the rest of the frame.
+    pub fn trailing_bytes(&mut self) -> Option<&mut Bytes> {
+        let Self::Application(Opaque { content, .. }) = self else { return None };
+        Some(content)
+    }
+}
+
+impl PeerReply {
+    /// As [`PeerRequest::trailing_bytes`].
+    pub fn trailing_bytes(&mut self) -> Option<&mut Bytes> {
+        let Self::Application(Opaque { number, content }) = self else { return None };
+        (!Opaque::LARGE_REPLIES.contains(number)).then_some(content)
+    }
+}
+
 impl Serialize for PeerRequest {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         match self {

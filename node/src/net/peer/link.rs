@@ -123,7 +123,8 @@ impl Link {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let deadline_ms = u32::try_from(deadline.as_millis()).unwrap_or(u32::MAX);
         let mut frame = BytesMut::new();
-        frame::encode(&PeerMessage::V1(Message::Call { id, deadline_ms, request }), &mut frame)
+        PeerMessage::V1(Message::Call { id, deadline_ms, request })
+            .encode(&mut frame)
             .map_err(|error| self.unreachable(error.to_string()))?;
 
         let mut calls = self.lock();

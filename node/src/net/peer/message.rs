@@ -3,14 +3,15 @@
 //! On an encrypted connection the hello is a [`Hello2`]. A machine that is not a member yet sends a
 //! [`Message::Join`] instead; the module `join` describes the messages after it.
 
-use std::sync::Arc;
+use std::{mem, sync::Arc};
 
+use bytes::{Bytes, BytesMut};
 use capstan_model::{cluster::members::InvitationId, ids::NodeId};
 use capstan_raft_store::peer::{Channel, JoinResult, PeerIdentity, PeerReply, PeerRequest};
 use serde::{Deserialize, Serialize};
 use tokio::io::AsyncRead;
 
-use crate::net::frame::{Frames, ReadError};
+use crate::net::frame::{self, Frames, MessageTooLarge, ReadError};
 
 /// The version of this protocol. Both ends must have the same one.
 pub const PROTOCOL: u32 = 1;
@@ -118,13 +119,44 @@ pub struct WorkerApplicant {
     pub known_as: Option<NodeId>,
 }
 
+/// Serde would copy the content of a call or a reply byte by byte, because that has no length. These copy it at once, and
+/// have the same bytes on the wire.
+impl PeerMessage {
+    /// More than what comes before such a content.
+    const HEAD_BYTES: usize = 32;
+
+    pub(super) fn encode(mut self, out: &mut BytesMut) -> Result<(), MessageTooLarge> {
+        let content = self.trailing_bytes().map(mem::take).unwrap_or_default();
+        frame::encode_with(&self, &content, out)
+    }
+
+    fn decode(payload: &[u8]) -> Result<Self, ReadError> {
+        if let Some(head) = payload.get(..Self::HEAD_BYTES)
+            && let Ok(mut message) = postcard::from_bytes::<Self>(head)
+            && let Some(content) = message.trailing_bytes()
+        {
+            *content = Bytes::copy_from_slice(&payload[head.len() - content.len()..]);
+            return Ok(message);
+        }
+        frame::decode(payload)
+    }
+
+    fn trailing_bytes(&mut self) -> Option<&mut Bytes> {
+        match self {
+            Self::V1(Message::Call { request, .. }) => request.trailing_bytes(),
+            Self::V1(Message::Reply { reply, .. }) => reply.trailing_bytes(),
+            Self::V1(_) => None,
+        }
+    }
+}
+
 impl Frames {
     /// Takes the next message; `None` if it was not read completely yet.
     ///
     /// # Errors
     /// The next bytes are not a valid frame.
     pub fn take(&mut self) -> Result<Option<PeerMessage>, ReadError> {
-        self.take_as()
+        self.take_with(PeerMessage::decode)
     }
 
     /// Waits for the next message.
@@ -165,6 +197,28 @@ mod tests {
             disk: DiskId(4),
             incarnation: Incarnation { node: NodeId(2), boot: 5, nonce: 6 },
             cluster_version: 1,
+        }
+    }
+
+    #[test]
+    fn a_content_that_is_copied_at_once_has_the_same_bytes() {
+        for (number, length) in
+            [19, 45].into_iter().flat_map(|number| (0..300).map(move |length| (number, length)))
+        {
+            let content = Bytes::from_iter((0..length).map(|byte: u16| byte as u8));
+            let opaque = capstan_raft_store::peer::Opaque { number, content };
+            let request = PeerRequest::Application(opaque.clone());
+            let call = Message::Call { id: u64::MAX, deadline_ms: u32::MAX, request };
+            for message in
+                [call, Message::Reply { id: 1, reply: PeerReply::Application(opaque) }].map(PeerMessage::V1)
+            {
+                let mut by_serde = BytesMut::new();
+                frame::encode(&message, &mut by_serde).unwrap();
+                let mut at_once = BytesMut::new();
+                message.clone().encode(&mut at_once).unwrap();
+                assert_eq!(at_once, by_serde);
+                assert_eq!(Frames::after(&at_once).take().unwrap(), Some(message));
+            }
         }
     }
 

@@ -147,7 +147,7 @@ fn encode(served: HandlerResult, out: &mut BytesMut) {
         error!("bug: the handler of a peer's call panicked: {}", panic_text(&*panic));
         PeerReply::Failed("the handler panicked".to_owned())
     });
-    if let Err(too_large) = frame::encode(&PeerMessage::V1(Message::Reply { id, reply }), out) {
+    if let Err(too_large) = PeerMessage::V1(Message::Reply { id, reply }).encode(out) {
         error!("bug: cannot send a reply to a peer: {too_large}");
         let reply = PeerReply::Failed(too_large.to_string());
         frame::encode(&PeerMessage::V1(Message::Reply { id, reply }), out)
