@@ -201,7 +201,7 @@ groups:
           summary: "Machines call {{ $labels.instance }} without encryption. Run capstan cluster doctor."
 
       - alert: CapstanNoBackups
-        expr: absent(capstan_backup_age_seconds)
+        expr: absent(capstan_backup_age_seconds) unless on () sum(capstan_backup_subjects) > 0
         for: 1h
         labels:
           severity: warning
@@ -218,6 +218,15 @@ groups:
           problem: old_backup
         annotations:
           summary: "The newest backup of {{ $labels.instance }} is too old. Run capstan cluster doctor."
+
+      - alert: CapstanBackupFails
+        expr: max(capstan_backup_subjects{state="problem"}) > 0
+        for: 15m
+        labels:
+          severity: warning
+          problem: old_backup
+        annotations:
+          summary: A backup has failed or is overdue. Run capstan backup ls.
 
       - alert: CapstanNotReleased
         expr: max(capstan_cluster_held) == 1

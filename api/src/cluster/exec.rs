@@ -42,7 +42,7 @@ pub(crate) async fn start(
     check(&start)?;
     let view = api.parts.cluster.read(Consistency::Linearizable).await?;
     if !view.state().allows(V4) {
-        return Err(requests::RequestRefusal::NeedsVersion { what: "exec".to_owned() }.into());
+        return Err(requests::RequestRefusal::NeedsVersion { what: "exec".to_owned(), version: V4 }.into());
     }
     let (key, instance) = choose(view.state(), &decode_segment(guid)?, start.index)?;
     let (node, index) = (instance.cell.node, key.index);

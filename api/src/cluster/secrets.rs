@@ -157,7 +157,7 @@ pub(super) async fn usable_key(
 
 async fn use_new_key(api: &Context, head: &RequestHead<'_>, state: &State) -> Result<Key, ApiError> {
     if !state.allows(V4) {
-        return Err(RequestRefusal::NeedsVersion { what: "a secret".to_owned() }.into());
+        return Err(RequestRefusal::NeedsVersion { what: "a secret".to_owned(), version: V4 }.into());
     }
     let key = api.parts.secret_keys.create().await.map_err(SecretError::from)?;
     let mut options = auth::options_for(head, None, None);

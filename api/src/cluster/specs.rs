@@ -216,7 +216,9 @@ async fn check_needs(api: &Context, specs: &Specs) -> Result<(), ApiError> {
     }
     let Some(new) = specs.sequences().find(|sequence| sequence.is_beyond_spin_cycle()) else { return Ok(()) };
     if !api.parts.cluster.view().state().allows(V4) {
-        return Err(RequestRefusal::NeedsVersion { what: format!("the spec of {}", new.name) }.into());
+        return Err(
+            RequestRefusal::NeedsVersion { what: format!("the spec of {}", new.name), version: V4 }.into()
+        );
     }
     for sequence in specs.sequences() {
         sequence.check_version(api.parts.cluster.view().state()).map_err(InputError::from)?;

@@ -1,6 +1,6 @@
 //! `/cluster/v1/status`: the cluster as this node sees it. The response needs no other node.
 
-use capstan_model::auth::projects::ObjectKind;
+use capstan_model::auth::{Operation, projects::ObjectKind};
 use capstan_types::cluster::Diagnosis;
 use http::StatusCode;
 
@@ -10,7 +10,7 @@ use crate::{
         request::RequestHead,
         response::{self, Response},
     },
-    ops::{problems, status::seen},
+    ops::{backups, problems, status::seen},
 };
 
 pub(crate) fn status(api: &Context, head: &RequestHead<'_>) -> Response {
@@ -19,6 +19,7 @@ pub(crate) fn status(api: &Context, head: &RequestHead<'_>) -> Response {
     let view = api.parts.cluster.view();
     let visible = VisibleObjects::objects(&view, head);
     if !visible.is_all() {
+        let is_visible = backups::visible_subjects(view.state(), &head.caller(), Operation::Read);
         status.alarms.clear();
         status.diagnosis = status.diagnosis.map(|all| Diagnosis {
             redacted: true,
@@ -27,6 +28,7 @@ pub(crate) fn status(api: &Context, head: &RequestHead<'_>) -> Response {
                 |guid| visible.has(ObjectKind::Lrp, guid),
                 api.parts.clock.wall(),
             ),
+            repository: backups::health(api, view.state(), is_visible),
             led: all.led,
             auth_required: all.auth_required,
             held: all.held,

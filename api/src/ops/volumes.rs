@@ -8,7 +8,7 @@ use capstan_model::{
     machine::state::State,
     processes::{
         lrp::{actual::ActualRecord, cell::cell_id, guid::ProcessGuid},
-        volumes::{self, Users, Volume, VolumeName},
+        volumes::{self, Users, Volume, VolumeName, transfer::is_set_aside},
     },
 };
 use capstan_types::cluster::{VolumeEntry, VolumeState};
@@ -60,7 +60,10 @@ pub(crate) fn left_by_drain(state: &State, node: NodeId) -> Vec<String> {
 
 /// The volumes of removed nodes, by name.
 pub fn lost_volumes(state: &State) -> impl Iterator<Item = (&VolumeName, &Volume)> {
-    state.volumes.iter().filter(|(_, volume)| state.is_gone(volume.node))
+    let lost = || state.volumes.iter().filter(|(_, volume)| state.is_gone(volume.node));
+    // What a restore has set aside matters least, and advice is about the first one.
+    let others = lost().filter(|(name, _)| !is_set_aside(name.as_str()));
+    others.chain(lost().filter(|(name, _)| is_set_aside(name.as_str())))
 }
 
 /// The volumes that single instances have left, each with a description. Those of removed nodes count as lost instead.

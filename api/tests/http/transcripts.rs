@@ -190,6 +190,11 @@ fn lrp_versions() {
 }
 
 #[test]
+fn backups() {
+    run("backups");
+}
+
+#[test]
 fn volumes() {
     run("volumes");
 }

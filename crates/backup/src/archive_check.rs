@@ -27,6 +27,7 @@ pub struct ArchiveCheck {
     next_size: Option<u64>,
     zero_blocks: u8,
     files: u64,
+    first_path: Option<String>,
 }
 
 impl ArchiveCheck {
@@ -51,6 +52,11 @@ impl ArchiveCheck {
             }
         }
         Ok(())
+    }
+
+    /// The path of the first entry, without the slashes at its ends.
+    pub fn first_path(&self) -> Option<&str> {
+        self.first_path.as_deref().map(|path| path.trim_matches('/'))
     }
 
     /// Returns the number of entries that are not directories.
@@ -94,6 +100,7 @@ impl ArchiveCheck {
         if leaves_volume || has_long_map || kind.is_block_special() || kind.is_character_special() {
             return Err(ArchiveFault::Entry(String::from_utf8_lossy(&path).escape_debug().to_string()));
         }
+        self.first_path.get_or_insert_with(|| String::from_utf8_lossy(&path).into_owned());
         self.files += u64::from(!kind.is_dir());
         Ok(())
     }

@@ -157,6 +157,19 @@ impl IndexedPart {
         }
     }
 
+    /// The part of an image, for another backup that shares it.
+    pub fn to_image(&self) -> Option<Part> {
+        Some(Part {
+            kind: PartKind::Image,
+            name: self.name.as_str().into(),
+            snapshot: self.snapshot_id(),
+            bytes: self.bytes,
+            sha256: ids::from_hex(&self.sha256)?,
+            taken_at: Timestamp(self.taken_at.unix_nanos().try_into().ok()?),
+            source: None,
+        })
+    }
+
     fn is_valid(&self) -> bool {
         let has_name = match self.kind {
             PartKind::State => true,
@@ -258,7 +271,7 @@ impl Listing {
             let key = part_key(id);
             let is_left_over = tags.cluster() == Some(cluster)
                 && tags.parsed("job").is_some_and(|job: u64| job < first_open_job);
-            let is_needed = needed.contains(&*key);
+            let is_needed = needed.contains(&*key) && !capstan_model::mutant!("shared-part-forgotten");
             !is_needed && (released.contains(&*key) || is_left_over)
         };
         self.0.iter().filter(|(id, tags)| is_garbage(**id, tags)).map(|(id, _)| *id).collect()

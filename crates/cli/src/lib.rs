@@ -93,7 +93,7 @@ pub enum Command {
     Variable(ClientCommand<variable::VariableCommand>),
     /// Show the state of the cluster, and manage its version and certificates
     Cluster(ClientCommand<cluster::ClusterCommand>),
-    /// Take, show and check backups of the cluster
+    /// Back up and restore stacks, volumes and the cluster
     Backup(ClientCommand<backup::BackupCommand>),
     /// List, add, drain and remove nodes
     Node(ClientCommand<node::NodeCommand>),

@@ -44,7 +44,10 @@ pub(crate) async fn show_methods(stack: &str, client: &Client, observer: &mut dy
                     Some(method) => {
                         observer.status(format!("{volume}: backup by {}: {detail}", method.name()));
                     }
-                    None => observer.warn(format!("the volume {volume} gets no backup: {detail}")),
+                    None => observer.warn(format!(
+                        "the stack gets no backups, because the volume {volume} has no safe method: {detail}; \
+                         choose one with x-capstan.backup of the volume"
+                    )),
                 }
             }
         }

@@ -34,6 +34,8 @@ const REMOVED: &str = "removed";
 const HOST: &str = "host";
 /// The user of the node's work. It exists once that work is isolated.
 const WORK_USER: &str = "work-user";
+/// Left by a restore from a repository, whose command runs outside the service, and so cannot isolate work.
+pub(crate) const ISOLATION_WANTED: &str = "isolation.wanted";
 /// The announced IP address, if the machine itself has had it. So it is not that of a NAT.
 const OWN_ADDRESS: &str = "own-address";
 

@@ -132,6 +132,11 @@ impl StartFlags {
 }
 
 impl Start {
+    /// Whether the node only restores a cluster from its repository, and then exits.
+    pub(crate) fn is_from_repository(&self) -> bool {
+        matches!(self, Self::Restore(source) if source.is_repository())
+    }
+
     /// `None` before the node has joined, or has restored its cluster.
     pub fn node(&self) -> Option<NodeId> {
         match self {

@@ -41,6 +41,9 @@ pub(super) fn images(
     if executor.work_directory().is_none() && only_work_user_has_ids() {
         let reason = "only the work user has ids for containers, and work is not isolated\n\
                       next: stop the node, run capstan isolate as root, and start the service capstan";
+        if config.start.is_from_repository() {
+            return Ok(None);
+        }
         // `capstan isolate` comes after the restore.
         if matches!(config.start, Start::Restore(_)) {
             warn!("this node runs no containers yet: {reason}");

@@ -201,7 +201,7 @@ async fn run_begun(
         return Ok(ExitReason::Stopped);
     };
     // The password of a repository must not stay in the environment of a server.
-    if matches!(&prepared.node.config.start, Start::Restore(source) if source.is_repository()) {
+    if prepared.node.config.start.is_from_repository() {
         return Ok(ExitReason::Stopped);
     }
     startup::joining::check_unused_token(&prepared.node, &prepared.store_service).await?;

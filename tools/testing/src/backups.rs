@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -11,9 +12,11 @@ use capstan_api::ports::{
 };
 use capstan_model::backups::{RepositoryAccess, catalog::SnapshotId};
 use futures::{
+    FutureExt,
     future::{self, BoxFuture},
     stream::{self, BoxStream},
 };
+use tokio::time::sleep;
 
 /// The storage behind all addresses. Its clones share it.
 #[derive(Clone, Default)]
@@ -22,6 +25,7 @@ pub struct MemoryRepositories(Arc<Mutex<Storage>>);
 #[derive(Default)]
 struct Storage {
     is_unreachable: bool,
+    prune_time: Duration,
     snapshot_count: u64,
     by_address: BTreeMap<String, StoredRepository>,
 }
@@ -53,6 +57,10 @@ struct Writer {
 impl MemoryRepositories {
     pub fn set_unreachable(&self, is_unreachable: bool) {
         self.lock().is_unreachable = is_unreachable;
+    }
+
+    pub fn set_prune_time(&self, time: Duration) {
+        self.lock().prune_time = time;
     }
 
     /// The snapshots of all repositories.
@@ -168,7 +176,8 @@ impl Repository for OpenRepository {
 
     /// Snapshots share no data here, so `forget` has deleted it.
     fn prune(&self) -> RepositoryResult<()> {
-        ready(self.with(|_| ()))
+        let result = self.with(|_| ());
+        Box::pin(sleep(self.storage.lock().prune_time).map(|()| result))
     }
 }
 

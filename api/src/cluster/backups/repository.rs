@@ -27,7 +27,11 @@ pub(crate) async fn enable(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
     let setup: BackupSetup = json_body::read(body)?;
     let state = api.parts.cluster.read(Consistency::Linearizable).await?.state().clone();
     if !state.allows(versions::V7) {
-        return Err(RequestRefusal::NeedsVersion { what: "a repository of backups".to_owned() }.into());
+        return Err(RequestRefusal::NeedsVersion {
+            what: "a repository of backups".to_owned(),
+            version: versions::V7,
+        }
+        .into());
     }
     let known = state.backups.repository();
     let every_secs =

@@ -10,7 +10,7 @@ use capstan_model::{
     processes::volumes::VolumeName,
 };
 use capstan_types::cluster::BackupFailure;
-use futures::{future::BoxFuture, stream::BoxStream};
+use futures::{TryStreamExt, future::BoxFuture, stream::BoxStream};
 use serde::{Deserialize, Serialize};
 
 pub type RepositoryResult<T> = BoxFuture<'static, Result<T, RepositoryError>>;
@@ -49,6 +49,23 @@ pub trait Repository: Send + Sync + 'static {
 
     /// Deletes the data that no snapshot needs.
     fn prune(&self) -> RepositoryResult<()>;
+}
+
+impl dyn Repository {
+    /// Stops soon after `bytes_max`.
+    pub async fn read_whole(
+        &self,
+        snapshot: SnapshotId,
+        file: &str,
+        bytes_max: usize,
+    ) -> Result<Vec<u8>, RepositoryError> {
+        let mut pieces = self.read(snapshot, file);
+        let mut bytes = Vec::new();
+        while let Some(piece) = pieces.try_next().await?.filter(|_| bytes.len() <= bytes_max) {
+            bytes.extend_from_slice(&piece);
+        }
+        Ok(bytes)
+    }
 }
 
 pub trait SnapshotWriter: Send {

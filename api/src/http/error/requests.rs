@@ -66,9 +66,9 @@ pub(crate) enum RequestRefusal {
     #[error("request {request} is a part of request {root}: name that one")]
     Child { request: RequestId, root: RequestId },
     #[error(
-        "{what} needs cluster version 4, because older nodes would ignore it: upgrade all nodes, and run capstan cluster finalize"
+        "{what} needs cluster version {version}, because older nodes would ignore it: upgrade all nodes, and run capstan cluster finalize"
     )]
-    NeedsVersion { what: String },
+    NeedsVersion { what: String, version: u32 },
 }
 
 impl From<RequestRefusal> for ApiError {

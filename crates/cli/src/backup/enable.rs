@@ -53,6 +53,9 @@ pub(super) async fn run(args: &Enable, options: &CallOptions, console: &mut Cons
     } else {
         client.enable_backups(&setup).await.map_err(refused)?
     };
+    if repository.created && known.is_some() {
+        console.note("warning: the repository is new, so the earlier backups are no longer listed")?;
+    }
     let interval = humantime::format_duration(Duration::from_secs(repository.every_seconds));
     console.note(&format!("backups go to {}, every {interval}", escape::line(&repository.address)))?;
     let coverage = client.backup_coverage(None).await?;
@@ -144,6 +147,7 @@ async fn enable_without_password(
             setup.password = Some(variable(PASSWORD_VARIABLE, console)?);
             client.enable_backups(&setup).await.map_err(refused)
         }
+        Err(error) if error.status() == Some(400) => Err(refused(error)),
         // The server creates the repository first, so even a refused call may have done that.
         Err(error) => {
             console.note(&format!("if the repository was created, its password is {password}"))?;

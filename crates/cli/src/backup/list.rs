@@ -114,7 +114,7 @@ fn subject_table(subjects: &[BackupSummary], now: UtcTime) -> Table {
         let newest = summary.newest.as_ref();
         let (state, shade) = match newest {
             _ if summary.problem.is_some() => ("problem", Shade::Bad),
-            _ if !summary.active => ("gone", Shade::Dim),
+            _ if !summary.active => ("inactive", Shade::Dim),
             Some(_) => ("ok", Shade::Good),
             None => ("no backup", Shade::Busy),
         };

@@ -4,7 +4,9 @@ use std::fmt::Write;
 
 use capstan_client::{
     Client,
-    cluster::{BackupJob, BackupSubject, BackupSummary, RestorePlan, RestoreRequest},
+    cluster::{
+        BackupJob, BackupSubject, BackupSummary, RestorePlan, RestoreRequest, VolumeEntry, VolumeState,
+    },
     words::{ago, size},
 };
 use capstan_compose::{Observer, release::follow};
@@ -109,7 +111,9 @@ impl RestoreChoice {
                 Err(failure) => outcome = Err(Failure::Shown(failure::conclude(Err(failure), console))),
             }
         }
-        outcome.map(|()| jobs)
+        outcome?;
+        check_still_lost(client, console).await?;
+        Ok(jobs)
     }
 
     fn request(&self, subject: BackupSubject) -> RestoreRequest {
@@ -134,7 +138,7 @@ impl RestoreChoice {
         }
         let changes_nothing =
             plan.replaces.is_empty() && plan.lost_volumes.is_empty() && plan.stops.is_empty();
-        if !changes_nothing || !plan.warnings.is_empty() {
+        if request.copy.is_none() && (!changes_nothing || !plan.warnings.is_empty()) {
             confirm::ask(
                 &format!("Restore {}?", escape::line(&plan.target.described())),
                 self.consent,
@@ -169,6 +173,28 @@ impl RestoreChoice {
         }
         Ok(job)
     }
+}
+
+/// Names the lost volumes that have no backups. Fails if a service needs one.
+async fn check_still_lost(client: &Client, console: &mut Console) -> Result<(), Failure> {
+    let lost = client.volumes().await?.into_iter().filter(|volume| volume.state == VolumeState::Lost);
+    let (unused, needed): (Vec<_>, Vec<_>) = lost.partition(|volume| volume.lrps.is_empty());
+    let names = |volumes: &[VolumeEntry]| {
+        escape::line(&Vec::from_iter(volumes.iter().map(|it| &*it.name)).join(", "))
+    };
+    if !unused.is_empty() {
+        console.note(&format!(
+            "these unused volumes stay lost, until you run capstan volume rm: {}",
+            names(&unused)
+        ))?;
+    }
+    let Some(first) = needed.first().map(|volume| escape::line(&volume.name)) else { return Ok(()) };
+    let text =
+        format!("some services stay down, because these lost volumes get no backups: {}", names(&needed));
+    let next = format!(
+        "capstan backup restore volume/{first}, if it has an older one; or capstan volume move {first} --cell NODE --empty"
+    );
+    Err(Failure::new(Exit::Refused, text, next))
 }
 
 fn described(plan: &RestorePlan, console: &Console) -> Vec<String> {

@@ -63,7 +63,9 @@ pub(crate) async fn examine(options: &CallOptions, now: UtcTime) -> Result<Docto
     let mut responses = answers::statuses(options).await?;
     if DoctorReport::is_redacted(&responses) {
         let facts = doctor::best(&statuses_of(&responses)).and_then(|best| best.diagnosis.as_ref());
-        let findings = facts.iter().flat_map(|facts| &facts.outages).map(Outage::finding).collect();
+        let outages = facts.iter().flat_map(|facts| &facts.outages).map(Outage::finding);
+        let backups = facts.iter().flat_map(|facts| &facts.repository).flat_map(doctor::backup_findings);
+        let findings = outages.chain(backups).collect();
         return Ok(DoctorReport { responses, findings });
     }
     let first = doctor::findings(&statuses_of(&responses), now);

@@ -41,7 +41,7 @@ impl ProjectPlan {
         for (marker, manifest) in &mut services {
             marker.keep_state_of(survey.lrp(&manifest.lrp.process_guid).map(|it| &it.marker));
         }
-        let project = project_of(stack, &format!("release {}", release.number), services, &survey);
+        let project = project_of(stack, &format!("release {}", release.number), services, &[], &survey);
         Self::of_stored(project, survey, client, observer).await
     }
 
@@ -49,11 +49,12 @@ impl ProjectPlan {
     pub(crate) async fn of_backup(
         stack: &str,
         manifests: Vec<Extended<LrpManifest>>,
+        stopped: &[String],
         survey: Survey,
         client: &Client,
         observer: &mut dyn Observer,
     ) -> Result<Self, Error> {
-        let project = project_of(stack, "the backup", deployed::in_start_order(manifests), &survey);
+        let project = project_of(stack, "the backup", deployed::in_start_order(manifests), stopped, &survey);
         Self::of_stored(project, survey, client, observer).await
     }
 
@@ -120,11 +121,12 @@ async fn read_manifest(
     Ok(manifest)
 }
 
-/// The stack that a compose file with these manifests would give.
+/// The stack that a compose file with these manifests would give. The services in `interrupted` count as running.
 fn project_of(
     stack: &str,
     origin: &str,
     services: Vec<(Marker, Extended<LrpManifest>)>,
+    interrupted: &[String],
     survey: &Survey,
 ) -> Project {
     let mut project = Project { name: stack.to_owned(), ..Project::default() };
@@ -132,7 +134,8 @@ fn project_of(
         let present = survey.lrp(&manifest.lrp.process_guid);
         // `compose stop` belongs to no release. A service that it had stopped then stays as it is now.
         let stopped = marker.stopped.take().filter(|_| manifest.own.instances == Some(0));
-        if present.is_some_and(|it| !it.is_stopped()) {
+        let is_running = present.is_some_and(|it| !it.is_stopped());
+        if is_running || interrupted.contains(&manifest.lrp.process_guid) {
             manifest.own.instances = stopped.or(manifest.own.instances);
         } else {
             marker.stopped = stopped;

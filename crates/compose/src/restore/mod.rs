@@ -129,16 +129,16 @@ impl StackBackup {
         claimed.await.map(drop).map_err(Error::from)
     }
 
-    /// Gives the stack's own secrets the values that fit the data, and keeps each `present` one under another name. A
-    /// secret from outside the stack is set only if it is missing.
-    pub async fn set_secrets(
+    /// The names and values that give the stack's own secrets what fits the data, and keep each `present` value under
+    /// another name. A secret from outside the stack is set only if it is missing.
+    pub fn secret_writes(
         &self,
         stack: &str,
         present: &BTreeMap<String, Vec<u8>>,
         job: u64,
-        client: &Client,
         observer: &mut dyn Observer,
-    ) -> Result<(), Error> {
+    ) -> Vec<(String, Vec<u8>)> {
+        let mut writes = Vec::new();
         for (name, value) in self.secrets.iter().filter(|(name, value)| present.get(*name) != Some(*value)) {
             match present.get(name) {
                 Some(_) if !name.starts_with(&secret_prefix(stack)) => {
@@ -149,22 +149,24 @@ impl StackBackup {
                 }
                 Some(present) => {
                     let kept = format!("{name}.before-{job}");
-                    client.put_secret_if_changed(&kept, present.clone()).await?;
-                    observer.status(format!("the earlier value of the secret {name} is now {kept}"));
+                    observer.status(format!("keeping the present value of the secret {name} as {kept}"));
+                    writes.push((kept, present.clone()));
                 }
                 None => {}
             }
-            client.put_secret_if_changed(name, value.clone()).await?;
+            writes.push((name.clone(), value.clone()));
         }
-        Ok(())
+        writes
     }
 
     /// Submits the release of its manifests. The tasks that have run since the backup are due again.
+    /// `stopped` has the guids of the services that the restore has stopped.
     pub async fn release(
         &self,
         stack: &str,
         ticket: &str,
         message: String,
+        stopped: &[String],
         client: &Client,
         observer: &mut dyn Observer,
     ) -> Result<(), Error> {
@@ -186,9 +188,15 @@ impl StackBackup {
             });
             restored.await?;
             let survey = Survey::read(client, stack, &ExistingData::read(client).await?).await?;
-            let mut plan =
-                Box::pin(ProjectPlan::of_backup(stack, self.manifests.clone(), survey, client, observer))
-                    .await?;
+            let mut plan = Box::pin(ProjectPlan::of_backup(
+                stack,
+                self.manifests.clone(),
+                stopped,
+                survey,
+                client,
+                observer,
+            ))
+            .await?;
             plan.project.commit.clone_from(&self.commit);
             let approved = plan.approve(options, Some(&lock), client, observer).await?;
             let (release, _) = approved.prepare(options, client, observer).await?;

@@ -104,6 +104,22 @@ impl FromStr for SnapshotId {
 }
 
 impl BackupRecord {
+    /// A scheduled backup without parts.
+    pub fn new(id: SnapshotId, subject: BackupSubject, at: Timestamp, cluster: ClusterId) -> Self {
+        Self {
+            id,
+            subject,
+            at,
+            cluster,
+            lineage: Timestamp::ZERO,
+            bytes: 0,
+            release: None,
+            is_manual: false,
+            check: None,
+            is_expired: false,
+        }
+    }
+
     pub fn damage(&self) -> Option<&Arc<str>> {
         self.check.as_ref()?.damage.as_ref()
     }

@@ -15,6 +15,22 @@ const INTERVALS_MAX: u32 = 2;
 /// With a short interval, the queue and the transfer get at least so much time.
 const OVERDUE_MIN: Duration = Duration::from_secs(5 * 60);
 
+/// Why a subject must get no backup now. That would become the newest one, and hide those that can bring the data back.
+pub fn hindrance(state: &State, subject: &BackupSubject, volumes: &[VolumeName]) -> Option<BackupFailure> {
+    if let Some(lost) = subjects::lost(state, volumes).next() {
+        let next = match state.backups.newest(subject) {
+            Some(_) => subject.restore_command(),
+            None => format!("capstan volume move {lost} --cell NODE --empty"),
+        };
+        return Some(BackupFailure::new(format!("the volume {lost} is lost"), next));
+    }
+    let unfit_release = state.backups.status(subject)?.unfit_release?;
+    (subjects::release_of(state, subject) == Some(unfit_release)).then(|| {
+        let message = "a restore has replaced its data, and failed before its release";
+        BackupFailure::new(message, subject.restore_command())
+    })
+}
+
 /// The problem of a subject that gets backups.
 pub(super) fn problem(
     state: &State,
@@ -30,13 +46,9 @@ pub(super) fn problem(
         Some(newest) => format!("the newest is {} old", age(newest.at)),
         None => "it has none".to_owned(),
     };
-    if let Some(lost) = subjects::lost(state, volumes).next() {
-        let next = match backups.newest(subject) {
-            Some(_) => subject.restore_command(),
-            None => format!("capstan volume move {lost} --cell NODE --empty"),
-        };
+    if let Some(BackupFailure { message, next, .. }) = hindrance(state, subject, volumes) {
         return Some(BackupFailure::new(
-            format!("{name} gets no backups, because the volume {lost} is lost; {newest}"),
+            format!("{name} gets no backups, because {message}; {newest}"),
             next,
         ));
     }

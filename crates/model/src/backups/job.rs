@@ -1,6 +1,6 @@
 //! A job: one backup, check, restore, scan or prune. The leader executes it in attempts, as it does a release.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use capstan_types::cluster::{BackupFailure, BackupJobKind, BackupProgress, BackupSubject, ReleaseLine};
 use serde::{Deserialize, Serialize};
@@ -23,9 +23,12 @@ pub const RUNNING_JOBS_MAX: usize = 2;
 pub const RUNNING_RESTORES_MAX: usize = 4;
 /// A job keeps the end of its log.
 const LINES_KEPT: usize = 64;
+/// A waiting prune holds other jobs back for so long in each period.
+const PRECEDENCE: Duration = Duration::from_secs(3 * 60);
+const PRECEDENCE_PERIOD: Duration = Duration::from_secs(60 * 60);
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Job {
+pub struct RepositoryJob {
     pub number: u64,
     pub kind: BackupJobKind,
     /// What it reads from, or restores to.
@@ -80,7 +83,7 @@ pub enum RestoreStage {
     Committed,
 }
 
-impl Job {
+impl RepositoryJob {
     pub fn is_running(&self) -> bool {
         self.attempt.is_some()
     }
@@ -122,9 +125,9 @@ impl Job {
         if self.is_running() {
             return None;
         }
-        let is_restore = |job: &Job| job.kind == BackupJobKind::Restore;
+        let is_restore = |job: &RepositoryJob| job.kind == BackupJobKind::Restore;
         let others = || state.backups.open_jobs().filter(|other| other.number != self.number);
-        if let Some(other) = others().find(|other| self.waits_for(other)) {
+        if let Some(other) = others().find(|other| self.waits_for(other, now)) {
             return Some(format!(
                 "job {}, a {} of {}, comes first",
                 other.number,
@@ -134,6 +137,7 @@ impl Job {
         }
         let holder = self.subject.stack().and_then(|name| state.compose.get(name)?.holder());
         let holder = holder.filter(|holder| self.changes_data() && holder.is_alive(now));
+        mutant!("backup-ignores-a-release", return None);
         if let Some(holder) = holder {
             return Some(format!("compose {} is running", holder.operation.name()));
         }
@@ -142,14 +146,20 @@ impl Job {
         (running.count() >= count_max).then(|| format!("{count_max} other jobs are running"))
     }
 
-    fn waits_for(&self, other: &Self) -> bool {
+    /// Whether it is a prune for which later jobs wait. Otherwise a steady series of backups would keep it waiting for
+    /// ever. The wait has a limit, because the prune may itself be waiting for a transfer that takes hours.
+    pub(super) fn has_precedence(&self, now: Timestamp) -> bool {
+        let in_period = now.since(self.at).as_secs() % PRECEDENCE_PERIOD.as_secs();
+        self.kind == BackupJobKind::Prune && (self.is_running() || in_period < PRECEDENCE.as_secs())
+    }
+
+    fn waits_for(&self, other: &Self, now: Timestamp) -> bool {
         use BackupJobKind::{Prune, Restore};
         match (self.kind, other.kind) {
-            (Prune, Restore) => true,
+            (Prune, Restore) => !mutant!("prune-runs-during-a-restore"),
             (Prune, _) => other.is_running(),
             (Restore, Prune) => false,
-            // Otherwise a steady series of backups would keep the prune waiting for ever.
-            (_, Prune) => other.is_running() || other.number < self.number && !other.has_yielded,
+            (_, Prune) => other.is_running() || other.number < self.number && other.has_precedence(now),
             _ if self.subject != other.subject || !self.changes_data() || !other.changes_data() => false,
             (_, Restore) => true,
             _ => other.is_running(),
@@ -159,17 +169,17 @@ impl Job {
 
 impl Backups {
     /// Those that have not ended, the oldest first.
-    pub fn open_jobs(&self) -> impl Iterator<Item = &Job> {
+    pub fn open_jobs(&self) -> impl Iterator<Item = &RepositoryJob> {
         self.jobs().filter(|job| !job.has_ended)
     }
 
     /// The job that this attempt may execute.
-    pub fn job_of(&self, attempt: u128) -> Option<&Job> {
+    pub fn job_of(&self, attempt: u128) -> Option<&RepositoryJob> {
         self.open_jobs().find(|job| job.attempt == Some(attempt))
     }
 }
 
-/// Lets a command take the lock of a stack. A backup makes way, and begins again afterwards. A restore does not.
+/// Lets a command take the lock of a stack. A scheduled backup makes way once, and begins again afterwards.
 pub(crate) fn yield_to_lock(
     state: &State,
     stack: &str,
@@ -181,8 +191,11 @@ pub(crate) fn yield_to_lock(
         let busy = ComposeRefusal::BackupJob { number: job.number, kind: job.kind };
         match job.kind {
             BackupJobKind::Restore if job.ticket() != ticket => return Err(busy),
-            BackupJobKind::Backup if job.is_running() && job.has_yielded && !is_urgent => return Err(busy),
+            BackupJobKind::Backup if job.is_running() && job.keeps_its_turn() && !is_urgent => {
+                return Err(busy);
+            }
             BackupJobKind::Backup if job.is_running() => {
+                sometimes!("a backup makes way for a command of its stack");
                 events.push(job.interrupted().into_event());
             }
             _ => {}
@@ -191,7 +204,12 @@ pub(crate) fn yield_to_lock(
     Ok(events)
 }
 
-impl Job {
+impl RepositoryJob {
+    /// A caller may want its backup because of the release that comes next.
+    fn keeps_its_turn(&self) -> bool {
+        self.has_yielded || self.by.is_some()
+    }
+
     /// It waits again, and its attempt can change nothing from now on.
     pub(super) fn interrupted(&self) -> Self {
         Self { attempt: None, has_yielded: true, progress: None, ..self.clone() }

@@ -46,6 +46,13 @@ exec psql --no-psqlrc --no-password --quiet --output=/dev/null --set=ON_ERROR_ST
   --command='\! pg_basebackup --no-password --pgdata=- --format=tar --wal-method=fetch --checkpoint=fast || kill $PPID'
 "#;
 
+/// Prints `PGDATA`, and on a second line a file beside that in the mount `$0`, which `pg_basebackup` would omit. The mount
+/// may be the home of the user, so hidden files such as a history do not count.
+pub const POSTGRES_PROBE: &str = r#"
+printf '%.2048s\n' "${PGDATA:?}"
+find "$0" -xdev \( -path "${PGDATA%/}" -o -name '.*' -o -name lost+found \) -prune -o -type f -print | head -n 1 | cut -b -2000
+"#;
+
 /// What the node of a volume says about its directory.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -109,6 +116,7 @@ pub fn by_facts(
 
 fn pause(state: &State, name: &VolumeName) -> Result<Method, Unsafe> {
     if state.backups.has_overrun(name.as_str()) {
+        mutant!("pauses-continue-after-an-overrun", return Ok(Method::Pause(PAUSE_DEFAULT)));
         return Err(Unsafe::Overrun);
     }
     let limit = state.backups.policy(name.as_str()).and_then(|policy| policy.pause_ms);
@@ -159,6 +167,12 @@ pub fn written(sandbox: &Sandbox) -> impl Iterator<Item = &VolumeName> {
     })
 }
 
+/// The highest path at which work mounts a volume.
+pub fn mount_path<'a>(sandbox: &'a Sandbox, name: &VolumeName) -> Option<&'a str> {
+    let mounts = sandbox.volumes.iter().filter(|mount| mount.source == MountOrigin::Volume(name.clone()));
+    mounts.map(|mount| mount.path.trim_end_matches('/')).min_by_key(|path| path.len())
+}
+
 /// The directory in a volume that work sees at a path; `None` if it sees something else there.
 pub fn directory_in(sandbox: &Sandbox, name: &VolumeName, path: &str) -> Option<String> {
     let path = Path::new(path);
@@ -185,6 +199,7 @@ pub fn groups(
     for (name, method) in volumes {
         let own = guids(&name);
         let shares_pause = |(other, other_method): &(VolumeName, Method)| {
+            mutant!("volumes-of-a-service-paused-apart", return false);
             let are_paused = matches!((&method, other_method), (Method::Pause(_), Method::Pause(_)));
             are_paused && guids(other).iter().any(|guid| own.contains(guid))
         };

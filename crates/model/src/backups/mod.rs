@@ -4,13 +4,13 @@
 //! leader executes.
 //!
 //! * [`subjects`] finds what gets backups, and [`method`] how each volume is taken.
-//! * [`schedule`] finds the jobs that are due, and `health` the problems.
+//! * [`schedule`] finds the jobs that are due, and [`health`] the problems.
 //! * [`command`] has all changes. [`restore`] plans a restore, and commits its volumes.
 //! * [`view`] makes the wire types.
 
 pub mod catalog;
 pub mod command;
-mod health;
+pub mod health;
 pub mod job;
 pub mod method;
 mod repository;

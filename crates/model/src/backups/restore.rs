@@ -8,12 +8,13 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use capstan_types::{
     cluster::{BackupJobKind, BackupSubject, RestorePlan, RestoreRequest},
     spin_cycle::UtcTime,
+    words,
 };
 
 use super::{
     BackupRefusal,
     catalog::BackupRecord,
-    job::{Job, RestoreStage},
+    job::{RepositoryJob, RestoreStage},
     retention::ends_lineage,
     subjects, view,
 };
@@ -35,6 +36,8 @@ use crate::{
 
 /// For so long after a volume was emptied or replaced, a restore of the newest backup names the last one before that.
 const BOUNDARY_WARNING: Duration = Duration::from_secs(14 * 24 * 3_600);
+/// The same for the last backup before a release.
+const RELEASE_WARNING: Duration = Duration::from_secs(24 * 3_600);
 
 /// A restore that may begin.
 pub struct PlannedRestore<'a> {
@@ -80,7 +83,7 @@ pub fn plan<'a>(
         None => source.clone(),
     };
     check_rights(state, caller, &target)?;
-    let is_rival = |job: &&Job| job.kind == BackupJobKind::Restore && job.subject == target;
+    let is_rival = |job: &&RepositoryJob| job.kind == BackupJobKind::Restore && job.subject == target;
     if let Some(job) = state.backups.open_jobs().find(is_rival) {
         return Err(BackupRefusal::Busy { number: job.number, kind: job.kind }.into());
     }
@@ -89,8 +92,7 @@ pub fn plan<'a>(
         BackupSubject::Volume(name) => Vec::from_iter(name.parse().ok()),
         other => subjects.get(other).cloned().unwrap_or_default(),
     };
-    let release = target.stack().and_then(|name| Some(state.compose.get(name)?.entries().last()?.number));
-    let only_lost = request.only_lost && release == backup.release.filter(|_| target.stack().is_some());
+    let only_lost = request.only_lost;
     Ok(PlannedRestore { backup, target, only_lost, volumes, is_default_backup: request.backup.is_none() })
 }
 
@@ -175,23 +177,57 @@ impl PlannedRestore<'_> {
                 && ends_lineage(it, &backups)
         };
         let before = backups.iter().filter(|it| it.at < self.backup.at).rfind(is_boundary);
-        if let Some(before) =
-            before.filter(|it| self.is_default_backup && now.since(it.at) < BOUNDARY_WARNING)
-        {
+        // A move or a restore also begins a lineage, but loses nothing.
+        let is_larger = |it: &BackupRecord| it.bytes > self.backup.bytes + self.backup.bytes / 10;
+        let is_recent = |it: &BackupRecord| now.since(it.at) < BOUNDARY_WARNING;
+        if let Some(before) = before.filter(|it| self.is_default_backup && is_recent(it) && is_larger(it)) {
             warnings.push(format!(
-                "a volume was emptied, moved or replaced before this backup; the last backup before that is {} of {}",
-                before.id.short(),
-                UtcTime::from_unix_nanos(before.at.as_secs() * 1_000_000_000)
+                "a volume was emptied or replaced before this backup; the last backup before that is {}, with {}",
+                named(before),
+                words::size(before.bytes)
             ));
         }
+        warnings.extend(self.earlier_release(state, &backups, now));
         if backups
             .last()
             .is_some_and(|it| it.cluster == self.backup.cluster && it.lineage != self.backup.lineage)
         {
             warnings.push("a volume was emptied, moved or replaced after this backup".to_owned());
         }
+        warnings.extend(self.newer_data(state));
         warnings
     }
+
+    /// Whoever restores soon after a release may want to undo that, but the newest backup already has it.
+    fn earlier_release(&self, state: &State, backups: &[&BackupRecord], now: Timestamp) -> Option<String> {
+        let running =
+            subjects::release_of(state, &self.target).filter(|it| Some(*it) == self.backup.release)?;
+        let earlier = backups.iter().rfind(|it| it.release < self.backup.release)?;
+        let is_recent = now.since(earlier.at) < RELEASE_WARNING;
+        (self.is_default_backup && !self.only_lost && is_recent).then(|| {
+            format!(
+                "this backup has the present release {running}; the last one before that is {}",
+                named(earlier)
+            )
+        })
+    }
+
+    /// The volumes that have survived may have seen the migrations of a later release.
+    fn newer_data(&self, state: &State) -> Option<String> {
+        let release =
+            subjects::release_of(state, &self.target).filter(|it| Some(*it) != self.backup.release)?;
+        let has_survivor = subjects::lost(state, &self.volumes).count() < self.volumes.len();
+        (self.only_lost && has_survivor).then(|| {
+            format!(
+                "the volumes that are not lost keep their data of release {release}; to take them back too, run {}",
+                self.target.restore_command()
+            )
+        })
+    }
+}
+
+fn named(backup: &BackupRecord) -> String {
+    format!("{} of {}", backup.id.short(), UtcTime::from_unix_nanos(backup.at.as_secs() * 1_000_000_000))
 }
 
 /// The instances of the LRPs that a restore stops: the services of a stack, or the users of a volume.
@@ -216,7 +252,7 @@ fn to_stop(state: &State, target: &BackupSubject) -> BTreeMap<ProcessGuid, u32> 
 /// Begins to stage a volume. That replaces what an earlier attempt has begun.
 pub(super) fn stage(
     state: &State,
-    job: &Job,
+    job: &RepositoryJob,
     name: &VolumeName,
     to: NodeId,
     ticket: u64,
@@ -231,7 +267,7 @@ pub(super) fn stage(
 }
 
 /// Notes the instances that the services have, before the restore stops them.
-pub(super) fn begin_stop(state: &State, job: &Job) -> Result<Vec<Event>, Rejection> {
+pub(super) fn begin_stop(state: &State, job: &RepositoryJob) -> Result<Vec<Event>, Rejection> {
     let mut job = job.clone();
     let stopped = to_stop(state, &job.subject);
     let restore = job.restore.as_mut().ok_or(BackupRefusal::StaleAttempt)?;
@@ -243,7 +279,11 @@ pub(super) fn begin_stop(state: &State, job: &Job) -> Result<Vec<Event>, Rejecti
 }
 
 /// Makes the staged data that of all these volumes, or of none.
-pub(super) fn commit(state: &State, job: &Job, volumes: &[VolumeName]) -> Result<Vec<Event>, Rejection> {
+pub(super) fn commit(
+    state: &State,
+    job: &RepositoryJob,
+    volumes: &[VolumeName],
+) -> Result<Vec<Event>, Rejection> {
     let mut job = job.clone();
     let number = job.number;
     let is_cancelled = job.failure.is_some();
@@ -254,6 +294,7 @@ pub(super) fn commit(state: &State, job: &Job, volumes: &[VolumeName]) -> Result
         let now = transfer::commit_restore(state, name, number)?;
         events.push(Event::Volume(VolumeEvent { name: name.clone(), now: Some(now) }));
     }
+    sometimes!("a restore commits several volumes", volumes.len() > 1);
     Ok(events)
 }
 

@@ -25,8 +25,9 @@ pub(super) fn expired(backups: &[&BackupRecord], cluster: ClusterId, until: Time
     for (period, count) in [(HOUR, HOURS_KEPT), (DAY, DAYS_KEPT), (MONTH, MONTHS_KEPT)] {
         let mut filled = BTreeSet::new();
         for backup in own.iter().rev().filter(|backup| age(backup) < period * count) {
-            // A damaged backup must not displace a good one.
-            if backup.damage().is_none() && filled.insert(backup.at.as_secs() / period.as_secs()) {
+            // A damaged backup displaces no good one. It stays too, because restic may be able to repair it.
+            let is_damaged = backup.damage().is_some();
+            if filled.insert((backup.at.as_secs() / period.as_secs(), is_damaged)) {
                 kept.insert(backup.id);
             }
         }
@@ -40,6 +41,10 @@ pub(super) fn expired(backups: &[&BackupRecord], cluster: ClusterId, until: Time
 
 /// Whether no later backup has the same data in a later state. That is also true for the newest one.
 pub(super) fn ends_lineage(backup: &BackupRecord, backups: &[&BackupRecord]) -> bool {
+    mutant!(
+        "last-backup-before-a-loss-expires",
+        return backups.last().is_some_and(|last| last.id == backup.id)
+    );
     let later = backups.iter().rev().take_while(|other| other.id != backup.id);
     later.filter(|other| other.lineage == backup.lineage).all(|other| other.damage().is_some())
 }
@@ -57,18 +62,12 @@ mod tests {
         let backup = |hour: u32| {
             let mut id = [0; 32];
             id[..4].copy_from_slice(&hour.to_be_bytes());
-            BackupRecord {
-                id: SnapshotId(id),
-                subject: BackupSubject::Cluster,
-                at: Timestamp::ZERO.after(HOUR * hour),
-                cluster: CLUSTER,
-                lineage: Timestamp::ZERO,
-                bytes: 1,
-                release: None,
-                is_manual: false,
-                check: None,
-                is_expired: false,
-            }
+            BackupRecord::new(
+                SnapshotId(id),
+                BackupSubject::Cluster,
+                Timestamp::ZERO.after(HOUR * hour),
+                CLUSTER,
+            )
         };
         (0..hours).map(backup).collect()
     }
@@ -108,7 +107,9 @@ mod tests {
         for backup in &mut all[5..] {
             backup.check = Some(CheckResult { at: backup.at, damage: Some("a pack is missing".into()) });
         }
-        assert!(survivors(&all[..200]).contains(&4));
+        let left = survivors(&all[..200]);
+        assert!(left.contains(&4));
+        assert!(left.contains(&190), "a failed check alone deletes nothing");
     }
 
     #[test]

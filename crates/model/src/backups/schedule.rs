@@ -7,9 +7,10 @@ use capstan_types::cluster::{BackupFailure, BackupJobKind, BackupSubject};
 use super::{
     Repository, SubjectStatus,
     catalog::{Part, PartKind},
+    health,
     job::RUNNING_JOBS_MAX,
     method::Method,
-    subjects::{self, Subjects},
+    subjects,
 };
 use crate::{machine::state::State, processes::volumes::VolumeName, time::Timestamp};
 
@@ -20,8 +21,8 @@ const RETRY_FIRST: Duration = Duration::from_secs(15);
 const RETRY_DOUBLINGS_MAX: u32 = 6;
 /// The wait after a failed check or prune. restic ignores the lock of a dead machine after half an hour.
 const SLOW_RETRY: Duration = Duration::from_secs(35 * 60);
-/// The state gets a new backup soon after a release, so that a restored cluster knows the services that ran last.
-const STATE_INTERVAL_MIN: Duration = Duration::from_secs(60);
+/// A stack and the state get a new backup soon after a release, so that a restore brings back the services that ran last.
+const EARLY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The jobs to start now, the most urgent first.
 pub fn due(state: &State, now: Timestamp) -> Vec<(BackupJobKind, BackupSubject)> {
@@ -40,7 +41,9 @@ pub fn due(state: &State, now: Timestamp) -> Vec<(BackupJobKind, BackupSubject)>
     }
 
     let mut due = Vec::new();
-    for (subject, volumes) in subjects::all(state) {
+    for (subject, volumes) in
+        subjects::all(state).into_iter().filter(|(it, _)| !is_between_services(state, it, now))
+    {
         due.extend(
             backup_at(state, &subject, &volumes).map(|at| (at, BackupJobKind::Backup, subject.clone())),
         );
@@ -54,18 +57,30 @@ pub fn due(state: &State, now: Timestamp) -> Vec<(BackupJobKind, BackupSubject)>
     let active = backups
         .open_jobs()
         .filter(|job| job.kind != BackupJobKind::Restore && job.obstacle(state, now).is_none());
-    let has_prune = backups.open_jobs().any(|job| job.kind == BackupJobKind::Prune && !job.has_yielded);
+    let has_prune = backups.open_jobs().any(|job| job.has_precedence(now));
     let room = if has_prune { 0 } else { RUNNING_JOBS_MAX.saturating_sub(active.count()) };
     due.into_iter().take(room).map(|(_, kind, subject)| (kind, subject)).collect()
+}
+
+/// Whether it is a volume of a stack that has no services only because a restore, a release or `down` has not ended.
+fn is_between_services(state: &State, subject: &BackupSubject, now: Timestamp) -> bool {
+    let BackupSubject::Volume(volume) = subject else { return false };
+    state.compose.iter().any(|(name, stack)| {
+        let has_job = || {
+            state.backups.open_jobs().any(|job| job.restore.is_some() && job.subject.stack() == Some(name))
+        };
+        let has_volume = stack.record().is_some_and(|record| record.volumes.contains_key(volume));
+        let is_locked = stack.holder().is_some_and(|holder| holder.is_alive(now));
+        has_volume && (is_locked || has_job())
+    })
 }
 
 fn has_waited(failure: &Option<(Timestamp, BackupFailure)>, wait: Duration, now: Timestamp) -> bool {
     failure.as_ref().is_none_or(|(at, _)| at.after(wait) <= now)
 }
 
-/// `None` while a volume is lost: a backup without it would hide the ones that can bring it back.
 fn backup_at(state: &State, subject: &BackupSubject, volumes: &[VolumeName]) -> Option<Timestamp> {
-    if subjects::lost(state, volumes).next().is_some() {
+    if health::hindrance(state, subject, volumes).is_some() {
         return None;
     }
     let interval = subjects::shortest_interval(state, volumes);
@@ -74,7 +89,10 @@ fn backup_at(state: &State, subject: &BackupSubject, volumes: &[VolumeName]) -> 
         return Some(at.after(wait.min(interval)));
     }
     let Some(last) = state.backups.last_own(subject) else { return Some(Timestamp::ZERO) };
-    let is_outdated = *subject == BackupSubject::Cluster && has_release_since(state, last.at);
+    let is_outdated = match subject {
+        BackupSubject::Cluster => has_release_since(state, last.at),
+        _ => last.release != subjects::release_of(state, subject),
+    };
     let parts = state.backups.status(subject).map_or(&[][..], |status| &status.parts);
     let is_new = |name: &VolumeName| {
         let has_content =
@@ -82,13 +100,13 @@ fn backup_at(state: &State, subject: &BackupSubject, volumes: &[VolumeName]) -> 
         has_content && parts.iter().all(|part| *part.name != *name.as_str())
     };
     let is_early = is_outdated || volumes.iter().any(is_new);
-    Some(last.at.after(if is_early { interval.min(STATE_INTERVAL_MIN) } else { interval }))
+    Some(last.at.after(if is_early { interval.min(EARLY_INTERVAL) } else { interval }))
 }
 
 fn has_release_since(state: &State, time: Timestamp) -> bool {
     let mut newest = state.compose.iter().filter_map(|(_, stack)| stack.entries().last()?.at);
     // A release may still have been running then.
-    let began_after = time.before(STATE_INTERVAL_MIN);
+    let began_after = time.before(EARLY_INTERVAL);
     newest.any(|at| at.unix_nanos() > i128::from(began_after.0))
 }
 
@@ -111,26 +129,30 @@ fn prune_at(repository: &Repository) -> Option<Timestamp> {
     })
 }
 
-/// The part of the last backup that the next scheduled one takes over, because the volume has a longer interval.
-pub fn reusable_volume<'a>(
-    state: &'a State,
+/// The parts of the last backup that the next scheduled one takes over, because all volumes of a
+/// [group](super::method::groups) have a longer interval than the other `volumes` of the subject.
+pub fn reusable_group(
+    state: &State,
     subject: &BackupSubject,
-    (name, method): &(VolumeName, Method),
-    release: Option<u32>,
-    subjects: &Subjects,
-    now: Timestamp,
-) -> Option<&'a Part> {
+    volumes: &[VolumeName],
+    group: &[(VolumeName, Method)],
+) -> Option<Vec<Part>> {
     let last = state.backups.last_own(subject).filter(|last| last.damage().is_none())?;
     let parts = &state.backups.status(subject)?.parts;
-    let part = parts.iter().find(|part| part.kind == PartKind::Volume && *part.name == *name.as_str())?;
-    let is_same_volume = part.source.as_ref()?.revision == state.volumes.get(name.as_str())?.revision;
-    // A migration may have changed a database, so its data must not return with a later release.
-    let fits_release = last.release == release || *method == Method::Live;
-    let next_backup = now.after(subjects::shortest_interval(state, subjects.get(subject)?) / 2);
-    let is_fresh = next_backup < part.taken_at.after(subjects::interval_of(state, name));
-    let has_longer_interval =
-        subjects::interval_of(state, name) > subjects::shortest_interval(state, subjects.get(subject)?);
-    (is_same_volume && fits_release && is_fresh && has_longer_interval).then_some(part)
+    let has_same_release = last.release == subjects::release_of(state, subject);
+    let shortest_interval = subjects::shortest_interval(state, volumes);
+    let next_backup = state.log_time().after(shortest_interval / 2);
+
+    let reusable = |(name, method): &(VolumeName, Method)| {
+        let part = parts.iter().find(|part| part.kind == PartKind::Volume && *part.name == *name.as_str())?;
+        let is_same_volume = part.source.as_ref()?.revision == state.volumes.get(name.as_str())?.revision;
+        // A migration may have changed a database, so its data must not return with a later release.
+        let fits_release = has_same_release || *method == Method::Live;
+        let interval = subjects::interval_of(state, name);
+        let is_fresh = interval > shortest_interval && next_backup < part.taken_at.after(interval);
+        (is_same_volume && fits_release && is_fresh).then(|| part.clone())
+    };
+    group.iter().map(reusable).collect()
 }
 
 /// The part with an image in the last backup of any subject.

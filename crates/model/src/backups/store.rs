@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Repository,
     catalog::{BackupRecord, Part, SnapshotId},
-    job::Job,
+    job::RepositoryJob,
 };
 use crate::{
     machine::{
@@ -30,7 +30,7 @@ pub struct Backups {
     by_subject: OrdSet<(BackupSubject, Timestamp, SnapshotId)>,
     statuses: OrdMap<BackupSubject, Arc<SubjectStatus>>,
     policies: OrdMap<VolumeName, Arc<PolicyRow>>,
-    jobs: OrdMap<u64, Arc<Job>>,
+    jobs: OrdMap<u64, Arc<RepositoryJob>>,
 }
 
 /// What this cluster has done for one subject.
@@ -52,6 +52,8 @@ pub struct SubjectStatus {
     pub check_failure: Option<(Timestamp, BackupFailure)>,
     /// The time of its last check that has passed.
     pub checked_at: Option<Timestamp>,
+    /// The release that a stack had when a restore replaced its data, and then failed.
+    pub unfit_release: Option<u32>,
 }
 
 /// What a user has chosen for a volume, which need not exist yet.
@@ -70,7 +72,7 @@ pub enum BackupsEvent {
     Record { id: SnapshotId, now: Option<Arc<BackupRecord>> },
     Status { subject: BackupSubject, now: Option<Arc<SubjectStatus>> },
     Policy { volume: VolumeName, now: Option<Arc<PolicyRow>> },
-    Job { number: u64, now: Option<Arc<Job>> },
+    Job { number: u64, now: Option<Arc<RepositoryJob>> },
 }
 
 impl Backups {
@@ -143,12 +145,12 @@ impl Backups {
         &self.policies
     }
 
-    pub fn job(&self, number: u64) -> Option<&Job> {
+    pub fn job(&self, number: u64) -> Option<&RepositoryJob> {
         self.jobs.get(&number).map(|job| &**job)
     }
 
     /// With the last ones that have ended, the oldest first.
-    pub fn jobs(&self) -> impl DoubleEndedIterator<Item = &Job> {
+    pub fn jobs(&self) -> impl DoubleEndedIterator<Item = &RepositoryJob> {
         self.jobs.values().map(|job| &**job)
     }
 

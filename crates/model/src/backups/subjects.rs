@@ -68,6 +68,11 @@ pub fn lost<'a>(state: &'a State, volumes: &'a [VolumeName]) -> impl Iterator<It
     volumes.iter().filter(|name| state.volumes.get(name.as_str()).is_some_and(|it| state.is_gone(it.node)))
 }
 
+/// The number of the newest release of a stack.
+pub fn release_of(state: &State, subject: &BackupSubject) -> Option<u32> {
+    Some(state.compose.get(subject.stack()?)?.entries().last()?.number)
+}
+
 pub fn interval_of(state: &State, volume: &VolumeName) -> Duration {
     let own = state.backups.policy(volume.as_str()).and_then(|policy| policy.every_seconds);
     own.map_or_else(|| default_interval(state), Duration::from_secs)

@@ -10,7 +10,9 @@ use capstan_types::{
     spin_cycle::UtcTime,
 };
 
-use super::{Repository, catalog::BackupRecord, health, job::Job, retention::ends_lineage, subjects};
+use super::{
+    Repository, catalog::BackupRecord, health, job::RepositoryJob, retention::ends_lineage, subjects,
+};
 use crate::{
     auth::projects::{Object, ObjectKind},
     machine::state::State,
@@ -104,7 +106,7 @@ pub fn entry(state: &State, record: &BackupRecord) -> BackupEntry {
     entry
 }
 
-pub fn job(state: &State, job: &Job) -> BackupJob {
+pub fn job(state: &State, job: &RepositoryJob) -> BackupJob {
     let stack = job.subject.stack().filter(|_| job.kind == BackupJobKind::Restore);
     let release = stack.and_then(|name| state.compose.get(name)?.release_of(&job.ticket()));
 
@@ -129,9 +131,12 @@ pub fn job(state: &State, job: &Job) -> BackupJob {
 pub fn health(state: &State, is_visible: impl Fn(&BackupSubject) -> bool, now: Timestamp) -> BackupHealth {
     let mut found = BackupHealth::default();
     found.enabled = state.backups.enabled().is_some();
-    found.problems.extend(health::of_repository(state).filter(|_| is_visible(&BackupSubject::Cluster)));
     for (subject, volumes) in subjects::all(state).iter().filter(|(subject, _)| is_visible(subject)) {
-        found.problems.extend(health::problem(state, subject, volumes, now));
+        let of_repository = health::of_repository(state).filter(|_| *subject == BackupSubject::Cluster);
+        let problem = of_repository.or_else(|| health::problem(state, subject, volumes, now));
+        if let Some(problem) = problem.filter(|_| found.problems.len() < NAMED_MAX) {
+            found.problems.insert(subject.clone(), problem);
+        }
         let with_data = volumes.iter().filter(|name| {
             state.volumes.get(name.as_str()).is_some_and(|volume| subjects::has_content(state, name, volume))
         });
@@ -139,7 +144,6 @@ pub fn health(state: &State, is_visible: impl Fn(&BackupSubject) -> bool, now: T
     }
     found.unprotected_count = found.unprotected.len() as u64;
     found.unprotected.truncate(NAMED_MAX);
-    found.problems.truncate(NAMED_MAX);
     found
 }
 

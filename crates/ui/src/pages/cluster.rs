@@ -215,9 +215,13 @@ fn backups(views: &[NodeView], best: &ClusterStatus) -> Markup {
     let facts = views.iter().filter_map(|view| Some((view.id, view.status.as_ref()?.diagnosis.as_ref()?)));
     let made = facts.filter_map(|(node, facts)| Some((node, facts.backups.as_ref()?)));
     let made: Vec<_> = made.collect();
+    let repository = best.diagnosis.as_ref().and_then(|facts| facts.repository.as_ref());
+    let has_repository = repository.is_some_and(|health| health.enabled);
     html! {
         h2 { "Backups" }
-        @if made.is_empty() {
+        @if has_repository {
+            p { "The cluster saves its state, stacks and volumes in a repository. " code { "capstan backup ls" } " lists them." }
+        } @else if made.is_empty() {
             @let save = "capstan backup save capstan.backup";
             (empty("No node makes backups by itself. To make one now:", Some(save)))
         }

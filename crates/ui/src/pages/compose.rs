@@ -319,3 +319,26 @@ fn task_output(number: usize, task: &TaskOutput) -> Block {
         end,
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn the_backups_show_their_problem_as_text_and_say_how_many_more_there_are() {
+        let problem = json!({ "message": "its command said <b>", "next": "capstan backup ls" });
+        let summary = json!({ "subject": "stack/shop", "count": 9, "problem": problem });
+        let newest = json!([{ "id": "0123abcd", "subject": "stack/shop", "bytes": 2_048, "damage": "a pack is missing" }]);
+        let shown =
+            StackBackups { summary: from_value(summary).unwrap(), newest: from_value(newest).unwrap() };
+
+        let html = backups(&ComposeDetail { backups: Some(shown), ..ComposeDetail::default() }).into_string();
+        for wanted in
+            ["its command said &lt;b&gt;", "0123abcd", "damaged", "backup ls stack/shop</code> lists all 9"]
+        {
+            assert!(html.contains(wanted), "{wanted} is not in {html}");
+        }
+    }
+}

@@ -34,6 +34,7 @@ use serde::{Deserialize, Serialize};
 use self::seen::Observations;
 pub use self::{
     ingress::{dead_proxies, proxy_problem},
+    repository::backup_findings,
     seen::{best, reports},
 };
 use crate::{

@@ -4,11 +4,15 @@ use super::{Finding, NextStep, Problem, seen::Observations};
 use crate::{cluster::BackupHealth, words};
 
 pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
-    let problems = health(seen).into_iter().flat_map(|health| &health.problems);
-    let problems = problems.map(|problem| {
-        Finding::new(Problem::OldBackup, "backups are not up to date", &problem.message, &problem.next)
-    });
-    problems.chain(without_restic(seen)).collect()
+    health(seen).into_iter().flat_map(backup_findings).chain(without_restic(seen)).collect()
+}
+
+/// The findings about failed and overdue backups. A caller with only scoped roles gets these too.
+pub fn backup_findings(health: &BackupHealth) -> impl Iterator<Item = Finding> {
+    health.problems.iter().map(|(subject, problem)| {
+        let text = format!("the backups of {} are not up to date", subject.described());
+        Finding::new(Problem::OldBackup, text, &problem.message, &problem.next)
+    })
 }
 
 pub(super) fn is_enabled(seen: &Observations<'_>) -> bool {

@@ -45,16 +45,19 @@ const CAUSES: [(&[&str], Cause); 6] = [
             "not found in repository",
             "no matching id",
             "does not match",
-            "load(<data",
-            "readfull(<data",
-            "load(<snapshot",
-            "failed to load snapshot",
+            "file is too short",
             "not found in snapshot",
         ],
         RepositoryError::Damaged,
     ),
-    (&["does not exist", "no such file or directory", "nosuchbucket"], RepositoryError::Missing),
+    (&["does not exist", "no such file or directory", "nosuchbucket"], missing),
 ];
+
+/// A file that the storage lacks is damage. Any other failure to load it, such as status 500, may pass.
+fn missing(line: String) -> RepositoryError {
+    let is_of_backup = ["<data/", "<snapshot/", "<index/"].iter().any(|file| line.contains(file));
+    if is_of_backup { RepositoryError::Damaged(line) } else { RepositoryError::Missing(line) }
+}
 
 /// `status` is for a process that has said nothing.
 pub(super) fn classify(errors: &str, status: &str) -> RepositoryError {
@@ -97,6 +100,20 @@ mod tests {
         ];
         for (text, cause) in cases {
             assert_eq!(classify(&opening(text), ""), cause(format!("unable to open config file: {text}")));
+        }
+    }
+
+    #[test]
+    fn only_a_missing_or_wrong_file_is_damage() {
+        let cases: [(&str, Cause); 4] = [
+            ("The specified key does not exist.", RepositoryError::Damaged),
+            ("ciphertext verification failed", RepositoryError::Damaged),
+            ("We encountered an internal error, please try again.", RepositoryError::Other),
+            ("unexpected EOF", RepositoryError::Other),
+        ];
+        for (text, cause) in cases {
+            let line = format!("Load(<data/5a3f0c21de>, 64, 0) returned error, retrying after 1s: {text}");
+            assert_eq!(classify(&line, ""), cause(line.clone()));
         }
     }
 

@@ -8,9 +8,11 @@ use capstan_api::{
 };
 use capstan_client::cluster::WorkerHealth;
 use capstan_model::{
+    backups::view,
     cluster::members::SERVERS_MAX,
     machine::{budget::StatePart, state::State},
     requests::request::RequestState,
+    time::Timestamp,
 };
 use capstan_raft_store::{
     handle::{ClusterHandle, RaftStatus, Role},
@@ -52,6 +54,11 @@ const CERTIFICATE_EXPIRES: Metric = Metric::gauge(
     "Unix time at which the first certificate of a host expires; 0 without any",
 );
 const LOST_VOLUMES: Metric = Metric::gauge("capstan_volumes_lost", &[], "Volumes whose node was removed");
+const BACKUP_SUBJECTS: Metric = Metric::gauge(
+    "capstan_backup_subjects",
+    &["state"],
+    "Stacks, volumes and the cluster itself, by their backups in the repository: ok, problem; 0 while those are disabled",
+);
 const BLOBS: Metric =
     Metric::gauge("capstan_blobs", &["copies"], "Blobs by their copies: enough, too_few, none");
 const BLOB_BYTES: Metric =
@@ -92,6 +99,7 @@ pub(super) const OF_CLUSTER: &[Metric] = &[
     CERTIFICATES_FAILING,
     CERTIFICATE_EXPIRES,
     LOST_VOLUMES,
+    BACKUP_SUBJECTS,
     BLOBS,
     BLOB_BYTES,
     BLOB_QUOTA,
@@ -214,6 +222,7 @@ pub(super) fn sample_cluster(state: &State, cluster: &ClusterHandle, raft: &Raft
     let first_end = certificates.iter().filter_map(|certificate| certificate.expires_at).min();
     CERTIFICATE_EXPIRES.as_gauge(&[]).set(first_end.map_or(0.0, |end| end.unix_nanos() as f64 / 1e9));
     LOST_VOLUMES.as_gauge(&[]).set(lost_volumes(state).count() as f64);
+    sample_backups(state, now);
     let blobs = blob_store(state, &raft.voters);
     let enough = blobs.count - blobs.underreplicated - blobs.lost;
     for (copies, count) in [("enough", enough), ("too_few", blobs.underreplicated), ("none", blobs.lost)] {
@@ -226,6 +235,14 @@ pub(super) fn sample_cluster(state: &State, cluster: &ClusterHandle, raft: &Raft
     for (reason, count) in [("unsupported", blockers.0), ("held", blockers.1)] {
         BLOCKERS.as_gauge(&[reason]).set(count as f64);
     }
+}
+
+fn sample_backups(state: &State, now: Timestamp) {
+    let overview = state.backups.enabled().map(|_| view::overview(state, |_| true, now));
+    let active = || overview.iter().flat_map(|overview| &overview.subjects).filter(|summary| summary.active);
+    let with_problem = active().filter(|summary| summary.problem.is_some()).count();
+    BACKUP_SUBJECTS.as_gauge(&["problem"]).set(with_problem as f64);
+    BACKUP_SUBJECTS.as_gauge(&["ok"]).set((active().count() - with_problem) as f64);
 }
 
 pub(super) fn sample_node(state: &State, cluster: &ClusterHandle, raft: &RaftStatus, health: &Health) {

@@ -1,7 +1,7 @@
 //! Decides whether the work of this node runs as another user (ADR 35).
 //!
 //! A new data directory isolates its work if the guardian can, and notes that. From then on the node does not
-//! start without isolation. An older or restored directory continues as it is, because its jobs may have
+//! start without isolation. An older directory, or one restored from a file, continues as it is, because its jobs may have
 //! files that belong to the user of the node. `capstan isolate` writes the note there.
 
 use capstan_guardian::protocol::NotIsolated;
@@ -9,7 +9,10 @@ use nix::unistd::geteuid;
 use tracing::{info, warn};
 
 use crate::{
-    config::{Config, Start, directory},
+    config::{
+        Config, Start,
+        directory::{self, ISOLATION_WANTED},
+    },
     os::work_user::default_user,
     server::error::ServerError,
     work::executor::local::HostExecutor,
@@ -22,18 +25,26 @@ pub(crate) async fn isolate(config: &Config, executor: &HostExecutor) -> Result<
     let noted = directory::work_user(&config.data).map_err(in_data)?;
     let user = settings.user.as_ref().or(noted.as_ref());
     let is_required = settings.isolate.unwrap_or(user.is_some() || settings.directory.is_some());
-    let is_new =
-        !matches!(config.start, Start::Restore(_)) && !directory::has_owner(&config.data).map_err(in_data)?;
+    let is_restoring = matches!(config.start, Start::Restore(_));
+    let is_wanted = config.data.join(ISOLATION_WANTED).exists();
+    let is_new = !is_restoring && (is_wanted || !directory::has_owner(&config.data).map_err(in_data)?);
     if is_required || is_new && settings.isolate.is_none() {
         let user = user.cloned().unwrap_or_else(default_user);
         match executor.isolate(user.clone(), settings.directory.clone()).await? {
             Ok(work) => {
                 info!(user, directory = %work.display(), "work runs as another user");
-                return directory::note_work_user(&config.data, &user).map_err(in_data);
+                directory::note_work_user(&config.data, &user).map_err(in_data)?;
+                return directory::remove(&config.data, ISOLATION_WANTED).map_err(in_data);
             }
             Err(NotIsolated::NoCapabilities) if !is_required => {}
             Err(reason) => return Err(ServerError::Work(reason)),
         }
+    }
+    if config.start.is_from_repository() {
+        return Ok(());
+    }
+    if is_wanted {
+        directory::remove(&config.data, ISOLATION_WANTED).map_err(in_data)?;
     }
     if settings.isolate.is_none() {
         warn!("work runs as the user of this node, and can read its keys: see capstan isolate --help");

@@ -10,7 +10,9 @@ use std::{
 
 use capstan_api::ports::{CaptureError, CaptureMode, CaptureRequest, CaptureState, UnitName};
 use capstan_guardian::protocol::FreezeFailure;
-use capstan_model::{auth::Author, backups::method::VolumeFacts, processes::volumes::VolumeName};
+use capstan_model::{
+    auth::Author, backups::method::VolumeFacts, mutant, processes::volumes::VolumeName, sometimes,
+};
 use capstan_raft_store::runtime;
 use futures::future::{BoxFuture, join_all, try_join_all};
 use tokio::{
@@ -105,7 +107,7 @@ impl CellTools {
                 || self.pauses.has_writer_since(volumes, capture.began_at)
                 || self.has_step(&capture)
         };
-        if *mode == CaptureMode::Idle && has_writer() {
+        if *mode == CaptureMode::Idle && has_writer() && !mutant!("idle-volume-read-beside-a-writer") {
             return Ok(CaptureState::Failed(CaptureError::Written));
         }
         Ok(capture.state.borrow().clone())
@@ -144,6 +146,7 @@ impl CellTools {
             return Err(CaptureError::Written);
         }
         let has_writers = !writers.is_empty();
+        sometimes!("a backup freezes the writers of a volume", has_writers);
         let began_at = Instant::now();
         let copy = async {
             readers.freeze(writers, limit).await.map_err(|failure| match failure {
@@ -154,7 +157,7 @@ impl CellTools {
         };
         // Without writers the limit still counts, because new ones wait.
         let copied = timeout(limit, copy).await;
-        let has_held = readers.thaw().await;
+        let has_held = readers.thaw().await || mutant!("early-thaw-ignored");
         let too_slow = if has_writers { CaptureError::Overrun } else { CaptureError::Written };
         copied.map_err(|_| too_slow.clone())??;
         has_held.then(|| has_writers.then(|| began_at.elapsed())).ok_or(too_slow)

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use capstan_model::processes::volumes::VolumeName;
+use capstan_model::{mutant, processes::volumes::VolumeName};
 use tokio::{sync::watch, time::Instant};
 
 /// The cell forgets the start of a writer after this time. No backup reads one volume for so long.
@@ -55,6 +55,7 @@ impl Pauses {
     }
 
     pub(crate) async fn await_thaw(&self, volumes: &[VolumeName]) {
+        mutant!("writer-starts-during-a-pause", return);
         // This holds the sender.
         drop(self.0.subscribe().wait_for(|state| !state.pauses_any(volumes)).await);
     }

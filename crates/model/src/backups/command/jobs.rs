@@ -9,7 +9,7 @@ use crate::{
     auth::Caller,
     backups::{
         BackupRefusal, BackupsEvent, Repository, SubjectStatus,
-        job::{ENDED_JOBS_KEPT, Job, OPEN_JOBS_MAX, Restore},
+        job::{ENDED_JOBS_KEPT, OPEN_JOBS_MAX, RepositoryJob, Restore},
         restore, subjects,
     },
     machine::{event::Event, rejection::Rejection, reply::CommandOutput, state::State},
@@ -48,12 +48,16 @@ pub(super) fn start(
         }
     };
     // A caller wants a backup that begins after its call. The schedule is content with any.
-    let is_same = |job: &&Job| (job.kind, &job.subject, job.backup) == (kind, subject, backup);
+    let is_same = |job: &&RepositoryJob| (job.kind, &job.subject, job.backup) == (kind, subject, backup);
     if let Some(same) = backups.open_jobs().filter(is_same).find(|job| !job.is_running() || by.is_none()) {
-        let job = Job { by: same.by.clone().or(by), ..same.clone() };
+        let job = RepositoryJob { by: same.by.clone().or(by), ..same.clone() };
         return Ok((CommandOutput::BackupJob { number: job.number }, vec![job.into_event()]));
     }
-    add(state, Job { kind, subject: subject.clone(), backup, by, ..Job::default() }, events)
+    add(
+        state,
+        RepositoryJob { kind, subject: subject.clone(), backup, by, ..RepositoryJob::default() },
+        events,
+    )
 }
 
 pub(super) fn start_restore(state: &State, order: &RestoreOrder) -> Started {
@@ -71,25 +75,25 @@ pub(super) fn start_restore(state: &State, order: &RestoreOrder) -> Started {
         ..Restore::default()
     };
     // A restore waits neither for a prune nor for a backup of the data that it replaces.
-    let makes_way = |job: &&Job| match job.kind {
-        BackupJobKind::Prune => true,
+    let makes_way = |job: &&RepositoryJob| match job.kind {
+        BackupJobKind::Prune => !mutant!("restore-begins-during-a-prune"),
         BackupJobKind::Backup => job.subject == plan.target,
         _ => false,
     };
     let events =
         state.backups.open_jobs().filter(makes_way).map(|job| job.interrupted().into_event()).collect();
-    let job = Job {
+    let job = RepositoryJob {
         kind: BackupJobKind::Restore,
         subject: plan.target,
         backup: Some(plan.backup.id),
         by: Some(Arc::clone(&order.caller)),
         restore: Some(restore),
-        ..Job::default()
+        ..RepositoryJob::default()
     };
     add(state, job, events)
 }
 
-fn add(state: &State, mut job: Job, mut events: Vec<Event>) -> Started {
+fn add(state: &State, mut job: RepositoryJob, mut events: Vec<Event>) -> Started {
     let backups = &state.backups;
     let repository = backups.repository().ok_or(BackupRefusal::NoRepository)?;
     if backups.open_jobs().count() >= OPEN_JOBS_MAX {
@@ -97,8 +101,6 @@ fn add(state: &State, mut job: Job, mut events: Vec<Event>) -> Started {
     }
     job.number = repository.last_job + 1;
     job.at = state.log_time();
-    // Such a prune waits for a restore, and must hold up no backup meanwhile.
-    job.has_yielded = job.kind == BackupJobKind::Prune && backups.open_jobs().any(|it| it.restore.is_some());
     let repository = Repository { last_job: job.number, ..repository.clone() };
     events.push(Event::Backups(BackupsEvent::Repository(Arc::new(repository))));
     for old in backups.jobs().rev().filter(|job| job.has_ended).skip(ENDED_JOBS_KEPT) {
@@ -115,5 +117,6 @@ pub(super) fn claim(state: &State, number: u64, attempt: u128, term: u64) -> Res
     if let Some(obstacle) = job.obstacle(state, state.log_time()) {
         return Err(BackupRefusal::Waiting(obstacle.into()).into());
     }
-    Ok(vec![Job { attempt: Some(attempt), progress: None, ..job.clone() }.into_event()])
+    sometimes!("an attempt continues a backup job that another one has begun", job.is_running());
+    Ok(vec![RepositoryJob { attempt: Some(attempt), progress: None, ..job.clone() }.into_event()])
 }

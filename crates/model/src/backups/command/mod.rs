@@ -74,7 +74,7 @@ pub enum BackupsCommand {
     Report {
         attempt: u128,
         #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
-        news: Option<JobNews>,
+        report: Option<AttemptReport>,
     },
 }
 
@@ -104,7 +104,7 @@ pub struct RestoreOrder {
 
 /// What an attempt reports.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum JobNews {
+pub enum AttemptReport {
     Progress {
         lines: Vec<ReleaseLine>,
         progress: Option<BackupProgress>,
@@ -141,8 +141,8 @@ pub enum JobOutcome {
 }
 
 impl BackupsCommand {
-    pub fn report(attempt: u128, news: JobNews) -> Self {
-        Self::Report { attempt, news: Some(news) }
+    pub fn report(attempt: u128, report: AttemptReport) -> Self {
+        Self::Report { attempt, report: Some(report) }
     }
 
     /// `None` if only the leader proposes it.
@@ -211,26 +211,30 @@ pub(crate) fn handle(
         BackupsCommand::Delete { backup } => settings::delete(state, *backup)?,
         BackupsCommand::Cancel { job, by } => outcome::cancel(state, *job, by)?,
         BackupsCommand::Claim { job, attempt, term } => jobs::claim(state, *job, *attempt, *term)?,
-        BackupsCommand::Report { attempt, news } => report(state, *attempt, news.as_ref())?,
+        BackupsCommand::Report { attempt, report } => apply_report(state, *attempt, report.as_ref())?,
     };
     Ok((CommandOutput::Done, events))
 }
 
-fn report(state: &State, attempt: u128, news: Option<&JobNews>) -> Result<Vec<Event>, Rejection> {
+fn apply_report(
+    state: &State,
+    attempt: u128,
+    report: Option<&AttemptReport>,
+) -> Result<Vec<Event>, Rejection> {
     let job = state.backups.job_of(attempt).ok_or(BackupRefusal::StaleAttempt)?;
-    match news.ok_or(BackupRefusal::StaleAttempt)? {
-        JobNews::Progress { lines, progress } => {
+    match report.ok_or(BackupRefusal::StaleAttempt)? {
+        AttemptReport::Progress { lines, progress } => {
             let mut job = job.clone();
             job.log(lines);
             job.progress.clone_from(progress);
             Ok(vec![job.into_event()])
         }
-        JobNews::Scanned { found, missing } => outcome::scanned(state, found, missing),
-        JobNews::Tidy => Ok(outcome::tidy(state)),
-        JobNews::Overrun(volumes) => Ok(settings::note_overrun(state, volumes)),
-        JobNews::Stage { volume, node, ticket } => restore::stage(state, job, volume, *node, *ticket),
-        JobNews::BeginStop => restore::begin_stop(state, job),
-        JobNews::Commit(volumes) => restore::commit(state, job, volumes),
-        JobNews::End(outcome) => Ok(outcome::end(state, job, outcome)),
+        AttemptReport::Scanned { found, missing } => outcome::scanned(state, found, missing),
+        AttemptReport::Tidy => Ok(outcome::tidy(state)),
+        AttemptReport::Overrun(volumes) => Ok(settings::note_overrun(state, volumes)),
+        AttemptReport::Stage { volume, node, ticket } => restore::stage(state, job, volume, *node, *ticket),
+        AttemptReport::BeginStop => restore::begin_stop(state, job),
+        AttemptReport::Commit(volumes) => restore::commit(state, job, volumes),
+        AttemptReport::End(outcome) => Ok(outcome::end(state, job, outcome)),
     }
 }

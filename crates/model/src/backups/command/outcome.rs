@@ -9,7 +9,7 @@ use crate::{
     backups::{
         BackupRefusal, BackupsEvent, Repository, SubjectStatus,
         catalog::{BACKUPS_MAX, BackupRecord, CheckResult, Part, SnapshotId},
-        job::{Job, RestoreStage},
+        job::{RepositoryJob, RestoreStage},
         restore, retention, subjects,
     },
     machine::{command::NewCluster, event::Event, rejection::Rejection, state::State},
@@ -17,7 +17,7 @@ use crate::{
     time::Timestamp,
 };
 
-pub(super) fn end(state: &State, job: &Job, outcome: &JobOutcome) -> Vec<Event> {
+pub(super) fn end(state: &State, job: &RepositoryJob, outcome: &JobOutcome) -> Vec<Event> {
     let now = state.log_time();
     let mut job = job.clone();
     let failure = match outcome {
@@ -31,6 +31,7 @@ pub(super) fn end(state: &State, job: &Job, outcome: &JobOutcome) -> Vec<Event> 
     let mut events = restore::discard(state, job.number);
     let mut status = state.backups.status(&job.subject).cloned();
     let timed = failure.clone().map(|failure| (now, failure));
+    let is_committed = job.stage() == Some(RestoreStage::Committed);
     match (job.kind, outcome, &mut status) {
         (_, JobOutcome::Saved { record, parts }, status) => {
             job.backup = Some(record.id);
@@ -43,6 +44,11 @@ pub(super) fn end(state: &State, job: &Job, outcome: &JobOutcome) -> Vec<Event> 
         (BackupJobKind::Check, _, Some(status)) => {
             status.checked_at = if timed.is_none() { Some(now) } else { status.checked_at };
             status.check_failure = timed;
+        }
+        (BackupJobKind::Restore, _, status) if failure.is_some() && is_committed => {
+            let status =
+                status.get_or_insert_with(|| SubjectStatus { since: now, ..SubjectStatus::default() });
+            status.unfit_release = subjects::release_of(state, &job.subject);
         }
         (BackupJobKind::Scan | BackupJobKind::Prune, ..) => events.extend(maintained(state, job.kind, timed)),
         _ => {}
@@ -60,7 +66,9 @@ pub(super) fn end(state: &State, job: &Job, outcome: &JobOutcome) -> Vec<Event> 
 }
 
 /// Lets the next attempt start the services again. The job ends after that.
-fn undo_stop(state: &State, mut job: Job, failure: Option<BackupFailure>) -> Vec<Event> {
+fn undo_stop(state: &State, mut job: RepositoryJob, failure: Option<BackupFailure>) -> Vec<Event> {
+    sometimes!("a restore fails after it has stopped services");
+    mutant!("failed-restore-leaves-services-stopped", return vec![ended(RepositoryJob { failure, ..job })]);
     let mut events = restore::discard(state, job.number);
     job.failure = failure;
     job.attempt = None;
@@ -68,8 +76,8 @@ fn undo_stop(state: &State, mut job: Job, failure: Option<BackupFailure>) -> Vec
     events
 }
 
-fn ended(job: Job) -> Event {
-    Job { attempt: None, progress: None, has_ended: true, ..job }.into_event()
+fn ended(job: RepositoryJob) -> Event {
+    RepositoryJob { attempt: None, progress: None, has_ended: true, ..job }.into_event()
 }
 
 fn save(state: &State, record: &BackupRecord, parts: &[Part], status: &mut SubjectStatus) -> Vec<Event> {
@@ -93,7 +101,7 @@ fn expire(state: &State, backups: &[&BackupRecord], until: Timestamp) -> Vec<Eve
 }
 
 /// Notes what a check or a restore has learnt about its backup.
-fn checked(state: &State, job: &Job, outcome: &JobOutcome) -> Option<Event> {
+fn checked(state: &State, job: &RepositoryJob, outcome: &JobOutcome) -> Option<Event> {
     let damage = match (job.kind, outcome) {
         (_, JobOutcome::Damaged(failure)) => Some(failure.message.as_str().into()),
         (BackupJobKind::Check, JobOutcome::Succeeded) => None,
@@ -171,13 +179,14 @@ pub(super) fn cancel(state: &State, number: u64, by: &str) -> Result<Vec<Event>,
             BackupRefusal::invalid("the restore has replaced the data already, so it continues").into()
         );
     }
-    let message = format!("the {} was cancelled{}", job.kind.name(), of_caller(by));
+    let effect = if job.restore.is_some() { ", before it has replaced any data" } else { "" };
+    let message = format!("it was cancelled{}{effect}", of_caller(by));
     Ok(end(state, job, &JobOutcome::Failed(BackupFailure::new(message, "capstan backup ls"))))
 }
 
 /// Ends a job without a trace in the status of its subject.
-pub(super) fn abandon(job: &Job, reason: &str) -> Event {
-    ended(Job { failure: Some(BackupFailure::new(reason, "capstan backup ls")), ..job.clone() })
+pub(super) fn abandon(job: &RepositoryJob, reason: &str) -> Event {
+    ended(RepositoryJob { failure: Some(BackupFailure::new(reason, "capstan backup ls")), ..job.clone() })
 }
 
 pub(super) fn abandon_all(state: &State, reason: &str) -> Vec<Event> {

@@ -91,7 +91,7 @@ impl Table {
             Self::Backup => visitor.visit::<LiveRow<backups::catalog::BackupRecord>>(),
             Self::BackupSubject => visitor.visit::<LiveRow<backups::SubjectStatus>>(),
             Self::BackupPolicy => visitor.visit::<LiveRow<backups::PolicyRow>>(),
-            Self::BackupJob => visitor.visit::<LiveRow<backups::job::Job>>(),
+            Self::BackupJob => visitor.visit::<LiveRow<backups::job::RepositoryJob>>(),
             Self::Incident => visitor.visit::<LiveRow<triggers::IncidentReason>>(),
             Self::RetainedPause => visitor.visit::<LiveRow<triggers::RetainedPause>>(),
             Self::FinishedRequest => visitor.visit::<ArchiveRow<requests::FinishedRow>>(),

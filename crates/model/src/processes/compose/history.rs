@@ -116,9 +116,9 @@ impl Stack {
         services
     }
 
-    /// Gives a release the next number, and returns that.
-    pub(super) fn add(&mut self, mut release: Release) -> u32 {
-        let number = self.entries().last().map_or(1, |last| last.number.saturating_add(1));
+    /// Gives a release the next number, and returns that. A stack without releases continues `after` a number.
+    pub(super) fn add(&mut self, mut release: Release, after: u32) -> u32 {
+        let number = self.entries().last().map_or(after, |last| last.number).saturating_add(1);
         release.entry.number = number;
         self.releases.insert(number, Arc::new(release));
         number

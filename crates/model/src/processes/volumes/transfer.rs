@@ -287,7 +287,9 @@ pub(crate) fn commit_restore(state: &State, name: &VolumeName, job: u64) -> Resu
     let Some((transfer, node)) = staged.and_then(|transfer| Some((transfer, transfer.receiver()?))) else {
         return Err(TransferRefusal::Ended.of(name));
     };
-    check_unmounted(state, name, &volume)?;
+    if !mutant!("restore-commits-a-mounted-volume") {
+        check_unmounted(state, name, &volume)?;
+    }
     let transfer = Transfer { phase: TransferPhase::Installing, ..transfer };
     Ok(Volume {
         node,
@@ -318,6 +320,7 @@ pub(super) fn set_aside(
         && transfer.receiver() == Some(node);
     let name = set_aside_name(name, revision);
     let is_free = state.volumes.get(name.as_str()).is_none();
+    mutant!("replaced-data-not-recorded", return None);
     let now = Some(Volume { was_used: true, ..Volume::new(node, revision) });
     (is_meant && is_free && transfer.restore_job().is_some()).then_some(VolumeEvent { name, now })
 }

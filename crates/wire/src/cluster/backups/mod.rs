@@ -162,8 +162,8 @@ pub struct BackupHealth {
     pub enabled: bool,
     /// Whether this server has restic.
     pub has_restic: bool,
-    /// The first problems of the repository and of subjects.
-    pub problems: Vec<BackupFailure>,
+    /// The first subjects that have a problem. One of the repository counts for the cluster.
+    pub problems: BTreeMap<BackupSubject, BackupFailure>,
     /// The number of volumes that have no backup, because backups are not enabled.
     pub unprotected_count: u64,
     /// The first of them.

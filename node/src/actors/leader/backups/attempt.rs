@@ -12,8 +12,8 @@ use capstan_model::{
     auth::{Author, Credential},
     backups::{
         RepositoryAccess,
-        command::{BackupsCommand, JobNews, JobOutcome},
-        job::{Job, RestoreStage},
+        command::{AttemptReport, BackupsCommand, JobOutcome},
+        job::{RepositoryJob, RestoreStage},
     },
     ids::ClusterId,
     machine::{command::Command, rejection::Rejection, state::State},
@@ -49,7 +49,7 @@ pub(super) struct Attempt {
     pub(super) ports: BackupTools,
     pub(super) id: u128,
     /// As it was at the claim.
-    pub(super) job: Arc<Job>,
+    pub(super) job: Arc<RepositoryJob>,
     pub(super) cluster: ClusterId,
     pub(super) repository: Arc<dyn Repository>,
     pub(super) journal: Journal,
@@ -99,7 +99,7 @@ pub(super) async fn drive(number: u64, term: u64, tools: &Tools) -> u64 {
 }
 
 /// Log time advances only with entries. So a lock also counts as expired if the wall clock says so.
-fn is_blocked(state: &State, job: &Job, tools: &Tools) -> bool {
+fn is_blocked(state: &State, job: &RepositoryJob, tools: &Tools) -> bool {
     let is_ready = tools.api.get().is_some() && tools.backups.get().is_some();
     !is_ready || job.obstacle(state, tools.clock.wall().max(state.log_time())).is_some()
 }
@@ -113,9 +113,14 @@ async fn run(id: u128, tools: &Tools, is_last: bool) -> Result<(), JobError> {
         () = report_while_claimed(id, tools, &journal) => return Ok(()),
         result = Box::pin(work) => result,
     };
+    if let Err(JobError::Transient(failure)) = &result
+        && !is_last
+    {
+        journal.warn(format!("{}; trying again", failure.message));
+    }
     let lines = journal.take_lines();
     if !lines.is_empty() {
-        commit(tools, BackupsCommand::report(id, JobNews::Progress { lines, progress: None })).await?;
+        commit(tools, BackupsCommand::report(id, AttemptReport::Progress { lines, progress: None })).await?;
     }
     let outcome = match result {
         Err(error @ JobError::Transient(_)) if !is_last => return Err(error),
@@ -125,7 +130,7 @@ async fn run(id: u128, tools: &Tools, is_last: bool) -> Result<(), JobError> {
     if let JobOutcome::Failed(failure) | JobOutcome::Damaged(failure) = &outcome {
         tracing::warn!(reason = failure.message, "a job of the backups has failed");
     }
-    commit(tools, BackupsCommand::report(id, JobNews::End(outcome))).await
+    commit(tools, BackupsCommand::report(id, AttemptReport::End(outcome))).await
 }
 
 async fn report_while_claimed(id: u128, tools: &Tools, journal: &Journal) {
@@ -141,7 +146,8 @@ async fn report_while_claimed(id: u128, tools: &Tools, journal: &Journal) {
         if !lines.is_empty() || is_due && progress != job.progress {
             reported_at = Instant::now();
             // The result does not depend on the log.
-            let _ = commit(tools, BackupsCommand::report(id, JobNews::Progress { lines, progress })).await;
+            let _ =
+                commit(tools, BackupsCommand::report(id, AttemptReport::Progress { lines, progress })).await;
         }
     }
 }
@@ -219,13 +225,13 @@ impl Attempt {
             .ok_or_else(|| JobError::transient("the job has lost its claim"))
     }
 
-    pub(super) async fn report(&self, news: JobNews) -> Result<(), JobError> {
-        commit(&self.tools, BackupsCommand::report(self.id, news)).await
+    pub(super) async fn report(&self, report: AttemptReport) -> Result<(), JobError> {
+        commit(&self.tools, BackupsCommand::report(self.id, report)).await
     }
 
     /// As [`Self::report`], for a caller that acts on a refusal.
-    pub(super) async fn propose(&self, news: JobNews) -> Result<Result<(), Rejection>, JobError> {
-        propose(&self.tools, BackupsCommand::report(self.id, news)).await
+    pub(super) async fn propose(&self, report: AttemptReport) -> Result<Result<(), Rejection>, JobError> {
+        propose(&self.tools, BackupsCommand::report(self.id, report)).await
     }
 
     /// The owner of its sessions. No HTTP request from outside has this credential.

@@ -7,11 +7,12 @@ use capstan_backup::archive_check::{ArchiveCheck, ArchiveFault};
 use capstan_model::{
     backups::{
         catalog::{Part, PartKind, VolumeSource},
-        command::JobNews,
+        command::AttemptReport,
         method::{self, Method, Unsafe},
     },
     ids::NodeId,
     machine::{state::State, versions},
+    mutant,
     processes::{
         lrp::{actual::InstanceKey, definition::Definition, guid::ProcessGuid},
         volumes::{self, Volume, VolumeName},
@@ -141,7 +142,7 @@ async fn capture(attempt: &Attempt, names: &[VolumeName], mode: CaptureMode) -> 
             let output = session.output(offset, ON_THE_NODE);
             parts.push(tokio::select! {
                 biased;
-                part = upload(attempt, name, output, source) => part?,
+                part = upload(attempt, name, output, source, None) => part?,
                 Err(error) = watch_idle(attempt, node, &request) => return Err(error),
             });
         }
@@ -174,7 +175,7 @@ async fn await_ready(attempt: &Attempt, node: NodeId, request: &CaptureRequest) 
                 return Ok(offset);
             }
             CaptureState::Failed(CaptureError::Overrun) => {
-                attempt.report(JobNews::Overrun(request.volumes.clone())).await?;
+                attempt.report(AttemptReport::Overrun(request.volumes.clone())).await?;
                 let next = Unsafe::Overrun.to_failure(&request.volumes[0]).next;
                 return Err(JobError::failed(
                     format!("{}, so there are no further pauses", CaptureError::Overrun),
@@ -228,11 +229,13 @@ fn hung() -> JobError {
     JobError::failed("it has yielded nothing for an hour", ON_THE_NODE)
 }
 
+/// `dumped` is the directory whose content a command prints.
 async fn upload(
     attempt: &Attempt,
     name: &VolumeName,
     mut output: SessionOutput<'_>,
     mut source: VolumeSource,
+    dumped: Option<&str>,
 ) -> Result<Part, JobError> {
     let unusable = |fault: ArchiveFault| {
         JobError::failed(fault.to_string(), "make its command print a whole tar archive, and nothing else")
@@ -246,11 +249,24 @@ async fn upload(
         }
         if !piece.is_empty() {
             check.update(&piece).map_err(unusable)?;
+            if let Some(path) = dumped.filter(|path| check.first_path() == Some(path.trim_matches('/'))) {
+                let message = format!(
+                    "its archive has the directory {path} itself, which a restore would put below {path}"
+                );
+                return Err(JobError::failed(
+                    message,
+                    format!("make its command print the content, as tar -C {path} -c . does"),
+                ));
+            }
             writer.write(piece).await?;
             heard_at = Instant::now();
         }
     }
     let files = check.finish();
+    mutant!(
+        "truncated-dump-saved",
+        return writer.finish().await.map(|part| Part { source: Some(source), ..part })
+    );
     source.is_empty = files.map_err(unusable)? == 0;
     Ok(Part { source: Some(source), ..writer.finish().await? })
 }
@@ -303,26 +319,35 @@ async fn dump(attempt: &Attempt, name: &VolumeName, command: &BackupCommand) -> 
     let session = start(attempt, instance, &command.command, command.user.clone()).await?;
     tokio::select! {
         biased;
-        part = upload(attempt, name, session.output(0, &remedy), source) => part,
+        part = upload(attempt, name, session.output(0, &remedy), source, Some(path)) => part,
         never = session.keep_alive() => match never {},
     }
 }
 
 /// Only the instance knows `PGDATA`, which may come from its image.
 async fn dump_postgres(attempt: &Attempt, name: &VolumeName, guid: &ProcessGuid) -> Result<Part, JobError> {
-    let (instance, _) = instance_of(&attempt.state(), guid.as_str())?;
-    let print = ["sh", "-c", r#"printf %.4096s "${PGDATA:?}""#].map(str::to_owned);
-    let session = start(attempt, instance, &print, None).await?;
+    let (instance, definition) = instance_of(&attempt.state(), guid.as_str())?;
+    let mount = method::mount_path(&definition.sandbox, name);
+    let mount = mount.ok_or_else(|| JobError::transient(format!("{guid} does not mount it yet")))?;
+    let probe = ["sh", "-c", method::POSTGRES_PROBE, mount].map(str::to_owned);
+    let session = start(attempt, instance, &probe, None).await?;
     let remedy =
         format!("choose a method with x-capstan.backup of the volume, or with capstan backup set {name}");
     let mut output = session.output(0, &remedy);
-    let mut directory = Vec::new();
+    let mut printed = Vec::new();
     let began_at = Instant::now();
     while let Some(piece) = output.next().await? {
-        directory.extend_from_slice(&piece);
-        if directory.len() > 4_096 || began_at.elapsed() > SILENCE_MAX {
+        printed.extend_from_slice(&piece);
+        if printed.len() > 4_096 || began_at.elapsed() > SILENCE_MAX {
             return Err(hung());
         }
     }
-    dump(attempt, name, &method::pg_basebackup(guid, &String::from_utf8_lossy(&directory))).await
+    let printed = String::from_utf8_lossy(&printed);
+    let mut lines = printed.lines();
+    let directory = lines.next().unwrap_or_default();
+    if let Some(file) = lines.next() {
+        let message = format!("pg_basebackup saves only {directory}, and would omit {}", file.escape_debug());
+        return Err(JobError::failed(message, format!("move such files to another volume, or {remedy}")));
+    }
+    dump(attempt, name, &method::pg_basebackup(guid, directory)).await
 }

@@ -34,6 +34,11 @@ impl JobError {
         self
     }
 
+    pub(super) fn into_transient(self) -> Self {
+        let (Self::Transient(failure) | Self::Failed(failure) | Self::Damaged(failure)) = self;
+        Self::Transient(failure)
+    }
+
     pub(super) fn into_outcome(self) -> JobOutcome {
         match self {
             Self::Transient(failure) | Self::Failed(failure) => JobOutcome::Failed(failure),

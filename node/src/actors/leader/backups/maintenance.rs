@@ -6,7 +6,7 @@ use capstan_backup::index::{Listing, TAG};
 use capstan_model::{
     backups::{
         catalog::{BackupRecord, SnapshotId},
-        command::JobNews,
+        command::AttemptReport,
     },
     machine::state::State,
 };
@@ -57,7 +57,7 @@ async fn scan(attempt: &Attempt, before: &State) -> Result<Listing, JobError> {
     let missing = Vec::from_iter(before.backups.records().filter(is_missing).map(|record| record.id));
 
     for found in found.chunks(CHANGES_AT_ONCE) {
-        attempt.report(JobNews::Scanned { found: found.to_vec(), missing: Vec::new() }).await?;
+        attempt.report(AttemptReport::Scanned { found: found.to_vec(), missing: Vec::new() }).await?;
     }
     drop_records(attempt, &missing).await?;
     attempt.journal.status(format!("the repository has {}", words::count(listed.len() as u64, "backup")));
@@ -71,13 +71,13 @@ async fn scan(attempt: &Attempt, before: &State) -> Result<Listing, JobError> {
 
 async fn drop_records(attempt: &Attempt, ids: &[SnapshotId]) -> Result<(), JobError> {
     for missing in ids.chunks(CHANGES_AT_ONCE) {
-        attempt.report(JobNews::Scanned { found: Vec::new(), missing: missing.to_vec() }).await?;
+        attempt.report(AttemptReport::Scanned { found: Vec::new(), missing: missing.to_vec() }).await?;
     }
     Ok(())
 }
 
 async fn prune(attempt: &Attempt) -> Result<(), JobError> {
-    attempt.report(JobNews::Tidy).await?;
+    attempt.report(AttemptReport::Tidy).await?;
     let state = attempt.confirmed_state().await?;
     // If this server no longer leads, later jobs may save parts meanwhile.
     let first_open_job = state.backups.open_jobs().next().map_or(0, |job| job.number);

@@ -7,7 +7,7 @@ use capstan_api::ports::{NewSnapshot, RepositoryError, SnapshotWriter};
 use capstan_backup::index::{self, INDEX_BYTES_MAX, INDEX_FILE, Index, IndexedPart};
 use capstan_model::{
     backups::catalog::{Part, PartKind, SnapshotId},
-    ids,
+    ids, mutant,
     time::Timestamp,
 };
 use capstan_types::words;
@@ -158,6 +158,7 @@ impl PartReader {
     }
 
     fn check(&self) -> Result<(), JobError> {
+        mutant!("checksum-of-a-part-ignored", return Ok(()));
         let Meter { bytes, total, .. } = self.meter;
         if bytes != total {
             return Err(JobError::damaged(format!(
@@ -174,11 +175,7 @@ impl PartReader {
 /// The index of the backup that a job reads.
 pub(super) async fn read_index(attempt: &Attempt, id: SnapshotId) -> Result<Index, JobError> {
     let read = async {
-        let mut pieces = attempt.repository.read(id, INDEX_FILE);
-        let mut bytes = Vec::new();
-        while let Some(piece) = pieces.try_next().await?.filter(|_| bytes.len() <= INDEX_BYTES_MAX) {
-            bytes.extend_from_slice(&piece);
-        }
+        let bytes = attempt.repository.read_whole(id, INDEX_FILE, INDEX_BYTES_MAX).await?;
         Ok::<_, JobError>(Index::decode(&bytes)?)
     };
     read.await.map_err(|error| error.during(&format!("read backup {}", id.short())))

@@ -13,12 +13,13 @@ use capstan_model::{
     },
     backups::{
         catalog::PartKind,
-        command::JobNews,
-        job::{Job, Restore, RestoreStage},
-        restore,
+        command::AttemptReport,
+        job::{RepositoryJob, Restore, RestoreStage},
+        restore, subjects,
     },
     blobs::ImageId,
     machine::{rejection::Rejection, state::State},
+    mutant,
     processes::{
         lrp::cell::{cell_id, parse_cell_id},
         volumes::{
@@ -26,12 +27,13 @@ use capstan_model::{
             transfer::{self, Transfer},
         },
     },
+    secrets::SecretName,
 };
 use capstan_types::cluster::{BackupMethod, BackupPolicy, BackupSubject};
 use tokio::time::{Instant, sleep};
 
 use super::{
-    attempt::{self, Attempt, detached},
+    attempt::{self, Attempt, Journal, detached},
     failure::JobError,
     images, parts,
     stage::{self, RestoredVolume},
@@ -41,6 +43,7 @@ use crate::actors::leader::releaser;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The services are down while the commit waits for other users of a volume.
 const COMMIT_WAIT: Duration = Duration::from_secs(30);
+const AFTER_COMMIT: &str = "start the services, whose volumes have the data of the backup now";
 
 struct Restorer<'a> {
     attempt: &'a Attempt,
@@ -76,7 +79,11 @@ pub(super) async fn run(attempt: &Attempt) -> Result<(), JobError> {
     {
         return Ok(());
     }
-    let index = parts::read_index(attempt, backup).await?;
+    let index = parts::read_index(attempt, backup).await.map_err(|error| match order.stage {
+        // The services stay stopped without the manifests, so the restore waits for the repository.
+        RestoreStage::Committed => error.into_transient().during(AFTER_COMMIT),
+        _ => error,
+    })?;
     let stack = match (order.source.stack().zip(job.subject.stack()), &index.stack) {
         (Some((source, target)), Some(stack)) if index.subject == order.source => {
             Some(read_stack(stack)?.for_stack(source, target))
@@ -85,11 +92,11 @@ pub(super) async fn run(attempt: &Attempt) -> Result<(), JobError> {
         (None, _) => None,
     };
     let mut restorer = Restorer { attempt, order, client, index, stack };
-    restorer.run().await.map_err(|error| match attempt.state().backups.job(job.number).and_then(Job::stage) {
-        Some(RestoreStage::Committed) => {
-            error.during("start the services, whose volumes have the data of the backup now")
+    restorer.run().await.map_err(|error| {
+        match attempt.state().backups.job(job.number).and_then(RepositoryJob::stage) {
+            Some(RestoreStage::Committed) => error.during(AFTER_COMMIT),
+            _ => error,
         }
-        _ => error,
     })
 }
 
@@ -127,12 +134,13 @@ impl Restorer<'_> {
             self.check(&wanted, &volumes)?;
             self.restore_images().await?;
             if let Some((name, stack)) = self.target_stack() {
+                self.check_secrets(name, stack).await?;
                 stack.check(name, &self.client).await?;
             }
             let attempt = self.attempt.clone();
             let staged = volumes.clone();
             detached(async move { stage::stage_all(&attempt, staged).await }).await?;
-            self.attempt.report(JobNews::BeginStop).await?;
+            self.attempt.report(AttemptReport::BeginStop).await?;
         }
         if self.order.stage != RestoreStage::Committed {
             self.stop().await?;
@@ -181,6 +189,7 @@ impl Restorer<'_> {
                 policy: policy.clone(),
             });
         }
+        wanted.extend(self.lost_without_backup(&state, &wanted));
         match &self.order.source {
             BackupSubject::Volume(name) if wanted.iter().all(|volume| volume.part.is_none()) => {
                 Err(JobError::failed(
@@ -190,6 +199,18 @@ impl Restorer<'_> {
             }
             _ => Ok(wanted),
         }
+    }
+
+    /// A lost volume that is younger than the backup begins empty. Otherwise its stack would get no more backups.
+    fn lost_without_backup(&self, state: &State, wanted: &[WantedVolume]) -> Vec<WantedVolume> {
+        let subject = &self.attempt.job.subject;
+        let present = subjects::all(state).remove(subject).filter(|_| subject.stack().is_some());
+        let present = present.unwrap_or_default();
+        let unknown =
+            subjects::lost(state, &present).filter(|name| wanted.iter().all(|it| it.name != **name));
+        unknown
+            .map(|name| WantedVolume { name: name.clone(), part: None, policy: BackupPolicy::default() })
+            .collect()
     }
 
     /// Chooses the node of each volume, and of the services that were pinned to a removed one. Returns the volumes to fill.
@@ -238,8 +259,9 @@ impl Restorer<'_> {
     /// Refuses what would otherwise fail only after the services have stopped.
     fn check(&self, wanted: &[WantedVolume], volumes: &[RestoredVolume]) -> Result<(), JobError> {
         let state = self.attempt.state();
-        for RestoredVolume { name, node, .. } in volumes {
+        for RestoredVolume { name, node, part } in volumes {
             self.check_users(&state, name)?;
+            self.report_age(name, part.as_ref());
             let is_present = state.volumes.get(name.as_str()).is_some_and(|it| it.was_used);
             if self.is_copy() && is_present {
                 return Err(JobError::failed(
@@ -268,6 +290,54 @@ impl Restorer<'_> {
             }
         }
         Ok(())
+    }
+
+    /// A volume with a longer interval may be older than the rest of its backup.
+    fn report_age(&self, name: &VolumeName, part: Option<&IndexedPart>) {
+        match part {
+            None => {
+                self.attempt.journal.warn(format!("the backup has no data of {name}, so that begins empty"));
+            }
+            Some(part) if part.taken_at < self.index.at => {
+                self.attempt
+                    .journal
+                    .warn(format!("the data of {name} is from an earlier backup, of {}", part.taken_at));
+            }
+            Some(_) => {}
+        }
+    }
+
+    async fn check_secrets(&self, name: &str, stack: &StackBackup) -> Result<(), JobError> {
+        let job = &self.attempt.job;
+        let caller = job.caller().ok_or_else(|| JobError::transient("the job is no restore"))?;
+        let writes = stack.secret_writes(
+            name,
+            &self.present_secrets(stack).await,
+            job.number,
+            &mut Journal::default(),
+        );
+        let state = self.attempt.state();
+        for (secret, _) in writes {
+            let unusable =
+                |error| JobError::failed(format!("{error}"), "restore the stack with --as and a short name");
+            secret.parse::<SecretName>().map_err(unusable)?;
+            let object = ObjectKind::Secret.named(&*secret);
+            let rights = authorise_on(state.auth.policy(), &caller, Operation::WriteSecrets, None, &object);
+            rights.map_err(|denial| attempt::refused(&self.attempt.tools, &denial.into()))?;
+        }
+        Ok(())
+    }
+
+    /// The values that the secrets of a backup have now.
+    async fn present_secrets(&self, stack: &StackBackup) -> BTreeMap<String, Vec<u8>> {
+        let state = self.attempt.state();
+        let mut present = BTreeMap::new();
+        for secret in stack.secrets.keys().filter_map(|name| name.parse().ok()) {
+            if let Ok(value) = self.attempt.tools.secret_keys.reveal(&state, &secret).await {
+                present.insert(secret.to_string(), value);
+            }
+        }
+        present
     }
 
     fn check_users(&self, state: &State, name: &VolumeName) -> Result<(), JobError> {
@@ -320,19 +390,21 @@ impl Restorer<'_> {
         Ok(())
     }
 
-    async fn stop(&self) -> Result<(), JobError> {
+    /// The LRPs that ran when the restore began to stop them.
+    fn stopped_guids(&self) -> Vec<String> {
         let state = self.attempt.state();
         let restore = state.backups.job(self.attempt.job.number).and_then(|job| job.restore.as_ref());
-        let guids = Vec::from_iter(
-            restore.iter().flat_map(|restore| restore.stopped.keys()).map(ToString::to_string),
-        );
-        Ok(stacks::stop(&guids, &self.client, &mut self.attempt.journal.clone()).await?)
+        restore.iter().flat_map(|restore| restore.stopped.keys()).map(ToString::to_string).collect()
+    }
+
+    async fn stop(&self) -> Result<(), JobError> {
+        Ok(stacks::stop(&self.stopped_guids(), &self.client, &mut self.attempt.journal.clone()).await?)
     }
 
     async fn commit(&self, volumes: Vec<VolumeName>) -> Result<(), JobError> {
         let deadline = Instant::now() + COMMIT_WAIT;
         loop {
-            match self.attempt.propose(JobNews::Commit(volumes.clone())).await? {
+            match self.attempt.propose(AttemptReport::Commit(volumes.clone())).await? {
                 Ok(()) => return Ok(()),
                 Err(Rejection::VolumeMounted { .. } | Rejection::VolumeUnreachable { .. })
                     if Instant::now() < deadline =>
@@ -351,6 +423,7 @@ impl Restorer<'_> {
         let began_at = Instant::now();
         loop {
             let state = self.attempt.state();
+            mutant!("services-start-before-all-data-is-there", break);
             let Some((name, _)) = restore::transfers(&state, self.attempt.job.number).pop_first() else {
                 break;
             };
@@ -396,25 +469,22 @@ impl Restorer<'_> {
     }
 
     async fn start(&self) -> Result<(), JobError> {
-        let Attempt { job, tools, journal, .. } = self.attempt;
+        let Attempt { job, journal, .. } = self.attempt;
         let Some((name, stack)) = self.target_stack() else {
             return resume(self.attempt, &self.client).await;
         };
-        let state = self.attempt.state();
-        let mut present = BTreeMap::new();
-        for secret in stack.secrets.keys().filter_map(|name| name.parse().ok()) {
-            if let Ok(value) = tools.secret_keys.reveal(&state, &secret).await {
-                present.insert(secret.to_string(), value);
-            }
-        }
         let observer = &mut journal.clone();
-        stack.set_secrets(name, &present, job.number, &self.client, observer).await?;
+        for (secret, value) in
+            stack.secret_writes(name, &self.present_secrets(stack).await, job.number, observer)
+        {
+            self.client.put_secret_if_changed(&secret, value).await.map_err(capstan_compose::Error::from)?;
+        }
         let backup = job.backup.map(|id| id.short()).unwrap_or_default();
         let release = self.index.stack.as_ref().and_then(|stack| stack.release).filter(|_| !self.is_copy());
         let message = match release {
             Some(number) => format!("restore of backup {backup}, with release {number}"),
             None => format!("restore of backup {backup} of {}", self.order.source.described()),
         };
-        Ok(stack.release(name, &job.ticket(), message, &self.client, observer).await?)
+        Ok(stack.release(name, &job.ticket(), message, &self.stopped_guids(), &self.client, observer).await?)
     }
 }

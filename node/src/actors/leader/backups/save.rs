@@ -4,18 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use capstan_api::ports::NewSnapshot;
-use capstan_backup::index::{self, INDEX_FILE, Index, IndexedStack};
+use capstan_backup::index::{self, INDEX_FILE, Index, IndexedPart, IndexedStack};
 use capstan_compose::restore::start_order;
 use capstan_model::{
     backups::{
         catalog::{self, BackupRecord, Part, PartKind, SnapshotId},
         command::JobOutcome,
+        health,
         method::{self, Method},
         schedule,
         subjects::{self, Subjects},
     },
     blobs::{ImageId, image_users},
     machine::state::State,
+    mutant,
     processes::{
         compose::{manifest::Manifest, present_manifests},
         volumes::VolumeName,
@@ -25,7 +27,13 @@ use capstan_raft_store::handle::Consistency;
 use capstan_types::cluster::BackupSubject;
 use serde_json::value::to_raw_value;
 
-use super::{attempt::Attempt, capture, failure::JobError, images, parts::PartWriter};
+use super::{
+    attempt::Attempt,
+    capture,
+    failure::JobError,
+    images,
+    parts::{self, PartWriter},
+};
 
 /// A subject as it was at the start of its backup.
 struct Backup<'a> {
@@ -40,13 +48,12 @@ struct Backup<'a> {
 pub(super) async fn run(attempt: &Attempt) -> Result<JobOutcome, JobError> {
     let state = attempt.confirmed_state().await?;
     let subject = &attempt.job.subject;
-    let stack = subject.stack().and_then(|name| state.compose.get(name));
     let backup = Backup {
         attempt,
         subjects: subjects::all(&state),
         subject,
         manifests: subject.stack().map(|name| present_manifests(&state, name)).unwrap_or_default(),
-        release: stack.and_then(|stack| stack.entries().last().map(|last| last.number)),
+        release: subjects::release_of(&state, subject),
         state,
     };
     if !backup.subjects.contains_key(subject) {
@@ -137,8 +144,8 @@ impl Backup<'_> {
 
     async fn save_volumes(&self) -> Result<Vec<Part>, JobError> {
         let Self { attempt, state, subject, .. } = self;
-        if let Some(lost) = subjects::lost(state, self.volumes()).next() {
-            return Err(JobError::failed(format!("the volume {lost} is lost"), subject.restore_command()));
+        if let Some(reason) = health::hindrance(state, subject, self.volumes()) {
+            return Err(JobError::Failed(reason));
         }
         let has_content = |name: &&VolumeName| {
             state.volumes.get(name.as_str()).is_some_and(|it| subjects::has_content(state, name, it))
@@ -146,28 +153,20 @@ impl Backup<'_> {
         let names = Vec::from_iter(self.volumes().iter().filter(has_content).cloned());
         let methods = capture::methods(attempt, state, &names).await?;
 
-        let mut parts = Vec::new();
-        let mut due = Vec::new();
-        for (name, method) in &methods {
-            let volume = (name.clone(), method.clone().unwrap_or(Method::Live));
-            let earlier = schedule::reusable_volume(
-                state,
-                subject,
-                &volume,
-                self.release,
-                &self.subjects,
-                state.log_time(),
-            );
-            match earlier.filter(|_| attempt.job.by.is_none()) {
-                Some(part) => parts.push(part.clone()),
-                None => due.push(volume),
-            }
-        }
+        let volumes =
+            methods.iter().map(|(name, method)| (name.clone(), method.clone().unwrap_or(Method::Live)));
         let order = start_order(self.manifests.iter().map(Manifest::to_wire).collect());
-        let groups = method::groups(state, due, &order);
+        let mut groups = method::groups(state, volumes.collect(), &order);
+        mutant!("uploads-saved-before-the-database", groups.reverse());
+
+        let mut parts = Vec::new();
         for group in groups {
             let is_idle = methods.get(&group[0].0).is_some_and(Result::is_err);
-            parts.extend(capture::take(attempt, &group, is_idle).await?);
+            let earlier = schedule::reusable_group(state, subject, self.volumes(), &group);
+            match earlier.filter(|_| attempt.job.by.is_none() && !is_idle) {
+                Some(earlier) => parts.extend(earlier),
+                None => parts.extend(capture::take(attempt, &group, is_idle).await?),
+            }
         }
         Ok(parts)
     }
@@ -185,6 +184,7 @@ impl Backup<'_> {
                 .collect(),
         };
         let mut parts = Vec::new();
+        let mut incomplete = Vec::new();
         for id in ids {
             let earlier = schedule::reusable_image(&state, &id.to_string()).cloned();
             match (earlier, state.blobs.whole_image(&id)) {
@@ -193,8 +193,7 @@ impl Backup<'_> {
                     let saved = images::save(self.attempt, &id, &image.blobs).await;
                     parts.push(saved.map_err(|error| error.during(&format!("save the image {id}")))?);
                 }
-                // Such as one whose push has not ended.
-                (None, Err(_)) if *self.subject == BackupSubject::Cluster => {}
+                (None, Err(_)) if *self.subject == BackupSubject::Cluster => incomplete.push(id.to_string()),
                 (None, Err(error)) => {
                     return Err(JobError::failed(
                         error.to_string(),
@@ -203,7 +202,22 @@ impl Backup<'_> {
                 }
             }
         }
+        parts.extend(self.earlier_images(&incomplete).await?);
         Ok(parts)
+    }
+
+    /// A restore looks for a lost image in the newest backup, so that must keep it. No backup has one whose push has not
+    /// ended.
+    async fn earlier_images(&self, names: &[String]) -> Result<Vec<Part>, JobError> {
+        let Some(newest) = self.state.backups.newest(self.subject).filter(|_| !names.is_empty()) else {
+            return Ok(Vec::new());
+        };
+        let index = match parts::read_index(self.attempt, newest.id).await {
+            Err(JobError::Damaged(_)) => return Ok(Vec::new()),
+            read => read?,
+        };
+        let wanted = index.parts_of(PartKind::Image).filter(|part| names.contains(&part.name));
+        Ok(wanted.filter_map(IndexedPart::to_image).collect())
     }
 
     /// Imports, removals and single LRPs take no lock of a stack, and a client of 0.5.0 takes none at all.
@@ -237,16 +251,11 @@ impl Backup<'_> {
         let before = state.backups.status(subject).map_or(&[][..], |status| &status.parts);
         let last = state.backups.last_own(subject).filter(|_| !catalog::breaks_lineage(before, &parts));
         let mut record = BackupRecord {
-            id: SnapshotId([0; 32]),
-            subject: (*subject).clone(),
-            at,
-            cluster: attempt.cluster,
             lineage: last.map_or(at, |last| last.lineage),
             bytes: parts.iter().map(|part| part.bytes).sum(),
             release: self.release,
             is_manual: attempt.job.by.is_some(),
-            check: None,
-            is_expired: false,
+            ..BackupRecord::new(SnapshotId([0; 32]), (*subject).clone(), at, attempt.cluster)
         };
         let mut index = Index::new(record.subject.clone(), at, state.version(), &parts);
         let policy = |name: &VolumeName| {

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use capstan_backup::index::IndexedPart;
 use capstan_container::transfer::RestoreHeader;
 use capstan_model::{
-    backups::{command::JobNews, restore},
+    backups::{command::AttemptReport, restore},
     ids::NodeId,
     processes::volumes::{VolumeName, transfer::TransferPhase},
 };
@@ -82,7 +82,7 @@ async fn check_cells(attempt: &Attempt, volumes: &[RestoredVolume]) -> Result<()
 async fn stage(attempt: &Attempt, volume: &RestoredVolume) -> Result<(), JobError> {
     let RestoredVolume { name, part, node } = volume;
     let ticket = attempt.tools.entropy.u64();
-    attempt.report(JobNews::Stage { volume: name.clone(), node: *node, ticket }).await?;
+    attempt.report(AttemptReport::Stage { volume: name.clone(), node: *node, ticket }).await?;
     let transfer = || {
         let found = attempt.state().volumes.get(name.as_str()).and_then(|volume| volume.transfer);
         found

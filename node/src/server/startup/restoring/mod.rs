@@ -30,7 +30,7 @@ pub use self::files::FilesError;
 pub(crate) use self::repository::FetchError;
 use super::joining::Member;
 use crate::{
-    config::{Config, RestoreSource},
+    config::{Config, RestoreSource, directory::ISOLATION_WANTED},
     net::{keyring::KeyFile, tls::NodeKey},
     os::{clock::SystemClock, entropy::SystemEntropy, restic::Restic},
     server::{ADMIN_TOKEN_WANTED, error::ServerError},
@@ -59,7 +59,9 @@ pub(crate) async fn begin(
             repository::fetch(restoration, &Restic::new(&config.data, &config.name()), &config.data).await?,
         );
         // The old tokens may have been lost with the machines.
-        File::create(config.data.join(ADMIN_TOKEN_WANTED)).map_err(ServerError::data(&config.data))?;
+        for wish in [ADMIN_TOKEN_WANTED, ISOLATION_WANTED] {
+            File::create(config.data.join(wish)).map_err(ServerError::data(&config.data))?;
+        }
     }
     let source = restoration.clone();
     let data = config.data.clone();

@@ -77,12 +77,7 @@ pub(super) async fn fetch(source: &RestoreSource, restic: &Restic, data: &Path) 
     let snapshots = repository.list(TAG).await?;
     let listing = Listing::new(snapshots.into_iter().map(|snapshot| (snapshot.id, snapshot.tags)));
     let backup = choose(listing.backups(), source)?;
-    let mut pieces = repository.read(backup.id, INDEX_FILE);
-    let mut index = Vec::new();
-    while let Some(piece) = pieces.try_next().await?.filter(|_| index.len() <= INDEX_BYTES_MAX) {
-        index.extend_from_slice(&piece);
-    }
-    let index = Index::decode(&index)?;
+    let index = Index::decode(&repository.read_whole(backup.id, INDEX_FILE, INDEX_BYTES_MAX).await?)?;
     let part = index.parts_of(PartKind::State).next().ok_or(FetchError::NoBackup)?;
     download(&repository, part, super::nameless_file(data)?).await
 }
@@ -133,17 +128,9 @@ mod tests {
 
     /// Each backup has the number of its position as its id and as its time.
     fn chosen(clusters: &[u128], until: Option<u64>, digits: Option<&str>) -> Result<u64, String> {
-        let backups = (1..).zip(clusters).map(|(number, cluster): (u8, _)| BackupRecord {
-            id: SnapshotId([number; 32]),
-            subject: BackupSubject::Cluster,
-            at: Timestamp(number.into()),
-            cluster: ClusterId(*cluster),
-            lineage: Timestamp::ZERO,
-            bytes: 1,
-            release: None,
-            is_manual: false,
-            check: None,
-            is_expired: false,
+        let backups = (1..).zip(clusters).map(|(number, cluster): (u8, _)| {
+            let id = SnapshotId([number; 32]);
+            BackupRecord::new(id, BackupSubject::Cluster, Timestamp(number.into()), ClusterId(*cluster))
         });
         let source = RestoreSource {
             from: "s3:x".into(),

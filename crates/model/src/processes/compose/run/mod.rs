@@ -13,8 +13,8 @@ use std::{
 
 use capstan_types::{
     cluster::{
-        ComposeRelease, ReleaseAction, ReleaseFailure, ReleaseFailureKind, ReleasePlan, ReleaseResult,
-        ReleaseStage, ReleaseStatus, ReleaseUndo, ReleasedService,
+        BackupSubject, ComposeRelease, ReleaseAction, ReleaseFailure, ReleaseFailureKind, ReleasePlan,
+        ReleaseResult, ReleaseStage, ReleaseStatus, ReleaseUndo, ReleasedService,
     },
     spin_cycle::UtcTime,
 };
@@ -142,15 +142,19 @@ impl Stack {
         let mut entry = begin.entry.clone();
         entry.at = Some(UtcTime::from_unix_nanos(state.log_time().0));
         entry.services.clone_from(&before);
+        // The backups of a stack that was removed name its releases, so those numbers stay taken.
+        let backups = state.backups.catalog_of(&BackupSubject::Stack(name.to_owned()));
+        let taken = backups.filter_map(|backup| backup.release).max().unwrap_or(0);
         if begin.records_present {
             let mut found = entry.clone();
             found.describe(ComposeRelease::FOUND_RUNNING, "");
             found.request = None;
             found.result = ReleaseResult::Succeeded;
-            self.add(Release { entry: found, ..Release::default() });
+            self.add(Release { entry: found, ..Release::default() }, taken);
         }
         let ticket = Arc::clone(&begin.ticket);
-        let number = self.add(Release { entry, ticket, is_atomic: begin.is_atomic, ..Release::default() });
+        let number =
+            self.add(Release { entry, ticket, is_atomic: begin.is_atomic, ..Release::default() }, taken);
         self.edit_record(state.index(), |_| ());
         Run {
             number,
@@ -254,8 +258,9 @@ impl Stack {
         entry.rollback_to = Some(origin.number);
         entry.services.clone_from(&run.before);
         undo.to = entry.rollback_to;
-        undo.number =
-            Some(self.add(Release { entry, ticket: Arc::clone(&failed.ticket), ..Release::default() }));
+        undo.number = Some(
+            self.add(Release { entry, ticket: Arc::clone(&failed.ticket), ..Release::default() }, run.number),
+        );
         undo
     }
 
