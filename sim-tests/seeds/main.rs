@@ -57,6 +57,7 @@ seeds! {
     workers: Workers 7,
     blobs: Blobs 69,
     stacks: Stacks 5,
+    restores: Restores 1,
     scenarios: Scenarios 2,
     faulty_scenarios: FaultyScenarios 13,
 }

@@ -94,12 +94,13 @@ impl Coverage {
     /// Those among them that only these areas reach, if enough of the seeds belong to them.
     pub fn missed_in(&self, areas: &[Area], seeds: u64) -> Vec<&'static str> {
         let pipelines = [Area::Steps, Area::Locks, Area::Secrets, Area::Triggers];
-        let groups: [(&[Area], u64, Vec<&str>); 5] = [
+        let groups: [(&[Area], u64, Vec<&str>); 6] = [
             (&pipelines, 200, [OF_PIPELINES, faults::OF_PIPELINES].concat()),
             (&[Area::Workers], 200, OF_WORKERS.iter().copied().chain(faults::names_of_workers()).collect()),
             (&[Area::Volumes], 100, OF_VOLUMES.to_vec()),
             (&[Area::Blobs], 100, OF_BLOBS.to_vec()),
             (&[Area::Stacks], 100, OF_STACKS.to_vec()),
+            (&[Area::Restores], 100, OF_RESTORES.to_vec()),
         ];
         let share = |areas: &[Area]| areas.iter().map(|area| area.share() as u64).sum::<u64>();
         let due = groups.into_iter().filter(|(own, seeds_min, _)| {
@@ -118,7 +119,16 @@ impl Coverage {
 }
 
 fn expected() -> impl Iterator<Item = &'static str> {
-    let places = [EXPECTED, OF_PIPELINES, faults::OF_PIPELINES, OF_VOLUMES, OF_BLOBS, OF_WORKERS, OF_STACKS];
+    let places = [
+        EXPECTED,
+        OF_PIPELINES,
+        faults::OF_PIPELINES,
+        OF_VOLUMES,
+        OF_BLOBS,
+        OF_WORKERS,
+        OF_STACKS,
+        OF_RESTORES,
+    ];
     places.into_iter().flatten().copied().chain(faults::names()).chain(faults::names_of_workers())
 }
 
@@ -199,6 +209,20 @@ const OF_STACKS: &[&str] = &[
     "a volume of a stack changes hands",
     "an attempt continues a release that another one has begun",
     "the caller of a running release vanishes",
+];
+
+/// Only runs with a repository of backups reach these.
+const OF_RESTORES: &[&str] = &[
+    "a backup expires",
+    "a backup freezes the writers of a volume",
+    "a backup makes way for a command of its stack",
+    "a backup shares a volume with an earlier one",
+    "a restore commits several volumes",
+    "a restore fails after it has stopped services",
+    "a stack is restored",
+    "an attempt continues a backup job that another one has begun",
+    "the command of a volume prints a truncated archive",
+    "the repository gets an old backup",
 ];
 
 /// Runs with the clients of blobs and logs reach these.

@@ -17,6 +17,7 @@ mod committed_is_kept;
 pub(crate) mod convergence_leaves_nothing;
 mod crashed_instances_restart;
 mod cursors_are_honoured;
+pub(crate) mod data_backups;
 mod deadlines;
 mod election_safety;
 mod ends_are_true;

@@ -27,6 +27,7 @@ mod console;
 pub mod corpus;
 pub mod counted;
 pub mod coverage;
+pub mod data_load;
 pub mod determinism;
 pub mod disk;
 mod endpoint_lists;

@@ -437,6 +437,26 @@ const TABLE: &[Group] = &[
         ("undo-does-not-wait", "An undo begins while the migration still runs."),
         ("first-start-has-no-deadline", "A release waits for ever for a new service that never becomes healthy."),
     ]),
+    // Backups and restores of stacks
+    (&[Area::Restores], &[
+        ("shared-part-forgotten", "A prune deletes a part that a listed backup shares with an expired one."),
+        ("last-backup-before-a-loss-expires", "The last backup before a volume was replaced expires as any other."),
+        ("backup-ignores-a-release", "A backup begins while a release of its stack runs."),
+        ("volumes-of-a-service-paused-apart", "Each volume of a service gets a pause of its own."),
+        ("uploads-saved-before-the-database", "A backup takes the volumes in the reverse order."),
+        ("pauses-continue-after-an-overrun", "A volume gets more pauses after one that was too short."),
+        ("early-thaw-ignored", "A copy counts although its writers were thawed before its end."),
+        ("writer-starts-during-a-pause", "A new instance starts while its volume is being copied."),
+        ("idle-volume-read-beside-a-writer", "A copy without a pause counts although a writer has started meanwhile."),
+        ("truncated-dump-saved", "The output of a command counts although its archive has no end."),
+        ("checksum-of-a-part-ignored", "A restore takes a part that differs from its checksum."),
+        ("restore-begins-during-a-prune", "A restore does not interrupt the running prune."),
+        ("prune-runs-during-a-restore", "A prune begins while a restore runs."),
+        ("restore-commits-a-mounted-volume", "A restore replaces a volume that somebody has mounted again."),
+        ("services-start-before-all-data-is-there", "A restore submits its release before the cells have installed the volumes."),
+        ("failed-restore-leaves-services-stopped", "A cancelled restore does not start the services again."),
+        ("replaced-data-not-recorded", "The directory that a restore replaces becomes no volume."),
+    ]),
     // Images, volumes, pins and fixed ports
     (&[Area::Volumes], &[
         ("pinned-replaced", "A pinned instance is replaced when its cell is silent."),

@@ -25,6 +25,7 @@ use crate::{
     backup_load::BackupLoad,
     blob_load::BlobLoad,
     budget_load::BudgetLoad,
+    data_load::DataLoad,
     events::TailLoad,
     faults::Planned,
     log_load::LogLoad,
@@ -121,6 +122,8 @@ pub struct Plan {
     /// The load of the clients of a compose stack.
     #[serde(default)]
     pub stacks: StackLoad,
+    #[serde(default)]
+    pub data: DataLoad,
     /// The name of a file in `scenarios/`, which runs before the healing. If the plan has faults, its
     /// expectations do not count.
     #[serde(default)]

@@ -72,6 +72,7 @@ impl<T: FnMut(&Plan)> Search<'_, T> {
         is_smaller |= self.try_plan(|plan| plan.blobs.clients = 0);
         is_smaller |= self.try_plan(|plan| plan.logs.clients = 0);
         is_smaller |= self.try_plan(|plan| plan.stacks.clients = plan.stacks.clients.min(1));
+        is_smaller |= self.try_plan(|plan| plan.data.clients = plan.data.clients.min(1));
         is_smaller |= self.try_plan(|plan| plan.pipelines.secrets = 0);
         is_smaller |= self.try_plan(|plan| plan.pipelines.triggers = 0);
         is_smaller |= self.try_plan(|plan| plan.volumes.clients = 0);

@@ -55,6 +55,7 @@ pub use self::{
 };
 use crate::{
     budget_load::BudgetLoad,
+    data_load::Storage,
     guardian,
     instances::Instances,
     ledger::Broken,
@@ -109,6 +110,7 @@ pub struct Machines {
     /// The processes of instances and tasks that really run.
     pub instances: Arc<Instances>,
     pub(crate) directories: Arc<VolumeDirectories>,
+    pub(crate) storage: Arc<Storage>,
     guardians: Mutex<BTreeMap<Place, guardian::Watch>>,
     struck: Notify,
     next_incarnation: AtomicU64,
@@ -147,6 +149,8 @@ pub struct Ground {
     pub logs: LogLoad,
     /// Whether the tags of images have digests.
     pub has_registry: bool,
+    /// Whether servers can make backups of volumes.
+    pub has_repository: bool,
     /// The guardians that outlive their nodes.
     pub restarts: RestartLoad,
     pub latency: Latency,
@@ -231,6 +235,7 @@ impl World {
             processes: Arc::new(Processes::new(Arc::clone(&trace), Arc::clone(&oracle))),
             instances: Arc::new(Instances::new(Arc::clone(&trace), Arc::clone(&oracle))),
             directories: Arc::new(VolumeDirectories::new(Arc::clone(&trace), Arc::clone(&oracle))),
+            storage: Arc::default(),
             guardians: Mutex::default(),
             struck: Notify::new(),
             next_incarnation: AtomicU64::new(1),

@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use capstan_client::cluster::BackupSubject;
 use capstan_model::{
     auth::{
         Acl, AclEntry, AuthCommand, Author, Credential, PolicyChange,
@@ -12,12 +13,14 @@ use capstan_model::{
         sign_in::{CHILDREN_MAX, CODE_MAX, CreateCode, OpenSession, SESSION_MAX},
         token::TokenId,
     },
+    backups::command::BackupsCommand,
     certificates::CertificateCommand,
     cluster::{members::MembersCommand, workers::WorkersCommand},
     machine::{
         command::Command,
         rejection::Rejection,
         reply::{CommandOutput, Reply},
+        state::State,
     },
     processes::{
         lrp::command::LrpCommand,
@@ -415,11 +418,14 @@ impl Callers {
     }
 }
 
-/// Whether an attempt may act for its release; `None` if that changes within the entry. The callers of the simulated
+/// Whether an attempt may act for its release or its restore; `None` if that changes within the entry. The callers of the simulated
 /// releases have all rights.
 pub(crate) fn may_attempt(committed: &Committed, attempt: u128) -> Option<bool> {
-    let [before, after] =
-        [&committed.before, &committed.after].map(|state| state.compose.run_of(attempt).is_some());
+    let is_current = |state: &State| {
+        let has_restore = state.backups.job_of(attempt).is_some_and(|job| job.restore.is_some());
+        has_restore || state.compose.run_of(attempt).is_some()
+    };
+    let [before, after] = [&committed.before, &committed.after].map(is_current);
     (before == after).then_some(before)
 }
 
@@ -515,6 +521,18 @@ fn right(command: &Command) -> Option<&'static str> {
         Command::Volume(VolumeCommand::Create { .. } | VolumeCommand::BeginTransfer { .. }) => "lrps:write",
         Command::Volume(VolumeCommand::Move { .. }) => "cluster:write",
         Command::Auth(AuthCommand::RecordExec(_)) => "lrps:exec",
+        Command::Backups(command) => match **command {
+            BackupsCommand::Claim { .. }
+            | BackupsCommand::Report { .. }
+            | BackupsCommand::Start { by: None, .. } => {
+                return None;
+            }
+            BackupsCommand::Enable(_)
+            | BackupsCommand::Disable
+            | BackupsCommand::Delete { .. }
+            | BackupsCommand::Start { subject: BackupSubject::Cluster, .. } => "auth:admin",
+            _ => "lrps:write",
+        },
         _ => return None,
     })
 }

@@ -76,6 +76,8 @@ pub enum Area {
     Blobs,
     /// Releases and rollbacks of a compose stack
     Stacks,
+    /// Backups and restores of stacks and their volumes
+    Restores,
     /// The files in scenarios/, which demand the exact results and times of the manual
     Scenarios,
     /// The calls of those files under random faults and settings, judged only by the invariants
@@ -101,8 +103,7 @@ impl Area {
             | Self::Backups
             | Self::Restarts
             | Self::Updates
-            | Self::Secrets
-            | Self::Stacks => 2,
+            | Self::Secrets => 2,
             _ => 1,
         }
     }
@@ -142,6 +143,7 @@ impl Area {
             Self::Workers => aimed::add(workers::draw(seed)),
             Self::Blobs => blobs::draw(seed),
             Self::Stacks => aimed::add(stacks::draw(seed)),
+            Self::Restores => aimed::add(stacks::with_backups(seed)),
             Self::Scenarios => scenarios::exact(seed, scenario),
             Self::FaultyScenarios => scenarios::faulty(seed, scenario),
         }

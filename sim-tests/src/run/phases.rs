@@ -11,7 +11,7 @@ use super::{doctor, rest};
 use crate::{
     auth_load::{self, AuthClients},
     backup_load::Backups,
-    blob_load, budget_load, certificate_load,
+    blob_load, budget_load, certificate_load, data_load,
     events::{self, Tailers},
     faults,
     history::{self, Call, Outcome, linearizable},
@@ -225,6 +225,7 @@ impl Participants<'_> {
         }
         self.demand_progress(&world.serving(), self.elections(), CHECKER, rng.random()).await;
         self.read_everything(&plan.load, rng.random()).await;
+        data_load::settle(world).await;
         stack_load::settle(world).await;
         let cleaning = tokio::task::spawn_local(cleaner::clean(world.clone()));
         let deciding = tokio::task::spawn_local(control::cleaner::clean(world.clone()));
@@ -305,6 +306,7 @@ impl Participants<'_> {
         }
         blob_load::operate(&mut operators, world, plan, plan.seed ^ BLOBS);
         stack_load::operate(&mut operators, world, plan.stacks, plan.seed ^ STACKS);
+        data_load::operate(&mut operators, world, plan.data, plan.seed ^ STACKS);
         worker_load::operate(&mut operators, world, plan.workers, plan.seed ^ WORKERS);
         for number in 0..plan.restarts.operators {
             let seed = plan.seed ^ RESTARTERS ^ number;

@@ -4,7 +4,7 @@
 //! The invariants are in `invariants/releases/`.
 
 mod file;
-mod transport;
+pub(crate) mod transport;
 
 use std::{cell::RefCell, rc::Rc, time::Duration};
 
@@ -62,7 +62,8 @@ struct StackClient {
 }
 
 /// Agrees to everything but a second writer.
-struct User {
+#[derive(Default)]
+pub(crate) struct User {
     /// The time from the submission of a release to a SIGTERM.
     interrupts_after: Option<Duration>,
 }

@@ -22,7 +22,7 @@ struct SimTransport {
 }
 
 /// A client of all servers, which calls a random one first. The port of an address is the number of its node.
-pub(super) fn client(net: &Arc<Net>, rng: &mut SmallRng) -> Client {
+pub(crate) fn client(net: &Arc<Net>, rng: &mut SmallRng) -> Client {
     let mut addresses = Vec::from_iter(net.nodes().map(|node| format!("localhost:{node}")));
     let first = rng.random_range(0..addresses.len());
     addresses.rotate_left(first);

@@ -58,7 +58,7 @@ impl VolumeDirectories {
         }
     }
 
-    pub(super) fn staged(&self) -> MutexGuard<'_, BTreeMap<(Place, u128), bool>> {
+    pub(crate) fn staged(&self) -> MutexGuard<'_, BTreeMap<(Place, u128), bool>> {
         self.staged.lock().expect("nothing panics while holding it")
     }
 

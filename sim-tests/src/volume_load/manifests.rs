@@ -67,7 +67,7 @@ pub(super) fn lrp(rng: &mut SmallRng, guid: &str, kind: Kind, volume: &str, cell
 }
 
 /// Its annotation is the mark by which `wishes_are_done_once.rs` knows it.
-pub(super) fn task(rng: &mut SmallRng, volume: &str) -> Value {
+pub(crate) fn task(rng: &mut SmallRng, volume: &str) -> Value {
     let guid = format!("backup-{}", rng.random::<u64>());
     let millis = rng.random_range(50..2_000).to_string();
     json!({

@@ -6,7 +6,7 @@
 //! and in `model` `pinned_stay.rs`. `endpoint_lists.rs` checks that fixed ports are listed.
 
 pub mod directories;
-mod manifests;
+pub(crate) mod manifests;
 pub(crate) mod transfers;
 
 use std::{sync::Arc, time::Duration};

@@ -30,6 +30,7 @@ use capstan_model::{
     time::Timestamp,
 };
 use capstan_node::{
+    actors::leader::backups::BackupTools,
     actors::{self, Alarm, Tools, callbacks::Callbacks, leader::liveness},
     net::{
         blobs::BlobStore,
@@ -71,6 +72,7 @@ use super::{
 use crate::{
     blob_load,
     certificate_load::SimIssuer,
+    data_load::cell::SimVolumes,
     disk::Loss,
     guardian::{SimContainers, SimDrivers, SimExecutor, SimRegistry},
     invariants::ready_nodes_replicate,
@@ -167,7 +169,14 @@ impl NodeParts {
             self.ground.timing.clone(),
         ));
         let authorities = Arc::new(RandomAuthorities(Arc::clone(&entropy)));
-        let cell = self.ground.cell(self.node, self.drivers);
+        let transfers = self.drivers.transfers();
+        let mut cell = self.ground.cell(self.node, self.drivers);
+        let volumes =
+            self.ground.has_repository.then(|| SimVolumes::new(&self.machines, transfers, entropy.u64()));
+        if let Some(volumes) = &volumes {
+            cell.transfers = Some(Arc::new(volumes.clone()));
+            cell.readers = Some(Arc::new(volumes.clone()));
+        }
         let api_parts = api::parts(&handle, Arc::clone(&self.clock) as _, Arc::clone(&entropy) as _);
         let Watcher { node, incarnation_no, machines } = watcher.clone();
         let keys = Box::new(SimKeyFile { machines, node, incarnation_no });
@@ -215,6 +224,12 @@ impl NodeParts {
         }
         let transport = Arc::clone(&self.transport);
         api_parts.other_nodes = Arc::new(AskedNodes { me: NodeId(self.node), transport, keeper: None });
+        let backups = Arc::<OnceLock<BackupTools>>::default();
+        if let Some(volumes) = &volumes {
+            let tools = backups.get_or_init(|| volumes.backup_tools(&cell, Arc::clone(&self.transport) as _));
+            api_parts.repositories = Arc::clone(&tools.repositories);
+            api_parts.captures = Arc::clone(&tools.captures);
+        }
         let own_api = Arc::<OnceLock<Api>>::default();
         let peers = Arc::new(PeerServices {
             store: peers,
@@ -222,11 +237,12 @@ impl NodeParts {
             blobs: blobs.clone(),
             gateway: gateway.clone(),
             tries,
+            volumes: volumes.map(|volumes| (volumes, cell.clone())),
             api: Arc::clone(&own_api),
         });
         let tools = Tools {
             api: Arc::clone(&own_api),
-            backups: Arc::default(),
+            backups,
             alarm: Alarm::default(),
             cluster: handle.clone(),
             executor,

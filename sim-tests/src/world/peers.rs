@@ -14,12 +14,17 @@ use capstan_node::net::{
     gateway::Gateway,
     keyring::Keyring,
 };
-use capstan_node::rpc::tries::Tries;
+use capstan_node::{
+    rpc::{captures, tries::Tries},
+    work::cell::CellTools,
+};
 use capstan_raft_store::peer::{
     Introduction, JoinRefusal, JoinRequest, JoinResult, PeerIdentity, PeerRefusal, PeerReply, PeerRequest,
     PeerService,
 };
 use futures::future::{BoxFuture, FutureExt, ready};
+
+use crate::data_load::cell::SimVolumes;
 
 /// The service of the store, and the calls about keys, blobs, output, workers and the status.
 pub(super) struct PeerServices {
@@ -28,6 +33,8 @@ pub(super) struct PeerServices {
     pub(super) blobs: BlobStore,
     pub(super) gateway: Gateway,
     pub(super) tries: Tries,
+    /// Only in runs with backups of volumes.
+    pub(super) volumes: Option<(SimVolumes, CellTools)>,
     /// Set before the node serves.
     pub(super) api: Arc<OnceLock<Api>>,
 }
@@ -41,6 +48,12 @@ impl PeerService for PeerServices {
                 return reply;
             }
             if let Some(reply) = self.tries.serve_output(message) {
+                return reply;
+            }
+            if let Some((volumes, cell)) = &self.volumes
+                && let Some(reply) =
+                    volumes.serve_call(message).or_else(|| captures::serve_call(Some(cell), message))
+            {
                 return reply;
             }
             if let Some(api) = NODE_STATUS.read_request(message).and(self.api.get()) {

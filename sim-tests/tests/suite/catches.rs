@@ -30,6 +30,7 @@ const PIPELINES: &[Area] = &[Area::Locks, Area::Secrets, Area::Triggers];
 const VOLUMES: &[Area] = &[Area::Volumes];
 const WORKERS: &[Area] = &[Area::Workers];
 const STACKS: &[Area] = &[Area::Stacks];
+const RESTORES: &[Area] = &[Area::Restores];
 const BLOBS: &[Area] = &[Area::Blobs];
 
 #[test]
@@ -63,8 +64,13 @@ fn stacks() {
 }
 
 #[test]
+fn restores() {
+    check_areas(RESTORES, 6);
+}
+
+#[test]
 fn all_other_areas() {
-    let tested = [STEPS, PIPELINES, VOLUMES, WORKERS, BLOBS, STACKS].concat();
+    let tested = [STEPS, PIPELINES, VOLUMES, WORKERS, BLOBS, STACKS, RESTORES].concat();
     let controls = Controls::default();
     check_catches(&controls, |area| !tested.contains(&area));
     for (name, times, seeds_max) in RATES {

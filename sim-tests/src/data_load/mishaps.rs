@@ -1,0 +1,133 @@
+//! What happens to the repository and to the writers of volumes, beside the faults of the plan.
+
+use std::time::Duration;
+
+use capstan_api::ports::Repositories;
+use capstan_client::cluster::{BackupJobKind, BackupPolicy, BackupSubject};
+use capstan_compose::Error;
+use capstan_model::{
+    backups::{RepositoryAccess, job::RepositoryJob},
+    sometimes,
+};
+use rand::{RngExt, seq::IndexedRandom};
+use tokio::time::{sleep, timeout};
+
+use super::{
+    ADDRESS, DataClient, PASSWORD,
+    archive::VolumeCopy,
+    files::{DATABASE, PAUSED_VOLUMES, STACK},
+};
+
+const THINK_MAX: Duration = Duration::from_secs(3);
+const OUTAGE_MAX: Duration = Duration::from_secs(8);
+const HOUR_NS: u64 = 3_600 * 1_000_000_000;
+
+impl DataClient {
+    pub(super) async fn cause_mishaps(mut self) {
+        loop {
+            sleep(self.rng.random_range(Duration::ZERO..THINK_MAX)).await;
+            if self.state().backups.enabled().is_some() {
+                let result = self.cause_mishap().await;
+                tracing::debug!(?result, "a mishap has ended");
+            }
+        }
+    }
+
+    async fn cause_mishap(&mut self) -> Result<(), Error> {
+        self.allow_pauses().await?;
+        match self.rng.random_range(0..20) {
+            0..4 => self.restart_writer().await,
+            4..10 => {
+                let count = i64::from(self.rng.random_bool(0.35));
+                self.scale_indexer(count).await
+            }
+            10 => {
+                let repositories = self.world.machines.storage.repositories.clone();
+                repositories.set_unreachable(true);
+                sleep(self.rng.random_range(Duration::ZERO..OUTAGE_MAX)).await;
+                repositories.set_unreachable(false);
+                Ok(())
+            }
+            11 => {
+                self.damage_a_part();
+                Ok(())
+            }
+            12..15 => self.add_old_backup().await,
+            15..17 => self.delete_backup().await,
+            _ => self.start(BackupJobKind::Prune, BackupSubject::Cluster).await.map(drop),
+        }
+    }
+
+    /// Its successor wants to start during the pause of a backup.
+    async fn restart_writer(&mut self) -> Result<(), Error> {
+        let number = self.start(BackupJobKind::Backup, BackupSubject::Stack(STACK.to_owned())).await?;
+        // Other jobs may come first.
+        drop(timeout(THINK_MAX, self.await_job(number, RepositoryJob::is_running)).await);
+        Ok(self.client().kill_instance(DATABASE, 0).await?)
+    }
+
+    /// An overrun stops the pauses until a user acts. That takes a while, in which there must be none.
+    async fn allow_pauses(&mut self) -> Result<(), Error> {
+        if self.rng.random_bool(0.15) {
+            self.reset_overruns().await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn reset_overruns(&mut self) -> Result<(), Error> {
+        let state = self.state();
+        for name in PAUSED_VOLUMES.into_iter().filter(|name| state.backups.has_overrun(name)) {
+            let policy = state.backups.policy(name).cloned().unwrap_or_else(BackupPolicy::default);
+            self.client().set_backup_policy(name, &policy).await?;
+        }
+        Ok(())
+    }
+
+    fn damage_a_part(&mut self) {
+        let repositories = &self.world.machines.storage.repositories;
+        let snapshots = repositories.snapshots();
+        let copies =
+            snapshots.iter().filter_map(|(id, it)| Some((*id, VolumeCopy::from_archive(&it.content)?)));
+        let mut copies = Vec::from_iter(copies);
+        copies.sort_by_key(|(_, copy)| copy.began_us);
+        let newest = &copies[copies.len().saturating_sub(4)..];
+        if let Some((id, copy)) = newest.choose(&mut self.rng) {
+            repositories.damage(*id, &VolumeCopy { is_damaged: true, ..*copy }.to_archive());
+        }
+    }
+
+    /// No run lasts for so long that a backup expires. So this copies the index of one with an earlier time, and
+    /// sometimes with another lineage or cluster.
+    async fn add_old_backup(&mut self) -> Result<(), Error> {
+        let state = self.state();
+        let listed = Vec::from_iter(state.backups.records().filter(|record| !record.is_expired));
+        let repositories = self.world.machines.storage.repositories.clone();
+        let chosen =
+            listed.choose(&mut self.rng).and_then(|it| Some((it, repositories.snapshots().remove(&it.id)?)));
+        let Some((record, mut index)) = chosen else { return Ok(()) };
+
+        let hours = *[1, 2, 47, 49, 300, 400, 9_000, 20_000].choose(&mut self.rng).expect("it is not empty");
+        let at = record.at.0.saturating_sub(hours * HOUR_NS);
+        let other = match self.rng.random_range(0..4) {
+            0 => format!("lineage={at}"),
+            1 => "cluster=1".to_owned(),
+            _ => format!("at={at}"),
+        };
+        // The first tag with a key counts.
+        index.description.tags.splice(..0, [format!("at={at}"), other]);
+        let access = RepositoryAccess {
+            address: ADDRESS.to_owned(),
+            password: PASSWORD.to_owned(),
+            ..Default::default()
+        };
+        let is_saved =
+            repositories.open(access).save_whole(index.description, index.content.into()).await.is_ok();
+        sometimes!("the repository gets an old backup", is_saved);
+        self.start(BackupJobKind::Scan, BackupSubject::Cluster).await.map(drop)
+    }
+
+    async fn delete_backup(&mut self) -> Result<(), Error> {
+        let Some(backup) = self.any_backup() else { return Ok(()) };
+        Ok(self.client().delete_backup(&backup).await?)
+    }
+}
