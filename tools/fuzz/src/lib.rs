@@ -42,6 +42,7 @@ impl Seed {
 /// In the order of their names.
 pub const TARGETS: &[Target] = &[
     targets::backup::TARGET,
+    targets::backup_index::TARGET,
     targets::commands::TARGET,
     targets::compose::TARGET,
     targets::certificate::TARGET,

@@ -5,6 +5,7 @@ mod worker_wire;
 mod world;
 
 pub(crate) mod backup;
+pub(crate) mod backup_index;
 pub(crate) mod certificate;
 pub(crate) mod commands;
 pub(crate) mod compose;
