@@ -1,4 +1,4 @@
-//! Runs `installed/online/run` and `installed/backups/run`, which test ingress, deployments and backups on installed clusters.
+//! Runs `installed/online/run` and the scripts in `installed/backups`, which test ingress, deployments and backups on installed clusters.
 
 use std::process::{Command, Stdio};
 
@@ -19,6 +19,16 @@ fn slow_sites_work_behind_haproxy_with_grpc_and_with_webhooks_of_gitea() {
 #[test]
 fn slow_a_stack_survives_the_loss_of_a_machine_and_of_all() {
     run_script("backups/run", &[], &["restic"]);
+}
+
+#[test]
+fn slow_bad_input_and_a_faulty_repository_of_backups_change_nothing() {
+    run_script("backups/faults", &[], &["restic"]);
+}
+
+#[test]
+fn slow_a_standby_takes_over_from_a_lost_primary() {
+    run_script("backups/standby", &[], &["restic"]);
 }
 
 fn run(stages: &[&str], further_programs: &[&str]) {

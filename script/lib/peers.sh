@@ -7,6 +7,8 @@ TRAEFIK=traefik=3.7.1
 SEAWEEDFS=seaweedfs=4.18
 GITEA=gitea=1.25.5
 GRPCURL=grpcurl=1.9.3
+# Debian has restic 0.14.
+CURRENT_RESTIC=restic=0.18.1
 
 # Puts the peers on PATH. Tests that lack one skip themselves.
 use_peers() {
@@ -24,6 +26,11 @@ use_edge_peers() {
     PATH=$before:${PATH%%:*}
   done
 }
+
+# Prints the directory of a current restic.
+current_restic() (
+  use_conda_package "$CURRENT_RESTIC" && echo "${PATH%%:*}"
+)
 
 # Puts the programs of the package $1, as NAME=VERSION, on PATH. Installs it into the cache first, and returns whether
 # it could.

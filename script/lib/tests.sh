@@ -110,7 +110,19 @@ check_ui() {
 check_online() {
   prepare_containers
   use_edge_peers || true
-  run_system_tests "$ONLINE_TESTS"
+  CAPSTAN_CURRENT_RESTIC=$(current_restic || true) run_system_tests "$ONLINE_TESTS"
+}
+
+# CI runs `faults` with a current restic, and this with that of Debian.
+check_restores() {
+  require_namespaces
+  local tests=$ROOT/node/tests/installed/backups seed=$RANDOM
+  CAPSTAN_BIN=$(build_for_tests capstan "${OPTIMISED[@]}")
+  export CAPSTAN_BIN
+  "$ROOT/script/cluster" "$tests/faults"
+  say "sequences with the seeds $seed and $((seed + 1))"
+  "$ROOT/script/cluster" --disk 2G "$tests/sequences" "$seed" 30
+  "$ROOT/script/cluster" --disk 2G --xfs "$tests/sequences" "$((seed + 1))" 30
 }
 
 check_installed() {

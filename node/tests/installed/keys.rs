@@ -7,8 +7,8 @@ use serde_json::Value;
 use super::table::{PLACES, Table, checkout};
 use crate::harness::{program, without_settings};
 
-/// `online/run` runs these.
-const ONLINE_EXAMPLES: [&str; 9] = [
+/// `online/run` and `backups/standby` run these.
+const ONLINE_EXAMPLES: [&str; 11] = [
     "backup/backup-postgres.yaml",
     "backup/backup-volume.yaml",
     "backup/restic.yaml",
@@ -18,6 +18,8 @@ const ONLINE_EXAMPLES: [&str; 9] = [
     "forge/status.yaml",
     "guestbook/compose.yaml",
     "guestbook/deploy.yaml",
+    "standby/compose.yaml",
+    "standby/promote.yaml",
 ];
 
 #[test]
