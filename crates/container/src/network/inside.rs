@@ -4,7 +4,7 @@
 use std::{
     fs::{self, File},
     io,
-    net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket},
+    net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4, TcpListener, UdpSocket},
     os::{fd::OwnedFd, unix::fs::OpenOptionsExt},
     sync::mpsc,
     thread,
@@ -98,19 +98,30 @@ impl NetworkNamespace {
         })
     }
 
-    /// A socket with the address of a caller.
-    pub(super) fn socket_of(&self, caller: SocketAddr, kind: SocketType) -> io::Result<OwnedFd> {
+    /// A socket whose replies return to the relay.
+    fn marked_socket(&self, kind: SocketType) -> io::Result<OwnedFd> {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let socket = self.run(move || Ok(socket_with(AddressFamily::INET, kind, flags, None)?))?;
         setsockopt(&socket, sockopt::Mark, &MARK)?;
-        relay::impersonate(&socket, caller, self.address, self.range.gateway())?;
+        Ok(socket)
+    }
+
+    fn seen_address(&self, caller: IpAddr) -> Ipv4Addr {
+        relay::seen_address(caller, self.address, self.range.gateway())
+    }
+
+    /// A UDP socket with the address of a caller.
+    pub(super) fn udp_socket_of(&self, caller: SocketAddr) -> io::Result<OwnedFd> {
+        let socket = self.marked_socket(SocketType::DGRAM)?;
+        relay::impersonate(&socket, self.seen_address(caller.ip()), caller.port())?;
         Ok(socket)
     }
 
     /// Connects to a port of the container, from the address of a caller.
     pub(super) async fn connect(&self, caller: IpAddr, port: u16) -> io::Result<TcpStream> {
-        let socket = self.socket_of((caller, 0).into(), SocketType::STREAM)?;
-        TcpSocket::from_std_stream(socket.into()).connect((self.address, port).into()).await
+        let new_socket = || Ok(TcpSocket::from_std_stream(self.marked_socket(SocketType::STREAM)?.into()));
+        relay::connect_from(self.seen_address(caller), SocketAddrV4::new(self.address, port), new_socket)
+            .await
     }
 
     /// Whether a closed connection has not delivered all its data.

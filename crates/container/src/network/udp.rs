@@ -15,7 +15,6 @@ use nix::{
         ControlMessage, ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg, sendmsg, setsockopt, sockopt,
     },
 };
-use rustix::net::SocketType;
 use tokio::{io::Interest, net::UdpSocket, sync::Notify, task::coop, time::sleep};
 
 use super::inside::NetworkNamespace;
@@ -73,10 +72,10 @@ async fn pass_requests(outside: Arc<UdpSocket>, inside: NetworkNamespace, port: 
 
 /// The server sees the port of the client too, unless the container may need that itself.
 fn connect(inside: &NetworkNamespace, client: SocketAddr, port: u16) -> io::Result<UdpSocket> {
-    let any_port = |_| inside.socket_of((client.ip(), 0).into(), SocketType::DGRAM);
+    let any_port = |_| inside.udp_socket_of((client.ip(), 0).into());
     let is_spare = client.port() >= FIRST_EPHEMERAL && client.port() != port;
     let seen = (client.ip(), if is_spare { client.port() } else { 0 }).into();
-    let socket = net::UdpSocket::from(inside.socket_of(seen, SocketType::DGRAM).or_else(any_port)?);
+    let socket = net::UdpSocket::from(inside.udp_socket_of(seen).or_else(any_port)?);
     socket.connect((inside.address, port))?;
     UdpSocket::from_std(socket)
 }

@@ -1,21 +1,11 @@
 //! Relays TCP connections into another network namespace.
 
 mod port;
+mod source;
 
-use std::{
-    convert::Infallible,
-    io,
-    net::{IpAddr, Ipv4Addr, SocketAddr},
-    os::fd::AsFd,
-    sync::Arc,
-    time::Duration,
-};
+use std::{convert::Infallible, io, net::IpAddr, sync::Arc, time::Duration};
 
-use nix::sys::{
-    resource::{Resource, getrlimit, setrlimit},
-    socket::{setsockopt, sockopt},
-};
-use ring::digest::{SHA256, digest};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::{
     io::AsyncWriteExt,
@@ -27,7 +17,11 @@ use tokio::{
     time::sleep,
 };
 
-pub use self::port::RelayedPort;
+pub(crate) use self::source::impersonate;
+pub use self::{
+    port::RelayedPort,
+    source::{connect_from, seen_address},
+};
 use crate::failure::report;
 
 /// The most connections at the same time. Others wait until one ends.
@@ -81,36 +75,6 @@ pub(crate) async fn accept_all<F: Future<Output = ()> + Send + 'static>(
     }
 }
 
-/// Binds a socket to the address of a caller (`IP_TRANSPARENT`), because many servers trust 127.0.0.1. Callers
-/// on loopback, with a private IPv6 address or with the server's `own` address appear as `gateway`.
-///
-/// # Errors
-/// This process does not administer the socket's network namespace, or no port is free.
-pub fn impersonate(
-    socket: &impl AsFd,
-    caller: SocketAddr,
-    own: Ipv4Addr,
-    gateway: Ipv4Addr,
-) -> io::Result<()> {
-    setsockopt(socket, sockopt::IpTransparent, &true)?;
-    let seen = SocketAddr::from((seen_as(caller.ip(), own).unwrap_or(gateway), caller.port()));
-    Ok(rustix::net::bind(socket, &seen)?)
-}
-
-fn seen_as(caller: IpAddr, own: Ipv4Addr) -> Option<Ipv4Addr> {
-    match caller.to_canonical() {
-        IpAddr::V4(caller) if !caller.is_loopback() && caller != own => Some(caller),
-        // A public address (2000::/3) must not pass a rule for private ones. Each /64 gets one of 240.0.0.0/5, which no
-        // real caller has. CDNs do the same for servers without IPv6.
-        IpAddr::V6(caller) if caller.segments()[0] >> 13 == 1 => {
-            let hash = digest(&SHA256, &caller.octets()[..8]);
-            let [first, b, c, d] = *hash.as_ref().first_chunk()?;
-            Some(Ipv4Addr::new(240 | (first & 7), b, c, d))
-        }
-        _ => None,
-    }
-}
-
 /// Copies bytes both ways until both sides have ended their streams. One side may end earlier than the other.
 pub(crate) async fn pass(mut outside: TcpStream, inside: Option<TcpStream>) {
     let Some(mut inside) = inside else {
@@ -161,19 +125,11 @@ fn reset(stream: &TcpStream) {
 
 #[cfg(test)]
 mod tests {
+    use std::net::{Ipv4Addr, SocketAddr};
+
     use tokio::io::AsyncReadExt;
 
     use super::*;
-
-    #[test]
-    fn no_caller_is_seen_as_the_server_itself() {
-        let seen = |caller: &str| seen_as(caller.parse().unwrap(), Ipv4Addr::new(10, 0, 0, 1));
-        assert_eq!(["10.0.0.7", "::ffff:10.0.0.7"].map(seen), [Some(Ipv4Addr::new(10, 0, 0, 7)); 2]);
-        let others = ["127.0.0.1", "127.8.0.1", "::1", "::ffff:127.0.0.1", "fd00::7", "10.0.0.1"];
-        assert_eq!(others.map(seen), [None; 6]);
-        let [one, same, other] = ["2001:db8::7", "2001:db8::8", "2001:db8:1::7"].map(|it| seen(it).unwrap());
-        assert!(one == same && one != other && one.octets()[0] >= 240, "{one} {other}");
-    }
 
     /// Starts a relay in the network of the test. Returns its address, and the listener that it connects to.
     async fn relayed(connections: usize) -> (SocketAddr, TcpListener) {

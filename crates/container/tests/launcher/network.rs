@@ -39,6 +39,31 @@ fn port(listen: &str, inside: u16, udp: bool) -> Port {
     Port { listen: listen.parse().unwrap(), inside, udp }
 }
 
+/// Each caller closes first, so the relay's end of each connection stays in `TIME_WAIT`. There are more calls than the
+/// relay has ports, and the kernel has only ten.
+#[test]
+fn short_calls_to_a_published_port_use_up_no_ports() {
+    let Some(cell) = Cell::new(NOBODY) else { return };
+    let extras = serde_json::json!({"sysctls": {"net.ipv4.ip_local_port_range": "40000 40009"}});
+    let extras = serde_json::from_value(extras).unwrap();
+    let ports = vec![port("0.0.0.0:8000", 80, false), port("0.0.0.0:8001", 81, false)];
+    let launcher = cell.start(&Launch { ports, extras, ..cell.launch("web", SERVER) });
+    until("the server", || call((ADDRESS, 8000), REQUEST).ok());
+    let server = inside(&launcher, || TcpListener::bind("0.0.0.0:81").unwrap());
+    thread::spawn(move || {
+        for mut stream in server.incoming().flatten() {
+            stream.write_all(b"!").unwrap();
+            stream.read_to_end(&mut Vec::new()).unwrap();
+        }
+    });
+
+    for number in 0..5_000 {
+        let mut stream = TcpStream::connect((ADDRESS, 8001)).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.read_exact(&mut [0]).unwrap_or_else(|error| panic!("call {number}: {error}"));
+    }
+}
+
 #[test]
 fn published_ports_keep_the_address_of_the_caller() {
     let Some(cell) = Cell::new(NOBODY) else { return };

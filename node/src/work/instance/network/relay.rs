@@ -16,7 +16,7 @@ use std::{
     sync::Arc,
 };
 
-use capstan_container::relay::{RelayedPort, allow_connections, impersonate};
+use capstan_container::relay::{RelayedPort, allow_connections, connect_from, seen_address};
 use capstan_guardian::network;
 use futures::future::select_all;
 use nix::sys::{
@@ -94,7 +94,5 @@ async fn serve(listeners: Vec<(TcpListener, u16)>, connections: usize) -> io::Re
 }
 
 async fn connect(caller: IpAddr, server: SocketAddrV4) -> io::Result<net::TcpStream> {
-    let socket = net::TcpSocket::new_v4()?;
-    impersonate(&socket, (caller, 0).into(), ADDRESS, GATEWAY)?;
-    socket.connect(server.into()).await
+    connect_from(seen_address(caller, ADDRESS, GATEWAY), server, net::TcpSocket::new_v4).await
 }
