@@ -9,11 +9,13 @@ use std::{
     fs, io,
     path::{Path, PathBuf},
     sync::Arc,
+    time::Duration,
 };
 
 use capstan_api::GeneratedToken;
 use capstan_model::{auth::CreateToken, machine::rejection::Rejection};
 use capstan_raft_store::{handle::ClusterHandle, ports::Entropy};
+use tokio::time::timeout;
 
 use super::own_token;
 
@@ -26,8 +28,22 @@ const RECOVERED: &str = "recovered";
 /// The caller name of the first token.
 const FIRST: &str = "admin";
 
+/// The API opens without the token after this time, because a cluster without a majority cannot create one.
+const WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// Creates a requested token in the background. The node serves only after the returned future, so that a command which
+/// follows `systemctl start` can use the token.
+pub(super) fn start(
+    data: PathBuf,
+    cluster: ClusterHandle,
+    entropy: Arc<dyn Entropy>,
+) -> impl Future<Output = ()> {
+    let making = tokio::spawn(make_if_wanted(data, cluster, entropy));
+    async move { drop(timeout(WAIT_MAX, making).await) }
+}
+
 /// Creates a token if the file [`WANTED`] exists. If the cluster refuses, that file stays.
-pub(super) async fn make_if_wanted(data: PathBuf, cluster: ClusterHandle, entropy: Arc<dyn Entropy>) {
+async fn make_if_wanted(data: PathBuf, cluster: ClusterHandle, entropy: Arc<dyn Entropy>) {
     if !data.join(WANTED).exists() {
         return;
     }

@@ -148,7 +148,10 @@ impl PreparedNode {
         let tls = Some(certificates(&node, certificate));
         let options = HttpOptions { connections_max: shares.callers, drain_max: HTTP_DRAIN, tls };
         let (stop_http, stopped) = watch::channel(false);
-        let http = tokio::spawn(api_listeners.serve(api, opening(&node), options, stopped, systemd)).fuse();
+        let token =
+            admin_token::start(node.config.data.clone(), node.cluster.clone(), Arc::new(SystemEntropy));
+        let serving = api_listeners.serve(api, opening(&node), options, stopped, systemd);
+        let http = tokio::spawn(token.then(|()| serving)).fuse();
         let link = Arc::new(ServerLink::new(
             cluster.clone(),
             Arc::new(keyring.clone()),
@@ -348,8 +351,6 @@ fn start_helpers(
     }
     tokio::spawn(shown.specs.seed(cluster.clone()));
     tokio::spawn(specs::answer_hangups(hangup));
-    let entropy = Arc::new(SystemEntropy);
-    tokio::spawn(admin_token::make_if_wanted(config.data.clone(), cluster.clone(), entropy));
 }
 
 /// Keeps the addresses of the other servers current, for the time when DNS is down.
