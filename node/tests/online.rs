@@ -27,6 +27,11 @@ fn slow_bad_input_and_a_faulty_repository_of_backups_change_nothing() {
 }
 
 #[test]
+fn slow_data_that_a_backup_lacks_is_named_and_surviving_data_stays() {
+    run_script("backups/gaps", &[], &["restic"]);
+}
+
+#[test]
 fn slow_a_standby_takes_over_from_a_lost_primary() {
     run_script("backups/standby", &[], &["restic"]);
 }

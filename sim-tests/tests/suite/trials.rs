@@ -240,6 +240,7 @@ fn args_of_example(name: &str) -> &'static [&'static str] {
         "pack-log-tree" => &["root=/logs", "--stand-ins", "dirs.yaml"],
         "pack-logs" | "rotate-logs" => &["dir=/logs"],
         "pack-many-logs" => &[r#"dirs:=["/a","/b"]"#],
+        "promote" => &["primary=a", "standby=b"],
         "pull" => &[URL, COMMIT, "action=opened", "number=7"],
         "release" | "release-with-approval" => &["version=1.2.3"],
         "restore-postgres" | "restore-volume" => &["snapshot=latest"],

@@ -215,3 +215,20 @@ impl RepositoryJob {
         Self { attempt: None, has_yielded: true, progress: None, ..self.clone() }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_waiting_prune_holds_later_backups_back_for_three_minutes_an_hour() {
+        let prune = RepositoryJob { number: 1, kind: BackupJobKind::Prune, ..RepositoryJob::default() };
+        let backup = RepositoryJob { number: 2, kind: BackupJobKind::Backup, ..RepositoryJob::default() };
+        let after = |minutes: u64| Timestamp::ZERO.after(Duration::from_secs(60 * minutes));
+        let waits = [0, 2, 3, 59, 60, 63].map(|minutes| backup.waits_for(&prune, after(minutes)));
+        assert_eq!(waits, [true, true, false, false, true, false]);
+
+        let running = RepositoryJob { attempt: Some(7), ..prune };
+        assert!(backup.waits_for(&running, after(30)));
+    }
+}
