@@ -1,6 +1,6 @@
 # From source to HTTPS. Put your own host name below, and point it at your servers.
 #
-#   capstan ingress enable --email ops@example.com
+#   capstan ingress enable --email ops@example.com --close-plain-ports
 #   DB_PASSWORD=choose-one capstan compose up
 name: guestbook
 services:

@@ -55,6 +55,7 @@ seeds! {
     triggers: Triggers 97,
     volumes: Volumes 43,
     workers: Workers 7,
+    networks: Networks 4,
     blobs: Blobs 69,
     stacks: Stacks 5,
     restores: Restores 1,

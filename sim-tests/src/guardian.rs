@@ -18,9 +18,10 @@ mod stand_in;
 mod units;
 
 use std::{
+    collections::BTreeMap,
     future::pending,
     sync::{
-        Arc,
+        Arc, Mutex,
         atomic::{AtomicBool, AtomicU32, Ordering},
     },
     time::Duration,
@@ -106,7 +107,11 @@ pub(crate) struct Watch {
     letters: mpsc::UnboundedSender<Letter>,
     has_power: Arc<AtomicBool>,
     still: watch::Sender<bool>,
+    has_tls: HasTls,
 }
+
+/// Whether each instance of a machine has begun with TLS, by guid. A real guardian keeps that in the instance's note.
+type HasTls = Arc<Mutex<BTreeMap<u128, bool>>>;
 
 impl Watch {
     /// Connects the next incarnation of the node, and returns the two ends of its connection.
@@ -117,7 +122,10 @@ impl Watch {
     ) -> (SimExecutor, SimDrivers) {
         self.tell(Message::NodeStarts(incarnation_no));
         let line = Line { incarnation_no, letters: self.letters.clone() };
-        (SimExecutor::new(line.clone()), SimDrivers::new(self.node, line, directories))
+        (
+            SimExecutor::new(line.clone()),
+            SimDrivers::new(self.node, line, directories, Arc::clone(&self.has_tls)),
+        )
     }
 
     /// Whether the guardian outlives its node.
@@ -186,6 +194,7 @@ impl Guardian {
             node: post.node,
             is_service: post.is_service,
             letters: sender,
+            has_tls: HasTls::default(),
             has_power: Arc::clone(&has_power),
             still: stills,
         };

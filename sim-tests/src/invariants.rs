@@ -45,6 +45,7 @@ mod log_time_is_true;
 mod logs_survive;
 mod lost_nodes_have_no_lease;
 pub(crate) mod memberships;
+mod networks_are_private;
 mod new_clusters_keep_data;
 mod new_voters_respond;
 mod newest_apply_wins;
@@ -262,6 +263,7 @@ fn of_nodes() -> Vec<Box<dyn Invariant>> {
         Box::<jobs_find_images::JobsFindImages>::default(),
         Box::<impaired_are_avoided::ImpairedAreAvoided>::default(),
         Box::<assignments_are_true::AssignmentsAreTrue>::default(),
+        Box::<networks_are_private::NetworksArePrivate>::default(),
         Box::<worker_leases_are_true::WorkerLeasesAreTrue>::default(),
         Box::<workers_see_only_their_work::WorkersSeeOnlyTheirWork>::default(),
     ]

@@ -475,6 +475,12 @@ const TABLE: &[Group] = &[
         ("services-need-no-images", "A host step with services starts on a machine without images."),
         ("job-on-node-without-images", "A job in an image starts on a machine without images."),
     ]),
+    // TLS and egress rules of containers
+    (&[Area::Networks], &[
+        ("plain-tunnels-refused-early", "Launchers refuse plain tunnels while older ones still need them."),
+        ("policy-not-sent", "A worker does not learn of a changed network policy."),
+        ("rules-placed-anywhere", "A container with egress rules is placed on a worker that ignores them."),
+    ]),
     // Workers, labels and placed jobs
     (&[Area::Workers], &[
         ("older-assignment-accepted", "A worker takes an older assignment from a gateway that lags."),

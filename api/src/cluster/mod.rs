@@ -22,6 +22,7 @@ pub(crate) mod ingress;
 pub(crate) mod lrps;
 pub(crate) mod machines;
 pub(crate) mod members;
+pub(crate) mod network;
 pub(crate) mod nodes;
 pub(crate) mod past_events;
 pub(crate) mod projects;

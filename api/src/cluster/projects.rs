@@ -3,9 +3,14 @@
 use capstan_model::{
     auth::{
         AuthCommand, Operation,
-        projects::{ObjectKind, ProjectAction, ProjectChange, Projects, authorise_on, existing_objects},
+        projects::{
+            NetworkChange, ObjectKind, Project, ProjectAction, ProjectChange, Projects, authorise_on,
+            existing_objects,
+        },
     },
+    ingress::tcp,
     machine::{command::Command, rejection::Rejection, state::State, versions::V5},
+    processes::lrp::network_policy::MappedPorts,
     requests::spec::Specs,
 };
 use capstan_raft_store::handle::{Consistency, ProposeError};
@@ -35,6 +40,11 @@ pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Respon
             entry.hosts = project.hosts.iter().map(ToString::to_string).collect();
             entry.sources = project.sources.iter().map(ToString::to_string).collect();
             entry.allow_volume_removal = project.allow_volume_removal;
+            entry.egress.clone_from(&project.egress);
+            entry.enforce_diego_fields = project.enforces_diego_fields;
+            entry.mapped_ports =
+                (project.mapped_ports != MappedPorts::Open).then(|| project.mapped_ports.to_string());
+            entry.tcp_ports = project.tcp_ports.iter().copied().collect();
             list.projects.push(entry);
         }
     }
@@ -52,10 +62,27 @@ pub(crate) async fn update(
     name: &str,
     body: &[u8],
 ) -> Result<Response, ApiError> {
-    let ProjectUpdate { allow_host, add_hosts, remove_hosts, sources, allow_volume_removal, .. } =
-        json_body::read(body)?;
-    let action = ProjectAction::Update { allow_host, add_hosts, remove_hosts, sources, allow_volume_removal };
+    let update: ProjectUpdate = json_body::read(body)?;
+    let network = network_change(&update)?;
+    let ProjectUpdate { allow_host, add_hosts, remove_hosts, sources, allow_volume_removal, .. } = update;
+    let action =
+        ProjectAction::Update { allow_host, add_hosts, remove_hosts, sources, allow_volume_removal, network };
     change(api, head, body, &decode_segment(name)?, action).await
+}
+
+/// `None` if nothing changes, so that the command needs no new cluster version.
+fn network_change(update: &ProjectUpdate) -> Result<Option<Box<NetworkChange>>, Rejection> {
+    let invalid = |()| Rejection::InvalidAuth {
+        what: "mapped_ports".to_owned(),
+        reason: format!("write one of {}", MappedPorts::NAMES.join(", ")),
+    };
+    let change = NetworkChange {
+        egress: update.egress.clone(),
+        enforces_diego_fields: update.enforce_diego_fields,
+        mapped_ports: update.mapped_ports.as_deref().map(str::parse).transpose().map_err(invalid)?,
+        tcp_ports: update.tcp_ports.clone(),
+    };
+    Ok((change != NetworkChange::default()).then(|| change.into()))
 }
 
 pub(crate) async fn remove(api: &Context, head: &RequestHead<'_>, name: &str) -> Result<Response, ApiError> {
@@ -131,6 +158,16 @@ fn effect(state: &State, change: &ProjectChange) -> Result<ProjectEffect, Reject
     }
     if matches!(change.action, ProjectAction::Create { .. }) {
         effect.warnings = capstan_model::auth::projects::name_warnings(state.auth.policy(), &change.name);
+    }
+    for (guid, port) in tcp::lost_with(state, &after) {
+        effect.warnings.push(format!("LRP {guid} loses its route on the TCP port {port}"));
+    }
+    if matches!(change.action, ProjectAction::Remove)
+        && before.get(&change.name).is_some_and(Project::has_network_rules)
+    {
+        effect
+            .warnings
+            .push("the network rules of the project end, also for its running containers".to_owned());
     }
     Ok(effect)
 }

@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use capstan_model::{certificates::Config, ingress::PROXY, processes::lrp::Lrps};
+use capstan_model::{auth::projects::Projects, certificates::Config, ingress::PROXY, processes::lrp::Lrps};
 use tokio::sync::Mutex;
 
 use crate::http::memory::{self, Account, Memory, MemoryFull, Reservation};
@@ -25,6 +25,8 @@ pub(crate) struct ProxyInputs {
     pub(crate) index: u64,
     pub(crate) lrps: Lrps,
     pub(crate) config: Config,
+    /// They decide who has the right to a TCP port.
+    pub(crate) projects: Projects,
     pub(crate) server_urls: Vec<String>,
     /// Pairs of a chain and its key, in PEM.
     pub(crate) certificates: Vec<(String, String)>,
@@ -60,6 +62,7 @@ impl ProxyInputs {
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.lrps.is_unchanged(&other.lrps)
             && self.config == other.config
+            && self.projects == other.projects
             && self.server_urls == other.server_urls
             && self.certificates == other.certificates
     }

@@ -7,7 +7,9 @@ use capstan_model::{
     ingress::{
         PROXY,
         declared::{HOSTS, Route, RouteError, Site},
-        is_proxy, routes, token_secret,
+        is_proxy, routes,
+        tcp::{self, TcpRoute, TcpRouteError},
+        token_secret,
     },
     machine::{state::State, versions::V6},
     processes::lrp::{
@@ -21,10 +23,36 @@ use crate::context::Context;
 
 /// Without the ingress, Diego's routes are for another router.
 pub(crate) fn routes_of(state: &State, desired: &DesiredRecord) -> Vec<IngressRoute> {
-    if state.certificates.config().is_none() && !desired.changeable.routes.contains_key(HOSTS) {
-        return Vec::new();
+    let has_sites = state.certificates.config().is_some() || desired.changeable.routes.contains_key(HOSTS);
+    let sites =
+        routes::of(&state.lrps, desired).filter(|_| has_sites).map(|route| to_wire(state, desired, route));
+    sites.chain(tcp::of(state, desired).map(|route| tcp_to_wire(state, desired, route))).collect()
+}
+
+pub(crate) fn tcp_to_wire(
+    state: &State,
+    desired: &DesiredRecord,
+    route: Result<TcpRoute, TcpRouteError>,
+) -> IngressRoute {
+    let mut shown = IngressRoute::default();
+    shown.process_guid = desired.guid.to_string();
+    match route {
+        Err(error) => shown.problem = Some(error.to_string()),
+        Ok(route) => {
+            shown.tcp_port = Some(route.external_port);
+            shown.url = Some(format!("tcp://*:{}", route.external_port));
+            count_instances(state, desired, Some(route.container_port), &mut shown);
+        }
     }
-    routes::of(&state.lrps, desired).map(|route| to_wire(state, desired, route)).collect()
+    shown
+}
+
+fn count_instances(state: &State, desired: &DesiredRecord, port: Option<u16>, shown: &mut IngressRoute) {
+    // The proxies also try stranded instances, but nothing shows that these are healthy.
+    shown.uses_unreachable_nodes = state.lrps.last_resorts(&desired.guid).next().is_some();
+    if !shown.uses_unreachable_nodes {
+        shown.instances = routes::backends(&state.lrps, &desired.guid, port).len() as u64;
+    }
 }
 
 pub(crate) fn to_wire(
@@ -45,11 +73,7 @@ pub(crate) fn to_wire(
             (shown.host, shown.url) = (Some(host.to_string()), Some(config.origin(host) + path));
             shown.redirect = route.redirect.as_deref().map(str::to_owned);
             shown.allow = route.allow.iter().map(ToString::to_string).collect();
-            // The proxies also try stranded instances, but nothing shows that these are healthy.
-            shown.uses_unreachable_nodes = state.lrps.last_resorts(&desired.guid).next().is_some();
-            if !shown.uses_unreachable_nodes {
-                shown.instances = routes::backends(&state.lrps, &desired.guid, &route).len() as u64;
-            }
+            count_instances(state, desired, route.port, &mut shown);
         }
     }
     shown

@@ -11,6 +11,7 @@ pub(crate) mod instance_output;
 pub(crate) mod job_output;
 pub(crate) mod lrps;
 pub(crate) mod machines;
+pub(crate) mod network;
 pub(crate) mod nodes;
 pub(crate) mod problems;
 pub(crate) mod requests;

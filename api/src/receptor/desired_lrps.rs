@@ -7,7 +7,7 @@ use capstan_model::{
         Caller, Operation,
         projects::{ObjectKind, authorise_on},
     },
-    machine::{budget::StatePart, command::Command},
+    machine::{budget::StatePart, command::Command, versions},
     processes::lrp::{
         command::{Desire, LrpCommand, UpdateDesired},
         validate::{self, ValidDesired},
@@ -17,7 +17,10 @@ use capstan_raft_store::handle::View;
 use capstan_types::DesiredLrpCreate;
 use http::{StatusCode, header::ETAG};
 
-use super::{at_index, error, extras, go_json, page::PageQuery, placement_tags, propose, tag};
+use super::{
+    at_index, error, extras, go_json, later_fields::LaterFields, page::PageQuery, placement_tags, propose,
+    tag,
+};
 use crate::{
     context::{Context, VisibleObjects, read},
     http::{
@@ -27,7 +30,7 @@ use crate::{
     },
     ops::{
         self,
-        lrps::{enforcement::Requirements, generate, shapes},
+        lrps::{enforcement, generate, shapes},
     },
     receptor::response,
 };
@@ -36,12 +39,20 @@ pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
     let mut lrp: DesiredLrpCreate = go_json::from_body(body)?;
     ops::nodes::resolve_cell(api, &mut lrp.cell).await?;
     placement_tags::add_to(lrp.everywhere.as_mut().unwrap_or(&mut lrp.selector), body)?;
-    let (extras, ignored) = extras::read(body, &lrp.rootfs)?;
-    let ValidDesired { process_guid: guid, definition, changeable } =
+    let view = api.parts.cluster.view();
+    let mut later = LaterFields::read(body, view.state(), &lrp.process_guid);
+    let extras = extras::read(body, &lrp.rootfs, true, &mut later)?;
+    let ValidDesired { process_guid: guid, mut definition, mut changeable } =
         validate::extended_desired(&lrp, &extras).map_err(LrpRefusal::Lrp)?;
-    let (disk_mb, privileged) = (definition.disk_mb, definition.privileged);
-    let required = Requirements { disk_mb, egress_rules: &definition.egress_rules, privileged };
-    let created = ops::lrps::enforcement::name_unenforced(empty(StatusCode::CREATED), &required, ignored);
+    later.complete("setup", definition.setup.as_mut())?;
+    later.complete("action", Some(&mut definition.action))?;
+    later.complete("monitor", definition.monitor.as_mut())?;
+    let unenforced = enforcement::unenforced(view.state(), guid.as_str(), &definition, &later.dropped());
+    if view.state().allows(versions::V7) {
+        changeable.dropped_fields = later.dropped();
+    }
+    drop(view);
+    let created = enforcement::name_unenforced(empty(StatusCode::CREATED), &unenforced);
     let location = format!("/v1/desired_lrps/{guid}");
     let draw = generate(&*api.parts.entropy);
     let desire = Desire { guid, definition: Arc::new(definition), changeable, draw };

@@ -1,70 +1,74 @@
 //! The fields of a body that the Receptor of 2015 does not have: those of Capstan, and those of later Diego.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use capstan_types::{Extras, Image};
-use serde_json::{Value, json, value::RawValue};
+use serde_json::{Value, value::RawValue};
 
-use super::go_json::{self, InvalidJson};
+use super::{
+    go_json::{self, InvalidJson},
+    later_fields::{LaterFields, is_set},
+};
 
-/// Clients of 0.3.0 may send these names with a meaning of their own.
-const COMMON_NAMES: [&str; 6] = ["devices", "dns", "internal", "max_restarts", "networks", "paths"];
-/// At any depth, since some belong to actions.
-const OF_LATER_DIEGO: [&str; 6] =
-    ["check_definition", "checksum_value", "max_pids", "nproc", "suppress_log_output", "volume_mounts"];
+/// Clients of earlier releases may send these names with a meaning of their own.
+const COMMON_NAMES: [&str; 7] = ["devices", "dns", "egress", "internal", "max_restarts", "networks", "paths"];
 
-/// Returns the extras, and the names of the fields that are ignored although the caller may rely on them.
-pub(super) fn read(body: &[u8], rootfs: &str) -> Result<(Extras, BTreeSet<&'static str>), InvalidJson> {
+/// Returns the extras. Adds the fields that it ignores to `later`.
+pub(super) fn read(
+    body: &[u8],
+    rootfs: &str,
+    is_lrp: bool,
+    later: &mut LaterFields,
+) -> Result<Extras, InvalidJson> {
     let mut fields: BTreeMap<String, Box<RawValue>> = go_json::from_body(body)?;
-    let (has_image, mut ignored) = (Image::from_rootfs(rootfs).is_some(), BTreeSet::new());
+    let count = fields.len();
+    let has_image = Image::from_rootfs(rootfs).is_some();
+    let of_diego = [("max_pids", has_image), ("check_definition", is_lrp)];
     fields.retain(|name, value| {
+        if let Some((name, applies)) =
+            of_diego.into_iter().find(|(known, _)| known.eq_ignore_ascii_case(name))
+        {
+            let value: Value = serde_json::from_str(value.get()).unwrap_or_default();
+            let is_used = later.is_on && applies;
+            later.dropped.extend((is_set(&value) && !is_used).then_some(name));
+            // Without checks, Diego runs the monitor.
+            return is_used && is_set(if value.is_object() { &value["checks"] } else { &value });
+        }
         let Some(name) = COMMON_NAMES.into_iter().find(|known| known.eq_ignore_ascii_case(name)) else {
             return true;
         };
+        // Go writes an unset list so.
+        if value.get() == "null" {
+            return false;
+        }
         let alone = go_json::from_body::<Extras>(format!(r#"{{"{name}":{value}}}"#).as_bytes());
         let is_used = alone.is_ok_and(|extras| has_image || extras.is_empty());
-        ignored.extend((!is_used).then_some(name));
+        later.dropped.extend((!is_used).then_some(name));
         is_used
     });
     let rest = serde_json::to_vec(&fields).expect("it has only JSON");
-    let extras = go_json::from_body(if ignored.is_empty() { body } else { &rest })?;
-    fields.remove("routes");
-    let all = serde_json::to_value(&fields).unwrap_or_default();
-    ignored.extend(OF_LATER_DIEGO.into_iter().filter(|name| is_set(&all, name)));
-    Ok((extras, ignored))
-}
-
-/// Go writes an unset field as zero.
-fn is_set(within: &Value, name: &str) -> bool {
-    let is_zero = |value: &Value| {
-        [json!(null), json!(false), json!(0), json!(""), json!([]), json!({})].contains(value)
-    };
-    match within {
-        Value::Object(fields) => {
-            fields.iter().any(|(key, value)| key == name && !is_zero(value) || is_set(value, name))
-        }
-        Value::Array(items) => items.iter().any(|item| is_set(item, name)),
-        _ => false,
-    }
+    go_json::from_body(if fields.len() == count { body } else { &rest })
 }
 
 #[cfg(test)]
 mod tests {
+    use capstan_model::machine::state::State;
+    use serde_json::json;
+
     use super::*;
 
     #[test]
     fn a_field_that_cannot_be_used_is_named_and_spoils_no_other() {
-        let body = json!({
-            "DNS": "8.8.8.8", "internal": true, "max_pids": 0, "routes": { "nproc": 1 },
-            "setup": { "download": { "checksum_value": "ab" } },
-        });
-        let read = |rootfs| read(body.to_string().as_bytes(), rootfs).unwrap();
+        let body =
+            json!({ "DNS": "8.8.8.8", "internal": true, "max_pids": 0, "routes": { "volume_mounts": 1 } });
+        let read = |rootfs| {
+            let body = body.to_string();
+            let mut later = LaterFields::read(body.as_bytes(), &State::default(), "web");
+            (read(body.as_bytes(), rootfs, true, &mut later).unwrap(), Vec::from_iter(later.dropped))
+        };
         let (extras, ignored) = read("docker:///web");
-        assert_eq!((extras.internal, Vec::from_iter(ignored)), (true, vec!["checksum_value", "dns"]));
+        assert_eq!((extras.internal, ignored), (true, vec!["dns"]));
         let (extras, ignored) = read("preloaded:host");
-        assert_eq!(
-            (extras.is_empty(), Vec::from_iter(ignored)),
-            (true, vec!["checksum_value", "dns", "internal"])
-        );
+        assert_eq!((extras.is_empty(), ignored), (true, vec!["dns", "internal"]));
     }
 }

@@ -14,7 +14,7 @@ use crate::http::json_body;
 /// The body cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct InvalidJson(String);
+pub(crate) struct InvalidJson(pub(super) String);
 
 /// The deepest nesting of a body, so that it fits the stack of every later reader. serde_json has the same
 /// limit, but does not count the values that it skips.

@@ -17,6 +17,7 @@ pub(crate) mod version;
 
 mod extras;
 mod go_json;
+mod later_fields;
 mod max_age;
 mod page;
 mod placement_tags;

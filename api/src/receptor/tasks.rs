@@ -16,7 +16,7 @@ use capstan_model::{
 use capstan_types::TaskCreate;
 use http::StatusCode;
 
-use super::{at_index, error, extras, go_json, placement_tags, propose};
+use super::{at_index, error, extras, go_json, later_fields::LaterFields, placement_tags, propose};
 use crate::{
     context::{Context, VisibleObjects, read},
     http::{
@@ -27,7 +27,7 @@ use crate::{
     },
     ops::{
         self,
-        lrps::{enforcement::Requirements, shapes},
+        lrps::{enforcement, shapes},
     },
     receptor::response,
 };
@@ -36,12 +36,15 @@ pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
     let mut task: TaskCreate = go_json::from_body(body)?;
     ops::nodes::resolve_cell(api, &mut task.cell).await?;
     placement_tags::add_to(&mut task.selector, body)?;
-    let (extras, ignored) = extras::read(body, &task.rootfs)?;
-    let (guid, definition) = validate::extended_task(&task, &extras).map_err(LrpRefusal::Task)?;
+    let view = api.parts.cluster.view();
+    let mut later = LaterFields::read(body, view.state(), &task.task_guid);
+    let extras = extras::read(body, &task.rootfs, false, &mut later)?;
+    let (guid, mut definition) = validate::extended_task(&task, &extras).map_err(LrpRefusal::Task)?;
+    later.complete("action", Some(&mut definition.action))?;
+    let unenforced = enforcement::unenforced(view.state(), guid.as_str(), &definition, &later.dropped());
+    drop(view);
     let location = format!("/v1/tasks/{guid}");
-    let (disk_mb, privileged) = (definition.disk_mb, definition.privileged);
-    let required = Requirements { disk_mb, egress_rules: &definition.egress_rules, privileged };
-    let created = ops::lrps::enforcement::name_unenforced(empty(StatusCode::CREATED), &required, ignored);
+    let created = enforcement::name_unenforced(empty(StatusCode::CREATED), &unenforced);
     let desire = DesireTask { guid, definition: Arc::new(definition) };
     let command = Command::Task(TaskCommand::Desire(Arc::new(desire)));
     let proposed = propose(api, head, body, command, created).await;

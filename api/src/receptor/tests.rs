@@ -161,6 +161,7 @@ fn a_cell_has_its_capacity_and_rootfs_providers() {
             isolation: Isolation::default(),
             silent: false,
             evacuating: false,
+            network: None,
         },
     );
     let expected = r#"{"cell_id":"cell-1","zone":"z1","capacity":{"memory_mb":1024,"disk_mb":2048,"containers":256},"rootfs_providers":{"docker":[],"preloaded":["cflinuxfs2"]}}"#;

@@ -1,11 +1,14 @@
-//! The calls about the routes of the ingress.
+//! The calls about the routes of the ingress, and about the network behind it.
 
 use capstan_model::auth::Operation::{Ingress, Read};
-use capstan_types::cluster::IngressRoute;
+use capstan_types::cluster::{IngressRoute, NetworkReport};
 use serde_json::{Map, Value};
 
 use super::{ProjectAccess, Route, get, json, parameters::PROXY_INDEX};
-use crate::{cluster::ingress, context::auth::permission::Permission::Granted};
+use crate::{
+    cluster::{ingress, network},
+    context::auth::permission::Permission::Granted,
+};
 
 pub(super) const ROUTES: &[Route] = &[
     get(
@@ -26,4 +29,15 @@ pub(super) const ROUTES: &[Route] = &[
         .responses(&[(200, json::<Vec<IngressRoute>>())])
         .scoped(ProjectAccess::Filtered)
         .by(serve!(|api, call| ingress::list_routes(api, call.head).await)),
+    get(
+        "get_network",
+        "/cluster/v1/network",
+        Granted(Read),
+        "List the traffic that is unencrypted or unfiltered",
+    )
+    .counted_as("read_lrp")
+    .reads()
+    .responses(&[(200, json::<NetworkReport>())])
+    .scoped(ProjectAccess::Filtered)
+    .by(serve!(|api, call| network::report(api, call.head).await)),
 ];

@@ -73,6 +73,7 @@ pub(crate) fn announce(incarnation: Incarnation) -> LrpCommand {
             own_network: true,
             unlimited: vec![Unlimited { limit: Limit::Cpu, reason: "no controller".into() }],
         },
+        network: None,
     }))
 }
 

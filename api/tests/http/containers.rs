@@ -221,7 +221,7 @@ async fn a_starting_instance_shows_its_pull_and_no_reader_sees_its_ticket() {
     let page = cluster.get("/ui/processes/db").await.to_string();
     assert!(page.contains("3 of 9 layers") && page.contains("/ui/volumes?name=data"), "{page}");
 
-    let tunnel_port = Some(TunnelPort { port: 61_001, token: [0xab; 16] });
+    let tunnel_port = Some(TunnelPort { port: 61_001, token: [0xab; 16], secret: None });
     let net = Arc::new(NetInfo { address: "10.0.0.2".into(), tunnel_port, ..NetInfo::default() });
     cluster
         .propose(Command::Lrp(LrpCommand::Running { key: key("db/0").unwrap(), instance: INSTANCE, net }))

@@ -41,14 +41,14 @@ impl ImageTags for Registry {
     }
 }
 
-async fn call(api: &Api, method: &str, path: &str, body: Value, status: u16) -> Value {
+pub(crate) async fn call(api: &Api, method: &str, path: &str, body: Value, status: u16) -> Value {
     let body = if body.is_null() { Bytes::new() } else { body.to_string().into() };
     let response = api.call(Request::builder().method(method).uri(path).body(body).unwrap()).await;
     assert_eq!(response.status(), status, "{method} {path}: {:?}", response.body());
     serde_json::from_slice(response.body()).unwrap_or_default()
 }
 
-async fn start() -> (TestNode, Api) {
+pub(crate) async fn start() -> (TestNode, Api) {
     let node = TestNode::start().await;
     node.raise_to(V5).await;
     let api = Api::new(ApiParts { image_tags: Arc::new(Registry), ..parts(&node.cluster) });

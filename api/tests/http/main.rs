@@ -18,6 +18,7 @@ mod layers;
 mod logs;
 mod machines;
 mod members;
+mod network;
 mod node;
 mod openapi;
 mod outline;

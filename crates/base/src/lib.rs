@@ -2,8 +2,10 @@
 //!
 //! Other crates import them from `capstan_model`. As there, nothing here reads a clock or a file.
 
+pub mod egress;
 pub mod ids;
 pub mod isolation;
+pub mod network_policy;
 pub mod time;
 
 /// The most bytes kept of one stream of one try.

@@ -1,6 +1,12 @@
 //! `capstan project`: name prefixes to which roles can be scoped.
 
+use std::ops::RangeInclusive;
+
 use capstan_client::cluster::{ProjectCreate, ProjectEffect, ProjectEntry, ProjectUpdate};
+use capstan_model::processes::lrp::{
+    egress::{RuleError, parse_ports},
+    network_policy::MappedPorts,
+};
 
 use crate::{
     confirm::{self, Consent},
@@ -18,8 +24,8 @@ use crate::{
 pub enum ProjectCommand {
     /// Create a project; asks first if it takes over objects, or gives rights to tokens or grants
     Create(Create),
-    /// Change the host names, the permissions or the sources of a project
-    Set(Set),
+    /// Change the host names, the permissions, the sources or the network rules of a project
+    Set(Box<Set>),
     /// List projects
     Ls,
     /// Show a project
@@ -71,6 +77,40 @@ pub struct Set {
     /// Let everybody who may deploy its stacks also delete their volumes, as compose down --volumes does
     #[arg(long, group = "change", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     allow_volume_removal: Option<bool>,
+    /// All outgoing calls that its containers may make, such as 10.0.0.0/8:5432; '' denies all, and 0.0.0.0/0 allows all
+    #[arg(long, group = "change", value_name = "RULE", value_delimiter = ',')]
+    egress: Option<Vec<String>>,
+    /// Enforce Diego's egress_rules, disk_mb and later fields, whatever the setting diego_fields says
+    #[arg(long, group = "change", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    enforce_diego_fields: Option<bool>,
+    /// Whether its containers reach the mapped ports of other projects; with logged they do, and their output says so
+    #[arg(long, group = "change", value_name = "MODE", value_parser = MappedPorts::NAMES)]
+    mapped_ports: Option<String>,
+    /// All ports of the ingress that its TCP routes may take, such as 5432 or 7000-7009; '' for none
+    #[arg(long, group = "change", value_name = "PORTS", value_delimiter = ',', value_parser = port_range)]
+    tcp_ports: Option<Vec<RangeInclusive<u16>>>,
+}
+
+impl Set {
+    fn to_update(&self) -> ProjectUpdate {
+        let without_empty = |all: &Vec<String>| all.iter().filter(|text| !text.is_empty()).cloned().collect();
+        let mut update = ProjectUpdate::default();
+        update.allow_host = self.allow_host;
+        update.add_hosts.clone_from(&self.add_host);
+        update.remove_hosts.clone_from(&self.remove_host);
+        update.sources = self.sources.as_ref().map(without_empty);
+        update.allow_volume_removal = self.allow_volume_removal;
+        update.egress = self.egress.as_ref().map(without_empty);
+        update.enforce_diego_fields = self.enforce_diego_fields;
+        update.mapped_ports.clone_from(&self.mapped_ports);
+        update.tcp_ports = self.tcp_ports.clone().map(|ranges| ranges.into_iter().flatten().collect());
+        update
+    }
+}
+
+/// The empty string is an empty range.
+fn port_range(text: &str) -> Result<RangeInclusive<u16>, RuleError> {
+    if text.is_empty() { Ok(RangeInclusive::new(1, 0)) } else { parse_ports(text) }
 }
 
 pub(crate) async fn run(
@@ -91,21 +131,10 @@ pub(crate) async fn run(
             }
             ("created", name, client.create_project(&create, false).await?)
         }
-        ProjectCommand::Set(Set {
-            name,
-            allow_host,
-            add_host,
-            remove_host,
-            sources,
-            allow_volume_removal,
-        }) => {
-            let mut update = ProjectUpdate::default();
-            (update.allow_host, update.add_hosts, update.remove_hosts) = (allow_host, add_host, remove_host);
-            update.sources = sources.map(|all| all.into_iter().filter(|name| !name.is_empty()).collect());
-            update.allow_volume_removal = allow_volume_removal;
-            let effect = client.update_project(&name, &update).await?;
+        ProjectCommand::Set(set) => {
+            let effect = client.update_project(&set.name, &set.to_update()).await?;
             note_handovers(&effect, console)?;
-            ("changed", name, effect)
+            ("changed", set.name, effect)
         }
         ProjectCommand::Rm(Target { name, consent }) => {
             if preview(&client.remove_project(&name, true).await?, "loses", console)? {
@@ -178,5 +207,19 @@ fn show(
         (!project.sources.is_empty()).then(|| ("SOURCES", escape::line(&project.sources.join(","))));
     let removal = project.allow_volume_removal.then(|| ("VOLUME REMOVAL", "yes".to_owned()));
     let shown = COLUMNS.into_iter().zip(values(project)).chain(sources).chain(removal);
-    options.output.print(project, facts(shown), console)
+    options.output.print(project, facts(shown.chain(network_facts(project))), console)
+}
+
+/// Those that differ from the defaults.
+fn network_facts(project: &ProjectEntry) -> impl Iterator<Item = (&'static str, String)> {
+    let rules =
+        |rules: &Vec<String>| if rules.is_empty() { "denies all".to_owned() } else { rules.join(",") };
+    let ports = Vec::from_iter(project.tcp_ports.iter().map(u16::to_string));
+    let all = [
+        ("EGRESS", project.egress.as_ref().map(rules)),
+        ("DIEGO FIELDS", project.enforce_diego_fields.then(|| "enforced".to_owned())),
+        ("MAPPED PORTS", project.mapped_ports.clone()),
+        ("TCP PORTS", (!ports.is_empty()).then(|| ports.join(","))),
+    ];
+    all.into_iter().filter_map(|(name, value)| Some((name, escape::line(&value?))))
 }

@@ -22,7 +22,6 @@ const VOLUME: &str = "__volume";
 const BUILD: &str = "__build";
 const ENTER: &str = "__enter";
 const TRIAL: &str = "__container-trial";
-pub(crate) const SECOND_STAGE: &str = "__container-init";
 
 /// The number of a chunk follows.
 const VARIABLE: &str = "CAPSTAN_CONTAINER_REQUEST_";
@@ -62,8 +61,8 @@ impl Enter {
 
 /// Starts and ends a container that needs no image. The process exits with 0, or writes to standard error
 /// what this machine lacks, and the remedy. `dir` is as [`Launch::dir`].
-pub fn trial(dir: PathBuf) -> Invocation {
-    encode(TRIAL, &dir)
+pub fn trial(dir: PathBuf, uses_slirp: bool) -> Invocation {
+    encode(TRIAL, &(dir, uses_slirp))
 }
 
 /// Runs the process that the first argument of the binary names; `None` if it names none of this crate. The
@@ -80,7 +79,6 @@ pub fn run_process(argument: &str) -> Option<ExitCode> {
             .and_then(launcher::trial)
             .map_err(with_apparmor_remedy)
             .map(ExitCode::from),
-        SECOND_STAGE => launcher::second_stage().map(ExitCode::from),
         ENTER => decode(variable).and_then(enter::run).map(ExitCode::from),
         _ => return None,
     };

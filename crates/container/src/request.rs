@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use capstan_base::egress::Rule;
 pub use capstan_types::ImageHealth;
 use capstan_types::{Container, Extras};
 use serde::{Deserialize, Serialize};
@@ -141,6 +142,35 @@ pub struct Launch {
     pub link_local: bool,
     #[serde(default)]
     pub range: AddressRange,
+    #[serde(default)]
+    pub egress: Egress,
+    #[serde(default)]
+    pub proxy_port: Option<ProxyPort>,
+}
+
+/// How the calls of a container leave its machine, and what limits them beside `extras.egress`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Egress {
+    /// Whether slirp4netns carries them, which has no filter.
+    pub uses_slirp: bool,
+    /// Holds a [`NetworkPolicy`](capstan_base::network_policy::NetworkPolicy) in JSON. The node replaces it by rename.
+    pub policy: Option<PathBuf>,
+    /// The project of a step. The policy has that of an LRP or a task, because it may change.
+    pub project: Option<String>,
+    /// Those of `egress_rules`. The policy says whether they count.
+    pub diego_rules: Vec<Rule>,
+}
+
+/// A port of the cell at which the proxies of the ingress reach the TCP `ports` of the container, with TLS.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProxyPort {
+    pub listen: SocketAddr,
+    /// In DER. Both sides show this one.
+    pub certificate: Vec<u8>,
+    /// Its private key, in PKCS #8.
+    pub key: Vec<u8>,
+    /// The ports of the cell that the policy may close. Fixed ones stay open.
+    pub closable: Vec<u16>,
 }
 
 /// The settings that only the container of a step has.
@@ -269,6 +299,14 @@ pub struct TunnelPort {
     pub port: u16,
     #[serde(rename = "ticket")]
     pub token: [u8; 16],
+    /// Both sides of a connection derive their TLS key from it. Without one, the port has no TLS.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret: Option<[u8; 32]>,
+}
+
+impl TunnelPort {
+    /// The first byte of a TLS connection. The token of a port with a secret must begin with another.
+    pub const TLS_HANDSHAKE: u8 = 0x16;
 }
 
 /// The file that lists the members of a container network. Launchers outlive upgrades, so it may only gain optional

@@ -11,8 +11,8 @@ use crate::failure::{Context, with_remedy};
 /// The usual `PATH` of root. That of other users often lacks `sbin`.
 pub(crate) const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-pub(crate) const INSTALL: &str = "install the package capstan-containers, or crun, skopeo, slirp4netns, uidmap, \
-                                  nftables, iproute2 and catatonit";
+pub(crate) const INSTALL: &str = "install the package capstan-containers, or crun, skopeo, uidmap, nftables, \
+                                  iproute2 and catatonit";
 
 /// Fedora and RHEL keep catatonit there.
 const LIBEXEC: &str = "/usr/libexec/catatonit:/usr/libexec/podman";

@@ -175,6 +175,7 @@ impl World {
             rootfs: RootfsProviders { preloaded: vec!["host".into()], schemes: vec![] },
             isolation: Default::default(),
             kept,
+            network: None,
         };
         self.report(worker, announce).unwrap();
     }
@@ -339,16 +340,21 @@ fn sandbox(number: u8) -> Sandbox {
 
 /// The port of its tunnel port is its index.
 fn running(key: ActualKey, instance_guid: u128) -> HostReport {
-    let tunnel_port =
-        Some(TunnelPort { port: key.index.try_into().unwrap(), token: instance_guid.to_be_bytes() });
+    let tunnel_port = Some(TunnelPort {
+        port: key.index.try_into().unwrap(),
+        token: instance_guid.to_be_bytes(),
+        secret: None,
+    });
     let net = Arc::new(NetInfo { address: "10.0.0.1".into(), tunnel_port, ..NetInfo::default() });
     HostReport::Running { key, instance_guid, net }
 }
 
 /// With a pool of that many addresses from 10.1.0.1.
 fn attach(key: ActualKey, instance_guid: u128, addresses: u32) -> HostReport {
-    let (tunnel_port, pool) =
-        (TunnelPort { port: 1, token: instance_guid.to_be_bytes() }, 0x0a01_0001..0x0a01_0001 + addresses);
+    let (tunnel_port, pool) = (
+        TunnelPort { port: 1, token: instance_guid.to_be_bytes(), secret: None },
+        0x0a01_0001..0x0a01_0001 + addresses,
+    );
     HostReport::Attach {
         key,
         instance_guid,

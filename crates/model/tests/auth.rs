@@ -548,6 +548,7 @@ fn stored_bytes_of_projects_are_as_shipped() {
                 add_hosts: hosts(),
                 remove_hosts: hosts(),
                 sources: None,
+                network: None,
             },
         ),
         ("blog", ProjectAction::Create { allow_host: false, hosts: vec![] }),

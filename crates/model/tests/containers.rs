@@ -268,5 +268,8 @@ fn the_value_of_a_secret_enters_a_header_once() {
 
 #[test]
 fn logs_do_not_show_a_tunnel_token() {
-    assert_eq!(format!("{:?}", TunnelPort { port: 1, token: [77; 16] }), "TunnelPort { port: 1, .. }");
+    assert_eq!(
+        format!("{:?}", TunnelPort { port: 1, token: [77; 16], secret: None }),
+        "TunnelPort { port: 1, .. }"
+    );
 }

@@ -15,7 +15,7 @@ use capstan_model::{
     blobs::BlobError,
     cluster::{
         members::InvitationId,
-        settings::{PlainHttp, ReadConsistency, Setting},
+        settings::{DiegoFields, PlainHttp, ReadConsistency, Setting},
     },
     ids::{ClusterId, DiskId, Epoch, JobId, NodeId, RequestId, TryNo},
     machine::{
@@ -29,7 +29,7 @@ use capstan_model::{
     },
     processes::{
         compose::{ComposeRefusal, PutCompose},
-        lrp::tag::ModificationTag,
+        lrp::{network_policy::MappedPorts, tag::ModificationTag},
     },
     requests::{
         ArgTerm, IndexValues,
@@ -413,7 +413,9 @@ fn setting_after(setting: &Setting) -> Option<Setting> {
         Setting::ArtifactDays(_) => Some(Setting::BlobQuotaMb(300)),
         Setting::BlobQuotaMb(_) => Some(Setting::UnusedImageMinutes(300)),
         Setting::UnusedImageMinutes(_) => Some(Setting::InstanceVolumeMinutes(300)),
-        Setting::InstanceVolumeMinutes(_) => None,
+        Setting::InstanceVolumeMinutes(_) => Some(Setting::DiegoFields(DiegoFields::Enforce)),
+        Setting::DiegoFields(_) => Some(Setting::MappedPorts(MappedPorts::Closed)),
+        Setting::MappedPorts(_) => None,
     }
 }
 

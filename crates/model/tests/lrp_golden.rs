@@ -20,7 +20,7 @@ use capstan_model::{
                 Upload,
             },
             actual::{ActualKey, InstanceKey, NetInfo, PortMapping, TunnelPort},
-            cell::{Announcement, Capacity, RootfsProviders},
+            cell::{Announcement, Capacity, CellNetwork, RootfsProviders},
             command::{
                 Apply, AuctionResults, Desire, LrpCommand, OfVersion, Placement, PlacementFailure,
                 UpdateDesired,
@@ -154,8 +154,15 @@ fn lrp_after(command: &LrpCommand) -> Option<LrpCommand> {
         | LrpCommand::Attach { .. }
         | LrpCommand::Healed { .. }
         | LrpCommand::Prepared { .. } => {
-            return None;
+            let network = CellNetwork {
+                addresses: vec![300],
+                ports: (1, 300),
+                uses_slirp: false,
+                has_plain_guests: true,
+            };
+            LrpCommand::SetCellNetwork { incarnation: incarnation(1, 2), network: Arc::new(network) }
         }
+        LrpCommand::SetCellNetwork { .. } => return None,
     })
 }
 
@@ -428,6 +435,7 @@ fn announcement() -> Announcement {
                 .map(|limit| Unlimited { limit, reason: "no controller".into() })
                 .to_vec(),
         },
+        network: None,
     }
 }
 
@@ -464,6 +472,7 @@ fn action() -> Action {
         resource_limits: ResourceLimits { nofile: Some(300) },
         user: text("vcap"),
         log_source: text("APP"),
+        suppress_log_output: false,
     }));
     let download = of(ActionKind::Download(Download {
         artifact: text("app"),
@@ -573,7 +582,7 @@ fn with_containers() -> Vec<String> {
     let (action, sandbox) =
         (Action { kinds: vec![ActionKind::Download(download)] }, apply.definition.sandbox.clone());
     let definition = Arc::new(TaskDefinition { action, sandbox, ..TaskDefinition::default() });
-    let tunnel_port = Some(TunnelPort { port: 61_000, token: [0xab; 16] });
+    let tunnel_port = Some(TunnelPort { port: 61_000, token: [0xab; 16], secret: None });
     let net = Arc::new(NetInfo { tunnel_port, is_idle: true, ..NetInfo::default() });
     let others = [
         Command::Task(TaskCommand::Desire(Arc::new(DesireTask { guid: guid("a-task"), definition }))),

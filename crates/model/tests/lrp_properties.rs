@@ -172,6 +172,7 @@ impl World {
             capacity: Capacity { memory_mb: 600, disk_mb: 100, containers: 4 },
             rootfs: RootfsProviders { preloaded: vec!["host".into()], schemes: vec![] },
             isolation: Isolation::default(),
+            network: None,
         };
         self.apply(Command::Lrp(LrpCommand::AnnounceCell(Box::new(announced))));
     }

@@ -61,6 +61,7 @@ fn cluster(version: u32) -> Replica {
             capacity: Capacity { memory_mb: 1_000, disk_mb: 1_000, containers: 10 },
             rootfs: RootfsProviders { preloaded: vec!["host".into()], schemes: vec![] },
             isolation: Default::default(),
+            network: None,
         };
         apply(&mut replica, Command::Lrp(LrpCommand::AnnounceCell(Box::new(cell)))).unwrap();
     }

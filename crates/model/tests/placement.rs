@@ -241,6 +241,7 @@ impl World {
             capacity: Capacity { memory_mb: 0, disk_mb: 0, containers: 20 + u32::try_from(node).unwrap() },
             rootfs: RootfsProviders { preloaded: vec!["host".into()], schemes: vec![] },
             isolation: Default::default(),
+            network: None,
         })));
     }
 

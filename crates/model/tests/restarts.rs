@@ -306,6 +306,7 @@ impl World {
             capacity: Capacity { memory_mb, disk_mb: 100, containers: 5 },
             rootfs: RootfsProviders { preloaded: vec!["host".into()], schemes: vec![] },
             isolation: Isolation::default(),
+            network: None,
         });
         let command = match every {
             0 => LrpCommand::AnnounceCell(announcement),

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::null_is_empty;
 
-/// One egress rule. If several rules match a connection, the last one counts.
+/// One egress rule. It allows calls, and a list of rules denies all others.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(default)]

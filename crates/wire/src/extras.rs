@@ -14,7 +14,12 @@ use serde::{
 };
 use serde_json::value::{RawValue, to_raw_value};
 
-use crate::{Container, Mount, Network, is_default};
+use crate::{CheckDefinition, Container, Mount, Network, is_default};
+
+/// A list in YAML becomes null when it loses its last entry.
+fn list_even_if_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<String>>, D::Error> {
+    Option::deserialize(from).map(|list: Option<Vec<String>>| Some(list.unwrap_or_default()))
+}
 
 /// The host paths with the time zone. Cells allow them by default, and no container can write to them.
 pub const TIME_ZONE_PATHS: [&str; 3] = ["/etc/localtime", "/etc/timezone", "/usr/share/zoneinfo"];
@@ -91,6 +96,16 @@ pub struct Extras {
     /// The header `Host` of the check `health.http`. It needs cluster version 6, but no image.
     #[serde(skip_serializing_if = "is_default")]
     pub health_host: String,
+    /// The only calls that the container may make beside those to the members of its networks, such as
+    /// `10.0.0.0/8:5432`. An empty list allows none, and so does the key without a value. It needs cluster version 7.
+    #[serde(skip_serializing_if = "is_default", deserialize_with = "list_even_if_null")]
+    pub egress: Option<Vec<String>>,
+    /// The most processes and threads of all users in the container; 0 is unlimited. It needs cluster version 7.
+    #[serde(skip_serializing_if = "is_default")]
+    pub max_pids: u32,
+    /// Diego's health checks, which replace `monitor`. It needs cluster version 7, but no image.
+    #[serde(skip_serializing_if = "is_default")]
+    pub check_definition: Option<CheckDefinition>,
 }
 
 /// A container that copies its `files` only into volumes that no program has written to.

@@ -26,6 +26,7 @@ pub mod spin_cycle;
 pub mod words;
 
 mod action;
+mod checks;
 mod container;
 mod egress;
 mod extras;
@@ -43,6 +44,7 @@ pub use self::{
     action::{
         Action, Download, EmitProgress, EnvironmentVariable, List, ResourceLimits, Run, Timeout, Try, Upload,
     },
+    checks::{CheckDefinition, HttpCheck, PortCheck, TcpCheck},
     container::{Container, File, Mount, Network, Ulimit},
     egress::{EgressRule, IcmpInfo, PortRange},
     extras::{Extended, Extras, OneOff, PathOptions, TIME_ZONE_PATHS, VolumeComparison},

@@ -46,7 +46,7 @@ pub struct DesiredLrpCreate {
     /// crashed.
     #[serde(rename = "start_timeout")]
     pub start_timeout_secs: u64,
-    /// The disk space to reserve at placement, in MiB. It is not a limit.
+    /// The disk space to reserve at placement, in MiB. With the setting `diego_fields`, it is also a limit.
     pub disk_mb: i64,
     /// In MiB; 0 is unlimited.
     pub memory_mb: i64,
@@ -69,7 +69,7 @@ pub struct DesiredLrpCreate {
     /// Any string of the caller, at most 10,240 bytes.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub annotation: String,
-    /// Diego's rules for outgoing connections. They have no effect; `internal` isolates a container.
+    /// Diego's rules for outgoing connections. They need the setting `diego_fields`, unlike `egress`.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
     pub egress_rules: Vec<EgressRule>,
     /// Overrides the defaults of the image.

@@ -24,7 +24,7 @@ pub struct TaskCreate {
     pub completion_callback_url: String,
     /// The task's CPU share when tasks and instances compete for CPU, from 0 to 100.
     pub cpu_weight: u64,
-    /// The disk space to reserve at placement, in MiB. It is not a limit.
+    /// The disk space to reserve at placement, in MiB. With the setting `diego_fields`, it is also a limit.
     pub disk_mb: i64,
     /// The domain that the task belongs to.
     pub domain: String,
@@ -53,7 +53,7 @@ pub struct TaskCreate {
     /// Names of secrets by file name. The files are in memory, under `$CAPSTAN_SECRETS`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "null_is_empty")]
     pub secret_files: BTreeMap<String, String>,
-    /// Diego's rules for outgoing connections. They have no effect; `internal` isolates a container.
+    /// Diego's rules for outgoing connections. They need the setting `diego_fields`, unlike `egress`.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
     pub egress_rules: Vec<EgressRule>,
     /// Overrides the defaults of the image.

@@ -284,6 +284,9 @@ pub struct CellSettings {
     /// Allow containers to call link-local addresses, such as the metadata service of a cloud
     #[arg(id = "cell.link_local", long, value_name = "BOOL", action = Set, default_value_t = false)]
     pub link_local: bool,
+    /// Let slirp4netns carry the outgoing calls of new containers, as before 0.6; the cell then takes no work with egress rules
+    #[arg(id = "cell.slirp4netns", long, value_name = "BOOL", action = Set, default_value_t = false)]
+    pub slirp4netns: bool,
     /// Private addresses for containers [default: 172.17.0.0/16, or another range if the machine has a route there]
     #[arg(id = "cell.container_range", long, value_name = "CIDR")]
     pub container_range: Option<capstan_container::AddressRange>,

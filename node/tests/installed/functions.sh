@@ -13,7 +13,14 @@ prints() {
   ((status == 0)) && grep -qE -- "$1" <<<"$output"
 }
 
-# The same for a command that must fail.
+# Succeeds if a command does, and no line of its output matches $1.
+omits() {
+  local output
+  output=$("${@:2}" 2>&1) || { echo "$output" && return 1; }
+  not grep -E -- "$1" <<<"$output"
+}
+
+# Like `prints`, for a command that must fail.
 fails() {
   prints "$1" not "${@:2}"
 }
@@ -29,6 +36,26 @@ await() {
     ((SECONDS < deadline)) || { echo "waited too long for $*: $output" && return 1; }
     sleep 0.5
   done
+}
+
+# Calls each argument, with its output in a file. Stages print their figures to descriptor 3.
+run_stages() {
+  local begun
+  exec 3>&1
+  trap 'print_failed_stage >&3 2>&1' EXIT
+  for stage in "$@"; do
+    begun=$SECONDS
+    "$stage" &>"$stage.log"
+    echo "$(date +%T) $stage passed in $((SECONDS - begun)) s"
+  done
+  trap - EXIT
+}
+
+print_failed_stage() {
+  tail -n 60 "$stage.log"
+  capstan ingress ls || true
+  capstan cluster doctor || true
+  echo "$stage FAILED at $(date +%T)"
 }
 
 # Succeeds if the filter $1 of jq is true for the output of a command of capstan.

@@ -176,6 +176,28 @@ stop: {after: 0s, within: 1s}
 #$ prints '^1000$' capstan exec "$ID" -- stat -c %u /home/app
 #$ fails 'beside compare' apply --set 'one_off.replace./a=/b'
 
+--- # confined, needs an image
+run: exec sleep 600
+egress: ["10.0.0.1:8000"]
+max_pids: 40
+stop: {after: 0s, within: 1s}
+#$ apply
+#$ inside 'nc 10.0.0.1 8000 -e true && ! nc 10.0.0.1 5000 -e true'
+#$ inside '! sh -c "for n in \$(seq 50); do sleep 1 & done; wait"'
+
+--- # checks
+run: mkdir -p site; cd site; echo fine >ready; exec $HTTPD $PORT
+ports: [8080]
+check_definition:
+  log_source: CHECKS
+  checks:
+    - tcp_check: {port: 8080, connect_timeout_ms: 30000, interval_ms: 1000}
+    - http_check: {port: 8080, path: /ready, request_timeout_ms: 30000, interval_ms: 1000}
+stop: {after: 0s, within: 1s}
+#$ apply
+#$ inside 'rm site/ready'
+#$ logs 'CHECKS.*404'
+
 --- # docker, needs an image
 run: echo start >>/kept/starts; until test -e /dev/shm/crash; do sleep 1; done; exit 1
 ports: [80]

@@ -645,6 +645,14 @@ steps:
   stranger: {network: other, run: "! wget -T 2 -qO- http://site:8080/"}
 #$ prints hello start
 
+--- # egress, needs an image
+egress: ["10.0.0.1:8000"]
+steps:
+  allowed: wget -qO- http://10.0.0.1:8000/$ID/outside
+  denied: {egress: [], run: "! wget -qO- http://10.0.0.1:8000/$ID/outside"}
+#$ echo reached >"$DIR/outside"
+#$ prints 'denied a call to 10.0.0.1:8000' start
+
 --- # services
 secret_files: {key: rows/password}
 env: {GET: "${{ 'curl -fsS' if '$KIND' == 'host' else 'wget -qO-' }}"}

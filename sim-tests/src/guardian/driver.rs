@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    net::{IpAddr, Ipv4Addr},
+    net::Ipv4Addr,
     ops::Range,
     sync::{
         Arc, Mutex, MutexGuard, OnceLock,
@@ -17,7 +17,9 @@ use capstan_model::processes::{
         action::{Download, EnvVar, Upload},
         actual::{ActualKey, InstanceKey, NetInfo, PortMapping, TunnelPort},
         bindings::Bindings,
+        cell::CellNetwork,
         definition::Definition,
+        network_policy::has_own_network,
         sandbox::{Mount, MountOrigin, Sandbox},
         version::Health,
     },
@@ -41,7 +43,7 @@ use tokio::{sync::oneshot, time::sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    images, launcher,
+    HasTls, images, launcher,
     line::{Line, Message, Order},
     units::UnitStart,
 };
@@ -68,6 +70,7 @@ pub(crate) struct SimDrivers {
     directories: Arc<VolumeDirectories>,
     /// The instances and tasks of earlier incarnations that no driver continues yet, by guid.
     kept: Mutex<BTreeMap<u128, Held>>,
+    has_tls: HasTls,
 }
 
 /// The parts of an instance that outlive its node.
@@ -108,10 +111,10 @@ impl Contents {
 }
 
 impl SimDrivers {
-    pub(super) fn new(node: Place, line: Line, directories: Arc<VolumeDirectories>) -> Self {
+    pub(super) fn new(node: Place, line: Line, directories: Arc<VolumeDirectories>, has_tls: HasTls) -> Self {
         // No other program listens on a simulated machine.
         let ports = HostPorts::where_free(Ipv4Addr::UNSPECIFIED.into(), PORTS, |_| true);
-        Self { node, line, ports, directories, kept: Mutex::default() }
+        Self { node, line, ports, directories, kept: Mutex::default(), has_tls }
     }
 
     /// Takes over the instances and tasks that the guardian has kept. Call it after the incarnation has
@@ -165,8 +168,8 @@ impl SimDrivers {
         sleep(DIRECTORY_TIME).map(move |()| directories.change(node, &name, change)).map(Ok).boxed()
     }
 
-    fn address(&self) -> IpAddr {
-        Ipv4Addr::new(10, 0, 0, u8::try_from(self.node).unwrap_or(u8::MAX)).into()
+    fn address(&self) -> Ipv4Addr {
+        Ipv4Addr::new(10, 0, 0, u8::try_from(self.node).unwrap_or(u8::MAX))
     }
 
     fn held(&self) -> MutexGuard<'_, BTreeMap<u128, Held>> {
@@ -196,7 +199,10 @@ impl Drivers for SimDrivers {
         key: &ActualKey,
         instance: InstanceKey,
         definition: &Definition,
+        has_tls: bool,
     ) -> Result<DrivenUnit, DriverError> {
+        let mut begun = self.has_tls.lock().expect("nothing panics while holding it");
+        let has_tls = *begun.entry(instance.instance_guid).or_insert(has_tls);
         let unit = Unit::Instance { key: key.clone(), instance };
         let contents =
             Contents::new(&definition.rootfs, &definition.env, &definition.sandbox, definition.bindings());
@@ -209,14 +215,23 @@ impl Drivers for SimDrivers {
         let net = NetInfo {
             address: self.address().to_string().into(),
             ports: shown.collect(),
-            tunnel_port: definition
-                .sandbox
-                .network
-                .as_ref()
-                .map(|_| TunnelPort { port: 1, token: instance.instance_guid.to_be_bytes() }),
+            tunnel_port: definition.sandbox.network.as_ref().map(|_| TunnelPort {
+                port: 1,
+                token: instance.instance_guid.to_be_bytes(),
+                secret: has_tls.then_some([7; 32]),
+            }),
+            has_filter: has_tls && has_own_network(&definition.rootfs, &definition.sandbox),
             ..NetInfo::default()
         };
         Ok(DrivenUnit { driver, net: Arc::new(net) })
+    }
+
+    fn network(&self) -> CellNetwork {
+        CellNetwork {
+            addresses: vec![self.address().to_bits()],
+            ports: PORTS.into_inner(),
+            ..CellNetwork::default()
+        }
     }
 
     /// Small, so that instances compete for its addresses.

@@ -4,7 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use capstan_api::ports::{ImageTags, ResolveError};
 use capstan_client::cluster::ImageDefaults;
-use capstan_container::request::{Launch, Store};
+use capstan_container::request::{Egress, Launch, Store};
 use capstan_model::{blobs::ImageId, ids::hex, machine::sha256, requests::steps::JobImage, sometimes};
 use capstan_node::{
     net::blobs::ImageFiles,
@@ -57,6 +57,8 @@ impl Containers for SimContainers {
             cluster_dns: None,
             link_local: false,
             range: Default::default(),
+            egress: Egress::default(),
+            proxy_port: None,
         }
     }
 }

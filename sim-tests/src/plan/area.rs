@@ -72,6 +72,8 @@ pub enum Area {
     Volumes,
     /// Workers, their gateways and their labels
     Workers,
+    /// Containers get TLS and egress rules while their cluster is upgraded
+    Networks,
     /// The blob store, and the logs of tries
     Blobs,
     /// Releases and rollbacks of a compose stack
@@ -96,13 +98,14 @@ impl Area {
             Self::Scenarios | Self::FaultyScenarios => scenario::NAMES.len(),
             Self::Mixed => 8,
             Self::Steps => 5,
-            Self::Members | Self::Volumes | Self::Workers | Self::Blobs => 3,
+            Self::Members | Self::Volumes | Self::Blobs => 3,
             Self::Leases
             | Self::Reads
             | Self::Drains
             | Self::Backups
             | Self::Restarts
             | Self::Updates
+            | Self::Workers
             | Self::Secrets => 2,
             _ => 1,
         }
@@ -141,6 +144,7 @@ impl Area {
             Self::Triggers => with_pipelines(Kind::Triggers),
             Self::Volumes => aimed::add(workers::add(volumes::draw(seed))),
             Self::Workers => aimed::add(workers::draw(seed)),
+            Self::Networks => aimed::add(workers::with_networks(seed)),
             Self::Blobs => blobs::draw(seed),
             Self::Stacks => aimed::add(stacks::draw(seed)),
             Self::Restores => aimed::add(stacks::with_backups(seed)),

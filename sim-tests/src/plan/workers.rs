@@ -3,12 +3,14 @@
 
 use std::time::Duration;
 
+use capstan_model::machine::versions;
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 use super::{Plan, narrow};
 use crate::{
     coverage::SMALL_PIECE,
     faults::{Moment, Swarm},
+    versions_load::{NeverUpgraded, VersionsLoad},
     worker_load::WorkerLoad,
 };
 
@@ -24,9 +26,26 @@ pub(super) fn draw(seed: u64) -> Plan {
         think_max: Duration::from_millis(1_200),
         liars: rng.random_bool(0.5).into(),
         removes: rng.random_bool(0.5),
+        has_networks: false,
     };
     let plan = narrow::draw(seed, Moment::Workers);
     Plan { workers, buggify: plan.buggify.including(SMALL_PIECE), ..plan }
+}
+
+/// The cluster begins with version 6, whose containers have neither TLS nor a filter.
+pub(super) fn with_networks(seed: u64) -> Plan {
+    let mut plan = draw(seed);
+    let mut rng = SmallRng::seed_from_u64(!seed ^ WORKERS);
+    plan.workers.has_networks = true;
+    plan.versions = VersionsLoad {
+        old: 1,
+        old_version: versions::V6,
+        operators: 1,
+        think_max: Duration::from_secs(2),
+        due_after: Some(Duration::from_secs(2)),
+        never_upgraded: if rng.random_bool(0.5) { NeverUpgraded::Workers } else { NeverUpgraded::None },
+    };
+    plan
 }
 
 /// Gives half of the plans one to eight workers, and their faults.
@@ -42,6 +61,7 @@ pub(super) fn add(mut plan: Plan) -> Plan {
         think_max: Duration::from_millis(1_500 << rng.random_range(0..3)),
         liars: rng.random_bool(0.3).into(),
         removes: rng.random_bool(0.3) && has_faults,
+        has_networks: false,
     };
     if has_faults {
         let swarm =

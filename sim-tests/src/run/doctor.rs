@@ -9,7 +9,18 @@ use capstan_client::{
     doctor::{self, Finding, Problem},
     spin_cycle::UtcTime,
 };
-use capstan_model::{processes::volumes::instance, sometimes, time::Timestamp};
+use capstan_model::{
+    machine::state::State,
+    processes::{
+        lrp::{
+            actual::{ActualRecord, InstancePhase},
+            guid::ProcessGuid,
+        },
+        volumes::instance,
+    },
+    sometimes,
+    time::Timestamp,
+};
 use http::{Request, StatusCode};
 
 use super::rest;
@@ -84,7 +95,23 @@ fn is_true_after_faults(world: &World, finding: &Finding) -> bool {
     if finding.code == Problem::LostVolume && has_lost_volume {
         return true;
     }
+    // An instance of version 6 has no filter until an operator restarts it.
+    let mut restarts = without_filter(&state).map(|guid| format!("capstan lrp restart {guid}"));
+    if restarts.any(|restart| finding.next_step.command == Some(restart)) {
+        return true;
+    }
     left_by_faults(world, AHEAD_MIN).any(|problem| problem == finding.code)
+}
+
+/// The LRPs with a container that has started without a filter.
+fn without_filter(state: &State) -> impl Iterator<Item = &ProcessGuid> {
+    let lacks_filter = |actual: &ActualRecord| match &actual.phase {
+        InstancePhase::Running { net, .. } => net.tunnel_port.is_some() && !net.has_filter,
+        _ => false,
+    };
+    let groups = state.lrps.groups();
+    let lacking = groups.filter(move |(_, group)| group.records().any(|(_, actual)| lacks_filter(actual)));
+    lacking.map(|(key, _)| &key.guid)
 }
 
 /// The problems of the cluster that faults have left, and that the doctor must report.

@@ -2,6 +2,7 @@
 //!
 //! * `joining.rs`: machines join, and operators remove and replace them.
 //! * `placing.rs`: clients that run the parts and LRPs of `work.rs` and `placed.yaml`, change labels and call workers.
+//! * `networks.rs`: a client with containers in a network, egress rules, and the settings for them.
 //! * `relabelling.rs`: an operator who changes labels between an auction and its commit.
 //! * `lying.rs`: workers that report the work of others, or send nonsense.
 //! * `settling.rs`: the workers of a healed cluster.
@@ -10,6 +11,7 @@
 
 mod joining;
 mod lying;
+mod networks;
 mod placing;
 mod relabelling;
 mod settling;
@@ -44,6 +46,9 @@ pub struct WorkerLoad {
     pub liars: u64,
     /// Whether an operator removes and replaces workers.
     pub removes: bool,
+    /// Whether a client runs containers in a network, and changes the rules for them.
+    #[serde(default)]
+    pub has_networks: bool,
 }
 
 impl WorkerLoad {
@@ -67,6 +72,9 @@ pub(crate) fn operate(tasks: &mut JoinSet<()>, world: &World, load: WorkerLoad, 
     }
     if load.clients > 0 {
         tasks.spawn_local(relabelling::operate(Arc::clone(&world.machines), !seed));
+    }
+    if load.has_networks {
+        tasks.spawn_local(networks::operate(world.clone(), load.think_max, seed.rotate_left(1)));
     }
     if load.removes {
         tasks.spawn_local(joining::replace(world.clone(), seed));

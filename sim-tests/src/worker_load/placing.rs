@@ -26,19 +26,17 @@ const LIVE_MAX: usize = 16;
 /// A server waits this long for the reply of a worker.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-struct PlacingClient {
+pub(super) struct PlacingClient {
     world: World,
     calls: Calls,
-    rng: SmallRng,
+    pub(super) rng: SmallRng,
 }
 
 /// Runs one client, for as long as the faults last.
 pub(super) async fn operate(world: World, think_max: Duration, seed: u64) {
-    let calls = Calls::new(Arc::clone(&world.machines.net), Arc::clone(&world.machines.oracle), "placing");
-    let mut client = PlacingClient { world, calls, rng: SmallRng::seed_from_u64(seed) };
+    let mut client = PlacingClient::new(world, seed);
     loop {
-        sleep(client.rng.random_range(Duration::ZERO..=think_max)).await;
-        let state = client.world.machines.oracle.committed_state();
+        let state = client.think(think_max).await;
         if state.allows(versions::V4) {
             client.act(&state).await;
         }
@@ -46,6 +44,18 @@ pub(super) async fn operate(world: World, think_max: Duration, seed: u64) {
 }
 
 impl PlacingClient {
+    pub(super) fn new(world: World, seed: u64) -> Self {
+        let calls =
+            Calls::new(Arc::clone(&world.machines.net), Arc::clone(&world.machines.oracle), "placing");
+        Self { world, calls, rng: SmallRng::seed_from_u64(seed) }
+    }
+
+    /// Returns the committed state after a pause.
+    pub(super) async fn think(&mut self, most: Duration) -> State {
+        sleep(self.rng.random_range(Duration::ZERO..=most)).await;
+        self.world.machines.oracle.committed_state()
+    }
+
     async fn act(&mut self, state: &State) {
         let machine = self.world.machines.any(&mut self.rng);
         let (guid, is_system) = work::LRPS[self.rng.random_range(0..work::LRPS.len())];
@@ -127,10 +137,14 @@ impl PlacingClient {
         machines.net.give(server, Box::new(move || Box::pin(called)));
     }
 
-    /// Sends a call once. The state may refuse it, but it is valid.
-    async fn send(&mut self, method: Method, path: &str, body: &Value) {
+    /// Sends a call once, with a string as plain text. The state may refuse it, but it is valid.
+    pub(super) async fn send(&mut self, method: Method, path: &str, body: &Value) {
         let call = Call::new(method, path);
-        let call = if body.is_null() { call } else { call.with_body(body.to_string()) };
+        let call = match body {
+            Value::Null => call,
+            Value::String(text) => call.with_body(text.clone()),
+            json => call.with_body(json.to_string()),
+        };
         let Answer::Response(response) = self.calls.read(&mut self.rng, &call).await else { return };
         let text = String::from_utf8_lossy(response.body());
         let is_refused = match response.status() {

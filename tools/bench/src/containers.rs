@@ -13,7 +13,7 @@ use std::{
 };
 
 use anyhow::{Context, ensure};
-use capstan_container::request::{ImageRequest, Invocation, Launch, PulledImage, Store};
+use capstan_container::request::{Egress, ImageRequest, Invocation, Launch, PulledImage, Store};
 use nix::sys::prctl;
 use serde::Serialize;
 
@@ -129,6 +129,8 @@ fn launcher(program: &Path, dir: &Path, image: &str) -> anyhow::Result<Command> 
         cluster_dns: None,
         link_local: false,
         range: Default::default(),
+        egress: Egress::default(),
+        proxy_port: None,
     };
     Ok(capstan(program, launch.invocation()))
 }

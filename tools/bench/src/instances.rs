@@ -129,6 +129,7 @@ async fn announce(cluster: &ClusterHandle) -> anyhow::Result<()> {
             capacity: Capacity { memory_mb: 1 << 30, disk_mb: 1 << 30, containers: 1 << 20 },
             rootfs: RootfsProviders { preloaded: vec!["host".into()], schemes: vec![] },
             isolation: Isolation::default(),
+            network: None,
         };
         propose(cluster, Command::Lrp(LrpCommand::AnnounceCell(Box::new(announcement)))).await?;
     }

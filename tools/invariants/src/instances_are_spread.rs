@@ -16,7 +16,7 @@ use capstan_model::{
 use crate::{Committed, Invariant, is_allowed, used, verdicts::judged};
 
 /// Checks only placements that were planned from the same state in which they are applied: no event of an
-/// LRP, cell, label or task lies between the last change of the index and its placement, and the same entry places
+/// LRP, cell, label, setting or task lies between the last change of the index and its placement, and the same entry places
 /// nothing else.
 #[derive(Default)]
 pub(crate) struct InstancesAreSpread {
@@ -48,7 +48,7 @@ impl Invariant for InstancesAreSpread {
             {
                 self.formed.insert(key.clone(), committed.index);
             }
-            if matches!(event, Event::Lrp(_) | Event::Task(_) | Event::LabelsChanged { .. }) {
+            if matters_to_auction(event) {
                 (self.changed, self.was_braked) = (committed.index, false);
             }
         }
@@ -58,10 +58,7 @@ impl Invariant for InstancesAreSpread {
 
 impl InstancesAreSpread {
     fn judge(&self, committed: &Committed, counts: impl Fn(&Cell) -> bool) -> Result<(), String> {
-        let mut happened = committed
-            .events
-            .iter()
-            .filter(|event| matches!(event, Event::Lrp(_) | Event::Task(_) | Event::LabelsChanged { .. }));
+        let mut happened = committed.events.iter().filter(|event| matters_to_auction(event));
         let (Some(event), None) = (happened.next(), happened.next()) else { return Ok(()) };
         let Event::Lrp(LrpEvent::ActualChanged { key, before, after, .. }) = event else { return Ok(()) };
         let (InstancePhase::Unclaimed { .. }, InstancePhase::Claimed { instance, .. }) =
@@ -99,6 +96,10 @@ impl InstancesAreSpread {
             None => Ok(()),
         }
     }
+}
+
+fn matters_to_auction(event: &Event) -> bool {
+    matches!(event, Event::Lrp(_) | Event::Task(_) | Event::LabelsChanged { .. } | Event::SettingChanged(_))
 }
 
 /// The number of instances of the same LRP on each cell. The old copies that an update replaces do not count.

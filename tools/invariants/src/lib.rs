@@ -41,7 +41,7 @@ mod workers_are_forgotten_by_rule;
 
 use capstan_model::{
     auth::Author,
-    ids::CommandId,
+    ids::{CommandId, NodeId},
     machine::{
         apply::ApplyOutput,
         command::{Command, DecodedCommand, EncodedCommand, Idempotency},
@@ -54,6 +54,7 @@ use capstan_model::{
         lrp::{
             actual::{ActualKey, ActualRecord},
             cell::{Cell, UsedResources},
+            network_policy,
         },
         task,
         volumes::instance,
@@ -190,13 +191,14 @@ pub fn used(state: &State, cell: &Cell) -> UsedResources {
     used
 }
 
-/// Whether the labels, pins and fixed ports of a waiting record allow a cell. Reads every record.
+/// Whether the labels, pins, egress rules and fixed ports of a waiting record allow a cell. Reads every record.
 pub fn is_allowed(state: &State, key: &ActualKey, actual: &ActualRecord, cell: &Cell) -> bool {
     let node = cell.incarnation.node;
     let program = state.lrps.program(&key.guid, actual.version).filter(|_| !actual.is_pinned());
     let home = program.and_then(|program| instance::home(state, key, &program.definition));
     if !home.map_or_else(|| may_run(state, key, actual, node), |home| home == node)
         || !labels_are_kept::has_place(state, key, actual, cell.incarnation)
+        || lacks_filter(state, key, actual, node)
     {
         return false;
     }
@@ -221,4 +223,12 @@ pub fn is_allowed(state: &State, key: &ActualKey, actual: &ActualRecord, cell: &
     let mut taken = on_node.flat_map(|other| other.fixed_ports());
     let has_ports = !taken.any(|taken| bindings.ports.iter().any(|port| port.collides_with(taken)));
     has_volumes && has_ports && bindings.cell.is_none_or(|pinned| pinned == node)
+}
+
+fn lacks_filter(state: &State, key: &ActualKey, actual: &ActualRecord, node: NodeId) -> bool {
+    let Some(program) = state.lrps.program(&key.guid, actual.version) else { return false };
+    let lrp = &program.definition;
+    let scope = network_policy::scope(state, network_policy::project_of(state, key.guid.as_str()));
+    network_policy::needs_filter(&scope, &lrp.rootfs, &lrp.sandbox, &lrp.egress_rules)
+        && !network_policy::can_filter(state, node)
 }

@@ -1,5 +1,6 @@
 //! `/cluster/v1/ingress`: the configuration of the proxies, and its routes.
 
+mod backends;
 mod traefik;
 
 use std::{sync::Arc, time::Duration};
@@ -7,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use capstan_model::{
     auth::projects::ObjectKind,
-    ingress::{PROXY, routes, sites::Sites},
+    ingress::{PROXY, routes, sites::Sites, tcp},
     machine::{budget::StatePart, state::State},
     processes::lrp::actual::ActualKey,
 };
@@ -96,8 +97,7 @@ async fn shared_configuration(
     // The work stores its result, because a proxy may give up before the end.
     let built = busy::run_blocking(move || -> Result<_, MemoryFull> {
         let _permit = permit;
-        let json =
-            traefik::configuration(&inputs, &Sites::of(view.state()), is_managed, bytes_max(view.state()))?;
+        let json = traefik::configuration(&inputs, view.state(), is_managed, bytes_max(view.state()))?;
         Ok((configs[slot].insert(ProxyConfig::new(inputs, json)).body(), view.index()))
     });
     Ok(built.await??)
@@ -122,7 +122,12 @@ pub(crate) async fn list_routes(api: &Context, head: &RequestHead<'_>) -> Result
                 route.restricted = is_restricted;
                 route
             });
-        at_index(response::json(StatusCode::OK, &all.collect::<Vec<_>>()), view.index())
+        let ports =
+            tcp::all(state).filter(|(desired, _)| visible.has(ObjectKind::Lrp, desired.guid.as_str()));
+        let mut all =
+            Vec::from_iter(all.chain(ports.map(|(it, route)| ingress::tcp_to_wire(state, it, route))));
+        all.sort_by(|one, other| one.process_guid.cmp(&other.process_guid));
+        at_index(response::json(StatusCode::OK, &all), view.index())
     });
     response.await
 }

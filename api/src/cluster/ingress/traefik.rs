@@ -1,4 +1,4 @@
-//! The dynamic configuration of Traefik 3.7, for the entry points `web` and `websecure`.
+//! The dynamic configuration of Traefik 3.7, for the entry points `web` and `websecure`, and `tcpPORT` for TCP routes.
 //!
 //! Names that end in `@file` are in the manifest of the managed proxies. Hosts and paths have no character with a meaning
 //! in a rule, and networks are printed from their parsed form.
@@ -13,7 +13,7 @@ use capstan_model::{
     certificates::Config,
     ingress::{
         declared::{SITE_PART_BYTES_MAX, Site},
-        sites::Sites,
+        sites::{Sites, tcp_targets},
     },
     machine::state::State,
 };
@@ -23,6 +23,7 @@ use serde_json::{
     value::{RawValue, to_raw_value},
 };
 
+use super::backends::{PLAIN_TRANSPORT, Services, balancer, plain_transport};
 use crate::{
     context::proxy_config::ProxyInputs,
     http::{headers::VIA_INGRESS, memory::MemoryFull},
@@ -48,6 +49,8 @@ struct Router<'a> {
 struct Document<'a> {
     http: Http<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    tcp: Option<Tcp<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     tls: Option<Value>,
 }
 
@@ -62,6 +65,15 @@ struct Http<'a> {
     /// The name of the middleware for each list of networks and kind of caller. All sites with that list share it.
     #[serde(skip)]
     allow_lists: BTreeMap<(&'a [String], &'static str), String>,
+}
+
+/// The section `tcp`.
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Tcp<'a> {
+    routers: Entries<'a>,
+    servers_transports: Entries<'a>,
+    services: Entries<'a>,
 }
 
 /// Entries by name.
@@ -107,6 +119,7 @@ pub(super) fn inputs(state: &State, certificates: &ServedCertificates) -> Option
         index: state.index(),
         config: state.certificates.config()?.clone(),
         lrps: state.lrps.clone(),
+        projects: state.auth.policy().projects.clone(),
         server_urls: servers.map(|node| format!("https://{}", node.http_address)).collect(),
         certificates: certificates.chosen().map(|it| (it.chain.clone(), it.key.clone())).collect(),
     })
@@ -115,13 +128,14 @@ pub(super) fn inputs(state: &State, certificates: &ServedCertificates) -> Option
 /// The configuration in JSON, unless it has more than `bytes_max`.
 pub(super) fn configuration(
     inputs: &ProxyInputs,
-    sites: &Sites,
+    state: &State,
     is_managed: bool,
     bytes_max: usize,
 ) -> Result<Bytes, MemoryFull> {
     let pairs = inputs.certificates.iter().map(|(chain, key)| json!({ "certFile": chain, "keyFile": key }));
     let tls = (!inputs.certificates.is_empty()).then(|| json!({ "certificates": Vec::from_iter(pairs) }));
-    let document = Document { http: http(inputs, sites, is_managed), tls };
+    let sites = Sites::of(state);
+    let document = Document { http: http(inputs, &sites, is_managed), tcp: tcp(state), tls };
     let mut counter = ByteCounter { bytes: 0, bytes_max };
     if serde_json::to_writer(&mut counter, &document).is_err() {
         tracing::warn!(
@@ -154,7 +168,9 @@ fn http<'a>(inputs: &'a ProxyInputs, sites: &'a Sites, is_managed: bool) -> Http
             );
             (name.clone(), "noop@internal".to_owned())
         } else {
-            http.services.set(&name, balancer(&target.urls, "sites", is_managed));
+            let Services { services, transports } = Services::http(&name, &target.backends, is_managed);
+            http.services.extend(services);
+            http.servers_transports.extend(transports);
             ("retry".to_owned(), name.clone())
         };
         let (rank, allow) = (site.path.len(), sites.allow_lists(site));
@@ -172,7 +188,26 @@ fn http<'a>(inputs: &'a ProxyInputs, sites: &'a Sites, is_managed: bool) -> Http
     http
 }
 
+/// `None` without TCP ports. One without instances closes each connection, where Traefik would wait for HTTP.
+fn tcp(state: &State) -> Option<Tcp<'static>> {
+    let mut tcp = Tcp::default();
+    for (port, groups) in tcp_targets(state) {
+        let name = format!("tcp{port}");
+        let Services { services, transports } = Services::tcp(&name, &groups);
+        tcp.services.extend(services);
+        tcp.servers_transports.extend(transports);
+        tcp.routers.set(&name, json!({ "entryPoints": [name], "rule": "HostSNI(`*`)", "service": name }));
+    }
+    (!tcp.routers.0.is_empty()).then_some(tcp)
+}
+
 impl Entries<'_> {
+    fn extend(&mut self, entries: Vec<(String, Value)>) {
+        for (name, value) in entries {
+            self.set(name, value);
+        }
+    }
+
     fn set(&mut self, name: impl Into<String>, value: Value) {
         let encoded = to_raw_value(&value).expect("a value is plain data with text keys");
         self.0.insert(name.into(), Entry::Encoded(encoded));
@@ -258,26 +293,6 @@ fn to_https(rule: &str, config: &Config) -> Value {
     router
 }
 
-/// A managed proxy avoids a backend that fails twice in a row, also while it gets no new configuration.
-///
-/// A status of 500 is such a failure, so one broken page could take all backends out. Each therefore has a second entry
-/// with a tiny weight, which always stays: Traefik finds the entry to drop by its URL with the scheme in lower case.
-fn balancer(urls: &BTreeSet<String>, transport: &str, is_managed: bool) -> Value {
-    if !is_managed || urls.len() < 2 {
-        let servers = Vec::from_iter(urls.iter().map(|url| json!({ "url": url })));
-        return json!({ "loadBalancer": { "servers": servers, "serversTransport": transport } });
-    }
-    let both = |url: &String| {
-        let last_resort = url[..1].to_uppercase() + &url[1..];
-        [json!({ "url": url, "weight": 1_000 }), json!({ "url": last_resort, "weight": 1 })]
-    };
-    json!({ "loadBalancer": {
-        "servers": Vec::from_iter(urls.iter().flat_map(both)),
-        "serversTransport": transport,
-        "passiveHealthCheck": { "maxFailedAttempts": 2, "failureWindow": "30s" },
-    } })
-}
-
 fn add_own_routers<'a>(http: &mut Http<'a>, inputs: &'a ProxyInputs) {
     let config = &inputs.config;
     // So a proxy is healthy only once it has its routes.
@@ -339,10 +354,7 @@ fn shared(inputs: &ProxyInputs) -> Http<'_> {
     // Only if no byte of the request was sent.
     http.middlewares.set("retry", json!({ "retry": { "attempts": 4, "initialInterval": "50ms" } }));
     http.middlewares.set("next-node", json!({ "retry": { "attempts": 6, "status": ["404", "500-504"] } }));
-    // A request fails if its instance closes the idle connection just then. Gunicorn does that after 2 s.
-    let timeouts = json!({ "dialTimeout": "2s", "idleConnTimeout": "1s" });
-    http.servers_transports
-        .set("sites", json!({ "maxIdleConnsPerHost": 200, "forwardingTimeouts": timeouts }));
+    http.servers_transports.set(PLAIN_TRANSPORT, plain_transport());
     // The response is public and travels on as plain HTTP, and a server may have a certificate of any CA.
     let timeouts = json!({ "dialTimeout": "1s", "responseHeaderTimeout": "2s" });
     http.servers_transports

@@ -32,7 +32,7 @@ use crate::{
     ops::{
         lrps::{
             apply,
-            enforcement::{Requirements, name_unenforced},
+            enforcement::{self, name_unenforced},
             generate, hosts, images,
         },
         nodes,
@@ -69,7 +69,8 @@ pub(crate) async fn apply(
     if is_plan {
         return plan::plan(api, head, apply, resolved?).await;
     }
-    let (guid, definition) = (apply.guid.clone(), apply.definition.clone());
+    let guid = apply.guid.clone();
+    let unenforced = enforcement::of_manifest(api.parts.cluster.view().state(), &apply);
     let key = apply::key_of_job(api, head).await?.or(headers::idempotency(head, body)?);
     let response = match resolved {
         Ok(_) => propose(api, head, &guid, key, LrpCommand::Apply(Arc::new(apply))).await?,
@@ -78,12 +79,7 @@ pub(crate) async fn apply(
     if !response.status().is_success() {
         return Ok(response);
     }
-    let (disk_mb, privileged) = (definition.disk_mb, definition.privileged);
-    Ok(name_unenforced(
-        response,
-        &Requirements { disk_mb, egress_rules: &definition.egress_rules, privileged },
-        [],
-    ))
+    Ok(name_unenforced(response, &unenforced))
 }
 
 /// Continues an update after its canaries.

@@ -16,7 +16,7 @@ use crate::{
         request::RequestHead,
         response::{self, Response, at_index},
     },
-    ops::lrps::shapes::cell_id,
+    ops::lrps::{enforcement, shapes::cell_id},
 };
 
 /// Responds with the plan of an update, and proposes nothing.
@@ -67,5 +67,6 @@ fn planned(state: &State, apply: &Apply, image: Option<ImageDefaults>) -> Result
         unplaced,
         waits_for_promotion: plan.waits_for_promotion,
         lasts_secs: plan.lasts.as_secs(),
+        not_enforced: enforcement::of_manifest(state, apply),
     })
 }

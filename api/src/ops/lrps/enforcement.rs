@@ -1,6 +1,15 @@
 //! The fields of a manifest that Capstan accepts, but does not enforce.
 
-use capstan_model::processes::lrp::egress::EgressRule;
+use std::sync::Arc;
+
+use capstan_model::{
+    machine::state::State,
+    processes::lrp::{
+        command::Apply,
+        enforcement::{DiegoFields, Reason, lost_to_manifest},
+    },
+};
+use capstan_types::cluster::UnenforcedField;
 use http::{HeaderName, HeaderValue};
 
 use crate::http::response::Response;
@@ -8,26 +17,34 @@ use crate::http::response::Response;
 /// Lists these fields, so that callers do not rely on them.
 const NOT_ENFORCED: HeaderName = HeaderName::from_static("x-capstan-not-enforced");
 
-/// The fields of a manifest that a cell may not enforce.
-pub(crate) struct Requirements<'a> {
-    pub(crate) disk_mb: u32,
-    pub(crate) egress_rules: &'a [EgressRule],
-    pub(crate) privileged: bool,
+/// Those of an LRP or a task, with the ones that were `dropped` at its creation.
+pub(crate) fn unenforced(
+    state: &State,
+    guid: &str,
+    fields: impl Into<DiegoFields>,
+    dropped: &[Arc<str>],
+) -> Vec<UnenforcedField> {
+    fields.into().unenforced(state, guid, dropped).into_iter().map(to_wire).collect()
 }
 
-/// Adds the header if the manifest requires any of these fields, or has some that were `ignored`.
-pub(crate) fn name_unenforced(
-    mut response: Response,
-    required: &Requirements<'_>,
-    ignored: impl IntoIterator<Item = &'static str>,
-) -> Response {
-    let fields = [
-        ("disk_mb", required.disk_mb > 0),
-        ("egress_rules", !required.egress_rules.is_empty()),
-        ("privileged", required.privileged),
-    ];
-    let names =
-        Vec::from_iter(fields.into_iter().filter_map(|(name, is_set)| is_set.then_some(name)).chain(ignored));
+/// Those of a manifest that is not applied yet.
+pub(crate) fn of_manifest(state: &State, apply: &Apply) -> Vec<UnenforcedField> {
+    let guid = apply.guid.as_str();
+    let mut fields = unenforced(state, guid, &*apply.definition, &[]);
+    fields.extend(lost_to_manifest(state, guid).map(to_wire));
+    fields
+}
+
+fn to_wire((field, reason): (&str, Reason)) -> UnenforcedField {
+    let mut shown = UnenforcedField::default();
+    shown.field = field.to_owned();
+    shown.reason = reason.to_string();
+    shown
+}
+
+/// Adds the header, unless there are no such fields.
+pub(crate) fn name_unenforced(mut response: Response, fields: &[UnenforcedField]) -> Response {
+    let names = Vec::from_iter(fields.iter().map(|it| &*it.field));
     if !names.is_empty() {
         let value = HeaderValue::try_from(names.join(", ")).expect("names of fields are legal in a header");
         response.headers_mut().insert(NOT_ENFORCED, value);

@@ -20,10 +20,11 @@ use capstan_model::{
 };
 use capstan_types::{
     DesiredLrpCreate,
-    cluster::{CellVerdict, ExplainedDesire, ExplainedRecord, LrpExplanation, OneMore, Verdict},
+    cluster::{
+        CellVerdict, ExplainedDesire, ExplainedRecord, LrpExplanation, OneMore, UnenforcedField, Verdict,
+    },
     receptor::ActualLrpState,
 };
-
 use futures::future::join;
 
 use super::{pulls, usage, versions};
@@ -80,8 +81,14 @@ pub(crate) fn explained(state: &State, guid: &ProcessGuid) -> Option<LrpExplanat
         update: desired.and_then(|desired| versions::update(state, desired)),
         routes: desired.map(|desired| ingress::routes_of(state, desired)).unwrap_or_default(),
         now: None,
+        not_enforced: desired.map(|desired| not_enforced(state, desired)).unwrap_or_default(),
         only_http: desired.map(|desired| only_http(desired)).unwrap_or_default(),
     })
+}
+
+fn not_enforced(state: &State, desired: &DesiredRecord) -> Vec<UnenforcedField> {
+    let dropped = &desired.changeable.dropped_fields;
+    super::enforcement::unenforced(state, desired.guid.as_str(), &*desired.definition, dropped)
 }
 
 fn desire(state: &State, desired: &DesiredRecord) -> ExplainedDesire {

@@ -36,6 +36,7 @@ pub(crate) async fn add_defaults(
             stored.and_then(|(desired, update)| rollout::manifest(state, &desired.guid, update.wanted));
         stored.map(|stored| (stored.lrp.ports.clone(), stored.own.health.is_none())).ok_or(error)
     })?;
+    let has_check = has_check || manifest.extras.check_definition.is_some();
     defaults::add(&mut manifest.base, exposed, has_check).map_err(InputError::AmbiguousPort)?;
     Ok(true)
 }

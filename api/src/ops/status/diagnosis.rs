@@ -7,7 +7,7 @@ use capstan_model::{
     blobs::BLOBS_MAX,
     cluster::{members::SERVERS_MAX, nodes::Nodes, settings::Settings},
     ids::NodeId,
-    ingress::routes,
+    ingress::{routes, tcp},
     machine::state::State,
     processes::lrp::{cell::cell_id, guid::ProcessGuid, isolation::Limit},
     requests::request::{LiveRequest, RequestState},
@@ -25,7 +25,7 @@ use crate::{
         certificates::{host_certificates, is_certificate_failing},
         ingress,
         lrps::shapes::placement_error,
-        problems, volumes,
+        network, problems, volumes,
     },
 };
 
@@ -76,10 +76,12 @@ pub(crate) fn of(api: &Context, state: &State) -> Diagnosis {
             .collect(),
         unmatched_requests: counted(unmatched.into_iter()),
         wrong_routes: state.certificates.config().and_then(|_| {
-            counted(
-                routes::all(&state.lrps).filter_map(|(desired, route)| Some((&desired.guid, route.err()?))),
-            )
+            let sites =
+                routes::all(&state.lrps).filter_map(|(it, route)| Some((&it.guid, route.err()?.to_string())));
+            let ports = tcp::all(state).filter_map(|(it, route)| Some((&it.guid, route.err()?.to_string())));
+            counted(sites.chain(ports))
         }),
+        network: network::health(state),
         proxy_problem: ingress::proxy_problem(state),
         dead_proxies: ingress::dead_proxies(state),
         unheard_proxies: ingress::unheard_proxies(api, state),
@@ -175,7 +177,7 @@ fn misspelt_tokens(state: &State) -> Vec<String> {
     found.take(20).collect()
 }
 
-fn counted(all: impl Iterator<Item = (impl ToString, impl ToString)>) -> Option<Waiting> {
+pub(crate) fn counted(all: impl Iterator<Item = (impl ToString, impl ToString)>) -> Option<Waiting> {
     let mut all = all.take(COUNTED_MAX);
     let (example, reason) = all.next()?;
     Some(Waiting { count: 1 + all.count() as u64, example: example.to_string(), reason: reason.to_string() })

@@ -91,9 +91,17 @@ pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<
     if statuses_of(&responses).iter().filter_map(|status| status.diagnosis.as_ref()).any(|facts| facts.led) {
         findings.extend(check_certificates(options, console).await?);
     }
+    let warnings = doctor::warnings(&statuses_of(&responses), (console.now)());
     match options.output {
-        Output::Json => console.json(&json!({ "findings": findings }))?,
-        Output::Table => render(&findings, nodes, console)?,
+        Output::Json if warnings.is_empty() => console.json(&json!({ "findings": findings }))?,
+        Output::Json => console.json(&json!({ "findings": findings, "warnings": warnings }))?,
+        Output::Table => {
+            for Finding { problem, evidence, next, .. } in &warnings {
+                let [problem, evidence, next] = [problem, evidence, next].map(|text| escape::line(text));
+                console.note(&format!("warning: {problem}\n  {evidence}\n  next: {next}"))?;
+            }
+            render(&findings, nodes, console)?;
+        }
     }
     for response in &responses {
         note_silent(response, &responses, console)?;

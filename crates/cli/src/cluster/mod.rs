@@ -6,6 +6,7 @@ mod bundle;
 mod ca;
 pub(crate) mod doctor;
 mod finalize;
+mod network;
 mod release;
 mod status;
 #[cfg(test)]
@@ -20,6 +21,8 @@ pub enum ClusterCommand {
     Status,
     /// Find problems, and the commands that fix them; exits with 0 only if there is none
     Doctor,
+    /// List the ports, processes and instances whose traffic is unencrypted or unfiltered
+    Network,
     /// Print the certificates that clients of the cluster trust
     Ca(ca::Ca),
     /// Change to the next cluster version now; no node can go back to its old binary afterwards
@@ -38,6 +41,7 @@ pub(crate) async fn run(
     match command {
         ClusterCommand::Status => status::run(options, console).await,
         ClusterCommand::Doctor => doctor::run(options, console).await,
+        ClusterCommand::Network => network::run(options, console).await,
         ClusterCommand::Ca(ca) => ca::run(&ca, options, console).await,
         ClusterCommand::Finalize(finalize) => finalize::run(&finalize, options, console).await,
         ClusterCommand::Release(args) => release::run(&args, options, console).await,

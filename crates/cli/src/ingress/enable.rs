@@ -1,6 +1,6 @@
 //! `capstan ingress enable` and `disable`. Each step can be repeated, so an interrupted command can be too.
 
-use std::time::Duration;
+use std::{ops::RangeInclusive, time::Duration};
 
 use capstan_client::{
     CallError, Client, Extended, Image, ReadOptions,
@@ -11,6 +11,7 @@ use capstan_model::{
     auth::{Operation, token::TokenId},
     ingress::{PROXY, token_secret},
     machine::versions::V6,
+    processes::lrp::egress::parse_ports,
 };
 
 use super::traefik::{ProxyOptions, TOKEN_VARIABLE, host_name, read_pem};
@@ -60,6 +61,12 @@ pub struct Enable {
     /// Host name at which the proxies serve the web UI and the API, to callers with a token
     #[arg(long, value_name = "HOST", value_parser = host_name)]
     ui_host: Option<String>,
+    /// Port of the proxies for a TCP route, or a range such as 7000-7009; can be repeated
+    #[arg(long, value_name = "PORTS", value_delimiter = ',', value_parser = parse_ports)]
+    tcp_port: Vec<RangeInclusive<u16>>,
+    /// Let only the proxies reach the routed ports of containers, unless their files open them
+    #[arg(long)]
+    close_plain_ports: bool,
     #[command(flatten)]
     proxy: ProxyOptions,
     /// Time limit of the wait
@@ -88,7 +95,13 @@ impl Enable {
         (config.trusted_proxies, config.tls_offload) = (self.trusted_proxy, self.tls_offload);
         (config.hooks_host, config.ui_host) =
             (self.hooks_host.unwrap_or_default(), self.ui_host.unwrap_or_default());
+        config.tcp_ports = self.tcp_port.into_iter().flatten().collect();
+        config.close_plain_ports = self.close_plain_ports;
         let before = client.ingress_config().await?;
+        if before.as_ref().is_some_and(|before| before.close_plain_ports) && !config.close_plain_ports {
+            console
+                .note("warning: without --close-plain-ports, everybody can call the routed ports again")?;
+        }
         let (mut manifest, plan) = plan(&self.proxy, &config, client).await?;
         manifest.lrp.rootfs = plan.after.lrp.rootfs;
         if manifest.extras.sockets.is_empty() && Image::from_rootfs(&manifest.lrp.rootfs).is_some() {
@@ -123,6 +136,9 @@ impl Enable {
 impl Disable {
     pub(super) async fn run(self, client: &Client, console: &mut Console) -> Result<(), Failure> {
         if client.ingress_routes().await?.iter().any(|route| route.url.is_some()) {
+            if client.ingress_config().await?.is_some_and(|config| config.close_plain_ports) {
+                console.note("warning: without the ingress, everybody can call the routed ports again")?;
+            }
             confirm::ask("Take all sites offline?", self.consent, console)?;
         }
         client.delete_ingress_config().await?;

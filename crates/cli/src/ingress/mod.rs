@@ -6,7 +6,7 @@ mod ls;
 mod traefik;
 
 use capstan_client::{Client, cluster::IngressRoute, receptor::Routes};
-use capstan_model::ingress::declared::HOSTS;
+use capstan_model::ingress::{declared::HOSTS, tcp::TCP_ROUTER};
 use serde_json::json;
 
 use crate::{console::Console, failure::Failure, options::CallOptions, text::escape};
@@ -67,7 +67,7 @@ pub(crate) async fn note_routes(
     console: &mut Console,
 ) -> Result<(), Failure> {
     // The caller may lack the role `read`.
-    if routes.contains_key(HOSTS)
+    if (routes.contains_key(HOSTS) || routes.contains_key(TCP_ROUTER))
         && let Ok(explained) = client.explain_lrp(guid).await
     {
         for url in explained.routes.iter().filter_map(|route| route.url.as_ref()) {

@@ -10,7 +10,10 @@ use capstan_client::{
     cluster::{IngressConfig, LrpManifest},
 };
 use capstan_formats::manifest::versioned_lrp_of_text;
-use capstan_model::ingress::{PROXY, declared::is_host_name};
+use capstan_model::{
+    certificates::Config,
+    ingress::{PROXY, declared::is_host_name},
+};
 use serde_json::{Value, json};
 
 use crate::failure::{Exit, Failure};
@@ -75,7 +78,16 @@ impl ProxyOptions {
         has_sockets: bool,
         client: &Client,
     ) -> Result<Extended<LrpManifest>, Failure> {
-        let mut ports = BTreeMap::from([("web", config.http_port), ("websecure", config.https_port)]);
+        let checked = Config::try_from(config.clone());
+        let checked =
+            checked.map_err(|error| Failure::new(Exit::Usage, error.to_string(), "correct the options"));
+        // The servers judge the other options.
+        let tcp_ports = if config.tcp_ports.is_empty() { Vec::new() } else { checked?.tcp_ports };
+        let mut ports = BTreeMap::from([
+            ("web".to_owned(), config.http_port),
+            ("websecure".to_owned(), config.https_port),
+        ]);
+        ports.extend(tcp_ports.into_iter().map(|port| (format!("tcp{port}"), port)));
         let mut publish = Vec::from_iter(ports.values().map(|port| format!("{port}:{port}")));
         if let Some(address) = self.metrics {
             if !has_sockets {
@@ -89,7 +101,7 @@ impl ProxyOptions {
                     "choose another, such as 9180",
                 ));
             }
-            ports.insert("metrics", address.port());
+            ports.insert("metrics".to_owned(), address.port());
             publish.push(format!("{address}:{}", address.port()));
         }
         let own_port = (8082..).find(|port| ports.values().all(|other| other != port));
@@ -144,6 +156,14 @@ impl ProxyOptions {
             if !trusted.is_empty() {
                 set("FORWARDEDHEADERS_TRUSTEDIPS", &trusted);
             }
+            if self.proxy_protocol {
+                set("PROXYPROTOCOL_TRUSTEDIPS", &trusted);
+            }
+        }
+        for port in &config.tcp_ports {
+            let mut set = |name: &str, value: &str| set(&format!("ENTRYPOINTS_TCP{port}_{name}"), value);
+            set("ADDRESS", &format!(":{port}"));
+            set("REUSEPORT", "true");
             if self.proxy_protocol {
                 set("PROXYPROTOCOL_TRUSTEDIPS", &trusted);
             }

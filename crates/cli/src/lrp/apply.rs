@@ -17,7 +17,7 @@ use capstan_model::processes::lrp::{
 };
 
 use super::{
-    desire::note_not_enforced,
+    desire::{explain_not_enforced, note_not_enforced},
     manifest_flags::{GivenLrp, ManifestFlags},
     settle::wait_and_show,
     wait::Wait,
@@ -136,6 +136,7 @@ pub(crate) fn check_room(plan: &LrpPlan) -> Result<(), Failure> {
 
 pub(crate) async fn show_plan(plan: &LrpPlan, client: &Client, console: &mut Console) -> Result<(), Failure> {
     let LrpPlan { process_guid: guid, version, before, after, .. } = plan;
+    explain_not_enforced(guid, &plan.not_enforced, console)?;
     let changes = plan
         .extended_before()
         .map(|before| differences::of(&before, &plan.extended_after()))

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use capstan_client::{input::search::quoted, receptor::Routes};
+use capstan_client::{cluster::UnenforcedField, input::search::quoted, receptor::Routes};
 use capstan_model::requests::spec::nearest;
 
 use super::wait::{self, Wait};
@@ -64,6 +64,21 @@ pub(super) fn note_misspelt_routes(
 pub(super) fn note_not_enforced(members: &[String], console: &mut Console) -> Result<(), Failure> {
     if !members.is_empty() {
         console.note(&format!("stored, but not enforced by the cells: {}", members.join(", ")))?;
+    }
+    if members.iter().any(|field| ["disk_mb", "egress_rules"].contains(&&**field)) {
+        console.note("the setting diego_fields enforces disk_mb, and the egress_rules of containers")?;
+    }
+    Ok(())
+}
+
+/// Says why each of these fields of an LRP has no effect.
+pub(super) fn explain_not_enforced(
+    guid: &str,
+    fields: &[UnenforcedField],
+    console: &mut Console,
+) -> Result<(), Failure> {
+    for UnenforcedField { field, reason, .. } in fields {
+        console.note(&escape::line(&format!("warning: {field} of {guid} has no effect: {reason}")))?;
     }
     Ok(())
 }

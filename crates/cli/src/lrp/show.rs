@@ -14,7 +14,7 @@ use clap::{
 };
 use serde_json::{Value, json};
 
-use super::{about_desired, instances, words};
+use super::{about_desired, desire::explain_not_enforced, instances, words};
 use crate::{
     console::Console,
     failure::{Exit, Failure},
@@ -104,6 +104,8 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
     };
     let routes = explained.as_ref().map_or(&[][..], |explained| &explained.routes[..]);
     ingress::note_problems(routes, &client, console).await?;
+    let not_enforced = explained.as_ref().map_or(&[][..], |explained| &explained.not_enforced);
+    explain_not_enforced(&show.guid, not_enforced, console)?;
     let urls: Vec<&String> = routes.iter().filter_map(|route| route.url.as_ref()).collect();
     if options.output == Output::Json {
         let actual: Vec<Value> = actual
@@ -119,6 +121,9 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
         let mut shown = json!({ "desired": desired, "actual": actual, "update": update, "health": health });
         if !urls.is_empty() {
             shown["urls"] = json!(urls);
+        }
+        if !not_enforced.is_empty() {
+            shown["not_enforced"] = json!(not_enforced);
         }
         return Ok(console.json(&shown)?);
     }
@@ -163,6 +168,7 @@ async fn target_manifest(client: &Client, guid: &str) -> Result<Extended<LrpMani
 /// `health` is `None` if the caller cannot read it.
 fn monitored(desired: &DesiredLrp, health: Option<Option<&Health>>) -> String {
     let check = match health {
+        _ if desired.extras.check_definition.is_some() => ", by its check_definition".to_owned(),
         _ if desired.manifest.monitor.is_some() => String::new(),
         Some(Some(Health { http: Some(path), port: Some(port), .. })) => {
             format!(", by GET {} at port {port}", escape::line(path))
@@ -242,6 +248,14 @@ fn attachments(
         ("files", lrp.files.iter().map(|file| file.path.clone()).collect()),
         ("publish", lrp.publish.clone()),
         ("network", lrp.network.iter().chain(&extras.networks).map(network).collect()),
+        (
+            "egress",
+            extras
+                .egress
+                .iter()
+                .map(|all| if all.is_empty() { "none".into() } else { all.join(", ") })
+                .collect(),
+        ),
     ];
     let given = lists.into_iter().filter(|(_, list)| !list.is_empty());
     given.map(|(name, list)| (name, escape::line(&list.join(", "))))

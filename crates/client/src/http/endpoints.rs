@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{Client, ReadOptions, call::HttpRequest, error::CallError, segment};
-use crate::cluster::{EndpointList, IngressRoute};
+use crate::cluster::{EndpointList, IngressRoute, NetworkReport};
 
 /// Selects a version of a list. The default is the present one of the first node that responds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -20,6 +20,11 @@ impl Client {
     /// Lists the routes of the ingress, also those that it leaves out.
     pub async fn ingress_routes(&self) -> Result<Vec<IngressRoute>, CallError> {
         self.read_json("/cluster/v1/ingress/routes".to_owned(), Vec::new(), ReadOptions::default()).await
+    }
+
+    /// The traffic that is unencrypted or unfiltered.
+    pub async fn network(&self) -> Result<NetworkReport, CallError> {
+        self.read_json("/cluster/v1/network".to_owned(), Vec::new(), ReadOptions::default()).await
     }
 
     /// Reads the healthy endpoints under a name. The status is 404 if no LRP has the name.

@@ -5,20 +5,22 @@
 mod backup;
 mod build;
 mod deploy;
+mod egress;
 mod hosts;
 mod mounts;
 mod networks;
 mod order;
+mod port_entries;
 mod resources;
 mod service;
 mod values;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub(crate) use capstan_client::cluster::{ComposeVolumeKind as VolumeKind, StartCondition};
 use capstan_client::{
     Extended, Extras, Mount, Network,
-    cluster::BackupPolicy,
-    cluster::{LrpManifest, OwnMembers},
+    cluster::{BackupPolicy, LrpManifest, OwnMembers},
     receptor::{DesiredLrpCreate, TaskCreate},
 };
 use capstan_model::{
@@ -31,15 +33,13 @@ use capstan_model::{
 };
 
 use self::order::Dependency;
-use crate::{Error, deployed::Marker};
-pub(crate) use capstan_client::cluster::{ComposeVolumeKind as VolumeKind, StartCondition};
-
 pub use self::values::split_words;
 pub(crate) use self::{build::Build, mounts::LocalEntry};
 use super::{
     finding::{Finding, KeyLocation, KeyResult},
     load::{Document, Loader, Node},
 };
+use crate::{Error, deployed::Marker};
 
 /// Each service has at least two names in its network: its own, and its guid.
 pub(crate) const SERVICES_MAX: usize = NAMES_MAX / 2;
@@ -207,7 +207,11 @@ impl<'a> Converter<'a> {
                 self.loader.findings.keep(self.mount(item, &writable, &mut service, project));
             }
             self.loader.findings.keep(self.networks(node, is_alone, &mut service));
+            let open = service.manifest.lrp.ports.clone();
             self.loader.findings.keep(self.hosts(node, &services, &mut service));
+            self.loader.findings.keep(self.tcp_routes(node, &services, &mut service));
+            self.loader.findings.keep(self.egress(node, &mut service));
+            service.mark_open(&open);
             self.secrets(node, &mut service, project);
             self.configs(node, &mut service);
             // A file that is mounted into a mounted directory comes later, and replaces the one there.

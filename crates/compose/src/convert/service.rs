@@ -90,7 +90,7 @@ impl Converter<'_> {
                     service.pin = match key {
                         "cell" if field.text()? == "any" => Pin::Any,
                         "cell" => Pin::Cell(field.string()?),
-                        "hosts" | "port" | "overlap" | "healthy_within" => return Ok(()),
+                        "hosts" | "port" | "tcp" | "egress" | "overlap" | "healthy_within" => return Ok(()),
                         _ => return Err(unsupported(field)),
                     };
                     Ok(())
@@ -217,6 +217,11 @@ impl Converter<'_> {
                 Ok(())
             }),
             key if WITHOUT_EFFECT.split(' ').any(|known| known == key) => return Err(no_effect(field)),
+            "egress" | "hosts" | "tcp" => {
+                return Err(field
+                    .at
+                    .error("this is a key of Capstan", "move it into x-capstan of the service"));
+            }
             key => return Err(super::unsupported_with(field, &did_you_mean(key, SUGGESTED.split(' ')))),
         }
         Ok(())

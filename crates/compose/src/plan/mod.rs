@@ -103,6 +103,11 @@ impl<'a> LoadedStack<'a> {
         let options = self.options;
         let findings = Findings::default();
         let survey = Survey::read(client, &self.project.name, &self.selection.existing).await?;
+        if survey.version < versions::V7 {
+            for service in &mut self.project.services {
+                service.remove_open_marks();
+            }
+        }
         let untouched = options.untouched(&self.project, &self.selected, &survey);
         let selected = &self.selected - &untouched;
         let mut placement = place(&mut self.project, &survey, &findings);

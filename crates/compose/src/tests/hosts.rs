@@ -71,3 +71,53 @@ fn overlap_and_healthy_within_shape_the_update_or_are_refused() {
         assert!(errors.contains(reason), "{keys}: {errors}");
     }
 }
+
+#[test]
+fn tcp_routes_and_open_ports_are_entries_of_the_hosts() {
+    for (keys, ports, entries) in [
+        (
+            "x-capstan: {tcp: [5432, '7000:80']}",
+            json!([5432, 80]),
+            json!([{"tcp": 5432, "port": 5432}, {"tcp": 7000, "port": 80}]),
+        ),
+        (
+            "ports: [80, 90], x-capstan: {hosts: [a.test], port: 80}",
+            json!([80, 90]),
+            json!(["a.test", {"open": 80}]),
+        ),
+        ("ports: [81], x-capstan: {tcp: [81]}", json!([81]), json!([{"tcp": 81, "port": 81}, {"open": 81}])),
+        ("expose: [80], x-capstan: {hosts: [a.test]}", json!([80]), json!(["a.test"])),
+    ] {
+        let manifest = web(keys).manifest("web");
+        assert_eq!((&manifest["ports"], &manifest["routes"]["hosts"]), (&ports, &entries), "{keys}");
+    }
+}
+
+#[test]
+fn egress_without_rules_allows_nothing() {
+    for (value, rules) in
+        [("['10.0.0.0/8:5432']", json!(["10.0.0.0/8:5432"])), ("[]", json!([])), ("", json!([]))]
+    {
+        assert_eq!(
+            web(&format!("x-capstan: {{egress: {value}}}")).manifest("web")["egress"],
+            rules,
+            "{value}"
+        );
+    }
+}
+
+#[test]
+fn wrong_rules_and_tcp_routes_are_errors() {
+    assert!(web("egress: []").errors()[0].contains("this is a key of Capstan"));
+    for (keys, reason) in [
+        ("egress: [db.example.com]", "cannot name hosts"),
+        ("egress: ['10.0.0.1/8']", "write 10.0.0.0/8"),
+        ("egress: false", "must be a list"),
+        ("tcp: ['0:80']", "INGRESS_PORT:CONTAINER_PORT"),
+        ("tcp: ['80/udp']", "INGRESS_PORT:CONTAINER_PORT"),
+        ("tcp: ['7000:80', '7000:81']", "web has the TCP port 7000 already"),
+    ] {
+        let errors = web(&format!("x-capstan: {{{keys}}}")).lines.join("\n");
+        assert!(errors.contains(reason), "{keys}: {errors}");
+    }
+}

@@ -13,7 +13,7 @@ use std::{
 use nix::unistd::Pid;
 use serde_json::Value;
 
-use super::mounts::BUNDLE;
+use super::{mounts::BUNDLE, process_limit::ProcessLimit};
 use crate::{
     channel::receive_fd,
     failure::{Context, EXIT_FAILED, EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND, with_remedy},
@@ -38,8 +38,15 @@ fn crun(verb: &str) -> io::Result<Command> {
 }
 
 /// Creates the container of `config.json`. Its process becomes a child of this one, and waits for [`start`].
-pub(super) fn create(pipes: [OwnedFd; 3], listeners: &[OwnedFd]) -> io::Result<SpawnResult> {
+pub(super) fn create(
+    pipes: [OwnedFd; 3],
+    listeners: &[OwnedFd],
+    limit: Option<ProcessLimit>,
+) -> io::Result<SpawnResult> {
     let mut create = crun("create")?;
+    if let Some(limit) = limit {
+        limit.apply(&mut create);
+    }
     if !listeners.is_empty() {
         sockets::pass(create.arg(format!("--preserve-fds={}", listeners.len())), listeners)?;
     }

@@ -2,8 +2,9 @@
 
 use std::{
     fs,
-    io::{self, Write},
-    os::{fd::AsFd, unix::net::UnixStream},
+    io::{self, PipeWriter, Write},
+    os::{fd::OwnedFd, unix::net::UnixListener},
+    panic::{self, AssertUnwindSafe},
     process, thread,
 };
 
@@ -13,47 +14,73 @@ use nix::{
         signal::Signal,
         signalfd::{SfdFlags, SignalFd},
     },
-    unistd::dup2_stdin,
+    unistd::{ForkResult, Pid, fork, setpgid},
 };
 
 use super::{
-    Plan, bundle, crun, filter_cache, mounts, oci, offers, process::Template, signals, supervisor::Supervisor,
+    Plan, bundle, crun, filter_cache, mounts, oci, offers, process::Template, process_limit::ProcessLimit,
+    signals, supervisor::Supervisor,
 };
 use crate::{
-    channel::{receive, receive_fd},
-    network::{self, Network},
+    failure::{Context, EXIT_FAILED, report},
+    network::{Bridges, Network},
     relay,
     streams::OutputCopiers,
 };
 
-/// Standard input is a socket to the first stage. Returns the exit code.
-pub(crate) fn second_stage() -> io::Result<u8> {
-    if process::id() != 1 {
-        return Err(io::Error::other("this command is for capstan's own use"));
+/// What the second stage takes over from the first.
+pub(super) struct SecondStage<'a> {
+    pub(super) plan: &'a Plan,
+    pub(super) entrance: UnixListener,
+    pub(super) listeners: Vec<OwnedFd>,
+    pub(super) bridges: &'a Bridges,
+}
+
+impl SecondStage<'_> {
+    /// Starts it as a copy of this process. With an exec, it would need its own copy of the binary's relocated
+    /// constants, which are most of a launcher's memory.
+    #[expect(unsafe_code, reason = "std starts no process without an exec")]
+    pub(super) fn spawn(self) -> io::Result<Pid> {
+        let (mut reader, first_stage) = io::pipe()?;
+        // SAFETY: This process had one thread when it entered its user namespace. The only one that may have been
+        // left since waits for a DNS server, and holds no lock that the child takes.
+        if let ForkResult::Parent { child } = unsafe { fork() }.cannot("start the second stage")? {
+            drop((self, first_stage));
+            io::copy(&mut reader, &mut io::sink())?;
+            return Ok(child);
+        }
+        drop(reader);
+        // It must never return, because the callers' destructors belong to the first stage.
+        let ended = panic::catch_unwind(AssertUnwindSafe(|| follow(first_stage).and_then(|()| run(self))));
+        let code = ended.ok().and_then(|ended| ended.map_err(report).ok());
+        process::exit(code.unwrap_or(EXIT_FAILED).into())
     }
+}
+
+/// Makes this process end with the first stage.
+fn follow(mut first_stage: PipeWriter) -> io::Result<()> {
     prctl::set_name(c"capstan-init")?;
+    // Keepers signal the whole group, and slirp4netns must outlive a stop.
+    setpgid(Pid::from_raw(0), Pid::from_raw(0))?;
     prctl::set_pdeathsig(Signal::SIGKILL)?;
-    let mut channel = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     // This fails if the first stage died before the signal was set.
-    channel.write_all(b"!")?;
+    first_stage.write_all(b"!")
+}
+
+/// Returns the exit code.
+fn run(SecondStage { plan, entrance, listeners, bridges }: SecondStage<'_>) -> io::Result<u8> {
     // The container inherits the raised limit.
     let connections = relay::allow_connections()?;
-    let plan: Plan = receive(&channel)?;
-    dup2_stdin(receive_fd(&channel)?)?;
-    let entrance = receive_fd(&channel)?.into();
-    let descriptors = (0..network::descriptors(&plan.launch)).map(|_| receive_fd(&channel));
-    let descriptors: Vec<_> = descriptors.collect::<io::Result<_>>()?;
-
     if plan.launch.only_compares() {
-        return offers::compare(&plan).map(|()| 0);
+        return offers::compare(plan).map(|()| 0);
     }
     let template = Template::new(&plan.launch)?;
-    let identity = template.identify(&mounts::mount_root(&plan)?, "", "")?;
-    let binds = bundle::prepare(&plan, &identity)?;
+    let identity = template.identify(&mounts::mount_root(plan)?, "", "")?;
+    let binds = bundle::prepare(plan, &identity)?;
     let sockets = plan.launch.sockets.clone();
     let variables = sockets.as_ref().map(|sockets| sockets.variables(1)).unwrap_or_default();
     let process = template.process(&identity, &plan.command, &variables, None)?;
-    let mut config = oci::config(&plan, process, binds, template.capabilities())?;
+    let mut config = oci::config(plan, process, binds, template.capabilities())?;
     let missing_filter = filter_cache::complete(&mut config, &plan.launch.store.dir.join("seccomp"))?;
     fs::write("config.json", config.to_string())?;
 
@@ -61,7 +88,8 @@ pub(crate) fn second_stage() -> io::Result<u8> {
     let (silence, _kept_open) = io::pipe()?;
     let pipes =
         if plan.launch.container.stdin { streams.pipes(silence) } else { streams.pipes(io::stdin()) }?;
-    let container = match crun::create(pipes, if sockets.is_some() { &descriptors } else { &[] })? {
+    let passed = if sockets.is_some() { &listeners[..] } else { &[] };
+    let container = match crun::create(pipes, passed, ProcessLimit::of(&plan.launch)?)? {
         Ok(container) => container,
         Err(code) => return Ok(code),
     };
@@ -75,9 +103,9 @@ pub(crate) fn second_stage() -> io::Result<u8> {
     }
     let network = match sockets {
         Some(sockets) => {
-            thread::Builder::new().spawn(move || sockets.open_when_healthy(descriptors)).map(|_| None)
+            thread::Builder::new().spawn(move || sockets.open_when_healthy(listeners)).map(|_| None)
         }
-        None => Network::start(&plan.launch, container, descriptors, connections).map(Some),
+        None => Network::start(&plan.launch, container, listeners, bridges, connections).map(Some),
     }?;
 
     let signals = SignalFd::with_flags(&signals(), SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
@@ -86,6 +114,5 @@ pub(crate) fn second_stage() -> io::Result<u8> {
         name => name,
     };
     let stop_wait = plan.launch.step.stop_wait;
-    drop(plan);
     Supervisor { container, network, template, stop_signal, stop_wait, signals, entrance }.run()
 }

@@ -1,7 +1,7 @@
 //! `capstan __container`, the launcher: runs one container (ADR 40).
 //!
 //! This module is its first stage. It does what needs the rights of the machine, enters a user namespace, and
-//! starts the second stage ([`init`]) as process 1 of a new pid namespace. The kernel kills that stage with
+//! forks the second stage ([`init`]) as process 1 of a new pid namespace. The kernel kills that stage with
 //! this one, and everything in the namespace with that stage. All mounts end with them.
 
 mod access;
@@ -16,6 +16,7 @@ mod oci;
 mod offers;
 mod packed;
 mod process;
+mod process_limit;
 mod program;
 mod seccomp;
 mod shared;
@@ -28,14 +29,10 @@ use std::{
     io,
     os::{
         fd::OwnedFd,
-        unix::{
-            fs::DirBuilderExt,
-            net::{UnixListener, UnixStream},
-            process::{CommandExt, ExitStatusExt},
-        },
+        unix::{fs::DirBuilderExt, net::UnixListener},
     },
     path::{Path, PathBuf},
-    process::{Child, Command},
+    process::Child,
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -45,22 +42,20 @@ use nix::{
     sys::{
         prctl,
         signal::{SigSet, Signal, kill},
+        wait::{WaitPidFlag, WaitStatus, waitpid},
     },
     unistd::Pid,
 };
-use serde::{Deserialize, Serialize};
 
-use self::shared::LentDirectory;
+pub(crate) use self::shared::reclaim;
 pub use self::shared::{SHARING_NOTE, is_lent, note_new_files};
-pub(crate) use self::{init::second_stage, shared::reclaim};
+use self::{init::SecondStage, shared::LentDirectory};
 use crate::{
-    channel::{send, send_fd},
     enter,
     failure::{Context, EXIT_FAILED, report},
     image::{self, ImageConfig},
-    invocation::{PROGRAM, SECOND_STAGE},
     network,
-    request::{BindSource, FileContent, INHERITED, Launch, Store},
+    request::{BindSource, Egress, FileContent, INHERITED, Launch, Store},
     tools,
 };
 
@@ -68,7 +63,6 @@ use crate::{
 const INIT: &str = "/dev/init";
 
 /// The task of the second stage.
-#[derive(Serialize, Deserialize)]
 struct Plan {
     /// With the defaults of the image, and the inherited variables.
     launch: Launch,
@@ -122,7 +116,7 @@ pub(crate) fn launch(launch: Launch) -> io::Result<u8> {
 }
 
 /// Runs catatonit in an empty image.
-pub(crate) fn trial(dir: PathBuf) -> io::Result<u8> {
+pub(crate) fn trial((dir, uses_slirp): (PathBuf, bool)) -> io::Result<u8> {
     tools::find("skopeo")?;
     let entrance = enter::listen(&dir)?;
     let layer = dir.join("empty");
@@ -154,6 +148,8 @@ pub(crate) fn trial(dir: PathBuf) -> io::Result<u8> {
         cluster_dns: None,
         link_local: false,
         range: Default::default(),
+        egress: Egress { uses_slirp, ..Egress::default() },
+        proxy_port: None,
     };
     let command = vec![INIT.into(), "--version".into()];
     run(
@@ -262,24 +258,7 @@ fn start(
 
     signals().thread_block()?;
     unshare(CloneFlags::CLONE_NEWPID).cannot("create a pid namespace")?;
-    let (channel, other_end) = UnixStream::pair()?;
-    let stage = Command::new(PROGRAM)
-        .arg0("capstan")
-        .arg(SECOND_STAGE)
-        .env_clear()
-        .envs(env::var_os("PATH").map(|path| ("PATH", path)))
-        .stdin(OwnedFd::from(other_end))
-        // Keepers signal the whole group, and slirp4netns must outlive a stop.
-        .process_group(0)
-        .spawn()
-        .cannot("start the second stage")?;
-    send(&channel, plan)?;
-    send_fd(&channel, io::stdin())?;
-    send_fd(&channel, entrance)?;
-    listeners.into_iter().try_for_each(|listener| send_fd(&channel, listener))?;
-    bridges.namespaces.iter().try_for_each(|bridge| send_fd(&channel, bridge))?;
-
-    let code = wait(stage);
+    let code = wait(SecondStage { plan, entrance, listeners, bridges }.spawn()?);
     // The node removes the directory anyway, but may need another process for these files.
     let _ = fs::remove_dir_all(plan.changes());
     code
@@ -291,13 +270,15 @@ fn signals() -> SigSet {
     SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGCHLD, Signal::SIGPIPE])
 }
 
-fn wait(mut stage: Child) -> io::Result<u8> {
+fn wait(stage: Pid) -> io::Result<u8> {
     loop {
-        if let Some(status) = stage.try_wait()? {
-            return Ok(exit_code(status.code(), status.signal()));
+        match waitpid(stage, Some(WaitPidFlag::WNOHANG))? {
+            WaitStatus::Exited(_, code) => return Ok(exit_code(Some(code), None)),
+            WaitStatus::Signaled(_, signal, _) => return Ok(exit_code(None, Some(signal as i32))),
+            _ => {}
         }
         if let Signal::SIGTERM | Signal::SIGINT = signals().wait()? {
-            kill(pid_of(&stage), Signal::SIGTERM)?;
+            kill(stage, Signal::SIGTERM)?;
         }
     }
 }

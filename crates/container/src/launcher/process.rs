@@ -24,7 +24,7 @@ use crate::{
     userns::IDS,
 };
 
-/// Those of Docker, but not `NET_RAW`: packet sockets would bypass the rules of the network.
+/// Those of Docker, but not `NET_RAW`, with which a container could forge packets to the members of its networks.
 const USUAL_CAPABILITIES: &str = "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL MKNOD NET_BIND_SERVICE \
                                   SETFCAP SETGID SETPCAP SETUID SYS_CHROOT";
 /// The most bytes that are read of `/etc/passwd` and `/etc/group`.
@@ -87,14 +87,10 @@ impl Template {
             }
             limits.insert(constant, (soft.min(most), hard.min(most)));
         }
-        let pids_limit = match u64::from(launch.extras.pids_limit) {
-            0 => None,
-            wanted => {
-                let (_, most) =
-                    limits.get("RLIMIT_NPROC").copied().unwrap_or(getrlimit(Resource::RLIMIT_NPROC)?);
-                Some(wanted.min(most))
-            }
-        };
+        let (_, most) = limits.get("RLIMIT_NPROC").copied().unwrap_or(getrlimit(Resource::RLIMIT_NPROC)?);
+        let wanted =
+            [launch.extras.pids_limit, launch.extras.max_pids].into_iter().filter(|it| *it > 0).min();
+        let pids_limit = wanted.map(|wanted| most.min(wanted.into()));
         let usual = [("PATH", SYSTEM_PATH), ("HOSTNAME", launch.hostname())];
         let usual = usual.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
         Ok(Self {

@@ -71,7 +71,7 @@ impl Supervisor {
                 if pid == self.container {
                     self.network.iter().for_each(Network::linger);
                     return Ok(code);
-                } else if self.network.as_ref().is_some_and(|network| network.slirp == pid) {
+                } else if self.network.as_ref().is_some_and(|network| network.slirp == Some(pid)) {
                     return Err(io::Error::other(format!("slirp4netns exited with {code}")));
                 } else if let Some(caller) = callers.remove(&pid) {
                     // The caller may be gone.

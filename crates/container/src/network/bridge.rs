@@ -9,11 +9,11 @@ use std::{
     fs::{self, DirBuilder, File},
     io::{self, BufReader},
     os::{
-        fd::{AsRawFd, OwnedFd, RawFd},
+        fd::{AsRawFd, RawFd},
         unix::fs::DirBuilderExt,
     },
     path::{Path, PathBuf},
-    process, thread,
+    process,
 };
 
 use nix::{
@@ -22,7 +22,12 @@ use nix::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{MTU, inside::TUN, routes::PeerId, rules::ip};
+use super::{
+    MTU,
+    inside::{TUN, in_thread},
+    routes::PeerId,
+    rules::ip,
+};
 use crate::{
     failure::{Context, report},
     request::{Launch, Membership},
@@ -105,12 +110,6 @@ fn create_namespace() -> io::Result<File> {
     File::open("/proc/thread-self/ns/net")
 }
 
-fn in_thread<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
-    thread::scope(|scope| {
-        thread::Builder::new().spawn_scoped(scope, work)?.join().expect("it does not panic")
-    })
-}
-
 /// Tells the second stage of a launcher which containers share a Linux bridge with its own.
 pub(super) struct Neighbours {
     dir: PathBuf,
@@ -128,7 +127,7 @@ impl Neighbours {
     }
 
     /// Gives the container a [`device`] on each bridge. Without them, tunnels carry all packets.
-    pub(super) fn join(launch: &Launch, container: Pid, namespaces: &[OwnedFd]) -> Self {
+    pub(super) fn join(launch: &Launch, container: Pid, namespaces: &[File]) -> Self {
         let mut neighbours = Self::of(launch);
         let Some(mac) = id_of(launch).map(mac) else { return neighbours };
         let plug = |(number, namespace)| {

@@ -5,20 +5,16 @@ use std::{
     fs::{self, File},
     io,
     net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4, TcpListener, UdpSocket},
-    os::{fd::OwnedFd, unix::fs::OpenOptionsExt},
+    os::fd::OwnedFd,
     sync::mpsc,
     thread,
 };
 
 use nix::{
-    libc,
     sched::{CloneFlags, setns},
     sys::socket::{setsockopt, sockopt},
 };
-use rustix::{
-    ioctl::{Opcode, Updater, ioctl},
-    net::{AddressFamily, SocketFlags, SocketType, socket_with},
-};
+use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 use tokio::net::{TcpSocket, TcpStream};
 
 use super::{AddressRange, BACKLOG, RESOLVER, packet::Flow};
@@ -27,8 +23,15 @@ use crate::{failure::Context, relay, request::Launch};
 /// Marks the connections of the relay. They have the addresses of remote callers, so only the mark routes
 /// their replies back to the relay.
 pub(super) const MARK: u32 = 1;
-/// The device whose packets the launcher reads.
+/// The device for the packets to other members, which the launcher reads.
 pub(super) const TUN: &str = "peers";
+
+/// Does work in a new thread, whose network namespace it may change.
+pub(super) fn in_thread<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+    thread::scope(|scope| {
+        thread::Builder::new().spawn_scoped(scope, work)?.join().expect("it does not panic")
+    })
+}
 
 /// The sockets of the launcher in the container. Rules redirect to them, so they occupy no well-known port.
 pub(super) struct Sockets {
@@ -78,23 +81,6 @@ impl NetworkNamespace {
             let calls = TcpListener::bind(any)?;
             rustix::net::listen(&calls, BACKLOG)?;
             Ok(Sockets { dns_udp: UdpSocket::bind(any)?, dns_tcp: TcpListener::bind(any)?, calls })
-        })
-    }
-
-    /// Creates [`TUN`]. Each read and each write is one IP packet.
-    #[expect(unsafe_code, reason = "rustix and nix have no function for this ioctl")]
-    pub(super) fn create_tun(&self) -> io::Result<File> {
-        self.run(|| {
-            let device =
-                File::options().read(true).write(true).custom_flags(libc::O_NONBLOCK).open("/dev/net/tun")?;
-            let mut request = [0; size_of::<libc::ifreq>()];
-            request[..TUN.len()].copy_from_slice(TUN.as_bytes());
-            request[libc::IFNAMSIZ..][..2]
-                .copy_from_slice(&((libc::IFF_TUN | libc::IFF_NO_PI) as u16).to_ne_bytes());
-            // SAFETY: The kernel reads and writes one `ifreq`, and `request` has that size.
-            unsafe { ioctl(&device, Updater::<{ libc::TUNSETIFF as Opcode }, _>::new(&mut request)) }
-                .cannot("create a tun device")?;
-            Ok(device)
         })
     }
 

@@ -4,27 +4,36 @@
 //! |---|---|
 //! | to other members of its networks | the [`router`] and a [`tunnel`], or a [`bridge`] within the cell |
 //! | to and from members without an address | a [`tunnel_port`] |
-//! | to other hosts | [`slirp`] |
+//! | to other hosts | the [`gateway`] and its [`policy`], or [`slirp`] |
+//! | from the ingress | the [`proxy_port`] |
 //! | from other hosts | [`ports`], which keep the caller's address |
 //! | DNS | [`dns`] |
 //!
-//! All [`rules`] and routes are in the container's namespace. The machine gets none. A container with
-//! [`crate::Sockets`] needs nothing of this.
+//! All [`rules`] and routes are in the namespaces of the container and its gateway. The machine gets none. A container
+//! with [`crate::Sockets`] needs nothing of this.
 
 mod bridge;
 mod dns;
+mod fair_queue;
+mod gateway;
 mod inside;
 mod names;
 mod packet;
+mod policy;
 mod ports;
 mod private;
+mod proxy_port;
 mod range;
+mod replaced_file;
 mod router;
 mod routes;
 mod rules;
+mod sessions;
 mod slirp;
 #[cfg(test)]
 mod tests;
+mod tls;
+mod tun;
 mod tunnel;
 mod tunnel_port;
 mod udp;
@@ -48,12 +57,20 @@ pub(crate) use self::{
     rules::SYSCTLS,
 };
 use self::{
-    bridge::Neighbours, dns::Resolver, inside::NetworkNamespace, ports::asynchronous, router::Router,
-    routes::PeerId, slirp::Slirp,
+    bridge::Neighbours,
+    dns::Resolver,
+    gateway::Uploads,
+    inside::{NetworkNamespace, Sockets, TUN},
+    policy::Policy,
+    ports::asynchronous,
+    router::Router,
+    routes::PeerId,
+    slirp::Slirp,
 };
 pub use self::{private::PrivateNetwork, range::AddressRange};
 use crate::{
-    relay::{self, accept_all},
+    failure::with_remedy,
+    relay::accept_all,
     request::{Launch, Membership},
     tools,
 };
@@ -64,7 +81,7 @@ const RESOLV_CONF: &str = "/etc/resolv.conf";
 pub(crate) const BACKLOG: i32 = 4096;
 /// The same for all devices, because a connection may move between them.
 const MTU: usize = 65_520;
-/// The longest wait for the last packets of a container that has ended.
+/// The longest wait for the last packets that a container has sent to other members before its end.
 const LINGER: Duration = Duration::from_secs(1);
 
 impl Launch {
@@ -103,71 +120,83 @@ pub(crate) fn files(launch: &Launch) -> [(&'static str, String); 3] {
     ]
 }
 
-/// The number of descriptors that the first stage passes on: those of [`listen`], and then those of [`Bridges`].
-pub(crate) fn descriptors(launch: &Launch) -> usize {
-    let sockets = launch.sockets.as_ref().map_or(0, |sockets| sockets.addresses.len());
-    sockets + ports::all(launch).count() + Neighbours::of(launch).networks.len()
-}
-
 /// A network that is served in the background.
 pub(crate) struct Network {
-    pub(crate) slirp: Pid,
+    /// The container ends with it.
+    pub(crate) slirp: Option<Pid>,
     inside: NetworkNamespace,
+    policy: Arc<Policy>,
     router: Option<Arc<Router>>,
+    uploads: Option<Arc<Uploads>>,
 }
 
 impl Network {
-    /// Connects a created container.
+    /// Connects a created container. `listeners` are those of [`listen`].
     ///
-    /// Published ports, the tunnel port and calls to tunnel ports may each have that many `connections`. With one
-    /// bound for all, incoming calls could block the outgoing calls that they wait for.
+    /// Each kind of port, and each kind of outgoing call, may have that many `connections`. With one bound for all,
+    /// incoming calls could block the outgoing calls that they wait for.
     pub(crate) fn start(
         launch: &Launch,
         container: Pid,
-        mut descriptors: Vec<OwnedFd>,
+        listeners: Vec<OwnedFd>,
+        bridges: &Bridges,
         connections: usize,
     ) -> io::Result<Self> {
+        let policy = Arc::new(Policy::new(launch));
+        let uses_slirp = launch.egress.uses_slirp;
+        if uses_slirp && policy.is_restricted() {
+            let error = "the container has egress rules, which slirp4netns cannot enforce";
+            return Err(with_remedy(error, "turn cell.slirp4netns off on this node"));
+        }
         let namespace = format!("/proc/{container}/ns/net");
-        let slirp = Slirp::spawn(&namespace, launch.range)?;
+        let slirp = uses_slirp.then(|| Slirp::spawn(&namespace, launch.range)).transpose()?;
         let inside = NetworkNamespace::join(&namespace, launch)?;
         let sockets = inside.listen()?;
-        let filter = rules::start_filter(launch, &inside, &sockets);
-        let neighbours =
-            Neighbours::join(launch, container, &descriptors.split_off(ports::all(launch).count()));
-        let device = launch.network.as_ref().map(|_| inside.create_tun()).transpose()?;
-        let slirp = slirp.wait_until_ready()?;
+        let nft = rules::start_nft(launch, &inside, &sockets);
+        let gateway = (!uses_slirp).then(|| gateway::namespace::create(container, &inside)).transpose()?;
+        let neighbours = Neighbours::join(launch, container, &bridges.namespaces);
+        let device = launch.network.as_ref().map(|_| inside.run(|| tun::create(TUN))).transpose()?;
+        let slirp = slirp.map(Slirp::wait_until_ready).transpose()?;
         rules::set_routes(&inside, device.is_some(), neighbours.networks.len())?;
-        tools::finish(filter, "set the container's rules with nft")?;
+        tools::finish(nft, "set the container's rules with nft")?;
 
         let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
         let handle = runtime.handle().clone();
         let _context = handle.enter();
-        let start = |(membership, device)| {
+        let start_router = |(membership, device)| {
             Router::start(membership, id_of(membership)?, inside.clone(), device, neighbours)
         };
-        let router = launch.network.as_ref().zip(device).map(start).transpose()?;
-        ports::serve(launch, descriptors, &inside, router.as_ref(), connections)?;
-        private::forward(&launch.step.forwards, &inside, connections)?;
-        sockets.dns_udp.set_nonblocking(true)?;
-        Resolver::new(launch, router.clone(), inside.clone())
-            .serve(UdpSocket::from_std(sockets.dns_udp)?, asynchronous(sockets.dns_tcp)?);
-        if let Some(router) = router.clone() {
-            let permits = Arc::new(Semaphore::new(connections));
-            runtime.spawn(accept_all(asynchronous(sockets.calls)?, permits, move |stream, _| {
-                let router = Arc::clone(&router);
-                async move {
-                    let server = tunnel_port::call(&stream, &router).await;
-                    relay::pass(stream, server).await;
-                }
-            }));
-        }
+        let router = launch.network.as_ref().zip(device).map(start_router).transpose()?;
+        let serve_gateway = |devices| gateway::serve(devices, &inside, Arc::clone(&policy), connections);
+        let uploads = gateway.map(serve_gateway).transpose()?;
+        let network = Self { slirp, inside, policy, router, uploads };
+        ports::serve(launch, listeners, &network, connections)?;
+        network.serve_inside(launch, sockets, connections)?;
         thread::Builder::new().spawn(move || runtime.block_on(future::pending::<()>()))?;
-        Ok(Self { slirp, inside, router })
+        Ok(network)
     }
 
-    /// Passes on what the container has sent to other members just before its end.
+    /// Serves the launcher's sockets in the container.
+    fn serve_inside(&self, launch: &Launch, sockets: Sockets, connections: usize) -> io::Result<()> {
+        private::forward(&launch.step.forwards, &self.inside, connections)?;
+        sockets.dns_udp.set_nonblocking(true)?;
+        let resolver = Resolver::new(launch, self.router.clone(), self.inside.clone());
+        resolver.serve(UdpSocket::from_std(sockets.dns_udp)?, asynchronous(sockets.dns_tcp)?);
+        if let Some(router) = self.router.clone() {
+            let permits = Arc::new(Semaphore::new(connections));
+            let relay = move |stream, _| tunnel_port::relay_call(stream, Arc::clone(&router));
+            tokio::spawn(accept_all(asynchronous(sockets.calls)?, permits, relay));
+        }
+        Ok(())
+    }
+
+    /// Passes on what the container has sent just before its end.
     pub(crate) fn linger(&self) {
-        let (Some(router), begun) = (&self.router, Instant::now()) else { return };
+        if let Some(uploads) = &self.uploads {
+            uploads.finish();
+        }
+        let Some(router) = &self.router else { return };
+        let begun = Instant::now();
         while begun.elapsed() < LINGER && (!router.is_idle() || self.inside.is_sending()) {
             thread::sleep(Duration::from_millis(5));
         }

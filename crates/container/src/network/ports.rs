@@ -13,24 +13,27 @@ use tokio::{
     sync::Semaphore,
 };
 
-use super::{BACKLOG, inside::NetworkNamespace, router::Router, tunnel, tunnel_port, udp};
+use super::{
+    BACKLOG, Network, inside::NetworkNamespace, policy::Policy, proxy_port::ProxyServer,
+    tunnel_port::TunnelServer, udp,
+};
 use crate::{
     Sockets,
     failure::{Context, with_remedy},
-    relay::{self, RelayedPort, accept_all},
-    request::Launch,
+    relay::{RelayedPort, accept_all},
+    request::{Launch, ProxyPort, TunnelPort},
 };
 
-/// Where a host port forwards to: a TCP or UDP port of the container, or its tunnel endpoint.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum PortTarget {
+/// Where a host port forwards to: a TCP or UDP port of the container, or one that the caller names.
+#[derive(Clone, Copy)]
+enum PortTarget<'a> {
     Tcp(u16),
     Udp(u16),
-    /// For callers with this token.
-    Tunnel([u8; 16]),
+    Tunnel(TunnelPort),
+    Proxies(&'a ProxyPort),
 }
 
-pub(super) fn all(launch: &Launch) -> impl Iterator<Item = (SocketAddr, PortTarget)> {
+fn all(launch: &Launch) -> impl Iterator<Item = (SocketAddr, PortTarget<'_>)> {
     let tunnel_port = launch.network.as_ref().and_then(|network| network.tunnel_port).map(|tunnel_port| {
         // Another machine may translate the address that callers use.
         let address: IpAddr = match tunnel_port.address {
@@ -38,10 +41,12 @@ pub(super) fn all(launch: &Launch) -> impl Iterator<Item = (SocketAddr, PortTarg
             IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
             IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
         };
-        (SocketAddr::new(address, tunnel_port.port), PortTarget::Tunnel(tunnel_port.token))
+        (SocketAddr::new(address, tunnel_port.port), PortTarget::Tunnel(tunnel_port))
     });
     let target = |udp| if udp { PortTarget::Udp } else { PortTarget::Tcp };
-    launch.ports.iter().map(move |port| (port.listen, target(port.udp)(port.inside))).chain(tunnel_port)
+    let published = launch.ports.iter().map(move |port| (port.listen, target(port.udp)(port.inside)));
+    let proxy_port = launch.proxy_port.as_ref().map(|port| (port.listen, PortTarget::Proxies(port)));
+    published.chain(tunnel_port).chain(proxy_port)
 }
 
 /// The kind of socket with which a container's host port is bound.
@@ -94,58 +99,55 @@ fn open(address: SocketAddr, transport: Transport) -> io::Result<OwnedFd> {
     Ok(socket)
 }
 
-/// Serves the sockets of [`listen`] in the background. Published ports and the tunnel port may each have that many
-/// `connections`.
+/// Serves the sockets of [`listen`] in the background. Published ports, the tunnel port and the port for proxies may
+/// each have that many `connections`.
 pub(super) fn serve(
     launch: &Launch,
     sockets: Vec<OwnedFd>,
-    inside: &NetworkNamespace,
-    router: Option<&Arc<Router>>,
+    Network { inside, router, policy, .. }: &Network,
     connections: usize,
 ) -> io::Result<()> {
     let permits = || Arc::new(Semaphore::new(connections));
     let published = permits();
-    for (socket, (_, target)) in sockets.into_iter().zip(all(launch)) {
-        let (inside, router) = (inside.clone(), router.cloned());
+    for (socket, (address, target)) in sockets.into_iter().zip(all(launch)) {
+        let inside = inside.clone();
         match target {
             PortTarget::Udp(port) => udp::serve(socket.into(), inside, port)?,
             PortTarget::Tcp(port) => {
+                let is_closable = launch.proxy_port.iter().any(|it| it.closable.contains(&address.port()));
+                let policy = is_closable.then(|| Arc::clone(policy));
                 let server = vec![SocketAddrV4::new(inside.address, port)];
                 let relayed = inside.run(move || RelayedPort::new(socket.into(), server))?;
-                tokio::spawn(relayed.serve(Arc::clone(&published), move |caller, server| {
-                    let inside = inside.clone();
-                    async move { inside.connect(caller, server.port()).await }
-                }));
+                let connect = move |caller, _| connect(inside.clone(), policy.clone(), caller, port);
+                tokio::spawn(relayed.serve(Arc::clone(&published), connect));
             }
-            PortTarget::Tunnel(token) => {
-                tokio::spawn(accept_all(asynchronous(socket.into())?, permits(), move |stream, caller| {
-                    admit(stream, caller, token, inside.clone(), router.clone())
-                }));
+            PortTarget::Tunnel(own) => {
+                let router = router.clone().expect("a container with a tunnel port is in a network");
+                let server = Arc::new(TunnelServer { own, inside, router, policy: Arc::clone(policy) });
+                let admit = move |stream, caller| Arc::clone(&server).admit(stream, caller);
+                tokio::spawn(accept_all(asynchronous(socket.into())?, permits(), admit));
+            }
+            PortTarget::Proxies(port) => {
+                let server = ProxyServer::new(launch, port, inside)?;
+                let admit = move |stream, caller| Arc::clone(&server).admit(stream, caller);
+                tokio::spawn(accept_all(asynchronous(socket.into())?, permits(), admit));
             }
         }
     }
     Ok(())
 }
 
-async fn admit(
-    mut stream: TcpStream,
-    caller: IpAddr,
-    token: [u8; 16],
+/// A port that `policy` closes takes only the health checks of its node. No container can call from loopback.
+async fn connect(
     inside: NetworkNamespace,
-    router: Option<Arc<Router>>,
-) {
-    let server = match tunnel_port::read_port(&mut stream, token).await {
-        Some(tunnel::PORT) => match router.zip(tunnel::accept(&mut stream).await) {
-            Some((router, peer)) => return router.link(stream, peer).await,
-            None => None,
-        },
-        Some(port) => match inside.connect(caller, port).await {
-            Ok(server) => tunnel_port::confirm(&mut stream).await.and(Some(server)),
-            Err(_) => None,
-        },
-        None => None,
-    };
-    relay::pass(stream, server).await;
+    policy: Option<Arc<Policy>>,
+    caller: IpAddr,
+    port: u16,
+) -> io::Result<TcpStream> {
+    if !caller.to_canonical().is_loopback() && policy.is_some_and(|policy| policy.closes(port)) {
+        return Err(io::ErrorKind::PermissionDenied.into());
+    }
+    inside.connect(caller, port).await
 }
 
 pub(super) fn asynchronous(listener: net::TcpListener) -> io::Result<TcpListener> {

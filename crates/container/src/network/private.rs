@@ -98,7 +98,7 @@ pub(super) fn forward(forwards: &[Forward], inside: &NetworkNamespace, connectio
         });
         for listener in listeners? {
             let pass = move |stream, _| async move {
-                relay::pass(stream, tunnel_port::knock(tunnel_port, port).await).await;
+                relay::pass_or_reset(stream, tunnel_port::knock_in_clear(tunnel_port, port).await).await;
             };
             tokio::spawn(accept_all(asynchronous(listener)?, Arc::clone(&permits), pass));
         }
@@ -111,15 +111,19 @@ fn reserve_tunnel_port() -> io::Result<(TcpSocket, TunnelPort)> {
     socket.set_reuseaddr(true)?;
     socket.bind((Ipv4Addr::LOCALHOST, 0).into())?;
     let token = generate(&SystemRandom::new()).map_err(|_| io::Error::other("no random numbers"))?.expose();
-    let tunnel_port =
-        TunnelPort { address: Ipv4Addr::LOCALHOST.into(), port: socket.local_addr()?.port(), token };
+    let tunnel_port = TunnelPort {
+        address: Ipv4Addr::LOCALHOST.into(),
+        port: socket.local_addr()?.port(),
+        token,
+        secret: None,
+    };
     Ok((socket, tunnel_port))
 }
 
 impl Launch {
-    /// Connects to a port of the container, through its tunnel port.
+    /// Connects to a port of a member of a [`PrivateNetwork`].
     pub async fn connect(&self, port: u16) -> Option<TcpStream> {
-        tunnel_port::knock(self.network.as_ref()?.tunnel_port?, port).await
+        tunnel_port::knock_in_clear(self.network.as_ref()?.tunnel_port?, port).await
     }
 
     /// Moves this process into the network of the container, with its names. The process keeps its user and the files

@@ -66,7 +66,7 @@ impl AddressRange {
         1 << (30 - self.0.prefix_len())
     }
 
-    /// slirp4netns derives it from the range.
+    /// slirp4netns derives the same address from the range.
     pub(super) fn gateway(self) -> Ipv4Addr {
         self.at(2)
     }

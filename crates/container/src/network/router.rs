@@ -3,35 +3,27 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs::{self, File},
-    io::{self, BufReader, Read, Write},
-    mem,
+    fs::File,
+    io, mem,
     net::Ipv4Addr,
-    os::unix::fs::MetadataExt,
-    path::PathBuf,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use tokio::{
-    io::{Interest, unix::AsyncFd},
-    net::TcpStream,
-    task::coop,
-    time::{Instant, sleep},
-};
+use tokio::time::{Instant, sleep};
 
 use super::{
-    MTU,
     bridge::Neighbours,
     inside::NetworkNamespace,
     names::Names,
     packet::{self, PacketKind},
+    replaced_file::ReplacedFile,
     routes::{PeerId, Routes},
     rules::{Path, Rules},
+    tun::Tun,
     tunnel::{self, Tunnel},
 };
-use crate::{failure::report, request::Membership};
+use crate::{failure::report, relay::Connection, request::Membership};
 
 /// The time between two polls of the files. A user may have too few instances of inotify for all containers.
 const TICK: Duration = Duration::from_millis(100);
@@ -47,7 +39,7 @@ const REDIAL_PAUSE: Duration = Duration::from_millis(250);
 pub(super) struct Router {
     id: PeerId,
     inside: NetworkNamespace,
-    device: AsyncFd<File>,
+    device: Tun,
     neighbours: Neighbours,
     state: Mutex<State>,
 }
@@ -55,10 +47,9 @@ pub(super) struct Router {
 struct State {
     routes: Routes,
     rules: Rules,
-    /// Each stays open, so that no later one gets its inode.
-    files: Vec<(PathBuf, Option<File>)>,
+    files: Vec<ReplacedFile>,
     /// Both sides may open one at the same time. The last one is in use.
-    tunnels: BTreeMap<PeerId, Vec<Tunnel>>,
+    tunnels: BTreeMap<PeerId, Vec<Arc<Tunnel>>>,
     dialing: BTreeSet<PeerId>,
     /// Packets without a tunnel, with their deadlines.
     waiting: Vec<(Instant, Vec<u8>)>,
@@ -89,7 +80,7 @@ impl Router {
                 .ranked
                 .iter()
                 .chain(membership.files().filter(|path| !membership.ranked.contains(path)))
-                .map(|path| (path.clone(), None))
+                .map(|path| ReplacedFile::new(path.clone()))
                 .collect(),
             tunnels: BTreeMap::new(),
             dialing: BTreeSet::new(),
@@ -98,10 +89,7 @@ impl Router {
             is_dirty: false,
             retry_at: Instant::now(),
         });
-        #[expect(unsafe_code, reason = "tokio has no safe way to poll a device")]
-        // SAFETY: A `File` keeps its descriptor until it is dropped.
-        let device = unsafe { AsyncFd::register_with_interest(device, Interest::READABLE) }?;
-        let router = Arc::new(Self { id, inside, device, neighbours, state });
+        let router = Arc::new(Self { id, inside, device: Tun::new(device)?, neighbours, state });
         router.refresh(&mut router.state());
         tokio::spawn(Arc::clone(&router).read_device());
         tokio::spawn(Arc::clone(&router).tick());
@@ -121,24 +109,27 @@ impl Router {
     /// Whether it has passed on all packets.
     pub(super) fn is_idle(&self) -> bool {
         let state = self.state();
-        let mut device = [PollFd::new(self.device.get_ref(), PollFlags::IN)];
-        poll(&mut device, Some(&Timespec::default())) == Ok(0)
+        self.device.is_empty()
             && state.waiting.is_empty()
-            && state.tunnels.values().flatten().all(Tunnel::is_idle)
+            && state.tunnels.values().flatten().all(|tunnel| tunnel.is_idle())
     }
 
     /// Uses a connection as the tunnel to a container, until it ends.
-    pub(super) async fn link(self: Arc<Self>, stream: TcpStream, (id, address): (PeerId, Ipv4Addr)) {
+    pub(super) async fn link(
+        self: Arc<Self>,
+        stream: Box<dyn Connection>,
+        (id, address): (PeerId, Ipv4Addr),
+    ) {
         if self.names(|names| names.holder(address).is_some()) {
-            tunnel::give_up_after_silence(&stream);
+            tunnel::give_up_after_silence(stream.tcp());
         }
-        let (tunnel, carry) = Tunnel::new(stream, |packet| self.deliver(id, packet));
+        let tunnel = Arc::new(Tunnel::default());
         self.change(|state| {
-            state.tunnels.entry(id).or_default().push(tunnel);
+            state.tunnels.entry(id).or_default().push(Arc::clone(&tunnel));
             state.routes.linked.insert(id, address);
             state.routes.down.remove(&id);
         });
-        carry.await;
+        tunnel.carry(stream, |packet| self.deliver(id, packet)).await;
         self.change(|state| state.lose(id));
     }
 
@@ -196,17 +187,14 @@ impl Router {
     }
 
     async fn read_device(self: Arc<Self>) {
-        let mut buffer = vec![0; MTU];
         // Under the lock, so that `is_idle` sees each packet.
-        let mut pass_on = |mut device: &File| {
+        let pass_on = |buffer: &mut [u8]| {
             let mut state = self.state();
-            let length = device.read(&mut buffer)?;
+            let length = self.device.read(buffer)?;
             self.send(&mut state, &buffer[..length], Instant::now() + TUNNEL_WAIT);
-            Ok(())
+            Ok(length)
         };
-        while self.device.async_io(Interest::READABLE, &mut pass_on).await.is_ok() {
-            coop::consume_budget().await;
-        }
+        self.device.read_all(pass_on).await;
     }
 
     fn send(self: &Arc<Self>, state: &mut State, packet: &[u8], deadline: Instant) {
@@ -216,7 +204,7 @@ impl Router {
         }
         let peer = state.routes.choose(flow, kind);
         if let Some((id, tunnel)) = peer.and_then(|id| Some((id, state.tunnels.get(&id)?.last()?))) {
-            tunnel.send(packet);
+            tunnel.send(flow, packet);
             state.routes.note_sent(flow, kind, id, packet);
             state.routes.bind(flow, id);
         } else if Instant::now() < deadline {
@@ -227,24 +215,23 @@ impl Router {
             }
         } else if kind == PacketKind::Call || peer.is_none() {
             // An open connection outlasts a partition, as long as its instance is a member.
-            packet::reset(packet).into_iter().for_each(|reset| self.write(&reset));
+            if let Some(reset) = packet::reset(packet) {
+                self.device.write(&reset);
+            }
         }
     }
 
     fn deliver(self: &Arc<Self>, from: PeerId, packet: &[u8]) {
-        if let Some((flow, kind)) = packet::read(packet, false).filter(|(flow, _)| flow.remote.is_private()) {
-            let mut state = self.state();
-            if let Some(call) = state.routes.note_received(flow, kind, from) {
-                return self.send(&mut state, &call, Instant::now() + TUNNEL_WAIT);
-            }
-            state.routes.bind(flow, from);
-            self.write(packet);
+        let Some((flow, kind)) = packet::read(packet, false) else { return };
+        let mut state = self.state();
+        if !state.routes.has_right_source(flow, kind, from) {
+            return;
         }
-    }
-
-    fn write(&self, packet: &[u8]) {
-        // Any network may lose a packet.
-        let _ = self.device.get_ref().write(packet);
+        if let Some(call) = state.routes.note_received(flow, kind, from) {
+            return self.send(&mut state, &call, Instant::now() + TUNNEL_WAIT);
+        }
+        state.routes.bind(flow, from);
+        self.device.write(packet);
     }
 
     /// A container that was killed has closed no connection. The responses to the probes lead to resets.
@@ -252,7 +239,9 @@ impl Router {
         state.routes.down.remove(&id);
         let open =
             self.inside.open_connections().into_iter().filter(|flow| state.routes.bound(*flow) == Some(id));
-        open.filter_map(|flow| packet::probe(flow, self.inside.address)).for_each(|probe| self.write(&probe));
+        for probe in open.filter_map(|flow| packet::probe(flow, self.inside.address)) {
+            self.device.write(&probe);
+        }
     }
 
     fn dial(self: &Arc<Self>, state: &mut State, id: PeerId) {
@@ -276,17 +265,10 @@ impl Router {
 }
 
 impl State {
-    /// Reads the files if the node has replaced one, so that no node has to tell this process about a change.
+    /// Reads the files if the node has replaced one.
     fn reload(&mut self) {
-        let inode = |metadata: io::Result<fs::Metadata>| metadata.ok().map(|metadata| metadata.ino());
-        let is_current = |(path, file): &(PathBuf, Option<File>)| {
-            inode(fs::metadata(path)) == file.as_ref().and_then(|file| inode(file.metadata()))
-        };
-        if !self.files.iter().all(is_current) {
-            self.routes.names.load(self.files.iter_mut().filter_map(|(path, file)| {
-                *file = File::open(path).ok();
-                serde_json::from_reader(BufReader::new(file.as_ref()?)).ok()
-            }));
+        if self.files.iter().any(ReplacedFile::is_replaced) {
+            self.routes.names.load(self.files.iter_mut().filter_map(ReplacedFile::read));
             self.is_dirty = true;
         }
     }

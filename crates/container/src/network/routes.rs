@@ -124,6 +124,15 @@ impl Routes {
         self.calls.insert(flow, Call { packet: packet.to_vec(), callees, refusals: 0 });
     }
 
+    /// A packet that opens a flow must have its sender's own address. A reply has the address that was called, which may
+    /// be that of a name or of an earlier instance.
+    pub(super) fn has_right_source(&self, flow: Flow, kind: PacketKind, from: PeerId) -> bool {
+        let is_own = self.linked.get(&from) == Some(&flow.remote);
+        let was_called = || self.users.get(&flow.remote).is_some_and(|users| users.contains(&from));
+        let may_be_reply = || if flow.is_tcp { kind != PacketKind::Call } else { was_called() };
+        flow.remote.is_private() && (is_own || may_be_reply())
+    }
+
     /// Notes an incoming packet. If it refuses a call that another instance may take, returns the packet of that call.
     pub(super) fn note_received(&mut self, flow: Flow, kind: PacketKind, from: PeerId) -> Option<Vec<u8>> {
         let mut call = self.end_call(flow, kind, from).filter(|_| kind == PacketKind::Refusal)?;

@@ -82,16 +82,13 @@ impl Rules {
 }
 
 /// Starts nft, which is slow enough to run beside the other programs.
-pub(super) fn start_filter(
-    launch: &Launch,
-    inside: &NetworkNamespace,
-    sockets: &Sockets,
-) -> io::Result<Child> {
+pub(super) fn start_nft(launch: &Launch, inside: &NetworkNamespace, sockets: &Sockets) -> io::Result<Child> {
     let (udp, tcp, calls) =
         (sockets.dns_udp.local_addr()?, sockets.dns_tcp.local_addr()?, sockets.calls.local_addr()?);
+    // The gateway has a filter that the container cannot change. slirp4netns has only these rules.
     let limit = match (launch.extras.internal, launch.link_local) {
+        _ if !launch.egress.uses_slirp => "",
         (true, _) => "ct direction original oifname eth0 reject",
-        // Clouds give out the credentials of the machine there.
         (false, false) => "ip daddr 169.254.0.0/16 ct direction original oifname != lo reject",
         (false, true) => "",
     };

@@ -1,7 +1,8 @@
-//! slirp4netns: a TCP/IP stack that turns the packets of a container into calls on ordinary sockets.
+//! slirp4netns: a TCP/IP stack that turns the packets of a container into calls on ordinary sockets. It replaces the
+//! [gateway](super::gateway) on a cell with `cell.slirp4netns`, and has no filter.
 
 use std::{
-    fs::{self, File},
+    fs,
     io::{self, PipeReader, Read},
     os::fd::AsRawFd,
     process::Child,
@@ -16,12 +17,8 @@ use rustix::{
 };
 use socket2::SockRef;
 
-use super::{AddressRange, MTU};
-use crate::{
-    failure::{Context, with_remedy},
-    launcher::pid_of,
-    relay, tools,
-};
+use super::{AddressRange, MTU, tun};
+use crate::{failure::Context, launcher::pid_of, relay, tools};
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -33,14 +30,8 @@ pub(super) struct Slirp {
 
 impl Slirp {
     pub(super) fn spawn(namespace: &str, range: AddressRange) -> io::Result<Self> {
-        File::options().read(true).write(true).open("/dev/net/tun").cannot("open /dev/net/tun").map_err(
-            |error| {
-                with_remedy(
-                    error,
-                    "give /dev/net/tun the mode 0666, and see DeviceAllow in the guardian's unit",
-                )
-            },
-        )?;
+        // slirp4netns would not name the remedy.
+        tun::open()?;
         let (ready, inherited) = io::pipe()?;
         fcntl_setfd(&inherited, FdFlags::empty())?;
         let child = tools::command("slirp4netns")?

@@ -15,7 +15,7 @@ fn address(number: u8) -> Ipv4Addr {
 }
 
 fn tunnel_port(number: u8) -> TunnelPort {
-    TunnelPort { address: Ipv4Addr::LOCALHOST.into(), port: number.into(), token: [number; 16] }
+    TunnelPort { address: Ipv4Addr::LOCALHOST.into(), port: number.into(), token: [number; 16], secret: None }
 }
 
 fn id(number: u8) -> PeerId {
@@ -82,6 +82,26 @@ fn others_take_the_calls_of_a_moved_instance_until_it_has_accepted_one() {
     assert_eq!(call(&mut routes, flow(cached, 3), &[1, 2]), Some(2));
     assert_eq!(call(&mut routes, flow(cached, 4), &[1, 2, 3]), Some(3));
     assert_eq!(call(&mut routes, flow(cached, 5), &[1, 2]), None);
+}
+
+#[test]
+fn a_member_opens_flows_only_from_its_own_address_and_replies_from_any_that_was_called() {
+    let mut routes = routes_of("proxy");
+    routes.linked.insert(id(1), address(1));
+    let accepts = |routes: &Routes, remote| {
+        let tcp = flow(remote, 1);
+        let packets = [
+            (tcp, PacketKind::Call),
+            (Flow { is_tcp: false, ..tcp }, PacketKind::Other),
+            (tcp, PacketKind::Data),
+        ];
+        packets.map(|(flow, kind)| routes.has_right_source(flow, kind, id(1)))
+    };
+    assert_eq!(accepts(&routes, address(1)), [true; 3]);
+    assert_eq!(accepts(&routes, address(2)), [false, false, true]);
+    assert_eq!(accepts(&routes, Ipv4Addr::new(203, 0, 113, 7)), [false; 3]);
+    routes.bind(flow(address(2), 7), id(1));
+    assert_eq!(accepts(&routes, address(2)), [false, true, true]);
 }
 
 #[test]

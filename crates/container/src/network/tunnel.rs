@@ -4,36 +4,53 @@
 //! The caller asks a [`tunnel_port`] for port 0. It then sends its id and its address, and both sides send packets, each after
 //! its length in two bytes, big-endian. Launchers of different releases call each other, so this never changes.
 
-use std::{convert::Infallible, io, net::Ipv4Addr, sync::Arc};
+use std::{
+    convert::Infallible,
+    io,
+    net::Ipv4Addr,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
 
 use rustix::net::sockopt::set_tcp_user_timeout;
+use socket2::SockRef;
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt, BufReader, BufWriter},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, split},
     net::TcpStream,
-    sync::{OwnedSemaphorePermit, Semaphore, mpsc},
+    sync::Notify,
     time::timeout,
 };
 
-use super::{routes::PeerId, tunnel_port};
-use crate::{relay, request::TunnelPort};
+use super::{fair_queue::FairQueue, packet::Flow, routes::PeerId, tunnel_port};
+use crate::{relay::Connection, request::TunnelPort};
 
 pub(super) const PORT: u16 = 0;
-/// Further packets are dropped, as by any router.
-const QUEUE_BYTES: usize = 8 << 20;
+/// The socket takes further packets only while fewer bytes wait in it, so that the [`FairQueue`] decides their order.
+/// Small packets are written together, up to this size.
+const UNSENT_BYTES: u32 = 16 * 1024;
 /// A tunnel ends if its data is unacknowledged for this long. The connections in it continue in the next one.
 const SILENCE_MS: u32 = 3_000;
 
-type QueuedPacket = (Vec<u8>, OwnedSemaphorePermit);
-
 /// The sending end of a tunnel.
+#[derive(Default)]
 pub(super) struct Tunnel {
-    queue: mpsc::UnboundedSender<QueuedPacket>,
-    room: Arc<Semaphore>,
+    state: Mutex<State>,
+    has_packets: Notify,
 }
 
-pub(super) async fn open(tunnel_port: TunnelPort, (id, address): (PeerId, Ipv4Addr)) -> Option<TcpStream> {
+#[derive(Default)]
+struct State {
+    /// Each packet has its length before it.
+    queue: FairQueue,
+    is_writing: bool,
+    is_closed: bool,
+}
+
+pub(super) async fn open(
+    tunnel_port: TunnelPort,
+    (id, address): (PeerId, Ipv4Addr),
+) -> Option<Box<dyn Connection>> {
     let mut stream = tunnel_port::knock(tunnel_port, PORT).await?;
-    stream.write_all(&[&id.0[..], &address.octets()].concat()).await.ok()?;
+    tunnel_port::send(&mut *stream, &[&id.0[..], &address.octets()].concat()).await?;
     Some(stream)
 }
 
@@ -44,7 +61,7 @@ pub(super) fn give_up_after_silence(stream: &TcpStream) {
 }
 
 /// Returns the id and the address of the caller.
-pub(super) async fn accept(stream: &mut TcpStream) -> Option<(PeerId, Ipv4Addr)> {
+pub(super) async fn accept(stream: &mut dyn Connection) -> Option<(PeerId, Ipv4Addr)> {
     tunnel_port::confirm(stream).await?;
     let mut id = PeerId(Default::default());
     let greeting = async {
@@ -56,57 +73,68 @@ pub(super) async fn accept(stream: &mut TcpStream) -> Option<(PeerId, Ipv4Addr)>
 }
 
 impl Tunnel {
-    /// The future carries the packets, and ends with the connection.
-    pub(super) fn new(stream: TcpStream, deliver: impl Fn(&[u8])) -> (Self, impl Future<Output = ()>) {
-        let (queue, queued) = mpsc::unbounded_channel();
-        let carry = async move { drop(carry(stream, queued, deliver).await) };
-        (Self { queue, room: Arc::new(Semaphore::new(QUEUE_BYTES)) }, carry)
-    }
-
-    pub(super) fn send(&self, packet: &[u8]) {
-        if let Ok(length) = u16::try_from(packet.len())
-            && let Ok(room) = Arc::clone(&self.room).try_acquire_many_owned(length.into())
-        {
-            // The tunnel may have ended.
-            let _ = self.queue.send(([&length.to_be_bytes(), packet].concat(), room));
-        }
+    pub(super) fn send(&self, flow: Flow, packet: &[u8]) {
+        let Ok(length) = u16::try_from(packet.len()) else { return };
+        self.state().queue.push(flow, [&length.to_be_bytes(), packet].concat());
+        self.has_packets.notify_one();
     }
 
     pub(super) fn is_closed(&self) -> bool {
-        self.queue.is_closed()
+        self.state().is_closed
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.room.available_permits() == QUEUE_BYTES
+        let state = self.state();
+        state.queue.is_empty() && !state.is_writing
+    }
+
+    /// Carries the packets of both directions until the connection ends.
+    pub(super) async fn carry(self: Arc<Self>, stream: Box<dyn Connection>, deliver: impl Fn(&[u8])) {
+        // Without it, other flows wait longer beside a bulk transfer.
+        let _ = SockRef::from(stream.tcp()).set_tcp_notsent_lowat(UNSENT_BYTES);
+        let (reader, writer) = split(stream);
+        tokio::select! {
+            _ = receive_all(reader, deliver) => {}
+            _ = self.send_all(writer) => {}
+        }
+        self.state().is_closed = true;
+    }
+
+    async fn send_all(&self, mut writer: impl AsyncWrite + Unpin) -> io::Result<Infallible> {
+        loop {
+            while let Some(batch) = self.next_batch() {
+                writer.write_all(&batch).await?;
+                writer.flush().await?;
+            }
+            self.has_packets.notified().await;
+        }
+    }
+
+    fn next_batch(&self) -> Option<Vec<u8>> {
+        let mut state = self.state();
+        let first = state.queue.pop();
+        state.is_writing = first.is_some();
+        let mut batch = first?;
+        while batch.len() < UNSENT_BYTES as usize
+            && let Some(frame) = state.queue.pop()
+        {
+            batch.extend(frame);
+        }
+        Some(batch)
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-async fn carry(
-    mut stream: TcpStream,
-    mut queued: mpsc::UnboundedReceiver<QueuedPacket>,
-    deliver: impl Fn(&[u8]),
-) -> io::Result<Infallible> {
-    relay::watch(&stream);
-    let (reader, writer) = stream.split();
-    let (mut reader, mut writer, mut packet) = (BufReader::new(reader), BufWriter::new(writer), Vec::new());
-    let receive = async move {
-        loop {
-            packet.resize(reader.read_u16().await?.into(), 0);
-            reader.read_exact(&mut packet).await?;
-            deliver(&packet);
-        }
-    };
-    let send = async {
-        while let Some((frame, _room)) = queued.recv().await {
-            writer.write_all(&frame).await?;
-            if queued.is_empty() {
-                writer.flush().await?;
-            }
-        }
-        Err(io::ErrorKind::BrokenPipe.into())
-    };
-    tokio::select! {
-        ended = receive => ended,
-        ended = send => ended,
+async fn receive_all(reader: impl AsyncRead + Unpin, deliver: impl Fn(&[u8])) -> io::Result<Infallible> {
+    let mut reader = BufReader::new(reader);
+    let mut buffer = Vec::new();
+    loop {
+        let length = reader.read_u16().await?.into();
+        buffer.resize(buffer.len().max(length), 0);
+        reader.read_exact(&mut buffer[..length]).await?;
+        deliver(&buffer[..length]);
     }
 }

@@ -1,22 +1,25 @@
 //! The host port at which the members of its networks reach a container.
 //!
-//! The caller's launcher connects to a tunnel port, and sends the 16 bytes of its token and a port in two bytes,
-//! big-endian. The tunnel port connects to that port and sends [`CONNECTED`], or it resets the connection. Launchers
-//! of different releases call each other, so this protocol never changes.
+//! The caller's launcher connects to a tunnel port, and begins [TLS](tls) if it knows a secret for it. It sends the
+//! 16 bytes of the token and a port in two bytes, big-endian. The tunnel port connects to that port and sends
+//! [`CONNECTED`], or it resets the connection. Launchers of different releases call each other, so this never changes.
 //!
 //! Members with addresses ask only for a [tunnel](super::tunnel). Those that started before cluster version 5 have none.
 
-use std::time::Duration;
+use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use rustix::net::sockopt::ip_original_dst;
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
+    io::{AsyncRead, AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
     time::{sleep, timeout},
 };
 
-use super::router::Router;
-use crate::request::TunnelPort;
+use super::{inside::NetworkNamespace, policy::Policy, router::Router, tls, tunnel};
+use crate::{
+    relay::{self, Connection},
+    request::TunnelPort,
+};
 
 const CONNECTED: u8 = 1;
 /// The longest wait for the other side. A caller then tries the next tunnel port.
@@ -25,20 +28,80 @@ pub(super) const GREETING_WAIT: Duration = Duration::from_secs(3);
 const CALL_WAIT: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
+/// Serves the callers of a container's own tunnel port.
+pub(super) struct TunnelServer {
+    pub(super) own: TunnelPort,
+    pub(super) inside: NetworkNamespace,
+    pub(super) router: Arc<Router>,
+    pub(super) policy: Arc<Policy>,
+}
+
+impl TunnelServer {
+    pub(super) async fn admit(self: Arc<Self>, stream: TcpStream, caller: IpAddr) {
+        relay::watch(&stream);
+        let Ok(Some(mut stream)) = timeout(GREETING_WAIT, Box::pin(self.secure(stream))).await else {
+            return;
+        };
+        match timeout(GREETING_WAIT, read_port(&mut stream, self.own.token)).await.ok().flatten() {
+            Some(tunnel::PORT) => {
+                if let Some(peer) = tunnel::accept(&mut *stream).await {
+                    return Arc::clone(&self.router).link(stream, peer).await;
+                }
+            }
+            Some(port) => {
+                if let Ok(mut server) = self.inside.connect(caller, port).await
+                    && confirm(&mut *stream).await.is_some()
+                {
+                    return relay::pass(&mut *stream, &mut server).await;
+                }
+            }
+            None => {}
+        }
+        relay::reset(stream.tcp());
+    }
+
+    /// `None` for a caller without the secret, unless older launchers may still call.
+    async fn secure(&self, stream: TcpStream) -> Option<Box<dyn Connection>> {
+        let Some(secret) = &self.own.secret else { return Some(Box::new(stream)) };
+        let mut first = [0];
+        stream.peek(&mut first).await.ok()?;
+        if first == [TunnelPort::TLS_HANDSHAKE] {
+            return Some(Box::new(tls::accept(stream, secret).await.ok()?));
+        }
+        if self.policy.refuses_plain_tunnels() {
+            relay::reset(&stream);
+            return None;
+        }
+        Some(Box::new(stream))
+    }
+}
+
 /// The port that a caller asks for, if it has the token.
-pub(super) async fn read_port(caller: &mut TcpStream, token: [u8; 16]) -> Option<u16> {
-    let greeting = async { Some((caller.read_u128().await.ok()?, caller.read_u16().await.ok()?)) };
-    let (shown, port) = timeout(GREETING_WAIT, greeting).await.ok()??;
+async fn read_port(caller: &mut (impl AsyncRead + Unpin), token: [u8; 16]) -> Option<u16> {
+    let shown = caller.read_u128().await.ok()?;
+    let port = caller.read_u16().await.ok()?;
     // One comparison of integers, whose duration reveals no prefix.
     (shown == u128::from_be_bytes(token)).then_some(port)
 }
 
-pub(super) async fn confirm(caller: &mut TcpStream) -> Option<()> {
-    caller.write_u8(CONNECTED).await.ok()
+pub(super) async fn confirm(caller: &mut dyn Connection) -> Option<()> {
+    send(caller, &[CONNECTED]).await
 }
 
-/// Connects to the name and the port that a redirected connection was meant for.
-pub(super) async fn call(redirected: &TcpStream, router: &Router) -> Option<TcpStream> {
+pub(super) async fn send(stream: &mut dyn Connection, bytes: &[u8]) -> Option<()> {
+    stream.write_all(bytes).await.ok()?;
+    stream.flush().await.ok()
+}
+
+/// Relays a redirected connection to the name and the port that it was meant for.
+pub(super) async fn relay_call(mut redirected: TcpStream, router: Arc<Router>) {
+    match Box::pin(call(&redirected, &router)).await {
+        Some(mut server) => relay::pass(&mut redirected, &mut *server).await,
+        None => relay::reset(&redirected),
+    }
+}
+
+async fn call(redirected: &TcpStream, router: &Router) -> Option<Box<dyn Connection>> {
     let target = ip_original_dst(redirected).ok()?;
     let calling = async {
         loop {
@@ -53,11 +116,34 @@ pub(super) async fn call(redirected: &TcpStream, router: &Router) -> Option<TcpS
     timeout(CALL_WAIT, calling).await.ok()?
 }
 
-pub(super) async fn knock(tunnel_port: TunnelPort, port: u16) -> Option<TcpStream> {
+/// Connects to a port of another container, with TLS if its tunnel port has a secret.
+pub(super) async fn knock(tunnel_port: TunnelPort, port: u16) -> Option<Box<dyn Connection>> {
+    let Some(secret) = tunnel_port.secret else {
+        return Some(Box::new(knock_in_clear(tunnel_port, port).await?));
+    };
     let knocking = async {
-        let mut stream = TcpStream::connect((tunnel_port.address, tunnel_port.port)).await.ok()?;
-        stream.write_all(&[&tunnel_port.token[..], &port.to_be_bytes()].concat()).await.ok()?;
-        (stream.read_u8().await.ok()? == CONNECTED).then_some(stream)
+        let mut stream = tls::connect(connect(tunnel_port).await?, &secret).await.ok()?;
+        greet(&mut stream, tunnel_port, port).await.and(Some(stream))
+    };
+    Some(Box::new(timeout(GREETING_WAIT, knocking).await.ok()??))
+}
+
+/// For a tunnel port without a secret.
+pub(super) async fn knock_in_clear(tunnel_port: TunnelPort, port: u16) -> Option<TcpStream> {
+    let knocking = async {
+        let mut stream = connect(tunnel_port).await?;
+        greet(&mut stream, tunnel_port, port).await.and(Some(stream))
     };
     timeout(GREETING_WAIT, knocking).await.ok()?
+}
+
+async fn connect(tunnel_port: TunnelPort) -> Option<TcpStream> {
+    let stream = TcpStream::connect((tunnel_port.address, tunnel_port.port)).await.ok()?;
+    relay::watch(&stream);
+    Some(stream)
+}
+
+async fn greet(stream: &mut dyn Connection, tunnel_port: TunnelPort, port: u16) -> Option<()> {
+    send(stream, &[&tunnel_port.token[..], &port.to_be_bytes()].concat()).await?;
+    (stream.read_u8().await.ok()? == CONNECTED).then_some(())
 }

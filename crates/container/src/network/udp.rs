@@ -1,12 +1,10 @@
 //! Relays the datagrams of a published port. Each client gets a socket with its address in the container.
 
 use std::{
-    collections::HashMap,
     io::{self, IoSlice, IoSliceMut},
     net::{self, SocketAddr},
     os::fd::AsRawFd,
-    sync::{Arc, Weak},
-    time::Duration,
+    sync::Arc,
 };
 
 use nix::{
@@ -17,14 +15,12 @@ use nix::{
 };
 use tokio::{io::Interest, net::UdpSocket, sync::Notify, task::coop, time::sleep};
 
-use super::inside::NetworkNamespace;
+use super::{
+    inside::NetworkNamespace,
+    sessions::{DATAGRAM_BYTES, IDLE_WAIT, SESSIONS_MAX, Sessions},
+};
 
-const DATAGRAM_BYTES: usize = 65_535;
 const FIRST_EPHEMERAL: u16 = 32_768;
-/// A client loses its socket after this time without a datagram in either direction.
-const IDLE_WAIT: Duration = Duration::from_secs(120);
-/// With this many clients, the quieter half loses its sockets.
-const CLIENTS: usize = 8_192;
 
 struct Client {
     socket: UdpSocket,
@@ -43,29 +39,18 @@ pub(super) fn serve(outside: net::UdpSocket, inside: NetworkNamespace, port: u16
 }
 
 async fn pass_requests(outside: Arc<UdpSocket>, inside: NetworkNamespace, port: u16) {
-    let mut clients = HashMap::<SocketAddr, (Weak<Client>, tokio::task::AbortHandle, u64)>::new();
+    let mut clients = Sessions::new(SESSIONS_MAX);
     let mut buffer = vec![0; DATAGRAM_BYTES];
-    for turn in 0_u64.. {
+    loop {
         coop::consume_budget().await;
         let received = outside.async_io(Interest::READABLE, || receive(&outside, &mut buffer)).await;
         let Ok((length, from, called)) = received else { continue };
-        if clients.len() >= CLIENTS {
-            let mut turns = Vec::from_iter(clients.values().map(|(.., turn)| *turn));
-            let median = *turns.select_nth_unstable(CLIENTS / 2).1;
-            clients.extract_if(|_, (.., turn)| *turn < median).for_each(|(_, (_, task, _))| task.abort());
-        }
-        let known = clients.remove(&from).and_then(|(client, task, _)| Some((client.upgrade()?, task)));
-        let new = || {
-            let client =
-                Arc::new(Client { socket: connect(&inside, from, port).ok()?, has_sent: Notify::new() });
-            let task = tokio::spawn(pass_replies(Arc::clone(&client), Arc::clone(&outside), from, called));
-            Some((client, task.abort_handle()))
-        };
-        if let Some((client, task)) = known.or_else(new) {
+        let open = || Ok(Client { socket: connect(&inside, from, port)?, has_sent: Notify::new() });
+        let replies = |client| pass_replies(client, Arc::clone(&outside), from, called);
+        if let Ok(client) = clients.get_or_open(from, open, replies) {
             // Any network may lose a datagram.
             let _ = client.socket.send(&buffer[..length]).await;
             client.has_sent.notify_one();
-            clients.insert(from, (Arc::downgrade(&client), task, turn));
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Relays TCP connections into another network namespace.
 
+mod copy;
+mod listeners;
 mod port;
 mod source;
 
@@ -8,16 +10,16 @@ use std::{convert::Infallible, io, net::IpAddr, sync::Arc, time::Duration};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::{
-    io::AsyncWriteExt,
-    net::{
-        TcpListener, TcpStream,
-        tcp::{ReadHalf, WriteHalf},
-    },
+    net::{TcpListener, TcpStream},
     sync::Semaphore,
     time::sleep,
 };
 
-pub(crate) use self::source::impersonate;
+pub(crate) use self::{
+    copy::{Connection, pass},
+    listeners::Listeners,
+    source::impersonate,
+};
 pub use self::{
     port::RelayedPort,
     source::{connect_from, seen_address},
@@ -28,8 +30,6 @@ use crate::failure::report;
 const CONNECTIONS_MAX: usize = 20_000;
 /// The number of descriptors for everything but connections.
 const OTHER_DESCRIPTORS: u64 = 64;
-/// The size of the buffer for each direction.
-const BUFFER_BYTES: usize = 16 * 1024;
 /// The pause after a failed accept. Usually the process has no free descriptor or memory then.
 pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// The idle time until a peer is probed, and the time between two probes. Go has the same defaults.
@@ -75,33 +75,11 @@ pub(crate) async fn accept_all<F: Future<Output = ()> + Send + 'static>(
     }
 }
 
-/// Copies bytes both ways until both sides have ended their streams. One side may end earlier than the other.
-pub(crate) async fn pass(mut outside: TcpStream, inside: Option<TcpStream>) {
-    let Some(mut inside) = inside else {
-        // Without a relay the caller would get the same: a reset, because no process listens.
-        return reset(&outside);
-    };
-    watch(&outside);
-    watch(&inside);
-    let ((from_outside, to_outside), (from_inside, to_inside)) = (outside.split(), inside.split());
-    if tokio::try_join!(copy(from_outside, to_inside), copy(from_inside, to_outside)).is_err() {
-        // One connection broke. The other side must not take that for the end of a stream.
-        reset(&outside);
-        reset(&inside);
-    }
-}
-
-/// An idle connection has no buffer, because the relay shares the memory limit of its instance.
-async fn copy(from: ReadHalf<'_>, mut to: WriteHalf<'_>) -> io::Result<()> {
-    loop {
-        from.readable().await?;
-        let mut buffer = Vec::with_capacity(BUFFER_BYTES);
-        match from.try_read_buf(&mut buffer) {
-            Ok(0) => return to.shutdown().await,
-            Ok(_) => to.write_all(&buffer).await?,
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            Err(error) => return Err(error),
-        }
+/// Relays a caller to its server. Without one, the caller gets what it would get without a relay: a reset.
+pub(crate) async fn pass_or_reset(mut caller: impl Connection, server: Option<impl Connection>) {
+    match server {
+        Some(mut server) => pass(&mut caller, &mut server).await,
+        None => reset(caller.tcp()),
     }
 }
 
@@ -118,7 +96,7 @@ pub(crate) fn keep_alive(socket: &SockRef<'_>) -> io::Result<()> {
 }
 
 /// Makes a connection end with a reset when it is dropped.
-fn reset(stream: &TcpStream) {
+pub(crate) fn reset(stream: &TcpStream) {
     // If this fails, it ends like a complete stream.
     let _ = stream.set_zero_linger();
 }
@@ -127,7 +105,7 @@ fn reset(stream: &TcpStream) {
 mod tests {
     use std::net::{Ipv4Addr, SocketAddr};
 
-    use tokio::io::AsyncReadExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
 
@@ -140,7 +118,7 @@ mod tests {
             outside,
             Arc::new(Semaphore::new(connections)),
             move |caller, _| async move {
-                pass(caller, TcpStream::connect(target).await.ok()).await;
+                pass_or_reset(caller, TcpStream::connect(target).await.ok()).await;
             },
         ));
         (address, inside)
@@ -177,6 +155,29 @@ mod tests {
         let mut caller = TcpStream::connect(address).await.unwrap();
         let error = caller.read(&mut [0]).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::ConnectionReset, "no process listens inside");
+    }
+
+    #[tokio::test]
+    async fn a_caller_that_still_writes_gets_the_response_before_the_reset_and_no_clean_end() {
+        let (address, inside) = relayed(1).await;
+        let (mut reader, mut writer) = TcpStream::connect(address).await.unwrap().into_split();
+        let (mut server, _) = inside.accept().await.unwrap();
+        let writing = tokio::spawn(async move {
+            loop {
+                if let Err(error) = writer.write_all(&[0; 4096]).await {
+                    return error.kind();
+                }
+            }
+        });
+        server.read_u8().await.unwrap();
+        server.write_all(b"too large").await.unwrap();
+        server.set_zero_linger().unwrap();
+        drop(server);
+        // After a clean end, the error would be a broken pipe.
+        assert_eq!(writing.await.unwrap(), io::ErrorKind::ConnectionReset);
+        let mut response = [0; 9];
+        reader.read_exact(&mut response).await.unwrap();
+        assert_eq!(&response, b"too large");
     }
 
     #[tokio::test]

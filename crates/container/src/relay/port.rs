@@ -5,45 +5,40 @@
 
 use std::{
     convert::Infallible,
-    io::{self, Read},
+    io,
     net::{self, IpAddr, Shutdown, SocketAddrV4},
     sync::Arc,
     time::Duration,
 };
 
-use nix::libc;
-use socket2::{SockRef, Socket, Type};
+use socket2::SockRef;
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::{Notify, Semaphore},
     time::{sleep, timeout},
 };
 
-use super::{ACCEPT_PAUSE, accept_all, pass};
+use super::{ACCEPT_PAUSE, Listeners, accept_all, pass, reset};
 use crate::network::BACKLOG;
 
 /// While the server listens, and before it first does.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// After it has closed its port.
 const CLOSED_POLL_INTERVAL: Duration = Duration::from_millis(50);
-const SOCK_DIAG_BY_FAMILY: u16 = 20;
 
 /// A listening TCP port that is proxied to a server, and closes while that server does not listen.
 pub struct RelayedPort {
     listener: net::TcpListener,
     /// The addresses at which the server may listen, the likeliest first.
     server: Arc<[SocketAddrV4]>,
-    /// `None` if the machine forbids sock_diag(7). The port then stays open.
-    diagnostics: Option<Socket>,
+    listeners: Listeners,
 }
 
 impl RelayedPort {
     /// Call it in the network namespace of the server.
     pub fn new(listener: net::TcpListener, server: Vec<SocketAddrV4>) -> io::Result<Self> {
         listener.set_nonblocking(true)?;
-        let (domain, protocol) = (libc::AF_NETLINK.into(), Some(libc::NETLINK_SOCK_DIAG.into()));
-        let diagnostics = Socket::new(domain, Type::DGRAM.nonblocking(), protocol).ok();
-        Ok(Self { listener, server: server.into(), diagnostics })
+        Ok(Self { listener, server: server.into(), listeners: Listeners::here() })
     }
 
     /// `connect` gets the address of a caller, and one of the server.
@@ -53,17 +48,17 @@ impl RelayedPort {
         connect: impl Fn(IpAddr, SocketAddrV4) -> F + Clone + Send + Sync + 'static,
     ) -> Infallible {
         let refused = Arc::new(Notify::new());
-        let relay = |outside, caller| {
+        let relay = |mut outside: TcpStream, caller| {
             let (server, connect, refused) =
                 (Arc::clone(&self.server), connect.clone(), Arc::clone(&refused));
             async move {
                 for address in server.iter() {
-                    if let Ok(inside) = connect(caller, *address).await {
-                        return pass(outside, Some(inside)).await;
+                    if let Ok(mut inside) = connect(caller, *address).await {
+                        return pass(&mut outside, &mut inside).await;
                     }
                 }
                 refused.notify_one();
-                pass(outside, None).await;
+                reset(&outside);
             }
         };
         loop {
@@ -95,33 +90,10 @@ impl RelayedPort {
         }
     }
 
+    /// `None` if that is unknown. The port then stays open.
     fn server_listens(&self) -> Option<bool> {
-        let mut socket = self.diagnostics.as_ref()?;
-        for address in self.server.iter() {
-            let mut response = [0; 512];
-            socket.send(&lookup(address)).and_then(|_| socket.read(&mut response)).ok()?;
-            if response[4..6] == SOCK_DIAG_BY_FAMILY.to_ne_bytes() {
-                return Some(true);
-            } else if response[16..20] != (-libc::ENOENT).to_ne_bytes() {
-                return None;
-            }
-        }
-        Some(false)
+        self.listeners.has_any(&self.server)
     }
-}
-
-/// A `nlmsghdr` with an `inet_diag_req_v2`, which asks for the TCP socket that would get a connection to the address.
-fn lookup(address: &SocketAddrV4) -> [u8; 72] {
-    let mut request = [0; 72];
-    request[..4].copy_from_slice(&72_u32.to_ne_bytes());
-    request[4..6].copy_from_slice(&SOCK_DIAG_BY_FAMILY.to_ne_bytes());
-    request[6..8].copy_from_slice(&(libc::NLM_F_REQUEST as u16).to_ne_bytes());
-    request[16..18].copy_from_slice(&[libc::AF_INET as u8, libc::IPPROTO_TCP as u8]);
-    request[24..26].copy_from_slice(&address.port().to_be_bytes());
-    request[28..32].copy_from_slice(&address.ip().octets());
-    // No cookie.
-    request[64..].fill(0xff);
-    request
 }
 
 #[cfg(test)]

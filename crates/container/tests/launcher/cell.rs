@@ -102,6 +102,8 @@ impl Cell {
             cluster_dns: None,
             link_local: false,
             range: Default::default(),
+            egress: Default::default(),
+            proxy_port: None,
         }
     }
 

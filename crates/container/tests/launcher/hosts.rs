@@ -54,7 +54,7 @@ fn the_trial_rejects_the_programs_of_ubuntu_22_04() {
             &format!(r"printf '#!/bin/sh\necho {name} version {version}' >{name}; chmod 755 {name}"),
         );
         prepare(&cell, &format!("mount --bind {name} $(command -v {name})"));
-        let (code, reason) = cell.failure(trial(cell.at("trial")));
+        let (code, reason) = cell.failure(trial(cell.at("trial"), false));
         assert!(
             code == 125 && reason.starts_with(&format!("{name} {version} is too old\nnext:")),
             "{reason}"
@@ -70,7 +70,7 @@ fn catatonit_may_be_in_libexec() {
         "init=$(command -v catatonit); install -D $init libexec/podman/catatonit
         mount --bind /dev/null $init; mount --bind libexec /usr/libexec",
     );
-    stdout(cell.command(trial(cell.at("trial"))).output().unwrap());
+    stdout(cell.command(trial(cell.at("trial"), false)).output().unwrap());
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn a_denied_trial_names_apparmor_if_that_restricts_user_namespaces() {
     prepare(&cell, "mkdir -m 700 denied; mount -t tmpfs tmpfs /proc/sys/kernel");
     for value in [0, 1] {
         prepare(&cell, &format!("echo {value} >/proc/sys/kernel/apparmor_restrict_unprivileged_userns"));
-        let (_, reason) = cell.failure(trial(cell.at("denied/trial")));
+        let (_, reason) = cell.failure(trial(cell.at("denied/trial"), false));
         assert_eq!(reason.contains("AppArmor"), value == 1, "{reason}");
     }
 }

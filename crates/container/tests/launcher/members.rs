@@ -26,13 +26,14 @@ pub(super) fn inside<T: Send>(launcher: &Process, work: impl FnOnce() -> T + Sen
 }
 
 /// From number 10 on, it is on another cell, which has another range.
-fn instance(name: &str, number: u8) -> Instance {
+pub(super) fn instance(name: &str, number: u8) -> Instance {
     Instance {
         address: Ipv4Addr::new(172, if number < 10 { 17 } else { 30 }, 2, number),
         tunnel_port: TunnelPort {
             address: ADDRESS.parse().unwrap(),
             port: 9000 + u16::from(number),
             token: [number; 16],
+            secret: Some([number; 32]),
         },
         names: vec![name.into()],
         host: format!("{name}-1"),
@@ -43,7 +44,7 @@ fn instance(name: &str, number: u8) -> Instance {
 }
 
 /// Its container has the name of the LRP with the number.
-fn launch(cell: &Cell, instance: &Instance, networks: &[&str]) -> Launch {
+pub(super) fn launch(cell: &Cell, instance: &Instance, networks: &[&str]) -> Launch {
     let [_, second, _, number] = instance.address.octets();
     let mut launch = cell.launch(&format!("{}{number}", instance.names[0]), "");
     launch.store.dir = cell.at(&format!("images{second}"));
@@ -60,7 +61,7 @@ fn launch(cell: &Cell, instance: &Instance, networks: &[&str]) -> Launch {
 }
 
 /// An instance without a host name has only a tunnel port.
-fn publish(cell: &Cell, network: &str, members: &[&Instance]) {
+pub(super) fn publish(cell: &Cell, network: &str, members: &[&Instance]) {
     let mut names = BTreeMap::<_, Vec<_>>::new();
     for member in members {
         names
@@ -77,20 +78,20 @@ fn resolve(cell: &Cell, container: &str, name: &str) -> Option<Ipv4Addr> {
     cell.run(container, &format!("nslookup -type=a {name} | sed -n 's/^Address: //p'")).trim().parse().ok()
 }
 
-fn listen(launcher: &Process) -> TcpListener {
+pub(super) fn listen(launcher: &Process) -> TcpListener {
     let listener = inside(launcher, || TcpListener::bind("0.0.0.0:80").unwrap());
     listener.set_nonblocking(true).unwrap();
     listener
 }
 
 /// Returns both ends.
-fn connect(caller: &Process, address: Ipv4Addr, listener: &TcpListener) -> [TcpStream; 2] {
+pub(super) fn connect(caller: &Process, address: Ipv4Addr, listener: &TcpListener) -> [TcpStream; 2] {
     let client = inside(caller, || TcpStream::connect((address, 80)).unwrap());
     [client, until("the call", || listener.accept().ok()).0]
 }
 
 /// Sends a megabyte each way.
-fn talk([a, b]: &[TcpStream; 2]) {
+pub(super) fn talk([a, b]: &[TcpStream; 2]) {
     for (mut from, mut to) in [(a, b), (b, a)] {
         let (sent, mut received) = (Vec::from_iter((0..=250).cycle().take(1 << 20)), vec![0; 1 << 20]);
         to.set_read_timeout(Some(PATIENCE)).and_then(|()| from.set_write_timeout(Some(PATIENCE))).unwrap();

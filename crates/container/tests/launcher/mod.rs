@@ -3,14 +3,17 @@
 mod cell;
 mod enter;
 mod files;
+mod filter;
 mod hosts;
 mod members;
 mod network;
+mod privacy;
+mod way_out;
 
 use std::{fs, net::TcpListener, os::unix::fs::MetadataExt, process::Command};
 
 use capstan_container::{
-    request::{Launch, Port},
+    request::{Enter, Launch, Port},
     trial,
 };
 use nix::{
@@ -62,7 +65,8 @@ fn a_container_gets_its_settings_with_and_without_root() {
 #[test]
 fn a_stop_sends_the_stop_signal_and_keeps_the_network() {
     let Some(cell) = Cell::new(NOBODY) else { return };
-    let script = "trap 'ip -o link show eth0 | cut -d: -f2; exit 3' USR2; echo ready; read -r never";
+    let script =
+        "trap 'ip -o link show eth0 | cut -d: -f2 | cut -d@ -f1; exit 3' USR2; echo ready; read -r never";
     let mut launch = cell.launch("box", script);
     (launch.container.stop_signal, launch.container.stdin) = ("SIGUSR2".into(), true);
     let mut launcher = cell.start(&launch);
@@ -105,14 +109,18 @@ fn nothing_is_left_whichever_process_is_killed() {
         ("sh", Some(137)),
     ];
     for (victim, code) in victims {
+        let uses_slirp = victim == "slirp4netns";
         // Each launcher finds the files and the port of the one before it.
         let mut launch = cell.launch("box", "setsid sleep 600 & mkdir /used; echo $?; wait");
         launch.ports = vec![Port { listen: "127.0.0.1:8000".parse().unwrap(), inside: 80, udp: false }];
+        launch.egress.uses_slirp = uses_slirp;
         let mut launcher = cell.spawn(launch.invocation());
         assert_eq!(launcher.line(), "0");
         let mut entered = cell.spawn(cell.enter("box", "echo in; exec sleep 600").invocation());
         assert_eq!(entered.line(), "in");
-        let processes = until("the end of crun", || Some(tree(launcher.pid())).filter(|all| all.len() == 6));
+        let count = 5 + usize::from(uses_slirp);
+        let processes =
+            until("the end of crun", || Some(tree(launcher.pid())).filter(|all| all.len() == count));
         kill(processes.iter().find(|(_, name)| name == victim).unwrap().0, Signal::SIGKILL).unwrap();
         assert_eq!(launcher.end().0, code, "{victim}");
         assert_ne!(entered.end().0, Some(0), "{victim}");
@@ -122,6 +130,28 @@ fn nothing_is_left_whichever_process_is_killed() {
         let added: Vec<&str> = now.lines().filter(|mount| before.lines().all(|old| old != *mount)).collect();
         assert!(added.is_empty(), "{victim} left {added:?}");
     }
+}
+
+#[test]
+fn max_pids_counts_the_processes_of_all_users_in_one_container() {
+    let Some(cell) = Cell::new(NOBODY) else { return };
+    let limited = |name| {
+        let mut launch = cell.launch(name, "");
+        launch.extras.max_pids = 20;
+        cell.start(&launch)
+    };
+    // Returns how many processes it could leave behind.
+    let fill = |name, user: &str, most| {
+        let script = format!("for n in $(seq {most}); do sleep 600 >/dev/null 2>&1 & echo $n; done");
+        let enter = Enter { user: user.into(), ..cell.enter(name, &script) };
+        let output = cell.command(enter.invocation()).output().unwrap();
+        String::from_utf8(output.stdout).unwrap().lines().count()
+    };
+    let _launchers = ["one", "other"].map(limited);
+    assert_eq!(fill("one", "root", 10), 10);
+    let of_second_user = fill("one", "app", 30);
+    assert!((5..10).contains(&of_second_user), "{of_second_user}");
+    assert_eq!(fill("other", "app", 15), 15);
 }
 
 #[test]
@@ -157,7 +187,7 @@ fn a_failed_start_names_its_reason() {
 #[test]
 fn the_trial_names_what_the_machine_lacks() {
     let Some(cell) = Cell::new(NOBODY) else { return };
-    let attempt = || cell.command(trial(cell.at("trial"))).output().unwrap();
+    let attempt = || cell.command(trial(cell.at("trial"), false)).output().unwrap();
     stdout(attempt());
     // These changes are in the mount namespace of the test.
     let damages = [
@@ -167,7 +197,7 @@ fn the_trial_names_what_the_machine_lacks() {
     ];
     for (damage, remedy) in damages {
         assert!(Command::new("sh").args(["-c", damage]).status().unwrap().success());
-        let (code, reason) = cell.failure(trial(cell.at("trial")));
+        let (code, reason) = cell.failure(trial(cell.at("trial"), false));
         assert!(code == 125 && reason.contains(remedy), "{reason}");
     }
 }
@@ -176,5 +206,5 @@ fn the_trial_names_what_the_machine_lacks() {
 fn root_needs_no_range_of_its_own() {
     let Some(cell) = Cell::new(ROOT) else { return };
     assert!(Command::new("mount").args(["--bind", "/dev/null", "/etc/subuid"]).status().unwrap().success());
-    stdout(cell.command(trial(cell.at("trial"))).output().unwrap());
+    stdout(cell.command(trial(cell.at("trial"), false)).output().unwrap());
 }

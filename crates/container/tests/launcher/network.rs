@@ -143,7 +143,8 @@ fn resolver(listen: &str, address: Ipv4Addr) -> SocketAddr {
 fn members_without_addresses_call_each_other_by_name_and_strangers_are_refused() {
     let Some(cell) = Cell::new(NOBODY) else { return };
     let file = cell.at("network.json");
-    let tunnel_port = |port, byte| TunnelPort { address: ADDRESS.parse().unwrap(), port, token: [byte; 16] };
+    let tunnel_port =
+        |port, byte| TunnelPort { address: ADDRESS.parse().unwrap(), port, token: [byte; 16], secret: None };
     let publish = |tunnel_ports: Vec<TunnelPort>| {
         let names = [("db_1".to_owned(), tunnel_ports), ("web".to_owned(), vec![])].into();
         fs::write(cell.at("new"), serde_json::to_vec(&NetworkFile::V1 { names, instances: vec![] }).unwrap())

@@ -260,6 +260,7 @@ fn of_lrps(command: &LrpCommand) -> Option<Operation> {
         | LrpCommand::Place(_)
         | LrpCommand::Attach { .. }
         | LrpCommand::Healed { .. }
+        | LrpCommand::SetCellNetwork { .. }
         | LrpCommand::Prepared { .. }
         | LrpCommand::Running { .. }
         | LrpCommand::Crashed { .. }

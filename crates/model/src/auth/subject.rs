@@ -1,7 +1,5 @@
 //! Describes a command for the audit log.
 
-use crate::ids::RequestId;
-
 use super::AuthCommand;
 use crate::{
     auth::PolicyChange,
@@ -12,6 +10,7 @@ use crate::{
         members::{MembersCommand, Role},
         workers::WorkersCommand,
     },
+    ids::RequestId,
     machine::command::Command,
     processes::{
         lrp::command::LrpCommand,
@@ -160,6 +159,7 @@ fn of_lrps(command: &LrpCommand) -> String {
         | LrpCommand::Place(_)
         | LrpCommand::Attach { .. }
         | LrpCommand::Healed { .. }
+        | LrpCommand::SetCellNetwork { .. }
         | LrpCommand::Prepared { .. }
         | LrpCommand::Running { .. }
         | LrpCommand::Crashed { .. }

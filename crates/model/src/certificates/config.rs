@@ -1,10 +1,12 @@
 //! The stored configuration of the ingress.
 
+use std::collections::BTreeSet;
+
 use capstan_types::cluster::IngressConfig;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ingress::{networks, routes::is_host_name},
+    ingress::{networks, routes::is_host_name, tcp::TCP_PORTS_MAX},
     machine::encoding::added,
 };
 
@@ -30,6 +32,11 @@ pub struct Config {
     pub hooks_host: String,
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub ui_host: String,
+    /// Sorted. Since version 7, as the next field.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub tcp_ports: Vec<u16>,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub closes_plain_ports: bool,
 }
 
 impl Config {
@@ -96,6 +103,8 @@ impl Config {
         }
         let (hooks_host, ui_host) =
             (host("hooks_host", &given.hooks_host)?, host("ui_host", &given.ui_host)?);
+        let tcp_ports = tcp_ports(&given)?;
+        let closes_plain_ports = given.close_plain_ports;
         let IngressConfig { email, acme_directory, acme_ca, http_port, https_port, tls_offload, .. } = given;
         let is_address = email.split_once('@').is_some_and(|(user, domain)| {
             !user.is_empty()
@@ -120,6 +129,8 @@ impl Config {
             tls_offload,
             hooks_host,
             ui_host,
+            tcp_ports,
+            closes_plain_ports,
         })
     }
 }
@@ -133,8 +144,23 @@ impl From<Config> for IngressConfig {
         (shown.http_port, shown.https_port) = (config.http_port, config.https_port);
         (shown.trusted_proxies, shown.tls_offload) = (config.trusted_proxies, config.tls_offload);
         (shown.hooks_host, shown.ui_host) = (config.hooks_host, config.ui_host);
+        shown.tcp_ports = config.tcp_ports;
+        shown.close_plain_ports = config.closes_plain_ports;
         shown
     }
+}
+
+fn tcp_ports(given: &IngressConfig) -> Result<Vec<u16>, String> {
+    let ports = BTreeSet::from_iter(given.tcp_ports.iter().copied());
+    if let Some(port) = ports.iter().find(|port| [0, given.http_port, given.https_port].contains(port)) {
+        return Err(format!(
+            "tcp_ports: {port} must be from 1 to 65535, and differ from http_port and https_port"
+        ));
+    }
+    if ports.len() > TCP_PORTS_MAX {
+        return Err(format!("tcp_ports has {} ports: list at most {TCP_PORTS_MAX}", ports.len()));
+    }
+    Ok(ports.into_iter().collect())
 }
 
 fn host(field: &str, given: &str) -> Result<String, String> {

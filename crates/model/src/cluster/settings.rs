@@ -5,6 +5,7 @@
 
 use std::{num::IntErrorKind, ops::RangeInclusive, str::FromStr, time::Duration};
 
+use capstan_base::network_policy::MappedPorts;
 use serde::{Deserialize, Serialize};
 
 use crate::machine::{
@@ -61,6 +62,27 @@ impl FromStr for PlainHttp {
         match text {
             "loopback" => Ok(Self::Loopback),
             "anywhere" => Ok(Self::Anywhere),
+            _ => Err(()),
+        }
+    }
+}
+
+/// Whether the fields of Diego that earlier releases only accepted have their effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
+pub enum DiegoFields {
+    #[display("ignore")]
+    Ignore,
+    #[display("enforce")]
+    Enforce,
+}
+
+impl FromStr for DiegoFields {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        match text {
+            "ignore" => Ok(Self::Ignore),
+            "enforce" => Ok(Self::Enforce),
             _ => Err(()),
         }
     }
@@ -181,6 +203,10 @@ settings! {
     unused_image_minutes: UnusedImageMinutes(u32) = 4_320, Bounds::Numbers(1..=5_256_000);
     /// Minutes for which a single instance waits for the machine with its own volume, before it starts empty elsewhere
     instance_volume_minutes: InstanceVolumeMinutes(u32) = 5, Bounds::Numbers(0..=5_256_000);
+    /// Whether Diego's egress_rules, disk_mb, max_pids, check_definition and suppress_log_output have their effect
+    diego_fields: DiegoFields(DiegoFields) = DiegoFields::Ignore, Bounds::Words(&["ignore", "enforce"]);
+    /// Whether containers reach the mapped ports of other projects; with logged they do, and their output says so
+    mapped_ports: MappedPorts(MappedPorts) = MappedPorts::Open, Bounds::Words(&MappedPorts::NAMES);
 }
 
 /// Hours and days are counted in log time.
@@ -237,6 +263,14 @@ impl Settings {
     /// The callers that may use plain HTTP.
     pub fn plain_http(&self) -> PlainHttp {
         self.plain_http
+    }
+
+    pub fn diego_fields(&self) -> DiegoFields {
+        self.diego_fields
+    }
+
+    pub fn mapped_ports(&self) -> MappedPorts {
+        self.mapped_ports
     }
 
     pub fn artifact_age_max(&self) -> Duration {
@@ -407,7 +441,9 @@ mod tests {
                 "artifact_days",
                 "blob_quota_mb",
                 "unused_image_minutes",
-                "instance_volume_minutes"
+                "instance_volume_minutes",
+                "diego_fields",
+                "mapped_ports"
             ]
         );
     }

@@ -8,7 +8,7 @@ use derive_more::Display;
 use ipnet::IpNet;
 use serde_json::Value;
 
-use super::networks;
+use super::{networks, port_entries::PortEntry};
 use crate::processes::lrp::{definition::MutableFields, endpoints::is_label};
 
 pub const HOSTS: &str = "hosts";
@@ -54,7 +54,7 @@ pub enum RouteError {
     #[error("{0} has an invalid path: write segments of letters, digits and -._~, such as /api/v1")]
     Path(String),
     #[error(
-        "routes.hosts has {0}: write a list of HOST[/PATH] or {{host: HOST[/PATH], port: PORT}}; further keys are protocol, allow and redirect"
+        "routes.hosts has {0}: write a list of HOST[/PATH] or {{host: HOST[/PATH], port: PORT}}; further keys are protocol, allow and redirect; a TCP route has only {{tcp: PORT, port: PORT}}"
     )]
     HostsForm(String),
     #[error("{site} has an invalid {key}: {reason}")]
@@ -158,6 +158,7 @@ fn read_entry(key: &str, entry: &Value) -> Option<Vec<Result<Route, RouteError>>
         Ok(Route { site, port, is_http2, allow: Vec::new(), redirect: None, has_options: false })
     };
     Some(match (key, entry) {
+        (HOSTS, _) if PortEntry::read(entry).is_some() => Vec::new(),
         (HOSTS, Value::Object(fields)) if fields.keys().any(|key| !ENTRY_KEYS.contains(&&**key)) => {
             return None;
         }
@@ -207,7 +208,7 @@ fn without_loop(route: Route, all: &[Result<Route, RouteError>]) -> Result<Route
     Ok(route)
 }
 
-fn excerpt(value: &Value) -> String {
+pub(super) fn excerpt(value: &Value) -> String {
     value.to_string().chars().take(100).collect()
 }
 

@@ -1,12 +1,16 @@
 //! The ingress: which host names lead to which instances (ADR 58).
 //!
 //! [`declared`] reads the `routes` of one LRP. [`routes`] decides between LRPs, and [`sites`] combines them.
+//! [`tcp`] has the routes without a host name, and [`plain_ports`] the ports that only the proxies may reach.
 
 pub mod declared;
 pub mod defaults;
 pub mod networks;
+pub mod plain_ports;
+pub mod port_entries;
 pub mod routes;
 pub mod sites;
+pub mod tcp;
 
 use crate::{machine::state::State, processes::lrp::guid::ProcessGuid};
 

@@ -12,11 +12,15 @@ use capstan_types::short::DEFAULT_DOMAIN;
 use imbl::OrdSet;
 
 pub use super::declared::is_host_name;
-use super::declared::{self, HOSTS, Route, RouteError};
+use super::{
+    declared::{self, HOSTS, Route, RouteError},
+    tcp,
+};
 use crate::{
     machine::{rejection::Rejection, state::State, versions},
     processes::lrp::{
-        Lrps, command::Apply, definition::Definition, desired::DesiredRecord, endpoints, guid::ProcessGuid,
+        Lrps, actual::ProxyPort, command::Apply, definition::Definition, desired::DesiredRecord, endpoints,
+        guid::ProcessGuid,
     },
 };
 
@@ -31,7 +35,8 @@ pub(crate) struct HostClaims {
 
 impl HostClaims {
     pub(crate) fn add(&mut self, desired: &DesiredRecord) {
-        if declared::all(&desired.changeable).next().is_some() {
+        let has_tcp_routes = !tcp::declared(&desired.changeable.routes).is_empty();
+        if has_tcp_routes || declared::all(&desired.changeable).next().is_some() {
             self.routed.insert(desired.guid.clone());
             self.claims.extend(ranks(desired).map(|(host, rank)| (host, rank, desired.guid.clone())));
         }
@@ -47,17 +52,19 @@ impl HostClaims {
 }
 
 fn ranks(desired: &DesiredRecord) -> impl Iterator<Item = (Arc<str>, u64)> {
-    declared::all(&desired.changeable).flatten().map(|route| {
-        let rank = desired.changeable.host_ranks.get(&route.site.host).copied().unwrap_or(0);
-        (route.site.host, rank)
+    let hosts = declared::all(&desired.changeable).flatten().map(|route| route.site.host);
+    let ports = tcp::declared(&desired.changeable.routes).into_iter().flatten();
+    hosts.chain(ports.map(|route| tcp::claim(route.external_port))).map(|name| {
+        let rank = desired.changeable.host_ranks.get(&name).copied().unwrap_or(0);
+        (name, rank)
     })
 }
 
 /// The LRPs that name a host, with their ranks. The domain of the first has it.
-fn claimants<'a>(
+pub(super) fn claimants<'a>(
     lrps: &'a Lrps,
     host: &Arc<str>,
-) -> impl DoubleEndedIterator<Item = (u64, &'a DesiredRecord)> {
+) -> impl DoubleEndedIterator<Item = (u64, &'a DesiredRecord)> + use<'a> {
     let at = |rank: u64| (host.clone(), rank, ProcessGuid::lowest());
     let claims = lrps.host_claims().claims.range(at(0)..at(u64::MAX));
     claims.filter_map(move |(_, rank, guid)| Some((*rank, &**lrps.desired(guid.as_str())?)))
@@ -77,23 +84,26 @@ pub(crate) fn admit_options(lrps: &Lrps, desired: &mut Arc<DesiredRecord>) {
     }
 }
 
-/// Sets the ranks of an LRP that is about to be stored.
-pub(crate) fn rank(lrps: &Lrps, desired: &mut Arc<DesiredRecord>) {
+/// Sets the ranks of an LRP that is about to be stored. TCP ports have ranks since version 7.
+pub(crate) fn rank(lrps: &Lrps, desired: &mut Arc<DesiredRecord>, ranks_ports: bool) {
     let is_ally = |other: &DesiredRecord| other.definition.domain == desired.definition.domain;
     let before = lrps.desired(desired.guid.as_str()).filter(|before| is_ally(before));
     let kept: BTreeMap<_, _> = before.into_iter().flat_map(|before| ranks(before)).collect();
+    let is_port = |name: &str| name.starts_with(':');
     let rank = |host: &Arc<str>| {
         let others = || claimants(lrps, host).filter(|(_, other)| other.guid != desired.guid);
         // Before cluster version 5, a waiting claim got the rank 0 too.
         let ally =
             others().enumerate().find(|(place, (rank, other))| is_ally(other) && (*place == 0 || *rank > 0));
-        let shared = ally.map(|(_, (rank, _))| rank);
+        let is_shared = !is_port(host) || &*desired.definition.domain != DEFAULT_DOMAIN;
+        let shared = ally.filter(|_| is_shared).map(|(_, (rank, _))| rank);
         kept.get(host)
             .copied()
             .or(shared)
             .unwrap_or_else(|| others().next_back().map_or(0, |(last, _)| last + 1))
     };
-    let ranked = ranks(desired).map(|(host, _)| (host.clone(), rank(&host)));
+    let names = ranks(desired).map(|(name, _)| name).filter(|name| ranks_ports || !is_port(name));
+    let ranked = names.map(|name| (name.clone(), rank(&name)));
     let ranked: BTreeMap<_, _> = ranked.filter(|(_, rank)| *rank > 0).collect();
     if ranked != desired.changeable.host_ranks {
         Arc::make_mut(desired).changeable.host_ranks = ranked;
@@ -102,8 +112,12 @@ pub(crate) fn rank(lrps: &Lrps, desired: &mut Arc<DesiredRecord>) {
 
 /// All routes, ordered by LRP.
 pub fn all(lrps: &Lrps) -> impl Iterator<Item = (&DesiredRecord, Result<Route, RouteError>)> {
-    let routed = lrps.host_claims().routed.iter().filter_map(move |guid| lrps.desired(guid.as_str()));
-    routed.flat_map(move |desired| of(lrps, desired).map(move |route| (&**desired, route)))
+    routed(lrps).flat_map(move |desired| of(lrps, desired).map(move |route| (desired, route)))
+}
+
+/// The LRPs that declare a route of any kind.
+pub(super) fn routed(lrps: &Lrps) -> impl Iterator<Item = &DesiredRecord> {
+    lrps.host_claims().routed.iter().filter_map(move |guid| Some(&**lrps.desired(guid.as_str())?))
 }
 
 pub fn of(lrps: &Lrps, desired: &DesiredRecord) -> impl Iterator<Item = Result<Route, RouteError>> {
@@ -141,7 +155,7 @@ fn admit(
     }
 }
 
-/// Refuses a manifest with a wrong entry in `routes.hosts`.
+/// Refuses a manifest with a wrong entry in `routes.hosts`, or with a TCP port that it cannot get.
 pub(crate) fn check(state: &State, apply: &Apply) -> Result<(), Rejection> {
     let (lrps, Apply { guid, definition, changeable, .. }) = (&state.lrps, apply);
     let check = |route: Result<Route, RouteError>| {
@@ -165,18 +179,31 @@ pub(crate) fn check(state: &State, apply: &Apply) -> Result<(), Rejection> {
     let json = changeable.routes.iter().filter_map(|routes| routes.get(HOSTS));
     let checked: Result<(), RouteError> =
         json.flat_map(|json| declared::read_as(HOSTS, json, state.allows(versions::V6))).try_for_each(check);
-    checked.map_err(|error| Rejection::InvalidRoute { guid: guid.clone(), reason: error.to_string() })
+    let invalid = |reason: String| Rejection::InvalidRoute { guid: guid.clone(), reason };
+    checked.map_err(|error| invalid(error.to_string()))?;
+    let Some(routes) = &changeable.routes else { return Ok(()) };
+    tcp::check(state, guid, definition, routes).map_err(|error| invalid(error.to_string()))
 }
 
-/// `ADDRESS:PORT` of each instance that takes the requests of a route.
-pub fn backends(lrps: &Lrps, guid: &ProcessGuid, route: &Route) -> Vec<String> {
+/// An instance as the proxies call it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Backend {
+    /// `ADDRESS:PORT`.
+    pub address: String,
+    /// `None` if they call it in clear.
+    pub tls: Option<Arc<ProxyPort>>,
+}
+
+/// The instances that take the calls to a port of the container; `None` stands for the first.
+pub fn backends(lrps: &Lrps, guid: &ProcessGuid, port: Option<u16>) -> Vec<Backend> {
     let healthy = lrps.groups_of(guid).filter_map(|(key, _)| endpoints::listed(lrps, key));
     let stranded = endpoints::last_resorts(lrps, guid).map(|(_, instance)| instance);
     let listed = healthy.chain(stranded).filter_map(|endpoints::Instance { net, .. }| {
-        let port =
-            net.ports.iter().find(|it| route.port.is_none_or(|port| port == it.container_port))?.host_port;
-        let address = &net.address;
-        Some(if address.contains(':') { format!("[{address}]:{port}") } else { format!("{address}:{port}") })
+        let mapped = net.ports.iter().find(|it| port.is_none_or(|port| port == it.container_port))?;
+        let port = net.proxy_port.as_ref().map_or(mapped.host_port, |tls| tls.port);
+        let host = &net.address;
+        let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+        Some(Backend { address, tls: net.proxy_port.clone() })
     });
     listed.collect()
 }

@@ -6,17 +6,21 @@ use serde_json::Value;
 
 use super::{
     declared::{HOSTS, Route, Site},
-    routes,
+    routes::{self, Backend},
+    tcp,
 };
 use crate::{machine::state::State, processes::lrp::desired::DesiredRecord};
 
 /// No visitor has the address of a broadcast.
 const NOBODY: &str = "255.255.255.255/32";
 
+/// Instances by the port of their containers, and by whether they speak HTTP/2. A proxy calls each group in its own way.
+pub type BackendGroups = BTreeMap<(Option<u16>, bool), Vec<Backend>>;
+
 /// The entries of all LRPs for one site.
 #[derive(Debug, Default)]
 pub struct SiteTarget {
-    pub urls: BTreeSet<String>,
+    pub backends: BackendGroups,
     /// Lists of networks. A visitor must be in each.
     pub allow: BTreeSet<Vec<String>>,
     pub redirect: Option<String>,
@@ -37,10 +41,10 @@ impl Sites {
                 continue;
             };
             owners.insert(route.site.host.clone(), &desired.definition.domain);
-            let backends = routes::backends(&state.lrps, &desired.guid, &route);
-            let Route { site, is_http2, allow, redirect, .. } = route;
-            let (target, scheme) = (sites.entry(site).or_default(), if is_http2 { "h2c" } else { "http" });
-            target.urls.extend(backends.iter().map(|address| format!("{scheme}://{address}")));
+            let backends = routes::backends(&state.lrps, &desired.guid, route.port);
+            let Route { site, port, is_http2, allow, redirect, .. } = route;
+            let target = sites.entry(site).or_default();
+            target.backends.entry((port, is_http2)).or_default().extend(backends);
             target.allow.extend((!allow.is_empty()).then(|| allow.iter().map(ToString::to_string).collect()));
             target.redirect = target.redirect.take().or(redirect.as_deref().map(str::to_owned));
         }
@@ -73,6 +77,20 @@ impl Sites {
             |list: &Vec<String>| ["0.0.0.0/0", "::/0"].iter().all(|all| list.iter().any(|it| it == all));
         !self.allow_lists(site).into_iter().all(admits_all)
     }
+}
+
+/// The instances behind each TCP port of the proxies. Each has at least one group, which may be empty.
+pub fn tcp_targets(state: &State) -> BTreeMap<u16, BackendGroups> {
+    let ports = state.certificates.config().into_iter().flat_map(|config| &config.tcp_ports);
+    let nobody = || BackendGroups::from([((None, false), Vec::new())]);
+    let mut targets = BTreeMap::from_iter(ports.map(|port| (*port, nobody())));
+    for (desired, route) in tcp::all(state) {
+        let Ok(route) = route else { continue };
+        let port = Some(route.container_port);
+        let group = targets.entry(route.external_port).or_default().entry((port, false)).or_default();
+        group.extend(routes::backends(&state.lrps, &desired.guid, port));
+    }
+    targets
 }
 
 /// The sites of all entries with the key `allow`, however wrong they are otherwise.

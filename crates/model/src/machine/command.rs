@@ -19,7 +19,7 @@ use crate::{
         workers::WorkersCommand,
     },
     ids::{ClusterId, CommandId, DiskId, Incarnation, NodeId, RequestId, VariableName},
-    ingress::declared,
+    ingress::{declared, port_entries},
     machine::{
         encoding,
         schema::{self, Root},
@@ -27,7 +27,7 @@ use crate::{
     },
     processes::{
         compose::{PutCompose, command::StackCommand},
-        lrp::{action::Action, command::LrpCommand},
+        lrp::{action::Action, command::LrpCommand, definition::Definition},
         task::command::TaskCommand,
         volumes::VolumeCommand,
     },
@@ -430,19 +430,29 @@ impl Command {
     /// The version that gave a new meaning to a value of an older field. The schema knows only fields and variants.
     fn values_since(&self) -> u32 {
         let of_action =
-            |action: &Action| if action.is_image_command() { versions::V4 } else { versions::FIRST };
+            |action: &Action| if action.is_image_command() { versions::V4 } else { action.since() };
+        let of_lrp = |lrp: &Definition| lrp.actions().map(of_action).fold(versions::FIRST, u32::max);
         let of_policy = |policy: &RequestPolicy| {
             let has_new_step = policy.frame.as_ref().is_some_and(|frame| frame.v5_key().is_some());
             if has_new_step { versions::V5 } else { versions::FIRST }
         };
         match self {
             Self::Lrp(LrpCommand::Apply(apply))
+                if apply
+                    .changeable
+                    .routes
+                    .as_ref()
+                    .is_some_and(|routes| !port_entries::all(routes).is_empty()) =>
+            {
+                versions::V7
+            }
+            Self::Lrp(LrpCommand::Apply(apply))
                 if apply.changeable.routes.as_ref().is_some_and(declared::has_options) =>
             {
-                versions::V6
+                of_lrp(&apply.definition).max(versions::V6)
             }
-            Self::Lrp(LrpCommand::Apply(apply)) => of_action(&apply.definition.action),
-            Self::Lrp(LrpCommand::Desire(desire)) => of_action(&desire.definition.action),
+            Self::Lrp(LrpCommand::Apply(apply)) => of_lrp(&apply.definition),
+            Self::Lrp(LrpCommand::Desire(desire)) => of_lrp(&desire.definition),
             Self::Task(TaskCommand::Desire(desire)) => of_action(&desire.definition.action),
             Self::CreateWithTerms(create) => of_policy(&create.terms),
             Self::StartChild(start) => of_policy(&start.child.terms),

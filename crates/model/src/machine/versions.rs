@@ -26,7 +26,8 @@ pub const V5: u32 = 5;
 /// instances that stay with their own volumes.
 pub const V6: u32 = 6;
 /// Releases that the cluster executes, the permission of projects to remove volumes, pauses of triggers that a push has
-/// removed, and alerts for stopped nodes whose instances still have their records.
+/// removed, alerts for stopped nodes whose instances still have their records, backups, TLS for containers, egress
+/// rules, TCP routes, and the later fields of Diego.
 pub const V7: u32 = 7;
 /// The newest version that this binary knows.
 pub const NEWEST: u32 = V7;

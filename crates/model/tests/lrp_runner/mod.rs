@@ -381,8 +381,16 @@ impl Runner {
 fn net(instance: InstanceKey, host_port: u16) -> Arc<NetInfo> {
     let address = Arc::from(format!("10.0.0.{}", instance.cell.node));
     let ports = vec![PortMapping { container_port: 8080, host_port }];
-    let tunnel_port = TunnelPort { port: u16::try_from(instance.instance_guid).unwrap(), token: [7; 16] };
-    Arc::new(NetInfo { address, ports, tunnel_port: Some(tunnel_port), is_idle: false })
+    let tunnel_port =
+        TunnelPort { port: u16::try_from(instance.instance_guid).unwrap(), token: [7; 16], secret: None };
+    Arc::new(NetInfo {
+        address,
+        ports,
+        tunnel_port: Some(tunnel_port),
+        is_idle: false,
+        has_filter: false,
+        proxy_port: None,
+    })
 }
 
 fn key_of(instance: &Instance, cell: Incarnation) -> InstanceKey {
@@ -395,5 +403,12 @@ fn announce(incarnation: Incarnation, zone: &str, capacity: Capacity) -> ModelCo
 
 fn announcement(incarnation: Incarnation, zone: &str, capacity: Capacity) -> Announcement {
     let rootfs = RootfsProviders { preloaded: vec!["host".into()], schemes: vec!["docker".into()] };
-    Announcement { incarnation, zone: zone.into(), capacity, rootfs, isolation: Isolation::default() }
+    Announcement {
+        incarnation,
+        zone: zone.into(),
+        capacity,
+        rootfs,
+        isolation: Isolation::default(),
+        network: None,
+    }
 }

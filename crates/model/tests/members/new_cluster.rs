@@ -86,6 +86,7 @@ impl World {
             capacity: Capacity { memory_mb: 1_000, disk_mb: 1_000, containers: 10 },
             rootfs: RootfsProviders { preloaded: vec!["host".into()], schemes: vec![] },
             isolation: Isolation::default(),
+            network: None,
         };
         let announce = Command::Lrp(LrpCommand::AnnounceCell(Box::new(announced)));
         self.accept(node, [Command::NodeJoined(joined(node, 1)), announce]);

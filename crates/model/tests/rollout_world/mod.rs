@@ -155,6 +155,7 @@ impl World {
             capacity: Capacity { memory_mb: self.memory[&node], disk_mb: 100, containers: 100 },
             rootfs: RootfsProviders { preloaded: vec!["host".into()], schemes: vec![] },
             isolation: Isolation::default(),
+            network: None,
         };
         self.apply(Command::Lrp(LrpCommand::AnnounceCell(Box::new(announced))));
     }

@@ -249,6 +249,7 @@ fn items_spread_evenly_over_the_reachable_machines() {
         capacity: Capacity { memory_mb: 1, disk_mb: 1, containers: 1 },
         rootfs: RootfsProviders { preloaded: vec![], schemes: vec![] },
         isolation: Default::default(),
+        network: None,
     };
     world.apply(Command::Lrp(LrpCommand::AnnounceCell(cell.into()))).unwrap();
     world.apply(Command::Lrp(LrpCommand::CellSilent { incarnation: incarnation(2, 1), term: 0 })).unwrap();

@@ -187,6 +187,7 @@ fn the_host_needs_a_permission_also_in_a_child_and_a_retry() {
                     add_hosts,
                     remove_hosts,
                     sources: None,
+                    network: None,
                 },
             );
             let finished = archive::finished_for_retry(&world.rows(), request(number - 1)).unwrap().unwrap();

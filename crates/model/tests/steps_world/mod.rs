@@ -148,6 +148,7 @@ impl World {
             capacity: Capacity { memory_mb, disk_mb: 1, containers: 9 },
             rootfs: RootfsProviders { preloaded: vec!["host".into()], schemes: vec![] },
             isolation: Isolation { own_network: false, unlimited },
+            network: None,
         };
         self.apply(Command::Lrp(LrpCommand::AnnounceCell(Box::new(cell)))).unwrap();
     }

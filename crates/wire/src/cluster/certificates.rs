@@ -37,6 +37,12 @@ pub struct IngressConfig {
     /// A host name at which the proxies serve the web UI and the API.
     #[serde(skip_serializing_if = "is_default")]
     pub ui_host: String,
+    /// The ports of the proxies for TCP routes. This field and the next need cluster version 7.
+    #[serde(skip_serializing_if = "is_default")]
+    pub tcp_ports: Vec<u16>,
+    /// Whether only the proxies reach a routed port of a container, unless `routes.open-ports` lists it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub close_plain_ports: bool,
 }
 
 impl Default for IngressConfig {
@@ -53,6 +59,8 @@ impl Default for IngressConfig {
             tls_offload: false,
             hooks_host: String::new(),
             ui_host: String::new(),
+            tcp_ports: Vec::new(),
+            close_plain_ports: false,
         }
     }
 }

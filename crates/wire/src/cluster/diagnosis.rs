@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{BackupHealth, HostCertificate, WorkerHealth};
+use super::{BackupHealth, HostCertificate, NetworkHealth, WorkerHealth};
 use crate::{doctor::Problem, spin_cycle::UtcTime};
 
 /// What the responding node knows about itself, its machine, and work that waits.
@@ -127,6 +127,9 @@ pub struct Diagnosis {
     /// How often the node has lost its leadership without a handover within five minutes; absent if it has not.
     #[serde(skip_serializing_if = "is_zero")]
     pub lost_terms: u64,
+    /// What is unencrypted or unfiltered; absent if nothing is, and before cluster version 7.
+    #[serde(skip_serializing_if = "crate::is_default")]
+    pub network: NetworkHealth,
 }
 
 fn is_zero(count: &u64) -> bool {

@@ -32,6 +32,9 @@ pub struct LrpExplanation {
     /// The time of the node that responds, to compare with `since`; absent unless an instance has crashed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub now: Option<crate::spin_cycle::UtcTime>,
+    /// The fields that have no effect; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub not_enforced: Vec<super::UnenforcedField>,
 }
 
 /// The requirements of an LRP.

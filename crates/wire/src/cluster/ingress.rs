@@ -13,6 +13,9 @@ pub struct IngressRoute {
     pub host: Option<String>,
     /// The URL, with the path prefix; null in the same case.
     pub url: Option<String>,
+    /// The port of the proxies for a TCP route, which has no host; absent for HTTP.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tcp_port: Option<u16>,
     /// The number of healthy instances that take its requests.
     pub instances: u64,
     /// Whether its requests still go to instances on unreachable nodes, because it has no others; absent if not.

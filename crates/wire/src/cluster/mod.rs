@@ -21,6 +21,7 @@ mod ingress;
 mod lrp_output;
 mod machines;
 mod members;
+mod network;
 mod outline;
 mod overview;
 mod projects;
@@ -84,6 +85,7 @@ pub use members::{
     InvitationCreate, InvitationCreated, LabelsChange, MemberRole, MemberStatus, NextVersion, NodeLead,
     NodeRemoval, VersionChange, VersionChanged,
 };
+pub use network::{Exposure, NetworkHealth, NetworkReport, UnenforcedField};
 pub use outline::{
     JobOutputLine, JobTry, JobWait, OutlineItem, OutlineKind, RequestOutline, SearchContext, WaitReason,
 };

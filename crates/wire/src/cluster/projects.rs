@@ -30,6 +30,18 @@ pub struct ProjectEntry {
     /// Whether those who may deploy its stacks may also remove the volumes of these; absent if not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_volume_removal: bool,
+    /// The only outgoing calls that its containers may make, such as `10.0.0.0/8:5432`; absent if they may make all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub egress: Option<Vec<String>>,
+    /// Whether Diego's fields are enforced for it, whatever the setting `diego_fields` says; absent if not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub enforce_diego_fields: bool,
+    /// Whether the mapped ports of other projects are `logged` or `closed` for its containers; absent if they are open.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mapped_ports: Option<String>,
+    /// The ports of the ingress that its TCP routes may take; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tcp_ports: Vec<u16>,
 }
 
 /// The body of `POST /cluster/v1/projects`.
@@ -64,6 +76,18 @@ pub struct ProjectUpdate {
     /// Whether those who may deploy its stacks may also remove the volumes of these. Null keeps the value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub allow_volume_removal: Option<bool>,
+    /// Replaces the outgoing calls that its containers may make. `["0.0.0.0/0"]` allows all, and an empty list none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub egress: Option<Vec<String>>,
+    /// Whether Diego's fields are enforced for it, whatever the setting `diego_fields` says. Null keeps the value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub enforce_diego_fields: Option<bool>,
+    /// Whether the mapped ports of other projects are `open`, `logged` or `closed` for its containers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mapped_ports: Option<String>,
+    /// Replaces the ports of the ingress that its TCP routes may take.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tcp_ports: Option<Vec<u16>>,
 }
 
 /// The effect of a change of a project.

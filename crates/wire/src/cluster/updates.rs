@@ -187,6 +187,9 @@ pub struct LrpPlan {
     /// The shortest duration of the update, in seconds, without the starts of instances and without a
     /// promotion.
     pub lasts_secs: u64,
+    /// The fields that have no effect; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub not_enforced: Vec<super::UnenforcedField>,
 }
 
 impl LrpPlan {

@@ -6,7 +6,7 @@
 //!
 //! * `seen`: the cluster, as its nodes describe it.
 //! * `members`: the leader, the voters and unreachable nodes. `machines`: clocks, disks and software.
-//! * `network`: connections, host names and frequent elections.
+//! * `network`: connections, host names and frequent elections. `privacy`: unencrypted and unfiltered traffic.
 //! * `access`: encryption and authentication. `work`: backups, and work that waits.
 //! * `containers`: images, volumes and pins. `workers`: their heartbeats, and the limit of servers.
 //! * `alarms`: what nodes report themselves. `blobs`: the blob store. `certificates`: those of the ingress.
@@ -20,6 +20,7 @@ mod ingress;
 mod machines;
 mod members;
 mod network;
+mod privacy;
 mod repository;
 mod seen;
 #[cfg(test)]
@@ -240,11 +241,17 @@ pub fn findings(statuses: &[&ClusterStatus], now: UtcTime) -> Vec<Finding> {
     found.extend(network::find(&seen));
     found.extend(certificates::find(&seen));
     found.extend(ingress::find(&seen));
+    found.extend(privacy::find(&seen));
     found.extend(blobs::find(&seen));
     found.extend(machines::find_others(&seen));
     // Without a leader, the facts about instances are old, and nothing else can be repaired.
     let outages = seen.best.diagnosis.iter().filter(|_| seen.has_leader()).flat_map(|facts| &facts.outages);
     outages.map(Outage::finding).chain(found).collect()
+}
+
+/// What an operator should know, although the cluster is healthy with it.
+pub fn warnings(statuses: &[&ClusterStatus], now: UtcTime) -> Vec<Finding> {
+    Observations::of(statuses, now).map(|seen| privacy::warn(&seen)).unwrap_or_default()
 }
 
 /// The findings of a second poll whose problems the first one had found too.

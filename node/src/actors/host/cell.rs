@@ -17,6 +17,7 @@ use capstan_model::{
         lrp::{
             actual::{ActualKey, InstanceKey},
             bindings::Bindings,
+            cell::CellNetwork,
             guid::Guid,
             rollout::Rules,
         },
@@ -60,6 +61,8 @@ use crate::{
 
 /// The wait before another poll while the cell is not announced, or has kept units. Otherwise it needs no timer.
 const REPOLL_AFTER: Duration = Duration::from_secs(1);
+/// The addresses of a machine change without an event.
+const NETWORK_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A message to the cell actor, which runs this node's instances and tasks.
 #[derive(Debug, Message)]
@@ -92,6 +95,10 @@ pub(crate) struct Cell {
     needs_sweep: bool,
     /// The assignment of the last poll.
     known: Arc<Assignment>,
+    /// What this incarnation has told the cluster, or is telling it.
+    reported_network: Option<Arc<CellNetwork>>,
+    is_reporting_network: bool,
+    has_announced: bool,
     is_announcing: bool,
     has_timer: bool,
 }
@@ -118,6 +125,9 @@ impl Cell {
             preparations: Preparations::default(),
             needs_sweep: true,
             known: Arc::default(),
+            reported_network: None,
+            is_reporting_network: false,
+            has_announced: false,
             is_announcing: false,
             has_timer: false,
         }
@@ -156,6 +166,9 @@ impl Cell {
         for preparation in self.preparations.begin(&self.known) {
             let run = preparation.clone().run(Arc::clone(&self.cell.drivers), self.reporter.clone());
             self.spawn(run, CellMessage::PreparationOver(preparation), ctx);
+        }
+        if self.reported_network.is_none() {
+            self.report_network(ctx);
         }
         if knows_all_units {
             self.tend_volumes(ctx);
@@ -237,7 +250,12 @@ impl Cell {
         let CellTools { zone, capacity, rootfs, isolation, drivers, .. } = self.cell.clone();
         let mut kept = drivers.kept();
         mutant!("kept-not-announced", kept.clear());
-        let announced = self.link.report(HostReport::Announce { zone, capacity, rootfs, isolation, kept });
+        let network = self.known.standing.has_private_network.then(|| Arc::new(drivers.network()));
+        // An earlier attempt may have been committed, and then a repeat changes nothing.
+        let is_first = !std::mem::replace(&mut self.has_announced, true);
+        self.reported_network = network.clone().filter(|_| is_first);
+        let announced =
+            self.link.report(HostReport::Announce { zone, capacity, rootfs, isolation, kept, network });
         ctx.spawn(announced.into_actor(self).map(|announced, cell, _ctx| {
             match announced.map(|reported| reported.refusal()) {
                 Ok(None) => tracing::info!("the cluster knows this node as a cell"),
@@ -246,6 +264,22 @@ impl Cell {
             }
             cell.is_announcing = false;
         }));
+    }
+
+    /// Reports a network that differs from the announced one. One report at a time keeps their order.
+    fn report_network(&mut self, ctx: &mut Context<Self>) {
+        let standing = self.known.standing;
+        if !standing.is_cell || !standing.has_private_network || self.is_reporting_network {
+            return;
+        }
+        let network = Arc::new(self.cell.drivers.network());
+        if self.reported_network.replace(Arc::clone(&network)).as_ref() == Some(&network) {
+            return;
+        }
+        self.is_reporting_network = true;
+        let reporter = self.reporter.clone();
+        let report = async move { reporter.commit(HostReport::Network(network), || true).await };
+        ctx.spawn(report.into_actor(self).map(|(), cell, _ctx| cell.is_reporting_network = false));
     }
 
     /// `continues`: whether the guardian has kept the unit while the node restarted.
@@ -287,7 +321,11 @@ impl Cell {
             self.cell.shutdown.track(RunningUnit { guid: instance.instance_guid, name: unit.name() });
         let kept_crash = self.cell.drivers.kept_crash(instance.instance_guid);
         let driven = match definition.and_then(|definition| {
-            self.cell.drivers.instance(&key, instance, &definition).map_err(|error| error.to_string())
+            let has_tls = self.known.standing.has_private_network;
+            self.cell
+                .drivers
+                .instance(&key, instance, &definition, has_tls)
+                .map_err(|error| error.to_string())
         }) {
             Ok(driven) => driven,
             Err(reason) => {
@@ -513,6 +551,10 @@ impl HeldUnit {
 
 impl Actor for Cell {
     type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        ctx.run_interval(NETWORK_POLL_INTERVAL, Self::report_network);
+    }
 }
 
 impl Handler<CellMessage> for Cell {

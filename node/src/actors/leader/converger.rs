@@ -252,6 +252,7 @@ mod tests {
             capacity,
             rootfs: Default::default(),
             isolation: Default::default(),
+            network: None,
         };
         commit(&mut state, Command::Lrp(LrpCommand::AnnounceCell(Box::new(announcement))));
         let guid: capstan_model::processes::lrp::guid::Guid = "lrp".parse().unwrap();

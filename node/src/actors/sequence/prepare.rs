@@ -5,17 +5,18 @@ use std::{path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use capstan_api::ports::SecretError;
-use capstan_container::PROGRAM;
+use capstan_container::{PROGRAM, request::Launch};
 use capstan_model::{
     mutant,
     placement::assignment::{AssignedJob, HostReport, JobInput},
+    processes::lrp::network_policy::NO_PROJECT,
     requests::{
         build::graph::CreateError,
         command::{StartChild, TryEnd, TryId},
         json::{JsonMap, JsonText},
         steps::{
-            ARTIFACT, BUILD, COMPOSE_FILES, COMPOSE_UP, Process, STATE, Scope, ServiceRun, StepError,
-            StepRun, StepWork,
+            ARTIFACT, BUILD, COMPOSE_FILES, COMPOSE_UP, JobImage, Process, STATE, Scope, ServiceRun,
+            StepError, StepRun, StepWork,
         },
     },
     secrets::{JobSecrets, SecretName},
@@ -298,16 +299,12 @@ impl Preparation<'_> {
         }
         let services = services.into_iter().map(|service| self.service(service)).collect::<Result<_, _>>()?;
         let launch = JobLaunch { owns_workspace, services, ..launch };
-        let container = match (image, self.tools.host.jobs.containers()) {
-            (Some(image), Some(containers)) => {
-                if image.network.is_some() {
-                    containers.refresh_networks().await;
-                }
-                Some(containers.of_job(&image, self.key.job.to_string()))
-            }
-            (Some(_), None) => return Err(Obstacle::Lasting("this node runs no images".to_owned())),
-            (None, _) => None,
-        };
+        let container = image.map(|image| self.container(&image, self.key.job.to_string())).transpose()?;
+        if let Some(containers) = self.tools.host.jobs.containers()
+            && (container.is_some() || !launch.services.is_empty())
+        {
+            containers.refresh_networks().await.map_err(|error| Obstacle::Passing(error.to_string()))?;
+        }
         Ok(PreparedTry::Run(Run::Process(
             JobLaunch {
                 env: env.into_iter().collect(),
@@ -323,9 +320,17 @@ impl Preparation<'_> {
     }
 
     fn service(&self, service: ServiceRun) -> Result<ServiceLaunch, Obstacle> {
+        Ok(ServiceLaunch::new(self.container(&service.image, service.name.clone())?, service))
+    }
+
+    /// Each container of a try has the rules of its step and of its project.
+    fn container(&self, image: &JobImage, name: String) -> Result<Launch, Obstacle> {
         let containers =
             self.tools.host.jobs.containers().ok_or_else(|| "this node runs no images".to_owned())?;
-        Ok(ServiceLaunch::new(containers.of_job(&service.image, service.name.clone()), service))
+        let mut launch = containers.of_job(image, name);
+        launch.extras.egress = self.job.egress().cloned();
+        launch.egress.project = Some(self.job.project.as_deref().unwrap_or(NO_PROJECT).to_owned());
+        Ok(launch)
     }
 
     fn job_type(&self) -> &Arc<dyn JobType> {

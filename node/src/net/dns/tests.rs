@@ -64,6 +64,7 @@ fn table_of(guid: &str, instances: &[Instance<'_>]) -> EndpointTable {
         capacity: Capacity { memory_mb: 1, disk_mb: 1, containers: 9 },
         rootfs: Default::default(),
         isolation: Default::default(),
+        network: None,
     };
     let desire = Desire {
         guid: guid.parse().unwrap(),

@@ -13,6 +13,7 @@ use capstan_model::{
     ids::Incarnation,
     machine::rejection::Rejection,
     placement::assignment::{Assignment, ForeignReport, HostReport, Networks},
+    processes::lrp::network_policy::NetworkPolicy,
     secrets::SecretName,
 };
 use capstan_raft_store::handle::ProposeError;
@@ -36,6 +37,11 @@ pub trait Link: Send + Sync {
     /// The networks that containers on this machine may call.
     fn networks(&self) -> Networks {
         self.assignment().networks.clone()
+    }
+
+    /// What the launchers on this machine enforce; `None` before cluster version 7.
+    fn network_policy(&self) -> Option<Arc<NetworkPolicy>> {
+        self.assignment().policy.clone()
     }
 
     /// One attempt. It succeeds when the report is committed or refused, and [`Self::assignment`] has reached that

@@ -10,7 +10,10 @@ use capstan_model::{
     machine::state::State,
     placement::assignment::{Assignment, HostReport, Networks},
     processes::{
-        lrp::{Lrps, network},
+        lrp::{
+            Lrps, network,
+            network_policy::{self, NetworkPolicy},
+        },
         task::Tasks,
     },
     secrets::SecretName,
@@ -126,6 +129,11 @@ impl Link for ServerLink {
     fn networks(&self) -> Networks {
         let view = self.cluster.view();
         network::all(&view.state().lrps).map(|(name, members)| (name, Arc::new(members))).collect()
+    }
+
+    fn network_policy(&self) -> Option<Arc<NetworkPolicy>> {
+        let assignment = self.assignment();
+        network_policy::of(self.cluster.view().state(), self.incarnation().node, &assignment).map(Arc::new)
     }
 
     fn report(&self, report: HostReport) -> BoxFuture<'static, Result<ReportOutcome, LinkError>> {

@@ -4,10 +4,16 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use capstan_container::request::{FileContent, Port};
-use capstan_model::processes::lrp::{
-    action::Action,
-    publish::Publish,
-    sandbox::{File, Sandbox},
+use capstan_model::processes::{
+    lrp::{
+        action::Action,
+        actual::ActualKey,
+        definition::Definition,
+        egress::EgressRule,
+        publish::Publish,
+        sandbox::{File, Sandbox},
+    },
+    task::{Task, definition::TaskDefinition},
 };
 use capstan_types::Image;
 
@@ -24,12 +30,37 @@ pub(super) struct UnitDefinition<'a> {
     pub(super) action: &'a Action,
     pub(super) sandbox: &'a Sandbox,
     pub(super) publish: &'a [Publish],
+    egress_rules: &'a [EgressRule],
+    disk_mb: u32,
 }
 
-impl UnitDefinition<'_> {
-    /// Has no door yet. `address` is that of the cell.
+impl<'a> UnitDefinition<'a> {
+    pub(super) fn of_instance(key: &'a ActualKey, definition: &'a Definition) -> Self {
+        let Definition { rootfs, action, sandbox, publish, egress_rules, disk_mb, .. } = definition;
+        Self { guid: key.guid.as_str(), rootfs, action, sandbox, publish, egress_rules, disk_mb: *disk_mb }
+    }
+
+    pub(super) fn of_task(task: &'a Task) -> Self {
+        let TaskDefinition { rootfs, action, sandbox, egress_rules, disk_mb, .. } = &*task.definition;
+        Self {
+            guid: task.guid.as_str(),
+            rootfs,
+            action,
+            sandbox,
+            publish: &[],
+            egress_rules,
+            disk_mb: *disk_mb,
+        }
+    }
+
+    /// The same without its fixed ports, for a rehearsal.
+    pub(super) fn without_ports(self) -> Self {
+        Self { publish: &[], ..self }
+    }
+
+    /// Has no private ports yet. `address` is that of the cell.
     pub(super) fn contents(&self, address: IpAddr) -> Result<Contents, DriverError> {
-        let Self { guid, rootfs, action, sandbox, publish } = *self;
+        let Self { guid, rootfs, action, sandbox, publish, egress_rules, disk_mb } = *self;
         let image = Image::from_rootfs(rootfs).transpose();
         let image = image.map_err(|fault| DriverError::Rootfs(rootfs.into(), fault))?;
         let extras = sandbox.to_extras();
@@ -50,7 +81,8 @@ impl UnitDefinition<'_> {
             extras: extras.clone(),
             is_idle: !action.is_image_command(),
             network: sandbox.network.clone(),
-            tunnel_port: None,
+            private: None,
+            diego_rules: egress_rules.iter().map(EgressRule::to_rule).collect(),
             publish: publish.iter().map(port).collect(),
         });
         let file = |File { path, content, mode }: &File| FileContent {
@@ -67,6 +99,7 @@ impl UnitDefinition<'_> {
             overlaps: extras.overlap,
             sockets: extras.sockets.iter().filter_map(socket).collect(),
             health_host: Some(extras.health_host).filter(|host| !host.is_empty()),
+            disk_mb,
             files: sandbox.files.iter().map(file).collect(),
         })
     }

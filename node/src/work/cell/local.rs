@@ -4,9 +4,9 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs},
-    ops::Range,
+    ops::{Range, RangeInclusive},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, Weak},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, Weak},
     time::{Duration, Instant},
 };
 
@@ -20,10 +20,11 @@ use capstan_guardian::{
 use capstan_model::processes::{
     lrp::{
         action::EnvVar,
-        actual::{self, ActualKey, InstanceKey, NetInfo, TunnelPort},
-        cell::RootfsProviders,
+        actual::{self, ActualKey, InstanceKey, NetInfo},
+        cell::{CellNetwork, RootfsProviders},
         definition::Definition,
         isolation::{Isolation, Limit, Unlimited},
+        network_policy::has_own_network,
         publish::Publish,
         sandbox::Mount,
     },
@@ -32,6 +33,7 @@ use capstan_model::processes::{
 use capstan_raft_store::ports::Entropy;
 use capstan_types::IMAGE_SCHEME;
 use futures::future::{BoxFuture, FutureExt, ready};
+use nix::ifaddrs::getifaddrs;
 use tokio::{runtime::Handle, task::spawn_blocking, time::sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -49,8 +51,8 @@ use crate::{
             network::{self, Networks},
             ports::{HostPorts, PortLease, PortMapping},
             processes::{
-                CellDirectories, HostCell, HostDriver, Instance, ResumableInstance, TunnelPortLease, Volumes,
-                output_name, task_output_name,
+                CellDirectories, HostCell, HostDriver, Instance, PrivateLease, PrivateNeeds, PrivatePorts,
+                ResumableInstance, Volumes, output_name, task_output_name,
             },
             stop::StopRules,
         },
@@ -66,6 +68,10 @@ type HeldImages = BTreeMap<(ActualKey, ImageUse), (Vec<String>, Instant)>;
 struct HostDrivers {
     cell: Arc<HostCell>,
     ports: HostPorts,
+    /// `cell.ports`.
+    port_range: RangeInclusive<u16>,
+    /// Set by [`Drivers::serve_containers`].
+    link: OnceLock<Arc<dyn Link>>,
     address: IpAddr,
     networks: Networks,
     /// `cell.devices`.
@@ -83,7 +89,7 @@ struct HostDrivers {
 /// The parts of this machine that an instance or a task has for itself.
 struct Allocation {
     ports: PortLease,
-    tunnel_port: Option<TunnelPortLease>,
+    private: PrivateLease,
     /// Whether its host processes have their own network.
     own_network: bool,
     /// The number of its last process, if the guardian has kept it.
@@ -143,13 +149,9 @@ pub fn tools(config: &CellSettings, machine: CellMachine, kept: Vec<KeptInstance
         tracing::warn!(%error, "cannot open the file next-port: instances may get recently used ports");
     }
     let place = |kept: ResumableInstance| {
-        let tunnel_port = kept.tunnel_port.map(|(host, token)| TunnelPortLease {
-            port: ports.retake(vec![PortMapping { container: 0, host }]),
-            token,
-        });
         let allocation = Allocation {
             ports: ports.retake(kept.ports),
-            tunnel_port,
+            private: PrivateLease::retake(&ports, kept.private),
             own_network: kept.own_network,
             last_number: Some(kept.last_number),
             stop_rules: kept.stop_rules,
@@ -163,6 +165,8 @@ pub fn tools(config: &CellSettings, machine: CellMachine, kept: Vec<KeptInstance
     let drivers = HostDrivers {
         cell: Arc::new(cell),
         ports,
+        port_range: config.ports.clone(),
+        link: OnceLock::new(),
         address,
         networks,
         devices,
@@ -238,16 +242,20 @@ impl Drivers for HostDrivers {
         key: &ActualKey,
         instance: InstanceKey,
         definition: &Definition,
+        has_tls: bool,
     ) -> Result<DrivenUnit, DriverError> {
         let id = InstanceId(instance.instance_guid);
-        let Definition { rootfs, action, sandbox, publish, .. } = definition;
-        let place = self.place(id, &definition.ports, sandbox.network.is_some())?;
-        let tunnel_port = place
-            .tunnel_port
-            .as_ref()
-            .map(|tunnel_port| TunnelPort { port: tunnel_port.host_port(), token: tunnel_port.token });
+        let is_container = has_own_network(&definition.rootfs, &definition.sandbox);
+        let needs = PrivateNeeds {
+            is_member: definition.sandbox.network.is_some(),
+            has_tcp_port: is_container && definition.has_endpoints(),
+            has_tls,
+            has_filter: is_container && has_tls && !self.uses_slirp(),
+        };
+        let place = self.place(id, &definition.ports, needs)?;
+        let PrivatePorts { tunnel, proxy, has_filter } = place.private.ports.clone();
         let parts = Parts {
-            work: UnitDefinition { guid: key.guid.as_str(), rootfs, action, sandbox, publish },
+            work: UnitDefinition::of_instance(key, definition),
             output: output_name(key.guid.as_str(), key.index),
             identity: Some(Identity { guid: id.to_string(), index: key.index }),
             env: definition.env.clone(),
@@ -259,20 +267,21 @@ impl Drivers for HostDrivers {
         let shown =
             |port: &PortMapping| actual::PortMapping { container_port: port.container, host_port: port.host };
         let ports = instance.environment.ports.iter().map(shown).collect();
-        let net = NetInfo { address: self.address.to_string().into(), ports, tunnel_port, is_idle: false };
+        let address = self.address.to_string().into();
+        let net =
+            NetInfo { address, ports, tunnel_port: tunnel, is_idle: false, proxy_port: proxy, has_filter };
         Ok(DrivenUnit { driver: self.driver(instance), net: Arc::new(net) })
     }
 
     fn task(&self, task: &Task) -> Result<Arc<dyn Driver>, DriverError> {
         let (id, definition) = (InstanceId(task.instance_guid()), &task.definition);
-        let (rootfs, action, sandbox) = (&definition.rootfs, &definition.action, &definition.sandbox);
         let parts = Parts {
-            work: UnitDefinition { guid: task.guid.as_str(), rootfs, action, sandbox, publish: &[] },
+            work: UnitDefinition::of_task(task),
             output: task_output_name(task.guid.as_str()),
             identity: None,
             env: definition.env.clone(),
             resources: resources(definition.memory_mb, definition.cpu_weight),
-            place: self.place(id, &[], false)?,
+            place: self.place(id, &[], PrivateNeeds::default())?,
         };
         Ok(self.driver(self.describe(id, parts)?))
     }
@@ -288,9 +297,9 @@ impl Drivers for HostDrivers {
         definition: &Definition,
         stop: CancellationToken,
     ) -> BoxFuture<'static, Result<(), DriverError>> {
-        let (id, Definition { rootfs, action, sandbox, .. }) = (InstanceId(SystemEntropy.u128()), definition);
-        let instance = self.place(id, &[], false).and_then(|place| {
-            let work = UnitDefinition { guid: key.guid.as_str(), rootfs, action, sandbox, publish: &[] };
+        let id = InstanceId(SystemEntropy.u128());
+        let instance = self.place(id, &[], PrivateNeeds::default()).and_then(|place| {
+            let work = UnitDefinition::of_instance(key, definition).without_ports();
             let output = output_name(key.guid.as_str(), key.index);
             let (env, resources) = (Vec::new(), resources(0, 0));
             self.describe(id, Parts { work, output, identity: None, env, resources, place })
@@ -340,6 +349,38 @@ impl Drivers for HostDrivers {
         guid.and_then(|guid| self.find(guid)).is_some_and(|driver| driver.evict(reason))
     }
 
+    fn disk_limits(&self) -> Vec<(PathBuf, u32)> {
+        let all = Vec::from_iter(self.drivers().iter().filter_map(|(guid, it)| Some((*guid, it.upgrade()?))));
+        let mut limited = all.into_iter().filter(|(_, driver)| driver.contents.disk_mb > 0).peekable();
+        let policy = limited.peek().and_then(|_| self.link.get()?.network_policy()).unwrap_or_default();
+        let is_enforced = |name: &str| {
+            let scope = policy.units.get(name).and_then(|unit| policy.scopes.get(&unit.project));
+            scope.is_some_and(|scope| scope.enforces_diego_fields)
+        };
+        let enforced = limited.filter(|(_, driver)| is_enforced(&driver.contents.name));
+        enforced
+            .map(|(guid, it)| (self.cell.directories.instance(InstanceId(guid)), it.contents.disk_mb))
+            .collect()
+    }
+
+    fn network(&self) -> CellNetwork {
+        let of_devices =
+            getifaddrs().into_iter().flatten().filter_map(|it| Some(it.address?.as_sockaddr_in()?.ip()));
+        // Another machine may translate the one that callers use.
+        let listed = if let IpAddr::V4(address) = self.address { Some(address) } else { None };
+        let addresses = of_devices.chain(listed).filter(|address| !address.is_loopback());
+        CellNetwork {
+            addresses: BTreeSet::from_iter(addresses.map(Ipv4Addr::to_bits)).into_iter().collect(),
+            ports: self.port_range.clone().into_inner(),
+            uses_slirp: self.uses_slirp(),
+            has_plain_guests: self
+                .cell
+                .images
+                .as_ref()
+                .is_some_and(|images| images.networks.has_plain_guests()),
+        }
+    }
+
     fn hold_images(&self, key: &ActualKey, guid: u128, purpose: ImageUse) {
         if let Some(driver) = self.find(guid) {
             self.hold(key, purpose, driver.contents.images());
@@ -367,6 +408,7 @@ impl Drivers for HostDrivers {
     }
 
     fn serve_containers(&self, link: Arc<dyn Link>) -> BoxFuture<'static, ()> {
+        self.link.get_or_init(|| Arc::clone(&link));
         let Some(images) = self.cell.images.clone() else { return ready(()).boxed() };
         async move {
             tokio::join!(images.networks.follow(Arc::clone(&link)), images.socket.serve(&*link));
@@ -413,6 +455,10 @@ impl HostDrivers {
         self.cell.images.as_ref().map(|images| images.range).unwrap_or_default()
     }
 
+    fn uses_slirp(&self) -> bool {
+        self.cell.images.as_ref().is_some_and(|images| images.uses_slirp)
+    }
+
     fn held(&self) -> MutexGuard<'_, HeldImages> {
         let mut held = self.held.lock().expect("no holder panics");
         held.retain(|_, (images, since)| !images.is_empty() && since.elapsed() < HELD_FOR_MAX);
@@ -432,17 +478,13 @@ impl HostDrivers {
     }
 
     /// The place that the guardian has kept for an instance or a task, or a new one with these ports.
-    fn place(&self, id: InstanceId, ports: &[u16], has_tunnel_port: bool) -> Result<Allocation, DriverError> {
+    fn place(&self, id: InstanceId, ports: &[u16], needs: PrivateNeeds) -> Result<Allocation, DriverError> {
         if let Some(place) = self.take_kept(id.0) {
             return Ok(place);
         }
-        let lease = |ports| self.ports.lease(ports);
-        let tunnel_port = has_tunnel_port.then(|| lease(&[0])).transpose()?;
-        let tunnel_port =
-            tunnel_port.map(|port| TunnelPortLease { port, token: SystemEntropy.u128().to_le_bytes() });
         Ok(Allocation {
-            ports: lease(ports)?,
-            tunnel_port,
+            private: PrivateLease::new(&self.ports, needs)?,
+            ports: self.ports.lease(ports)?,
             own_network: self.networks != Networks::Machine,
             last_number: None,
             stop_rules: None,
@@ -452,7 +494,7 @@ impl HostDrivers {
 
     fn describe(&self, id: InstanceId, parts: Parts<'_>) -> Result<Instance, DriverError> {
         let Parts { work, output, identity, env, mut resources, place } = parts;
-        let Allocation { ports, tunnel_port, own_network, last_number, .. } = place;
+        let Allocation { ports, private, own_network, last_number, .. } = place;
         let mut contents = work.contents(self.address)?;
         let mut environment =
             Environment { identity, env, address: self.address, ports: ports.ports().to_vec(), inside: None };
@@ -467,7 +509,7 @@ impl HostDrivers {
                 if self.limits_cpu {
                     resources.cpu_millis = std::mem::take(&mut container.extras.cpu_millis);
                 }
-                container.tunnel_port = tunnel_port;
+                container.private = Some(private);
                 environment.inside = contents.sockets.is_empty().then(|| self.range().common());
             }
             None if !own_network => bind_fixed_ports(&mut environment, work.publish),

@@ -23,14 +23,20 @@ mod shutdown;
 pub mod transfers;
 pub(crate) mod volumes;
 
-use std::{io, ops::Range, path::Path, sync::Arc, time::Duration};
+use std::{
+    io,
+    ops::Range,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
 use capstan_api::ports::{ResolveError, RunningUnit, UnitName};
 use capstan_container::request::Bind;
 use capstan_model::processes::{
     lrp::{
         actual::{ActualKey, InstanceKey, NetInfo},
-        cell::{Capacity, RootfsProviders},
+        cell::{Capacity, CellNetwork, RootfsProviders},
         definition::Definition,
         isolation::Isolation,
         sandbox::Mount,
@@ -108,7 +114,8 @@ pub trait Drivers: Send + Sync {
     /// [`Driver::keep_stop_rules`] override both times. Has no effect on others.
     fn end_kept(&self, guid: u128, after: Duration, within: Duration) -> BoxFuture<'static, ()>;
 
-    /// Starts nothing yet. If the guardian has kept the instance, the driver continues it.
+    /// Starts nothing yet. If the guardian has kept the instance, the driver continues it. `has_tls` is
+    /// [`has_private_network`](capstan_model::placement::assignment::IncarnationStatus::has_private_network).
     ///
     /// # Errors
     /// The cell lacks something that the instance needs.
@@ -117,6 +124,7 @@ pub trait Drivers: Send + Sync {
         key: &ActualKey,
         instance: InstanceKey,
         definition: &Definition,
+        has_tls: bool,
     ) -> Result<DrivenUnit, DriverError>;
 
     /// The same for a task. Its guid is [`Task::instance_guid`].
@@ -177,6 +185,16 @@ pub trait Drivers: Send + Sync {
     /// Ends the instance or the task with this directory, which fails for this reason. Returns whether it does.
     fn evict(&self, _directory: &Path, _reason: &str) -> bool {
         false
+    }
+
+    /// The directories of the instances and tasks whose `disk_mb` is enforced, with that limit.
+    fn disk_limits(&self) -> Vec<(PathBuf, u32)> {
+        Vec::new()
+    }
+
+    /// The network of this machine as it is now.
+    fn network(&self) -> CellNetwork {
+        CellNetwork::default()
     }
 
     /// Counts the images of the instance with this guid as needed for a while, also after its end.

@@ -264,6 +264,7 @@ mod tests {
             capacity: Capacity { memory_mb: 1, disk_mb: 1, containers: 9 },
             rootfs: Default::default(),
             isolation: Default::default(),
+            network: None,
         })
     }
 

@@ -121,7 +121,7 @@ impl Reporter {
         self.commit(HostReport::TaskEnded { guid: guid.clone(), created_at, outcome }, runs).await;
     }
 
-    pub(super) async fn commit(&self, report: HostReport, is_current: impl Fn() -> bool) {
+    pub(crate) async fn commit(&self, report: HostReport, is_current: impl Fn() -> bool) {
         // The last record of an index keeps its volumes from moving, also for an overlapping copy that is still stopping.
         if let HostReport::Stopped { key, instance_guid } | HostReport::Crashed { key, instance_guid, .. } =
             &report

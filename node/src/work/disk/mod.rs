@@ -1,13 +1,14 @@
 //! Keeps room on the disks of a machine (ADR 72).
 //!
 //! * `sweep` deletes unused files of all stores.
-//! * `eviction` ends running work that takes the reserve.
+//! * `eviction` ends running work that takes the reserve, and `limits` work that exceeds its `disk_mb`.
 //! * `usage` tells people what fills a disk.
 //! * `sizes` measures directories.
 //! * `helper` reads and deletes the files that the node has no right to.
 
 mod eviction;
 pub(super) mod helper;
+mod limits;
 mod sizes;
 mod sweep;
 mod usage;
@@ -59,7 +60,8 @@ impl DiskKeeper {
         tokio::join!(
             self.keep_sweeping(is_cell, drivers.as_ref(), refused),
             self.keep_deleting_garbage(),
-            self.guard_reserve(drivers.as_deref())
+            self.guard_reserve(drivers.as_deref()),
+            self.enforce_limits(drivers.as_deref()),
         );
     }
 }

@@ -189,7 +189,13 @@ mod tests {
             unreachable!("it has kept nothing")
         }
 
-        fn instance(&self, _: &ActualKey, _: InstanceKey, _: &Definition) -> Result<DrivenUnit, DriverError> {
+        fn instance(
+            &self,
+            _: &ActualKey,
+            _: InstanceKey,
+            _: &Definition,
+            _: bool,
+        ) -> Result<DrivenUnit, DriverError> {
             unreachable!("sessions start no instance")
         }
 

@@ -3,11 +3,13 @@
 //! The node never touches an image or a container itself. It asks the guardian to run the processes of
 //! `capstan_container` as the work user.
 //!
-//! * `networks` keeps the files in which containers look up each other's names.
+//! * `networks` keeps the files in which containers look up each other's names, and their rules.
+//! * `plain_guests` remembers the tasks and steps of older binaries.
 //! * `pulls` lists the running pulls, for the status of the node.
 //! * `socket` serves them the images of the cluster's own store.
 
 mod networks;
+mod plain_guests;
 pub(crate) mod pulls;
 mod socket;
 
@@ -24,7 +26,7 @@ use capstan_container::{
     AddressRange, PROGRAM,
     image::EXIT_TEMPORARY,
     is_lent,
-    request::{ImageRequest, Invocation, Launch, Membership, Store},
+    request::{Egress, ImageRequest, Invocation, Launch, Membership, Store},
 };
 use capstan_raft_store::ports::Entropy;
 use capstan_types::Container;
@@ -67,6 +69,7 @@ pub struct Images {
     discarding: Semaphore,
     cluster_dns: Option<(SocketAddr, String)>,
     link_local: bool,
+    pub(crate) uses_slirp: bool,
     pub(crate) has_buildah: bool,
     pub(crate) range: AddressRange,
 }
@@ -96,6 +99,7 @@ impl Images {
             discarding: Semaphore::new(0),
             cluster_dns,
             link_local: settings.link_local,
+            uses_slirp: settings.slirp4netns,
             has_buildah: capstan_container::has_buildah(),
             range,
         })
@@ -134,6 +138,12 @@ impl Images {
             link_local: self.link_local,
             range: self.range,
             extras: Default::default(),
+            egress: Egress {
+                uses_slirp: self.uses_slirp,
+                policy: Some(self.networks.policy_file()),
+                ..Egress::default()
+            },
+            proxy_port: None,
         }
     }
 
@@ -152,7 +162,7 @@ impl Images {
 
     /// Checks that this machine can run containers, and creates the store. The error has the remedy.
     pub(crate) async fn try_out(&self) -> Result<(), ProgramFailed> {
-        self.run(capstan_container::trial(self.store.dir.join("trial")), TRIAL_MAX).await?;
+        self.run(capstan_container::trial(self.store.dir.join("trial"), self.uses_slirp), TRIAL_MAX).await?;
         self.discarding.add_permits(1);
         Ok(())
     }

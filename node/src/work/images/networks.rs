@@ -1,4 +1,4 @@
-//! One file for each network, with the names, tunnel ports and tokens of its members.
+//! One file for each network, with the names, tunnel ports and secrets of its members, and one with the network policy.
 //!
 //! Launchers read the files themselves, so calls continue while the node restarts. The node cannot
 //! give a file to the work user. So every user may read the files, in a directory whose random name only the
@@ -9,19 +9,27 @@ use std::{
     fs, io,
     net::Ipv4Addr,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, OnceLock},
+    sync::{
+        Arc, Mutex, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
 use capstan_container::request::{Instance, NetworkFile, TunnelPort};
 use capstan_model::{
     placement::assignment::{Address, DesiredState, Networks},
-    processes::lrp::network::{self, Host, Members, Peer},
+    processes::lrp::{
+        actual,
+        network::{self, Host, Members, Peer},
+        network_policy::NetworkPolicy,
+    },
     requests::placement::adoption::Adoption,
 };
 use capstan_os::DraftFile;
 use tokio::{task::spawn_blocking, time::sleep};
 
+use super::plain_guests::PlainGuests;
 use crate::{net::link::Link, os::files::secret_directory};
 
 /// The shortest time between two passes over all networks.
@@ -29,20 +37,51 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// The time until a failed write is repeated.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
+/// No network's name begins with a dot.
+const POLICY: &str = ".policy";
+const PLAIN_GUESTS: &str = ".plain-guests";
+
 /// Writes one file for each container network, from which the launchers of containers learn its members.
 #[derive(derive_more::Debug)]
 #[debug("NetworkFiles {{ .. }}")]
 pub(crate) struct NetworkFiles {
     directory: PathBuf,
     link: OnceLock<Arc<dyn Link>>,
-    /// The content of the files that this incarnation has written.
-    written: Arc<Mutex<Networks>>,
+    written: Arc<Mutex<WrittenFiles>>,
+    /// Readable without waiting for a write.
+    has_plain_guests: AtomicBool,
+}
+
+/// The content of the files that this incarnation has written.
+struct WrittenFiles {
+    networks: Networks,
+    policy: Option<Arc<NetworkPolicy>>,
+    plain_guests: PlainGuests,
+}
+
+impl WrittenFiles {
+    fn new(directory: &Path, is_new_node: bool) -> Self {
+        let plain_guests = PlainGuests::open(directory.join(PLAIN_GUESTS), is_new_node);
+        Self { networks: Networks::new(), policy: None, plain_guests }
+    }
 }
 
 impl NetworkFiles {
     /// Keeps the directory of an earlier incarnation, whose containers may still run.
     pub(super) fn open(above: &Path) -> io::Result<Self> {
-        Ok(Self { directory: secret_directory(above)?, link: OnceLock::new(), written: Arc::default() })
+        let is_new_node = !above.exists();
+        let directory = secret_directory(above)?;
+        let written = WrittenFiles::new(&directory, is_new_node);
+        let has_plain_guests = written.plain_guests.may_exist().into();
+        Ok(Self { directory, link: OnceLock::new(), written: Arc::new(written.into()), has_plain_guests })
+    }
+
+    pub(super) fn policy_file(&self) -> PathBuf {
+        self.directory.join(POLICY)
+    }
+
+    pub(crate) fn has_plain_guests(&self) -> bool {
+        self.has_plain_guests.load(Ordering::Relaxed)
     }
 
     pub(crate) fn file(&self, network: &str) -> PathBuf {
@@ -62,7 +101,7 @@ impl NetworkFiles {
     pub(crate) async fn follow(&self, link: Arc<dyn Link>) {
         let mut changes = self.link.get_or_init(|| link).changes();
         loop {
-            while !self.refresh().await {
+            while self.refresh().await.is_err() {
                 sleep(RETRY_AFTER).await;
             }
             sleep(PAUSE).await;
@@ -72,47 +111,67 @@ impl NetworkFiles {
         }
     }
 
-    /// Brings the files up to date with the link. Returns `false` if a write has failed.
-    pub(crate) async fn refresh(&self) -> bool {
-        let Some(link) = self.link.get().cloned() else { return true };
+    /// Brings the files up to date for a container that is about to start. Programs such as nginx resolve names only then.
+    ///
+    /// # Errors
+    /// The container would miss rules.
+    pub(crate) async fn prepare_start(&self) -> io::Result<()> {
+        let Err(error) = self.refresh().await else { return Ok(()) };
+        let policy = self.link.get().and_then(|link| link.network_policy()).unwrap_or_default();
+        if policy.scopes.values().any(|scope| scope.restricts(true)) {
+            return Err(io::Error::new(error.kind(), format!("cannot write the network policy: {error}")));
+        }
+        Ok(())
+    }
+
+    /// Brings the files up to date with the link.
+    async fn refresh(&self) -> io::Result<()> {
+        let Some(link) = self.link.get().cloned() else { return Ok(()) };
         let (written, directory) = (Arc::clone(&self.written), self.directory.clone());
         let refreshed = spawn_blocking(move || {
-            update(&mut written.lock().expect("no holder panics"), &directory, &*link)
+            let mut written = written.lock().expect("no holder panics");
+            update(&mut written, &directory, &*link).map(|()| written.plain_guests.may_exist())
         });
-        let refreshed = refreshed.await.map_err(io::Error::other).flatten();
-        if let Err(error) = &refreshed {
-            tracing::warn!(%error, "cannot write the members of networks: containers may call old addresses");
-        }
-        refreshed.is_ok()
+        let has_plain_guests = refreshed.await.map_err(io::Error::other).flatten().inspect_err(|error| {
+            tracing::warn!(%error, "cannot write the files of networks: containers may follow old addresses and rules");
+        })?;
+        self.has_plain_guests.store(has_plain_guests, Ordering::Relaxed);
+        Ok(())
     }
 }
 
-fn update(written: &mut Networks, directory: &Path, link: &dyn Link) -> io::Result<()> {
+fn update(written: &mut WrittenFiles, directory: &Path, link: &dyn Link) -> io::Result<()> {
     let assignment = link.assignment();
     // Until the cluster has admitted this incarnation, its state may be older than the files.
     if !assignment.standing.is_admitted {
         return Ok(());
     }
+    let replace = |name: &str, json: Vec<u8>| {
+        DraftFile::create(directory.join(".new"), 0o644, &json)?.ignore_umask()?.rename(&directory.join(name))
+    };
+    if let Some(policy) = link.network_policy().filter(|policy| written.policy.as_ref() != Some(policy)) {
+        replace(POLICY, serde_json::to_vec(&policy)?)?;
+        written.policy = Some(policy);
+    }
     let networks = link.networks();
     for (network, members) in &networks {
-        if written.get(network) != Some(members) {
-            // No network's name begins with a dot.
-            let draft =
-                DraftFile::create(directory.join(".new"), 0o644, &serde_json::to_vec(&file_of(members))?)?;
-            draft.ignore_umask()?.rename(&directory.join(&**network))?;
-            written.insert(Arc::clone(network), Arc::clone(members));
+        if written.networks.get(network) != Some(members) {
+            replace(network, serde_json::to_vec(&file_of(members))?)?;
+            written.networks.insert(Arc::clone(network), Arc::clone(members));
         }
     }
     // A worker's assignment lacks the networks of instances that stop, or that wait for the announcement of the cell.
     // The same holds for steps before their adoption.
-    if assignment.standing.is_cell
-        && assignment.standing.adoption != Some(Adoption::Required)
-        && assignment.instances.values().all(|given| given.wish != DesiredState::End)
-    {
-        *written = networks;
+    if !assignment.standing.is_cell || assignment.standing.adoption == Some(Adoption::Required) {
+        return Ok(());
+    }
+    written.plain_guests.update(&assignment)?;
+    if assignment.instances.values().all(|given| given.wish != DesiredState::End) {
+        written.networks = networks;
         for entry in fs::read_dir(directory)? {
             let entry = entry?;
-            if !written.contains_key(&*entry.file_name().to_string_lossy()) {
+            let name = entry.file_name().to_string_lossy().into_owned();
+            if !written.networks.contains_key(&*name) && ![POLICY, PLAIN_GUESTS].contains(&&*name) {
                 fs::remove_file(entry.path())?;
             }
         }
@@ -122,7 +181,8 @@ fn update(written: &mut Networks, directory: &Path, link: &dyn Link) -> io::Resu
 
 fn file_of(members: &Members) -> NetworkFile {
     let tunnel_port = |Peer { address, tunnel_port, .. }: &Peer| {
-        Some(TunnelPort { address: address.parse().ok()?, port: tunnel_port.port, token: tunnel_port.token })
+        let actual::TunnelPort { port, token, secret } = *tunnel_port;
+        Some(TunnelPort { address: address.parse().ok()?, port, token, secret })
     };
     let mut instances = BTreeMap::new();
     for (name, peers) in members {
@@ -152,8 +212,8 @@ fn file_of(members: &Members) -> NetworkFile {
 #[cfg(test)]
 mod tests {
     use capstan_api::ports::SecretError;
-    use capstan_model::blobs::BlobError;
     use capstan_model::{
+        blobs::BlobError,
         ids::Incarnation,
         placement::assignment::{AssignedInstance, Assignment, HostReport, IncarnationStatus},
         processes::lrp::actual::ActualKey,
@@ -199,7 +259,7 @@ mod tests {
     #[test]
     fn a_file_stays_as_long_as_a_kept_or_stopping_container_may_read_it() {
         let directory = tempfile::tempdir().unwrap();
-        let mut written = Networks::new();
+        let mut written = WrittenFiles::new(directory.path(), true);
         let mut has_file = |assignment: &Assignment| {
             update(&mut written, directory.path(), &Fixed(assignment.clone())).unwrap();
             directory.path().join("shop").exists()

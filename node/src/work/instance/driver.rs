@@ -8,6 +8,7 @@ pub use capstan_guardian::{
 };
 use capstan_model::processes::lrp::{
     action::{Download, EnvVar, Upload},
+    checks::PortCall,
     version::Health,
 };
 pub use capstan_types::receptor::OutputEvent;
@@ -75,6 +76,11 @@ pub trait Driver: Send + Sync {
     /// Adds lines of the cell itself to the output of the instance. `text` may have several, each with its
     /// end. With a `step`, adds nothing if that step has added lines before.
     fn say(&self, source: &str, stream: Stream, text: &str, step: Option<StepId>, event: Option<OutputEvent>);
+
+    /// Makes one of Diego's checks, within its time limit.
+    fn check_port<'a>(&'a self, call: &'a PortCall) -> BoxFuture<'a, Result<(), DriverError>> {
+        Box::pin(async { self.check(&Health::Tcp { port: call.port }).await })
+    }
 
     /// Stores all further output with this version of the LRP, and with its events.
     fn tag_output(&self, _version: u32) {}

@@ -2,8 +2,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use capstan_model::processes::lrp::{action::Action, version::Health};
+use capstan_model::processes::lrp::{action::Action, checks::PortCall, version::Health};
 use capstan_types::receptor::OutputEvent;
+use futures::future::try_join_all;
 use tokio::{
     sync::Semaphore,
     time::{Instant, sleep, timeout},
@@ -54,6 +55,8 @@ pub enum Check<'a> {
     Action(&'a Action),
     /// A check that the cell itself makes. A command runs as `user`.
     Call { health: &'a Health, user: &'a Arc<str> },
+    /// Diego's `check_definition`. All must pass.
+    Ports(&'a [PortCall]),
 }
 
 impl Monitor<'_> {
@@ -152,6 +155,7 @@ impl Monitor<'_> {
                 run(driver, process, Duration::from_millis(*timeout_ms), &scope).await
             }
             Check::Call { health, .. } => call(driver, health, &scope).await,
+            Check::Ports(calls) => call_ports(driver, calls, &scope).await,
         }
     }
 }
@@ -163,13 +167,14 @@ impl Check<'_> {
             Self::Action(_) => ACTION_INTERVAL,
             Self::Call { health: Health::Command { every_ms, .. }, .. } => Duration::from_millis(*every_ms),
             Self::Call { .. } => CALL_INTERVAL,
+            Self::Ports(calls) => calls.iter().map(|call| call.interval).min().unwrap_or(ACTION_INTERVAL),
         }
     }
 
     /// The failures in a row after which a healthy instance counts as crashed.
     fn failures_max(self) -> u32 {
         match self {
-            Self::Action(_) => 1,
+            Self::Action(_) | Self::Ports(_) => 1,
             Self::Call { health: Health::Command { retries, .. }, .. } => *retries,
             Self::Call { .. } => FAILED_CALLS_MAX,
         }
@@ -186,6 +191,15 @@ async fn call(driver: &dyn Driver, health: &Health, scope: &Scope) -> ActionResu
         Ok(checked) => checked.or_else(|error| unhealthy(scope, &error.to_string())),
         Err(_) => unhealthy(scope, &format!("no response within {} s", CALL_MAX.as_secs())),
     }
+}
+
+async fn call_ports(driver: &dyn Driver, calls: &[PortCall], scope: &Scope) -> ActionResult {
+    let checked = tokio::select! {
+        biased;
+        () = scope.cancelled() => return Err(ActionFailure::cancelled()),
+        checked = try_join_all(calls.iter().map(|call| driver.check_port(call))) => checked,
+    };
+    checked.map(drop).or_else(|error| unhealthy(scope, &error.to_string()))
 }
 
 /// Runs a health command. After its time limit, it is killed with its process group.

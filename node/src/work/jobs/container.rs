@@ -33,9 +33,9 @@ pub trait Containers: Send + Sync {
     /// Whether the machine had buildah when the node started.
     fn can_build(&self) -> bool;
 
-    /// Ready when the files of networks are up to date. A worker learns of a network with the job that joins it.
-    fn refresh_networks(&self) -> BoxFuture<'_, ()> {
-        ready(()).boxed()
+    /// Ready when the files of networks are up to date. A worker learns of a network or a policy with the job that needs it.
+    fn refresh_networks(&self) -> BoxFuture<'_, io::Result<()>> {
+        ready(Ok(())).boxed()
     }
 
     /// Takes back the files of a workspace from a container that was killed.
@@ -54,8 +54,8 @@ impl Containers for Images {
         self.has_buildah
     }
 
-    fn refresh_networks(&self) -> BoxFuture<'_, ()> {
-        self.networks.refresh().map(drop).boxed()
+    fn refresh_networks(&self) -> BoxFuture<'_, io::Result<()>> {
+        self.networks.prepare_start().boxed()
     }
 
     fn reclaim(&self, dir: PathBuf) -> BoxFuture<'_, io::Result<()>> {

@@ -216,8 +216,8 @@ restart_proxy() {
   not grep --invert-match --extended-regexp 'status (000|200)' seen
 }
 
-# slirp4netns would not find out that the peer of a container has died.
+# The launcher finds out if the peer of a container has died.
 probe_peers() {
   capstan lrp apply - <<<'{name: caller, image: busybox, where: {name: w1}, run: sleep 600 | nc 10.0.0.11 80, update: {healthy_for: 1s}}'
-  await prints 'slirp4netns.*keepalive' on w1 ss --tcp --processes --options dst 10.0.0.11:80
+  await prints 'capstan-init.*keepalive' on w1 ss --tcp --processes --options dst 10.0.0.11:80
 }

@@ -101,6 +101,7 @@ impl Drivers for FakeProcesses {
         _key: &ActualKey,
         _instance: InstanceKey,
         of: &Definition,
+        _has_tls: bool,
     ) -> Result<DrivenUnit, DriverError> {
         let ports = of.ports.iter().map(|&port| PortMapping { container_port: port, host_port: port });
         let net = NetInfo { address: "127.0.0.1".into(), ports: ports.collect(), ..NetInfo::default() };

@@ -126,6 +126,7 @@ fn seeds() -> Vec<Seed> {
             rootfs: RootfsProviders { preloaded: vec!["host".into()], schemes: vec![] },
             isolation: Default::default(),
             kept: vec![5],
+            network: None,
         },
         HostReport::Running { key: key.clone(), instance_guid: 5, net: Arc::default() },
         HostReport::Crashed { key, instance_guid: 5, reason: "exit 1".into(), cause: None },

@@ -25,6 +25,10 @@ use std::{
     sync::Arc,
 };
 
+use capstan_model::requests::steps::{
+    Action, Data, Expression, FINALLY, Frame, FrameShape, GUARDED, STATE, Step, Template, Workspace,
+};
+
 use self::visible::NamesInScope;
 pub use self::{
     action::{ACTIONS, HTTP_KEYS},
@@ -37,12 +41,9 @@ pub use self::{
 };
 use super::{AclRule, Rule, Sequence, decode::SpecReader};
 use crate::yaml::{CustomTag, Tree, Value};
-use capstan_model::requests::steps::{
-    Action, Data, Expression, FINALLY, Frame, FrameShape, GUARDED, STATE, Step, Template, Workspace,
-};
 
 /// The keys of a file.
-pub const FILE_KEYS: [&str; 23] = [
+pub const FILE_KEYS: [&str; 24] = [
     "steps",
     "name",
     "description",
@@ -56,6 +57,7 @@ pub const FILE_KEYS: [&str; 23] = [
     "dir",
     "image",
     "network",
+    "egress",
     "files",
     "workspace",
     "where",

@@ -2,13 +2,16 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use capstan_model::requests::{
-    job::runs_process,
-    placement::adoption::GRACE_MAX,
-    spec::Wait,
-    steps::{
-        Action, COMPOSE_FILES, Data, Each, Environment, Expression, FINALLY, GUARDED, JobImage, Retry, Scope,
-        Step, StepError, Template, check_network,
+use capstan_model::{
+    processes::lrp::egress,
+    requests::{
+        job::runs_process,
+        placement::adoption::GRACE_MAX,
+        spec::Wait,
+        steps::{
+            Action, COMPOSE_FILES, Data, Each, Environment, Expression, FINALLY, GUARDED, JobImage, Retry,
+            Scope, Step, StepError, Template, check_network,
+        },
     },
 };
 
@@ -30,7 +33,7 @@ const GROUP_DEPTH_MAX: usize = 8;
 const RETRIES_MAX: u32 = 10_000;
 
 /// The keys of a step beside its action.
-pub const OPTION_KEYS: [&str; 30] = [
+pub const OPTION_KEYS: [&str; 31] = [
     "with",
     "needs",
     "inputs",
@@ -52,6 +55,7 @@ pub const OPTION_KEYS: [&str; 30] = [
     "shell",
     "image",
     "network",
+    "egress",
     "services",
     "volumes",
     "memory_mb",
@@ -213,6 +217,13 @@ impl StepsReader<'_> {
             ..Step::new(own, action)
         };
         self.refuse_idle_options(&step, &fields);
+        if visible.has_egress
+            && !visible.has_image
+            && matches!(step.action, Action::Script(_) | Action::Program(_))
+        {
+            let problem = "'egress' cannot limit a step on the machine itself; add 'image', or move 'egress' to other steps";
+            self.reader.fail(Rule::P1, tree.at, problem);
+        }
         self.check_machines(&step, &fields, &visible);
         let ended = ended(&step, inner);
         (step.expand_compose(), ended)
@@ -265,6 +276,9 @@ impl StepsReader<'_> {
                 "services" | "cache" if !is_script && !is_program => "'run'",
                 "shell" if !is_script && !is_group => "a script",
                 "image" | "network" if !is_script && !is_program && !is_group => "'run'",
+                "egress" if !is_script && !is_program && !is_group && !step.action.is_build() => {
+                    "'run' and 'build'"
+                }
                 "volumes" | "memory_mb" | "cpu_millis" if !is_script && !is_program => "a step with 'run'",
                 "lock" | "idempotent" if !is_process => "a step that runs a process",
                 "grace" if !has_secrets || is_group => "'run', 'http' and plugins",
@@ -349,6 +363,8 @@ impl StepsReader<'_> {
         if let Some(tree) = fields.get("network").filter(|_| !visible.has_image) {
             self.reader.fail(Rule::P1, tree.at, "only a container can join a network; add 'image' beside it");
         }
+        let egress = fields.get("egress").map(|tree| self.egress(tree));
+        visible.has_egress |= egress.is_some();
         Environment {
             env,
             secrets,
@@ -358,7 +374,26 @@ impl StepsReader<'_> {
             selector: fields.get("where").map(|tree| self.selector(tree, "where", visible)),
             dir: fields.get("dir").map(|dir| self.template(dir, "dir", visible)),
             umask: None,
+            egress,
         }
+    }
+
+    fn egress(&mut self, tree: &Tree) -> Vec<String> {
+        let mut rules = Vec::new();
+        // A list becomes null when it loses its last entry.
+        if matches!(tree.value, Value::Null) {
+            return rules;
+        }
+        for text in self.reader.texts(tree, "egress") {
+            if let Err(error) = text.value.parse::<egress::Rule>() {
+                self.reader.fail(Rule::P1, text.at, format!("egress has '{:.100}': {error}", text.value));
+            }
+            rules.push(text.value);
+        }
+        if rules.len() > egress::RULES_MAX {
+            self.reader.fail(Rule::P1, tree.at, egress::InvalidRules::TooMany.to_string());
+        }
+        rules
     }
 
     /// A name that may have expressions. Without any, `check` judges it now.

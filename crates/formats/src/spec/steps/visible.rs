@@ -38,6 +38,7 @@ pub(super) struct NamesInScope {
     pub(super) steps: EndedSteps,
     pub(super) has_item: bool,
     pub(super) has_image: bool,
+    pub(super) has_egress: bool,
     pub(super) shell: Option<Arc<str>>,
     pub(super) has_workspace: bool,
     /// The variables of the secrets at this place.

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Object, ObjectKind, Project, Projects, work::References};
+use super::{NetworkChange, Object, ObjectKind, Project, Projects, network::check_routes, work::References};
 use crate::{
     auth::policy::invalid,
     ingress::{PROXY, declared::is_host_name},
@@ -39,6 +39,8 @@ pub enum ProjectAction {
         sources: Option<Vec<String>>,
         #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
         allow_volume_removal: Option<bool>,
+        #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+        network: Option<Box<NetworkChange>>,
     },
     Remove,
 }
@@ -56,7 +58,14 @@ impl ProjectChange {
             }
             (_, None) => return Err(Rejection::NoSuchProject { name }),
             (
-                ProjectAction::Update { allow_host, add_hosts, remove_hosts, sources, allow_volume_removal },
+                ProjectAction::Update {
+                    allow_host,
+                    add_hosts,
+                    remove_hosts,
+                    sources,
+                    allow_volume_removal,
+                    network,
+                },
                 Some(mut project),
             ) => {
                 if let Some(sources) = sources {
@@ -69,6 +78,9 @@ impl ProjectChange {
                     }
                     project.sources = sources.iter().map(|source| source.as_str().into()).collect();
                 }
+                if let Some(network) = network {
+                    network.apply(&mut project, &projects)?;
+                }
                 project.allow_host = allow_host.unwrap_or(project.allow_host);
                 project.allow_volume_removal = allow_volume_removal.unwrap_or(project.allow_volume_removal);
                 for host in remove_hosts {
@@ -77,6 +89,9 @@ impl ProjectChange {
                     }
                 }
                 projects.insert(name, project, add_hosts)?;
+                if network.is_some() {
+                    check_routes(state, &projects)?;
+                }
             }
             (ProjectAction::Remove, Some(_)) if state.specs.has_files_of(&name) => {
                 let reason =
@@ -113,6 +128,9 @@ impl ProjectChange {
         }
         if let ProjectAction::Update { allow_volume_removal: Some(is_allowed), .. } = &self.action {
             words.push(format!("allow_volume_removal={is_allowed}"));
+        }
+        if let ProjectAction::Update { network: Some(network), .. } = &self.action {
+            words.extend(network.describe());
         }
         words.join(" ")
     }

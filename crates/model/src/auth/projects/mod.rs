@@ -6,6 +6,7 @@
 mod access;
 mod change;
 mod footprint;
+mod network;
 mod object;
 #[cfg(test)]
 mod tests;
@@ -17,12 +18,14 @@ use std::{
     sync::Arc,
 };
 
+use capstan_base::network_policy::MappedPorts;
 use serde::{Deserialize, Serialize};
 
 pub use self::{
     access::{OutOfScope, authorise_in, authorise_on, authorise_somewhere, is_granted},
     change::{ProjectAction, ProjectChange, existing_objects},
     footprint::{Footprint, authorise_command},
+    network::NetworkChange,
     object::{Object, ObjectKind},
     warnings::{check_scopes, misspelt_project, name_warnings, role_warnings},
 };
@@ -50,6 +53,16 @@ pub struct Project {
     /// Whether the right to deploy its stacks includes the removal of their volumes. Since version 7.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub allow_volume_removal: bool,
+    /// The ceiling of its containers' outgoing calls, in the short form. This field and the next ones are of version 7.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub egress: Option<Vec<String>>,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub enforces_diego_fields: bool,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub mapped_ports: MappedPorts,
+    /// The ports of the ingress for its TCP routes. No other project has them.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub tcp_ports: BTreeSet<u16>,
 }
 
 impl FromIterator<(Arc<str>, Project)> for Projects {
@@ -137,6 +150,11 @@ impl Projects {
 
     pub fn has_source(&self, project: &str, source: &str) -> bool {
         self.get(project).is_some_and(|project| project.sources.contains(source))
+    }
+
+    /// The project that has the right to a port of the ingress.
+    pub fn with_tcp_port(&self, port: u16) -> Option<&str> {
+        self.iter().find(|(_, project)| project.tcp_ports.contains(&port)).map(|(name, _)| &**name)
     }
 
     fn named(&self, name: &str) -> Option<&str> {

@@ -197,6 +197,7 @@ fn neither_exec_nor_a_revert_reaches_a_host_process_of_an_admin() {
         add_hosts: vec![],
         remove_hosts: vec![],
         sources: None,
+        network: None,
     };
     change(&mut state, "shop-dev", allow).unwrap();
     assert_eq!(permitted(&state), [true; 3]);

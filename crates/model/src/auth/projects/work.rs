@@ -11,7 +11,7 @@ use crate::{
     processes::{
         compose::command::{StackAction, StackCommand},
         lrp::{
-            action::{Action, ActionKind, EmitProgress, Timeout, Try},
+            action::{Action, ActionKind},
             actual::ActualKey,
             command::LrpCommand,
             definition::Definition,
@@ -66,6 +66,7 @@ pub(super) fn of_lrps<'a>(state: &'a State, command: &'a LrpCommand) -> Option<F
         | LrpCommand::Place(_)
         | LrpCommand::Attach { .. }
         | LrpCommand::Healed { .. }
+        | LrpCommand::SetCellNetwork { .. }
         | LrpCommand::Prepared { .. }
         | LrpCommand::Running { .. }
         | LrpCommand::Crashed { .. }
@@ -233,14 +234,5 @@ impl<'a> References<'a> {
 
 /// Whether an action uses the network of the cell, and the download cache that all its work shares.
 fn transfers(action: &Action) -> bool {
-    action.kinds.iter().any(|kind| match kind {
-        ActionKind::Download(_) | ActionKind::Upload(_) => true,
-        ActionKind::Run(_) => false,
-        ActionKind::Timeout(Timeout { action, .. })
-        | ActionKind::EmitProgress(EmitProgress { action, .. })
-        | ActionKind::Try(Try { action, .. }) => action.as_deref().is_some_and(transfers),
-        ActionKind::Parallel(list) | ActionKind::Serial(list) | ActionKind::Codependent(list) => {
-            list.actions.iter().flatten().any(transfers)
-        }
-    })
+    action.has(&|kind| matches!(kind, ActionKind::Download(_) | ActionKind::Upload(_)))
 }

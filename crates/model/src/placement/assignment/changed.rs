@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use crate::{
     ids::{NodeId, RequestId},
     machine::state::State,
-    processes::lrp::network,
+    processes::lrp::{network, network_policy},
     requests::steps::url_of_request,
 };
 
@@ -24,7 +24,9 @@ pub fn changed(before: &State, after: &State) -> BTreeSet<NodeId> {
     nodes.extend(after.tasks.cells_changed_since(&before.tasks));
     nodes.extend(after.volumes.nodes_changed_since(&before.volumes));
     nodes.extend(after.requests.hosts_changed_since(&before.requests).into_iter().map(|host| host.node));
-    if before.version() != after.version() {
+    nodes.extend(network_policy::rerouted_nodes(before, after));
+    let has_other_policy = !mutant!("policy-not-sent") && network_policy::differs_everywhere(before, after);
+    if before.version() != after.version() || has_other_policy {
         nodes.extend(after.records().map(|record| record.incarnation.node));
     }
     // This takes the loss, the drain or the return of a server.

@@ -8,11 +8,15 @@ use serde::{Deserialize, Serialize};
 use super::{AssignedInstance, AssignedTry, Assignment, DesiredState, IncarnationStatus};
 use crate::{
     ids::{JobId, RequestId},
-    machine::maps::{diff, set_or_remove},
+    machine::{
+        encoding::added,
+        maps::{diff, set_or_remove},
+    },
     processes::{
         lrp::{
             guid::{Guid, ProcessGuid},
             network::Members,
+            network_policy::NetworkPolicy,
             version::Program,
         },
         task::Task,
@@ -37,6 +41,9 @@ pub struct Difference {
     workspaces: Option<BTreeSet<RequestId>>,
     volumes: Changes<VolumeName, Volume>,
     networks: Changes<Arc<str>, Arc<Members>>,
+    /// A worker never loses its policy within one incarnation.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    policy: Option<Arc<NetworkPolicy>>,
 }
 
 impl Difference {
@@ -60,6 +67,7 @@ impl Assignment {
             workspaces: (self.workspaces != newer.workspaces).then(|| newer.workspaces.clone()),
             volumes: changes(&self.volumes, &newer.volumes),
             networks: changes(&self.networks, &newer.networks),
+            policy: newer.policy.clone().filter(|_| self.policy != newer.policy),
         };
         if mutant!("stop-not-in-difference") {
             difference
@@ -79,6 +87,7 @@ impl Assignment {
         apply(&mut self.tries, difference.tries);
         apply(&mut self.volumes, difference.volumes);
         apply(&mut self.networks, difference.networks);
+        self.policy = difference.policy.or(self.policy.take());
         if let Some(name) = difference.name {
             self.name = name;
         }

@@ -30,11 +30,12 @@ pub use self::{
 use crate::{
     blobs::{ImageId, image_users},
     ids::{Incarnation, JobId, NodeId, RequestId},
-    machine::{encoding, state::State},
+    machine::{encoding, state::State, versions},
     processes::{
         lrp::{
             guid::{Guid, ProcessGuid},
             network::{self, Members},
+            network_policy::{self, NetworkPolicy},
             sandbox::Sandbox,
             version::Program,
         },
@@ -71,6 +72,9 @@ pub struct Assignment {
     pub volumes: OrdMap<VolumeName, Volume>,
     /// The networks that the work of a worker joins, also without members. Empty for a server, which reads all from State.
     pub networks: Networks,
+    /// `None` for a server, as its networks are. Since version 7.
+    #[serde(default, skip_serializing_if = "encoding::added::is_unset", with = "encoding::added")]
+    pub policy: Option<Arc<NetworkPolicy>>,
 }
 
 /// What the cluster knows about an incarnation.
@@ -86,6 +90,9 @@ pub struct IncarnationStatus {
     pub is_away: bool,
     #[serde(default, skip_serializing_if = "encoding::added::is_unset", with = "encoding::added")]
     pub adoption: Option<Adoption>,
+    /// Whether its new containers get TLS and a filter. Since version 7.
+    #[serde(default, skip_serializing_if = "encoding::added::is_unset", with = "encoding::added")]
+    pub has_private_network: bool,
 }
 
 impl IncarnationStatus {
@@ -97,6 +104,8 @@ impl IncarnationStatus {
             is_cell: state.lrps.cell_of(me).is_some(),
             is_away: state.lrps.is_away(me),
             adoption: state.adoption(me),
+            // Without a record, this may be an old worker whose admission the state lacks.
+            has_private_network: record.is_some() && state.allows_on(me.node, versions::V7),
         }
     }
 }
@@ -154,6 +163,7 @@ impl Assignment {
             self.refresh_networks(state, me.node);
         } else {
             self.networks.clear();
+            self.policy = None;
         }
     }
 
@@ -166,6 +176,10 @@ impl Assignment {
             (name, Arc::new(members))
         });
         set_all(&mut self.networks, networks);
+        let policy = network_policy::of(state, me, self);
+        if policy.as_ref() != self.policy.as_deref() {
+            self.policy = policy.map(Arc::new);
+        }
     }
 
     fn sandboxes(&self) -> impl Iterator<Item = &Sandbox> {

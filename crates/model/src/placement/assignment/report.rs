@@ -16,7 +16,7 @@ use crate::{
             REASON_BYTES_MAX,
             actual::{ActualKey, Group, InstanceKey, NetInfo},
             addresses::Attach,
-            cell::{Announcement, Capacity, RootfsProviders},
+            cell::{Announcement, Capacity, CellNetwork, RootfsProviders},
             command::LrpCommand,
             guid::Guid,
             isolation::Isolation,
@@ -52,6 +52,9 @@ pub enum HostReport {
         isolation: Isolation,
         /// The guids of the instances and tasks that its guardian has kept.
         kept: Vec<u128>,
+        /// Since version 7.
+        #[serde(default, skip_serializing_if = "encoding::added::is_unset", with = "encoding::added")]
+        network: Option<Arc<CellNetwork>>,
     },
     /// An instance is healthy, or idle.
     Running {
@@ -136,6 +139,8 @@ pub enum HostReport {
         version: u32,
         error: Option<Arc<str>>,
     },
+    /// See [`LrpCommand::SetCellNetwork`].
+    Network(Arc<CellNetwork>),
 }
 
 /// Why a machine's report about its work must not enter the log. An honest machine may send one too: the repeat of a
@@ -186,9 +191,10 @@ impl HostReport {
             is_own.then(|| name.clone()).ok_or(ForeignReport::NotOwn)
         };
         Ok(match self {
-            Self::Announce { zone, capacity, rootfs, isolation, kept } => {
+            Self::Announce { zone, capacity, rootfs, isolation, kept, network } => {
+                let network = network.filter(|_| state.allows(versions::V7));
                 let announcement =
-                    Box::new(Announcement { incarnation: from, zone, capacity, rootfs, isolation });
+                    Box::new(Announcement { incarnation: from, zone, capacity, rootfs, isolation, network });
                 check_value(&announcement)?;
                 check_size(size_of_val(kept.as_slice()), REPORT_BYTES_MAX)?;
                 Command::Lrp(if state.allows(versions::UPDATES) {
@@ -196,6 +202,11 @@ impl HostReport {
                 } else {
                     LrpCommand::AnnounceCell(announcement)
                 })
+            }
+            Self::Network(_) if !state.allows(versions::V7) => return Err(ForeignReport::NotOwn),
+            Self::Network(network) => {
+                check_value(&network)?;
+                Command::Lrp(LrpCommand::SetCellNetwork { incarnation: from, network })
             }
             Self::Attach { key, instance_guid, attach } => {
                 check_size(attach.cell.len(), HOST_BYTES_MAX)?;

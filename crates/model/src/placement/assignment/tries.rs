@@ -8,13 +8,14 @@ use serde::{Deserialize, Serialize};
 use crate::{
     auth::projects::ObjectKind,
     blobs::BlobId,
-    machine::{encoding::added, state::State},
+    machine::{encoding::added, state::State, versions},
+    processes::lrp::network_policy::{self, NO_PROJECT},
     requests::{
         command::TryId,
         job::CONTAINER_JOB,
         json::{JsonMap, JsonText},
         project::check_try,
-        steps::{BUILD, StepRun, StepTry, check_network},
+        steps::{BUILD, StepError, StepRun, StepTry, check_network},
         trace::TraceParent,
         view::RunningTry,
     },
@@ -94,6 +95,18 @@ impl AssignedJob {
         if let Some(Err(reason)) = project.map(|project| check_try(state, project, spec, &input)) {
             input = JobInput::Step(Box::new(StepRun::refused(spec.name.clone(), &reason)));
         }
+        let name = project.map_or(NO_PROJECT, |project| project);
+        let runs_container = match &input {
+            JobInput::Step(run) => run.runs_containers(),
+            JobInput::Job { .. } | JobInput::Child => *spec.job_type == *CONTAINER_JOB,
+        };
+        // Its project may have got the rules after the request has begun.
+        if runs_container
+            && network_policy::scope(state, name).restricts(false)
+            && !state.allows_on(running.id.incarnation.node, versions::V7)
+        {
+            input = JobInput::Step(Box::new(StepRun::refused(spec.name.clone(), &StepError::NoFilter)));
+        }
         let base_images = project.filter(|_| *spec.job_type == *BUILD).map(|project| {
             let names = state.blobs.images().map(|(id, _)| id.name.to_string());
             names
@@ -132,6 +145,14 @@ impl AssignedJob {
     pub fn inputs(&self) -> impl Iterator<Item = BlobId> {
         let run = if let JobInput::Step(run) = &self.input { Some(&**run) } else { None };
         run.into_iter().flat_map(StepRun::inputs).flat_map(|(_, blobs)| blobs)
+    }
+
+    /// The rules of a step for the outgoing calls of all its containers.
+    pub fn egress(&self) -> Option<&Vec<String>> {
+        match &self.input {
+            JobInput::Step(run) => run.step.environment.egress.as_ref(),
+            JobInput::Job { .. } | JobInput::Child => None,
+        }
     }
 
     pub fn pushes_images(&self) -> bool {

@@ -10,8 +10,8 @@ use crate::{
     machine::{rejection::Rejection, state::State, versions},
     processes::{
         lrp::{
-            actual::ActualKey, bindings::Bindings, definition::Definition, guid::ProcessGuid,
-            publish::Publish, sandbox::Sandbox,
+            action::Action, actual::ActualKey, bindings::Bindings, definition::Definition,
+            egress::EgressRule, guid::ProcessGuid, network_policy, publish::Publish, sandbox::Sandbox,
         },
         task::definition::TaskDefinition,
         volumes::{self, transfer::TransferRefusal},
@@ -27,6 +27,8 @@ pub struct Constraints {
     pub per_cell: Option<PerCell>,
     /// The version that a worker must know. An older one would ignore fields of the work, or could not pull its image.
     pub since: u32,
+    /// Whether it has egress rules, which a cell with slirp4netns cannot enforce.
+    pub needs_filter: bool,
     /// Whether the instance is pinned to its own volume, whatever the labels of that machine are.
     pub ignores_labels: bool,
 }
@@ -70,11 +72,31 @@ impl Constraints {
         Self { pin, ports: bindings.ports.clone(), ..Self::default() }
     }
 
-    pub fn of_task(state: &State, definition: &TaskDefinition) -> Self {
-        Self {
+    pub fn of_task(state: &State, guid: &str, definition: &TaskDefinition) -> Self {
+        let TaskDefinition { rootfs, sandbox, action, egress_rules, disk_mb, .. } = definition;
+        let mut constraints = Self {
             selector: definition.sandbox.selector.clone(),
-            since: since(&definition.rootfs, &definition.sandbox),
+            since: since(rootfs, sandbox).max(action.since()),
             ..Self::of(state, definition.bindings().as_deref())
+        };
+        constraints.add_policy(state, guid, (rootfs, sandbox), egress_rules, *disk_mb);
+        constraints
+    }
+
+    /// No rule may lose its effect on a node that cannot enforce it.
+    fn add_policy(
+        &mut self,
+        state: &State,
+        guid: &str,
+        (rootfs, sandbox): (&str, &Sandbox),
+        rules: &[EgressRule],
+        disk_mb: u32,
+    ) {
+        mutant!("rules-placed-anywhere", return);
+        let scope = network_policy::scope(state, network_policy::project_of(state, guid));
+        self.needs_filter = network_policy::needs_filter(&scope, rootfs, sandbox, rules);
+        if self.needs_filter || scope.enforces_diego_fields && disk_mb > 0 {
+            self.since = self.since.max(versions::V7);
         }
     }
 
@@ -94,7 +116,9 @@ impl Constraints {
             constraints.pin = Pin::To(NodeId(key.index.into()));
             constraints.selector = target.definition.selector().clone();
         }
-        constraints.since = since(&definition.rootfs, &definition.sandbox);
+        let Definition { rootfs, sandbox, egress_rules, disk_mb, .. } = definition;
+        constraints.since = definition.actions().map(Action::since).fold(since(rootfs, sandbox), u32::max);
+        constraints.add_policy(state, key.guid.as_str(), (rootfs, sandbox), egress_rules, *disk_mb);
         if constraints.pin == Pin::Anywhere
             && let Some(home) = volumes::instance::home(state, key, definition)
         {
@@ -135,8 +159,10 @@ impl Constraints {
         self.ignores_labels || state.matches(node, &self.selector)
     }
 
+    /// Whether the binary of a node, or its slirp4netns, rules the work out.
     pub fn is_too_new_for(&self, state: &State, node: NodeId) -> bool {
         state.workers.get(node).is_some_and(|worker| worker.newest < self.since)
+            || self.needs_filter && !network_policy::can_filter(state, node)
     }
 
     /// Whether the pin allows this node.

@@ -32,6 +32,7 @@ const NO_CELL: &str = "found no compatible cell";
 /// No cell provides the rootfs.
 const NO_ROOTFS: &str = "found no compatible cell for required rootfs";
 const TOO_OLD: &str = "runs an earlier release, and needs an upgrade for this manifest";
+const NO_FILTER: &str = "runs an earlier release or has cell.slirp4netns, and cannot enforce egress rules";
 /// Cells provide the rootfs, but none has room. The resources that all of them lack follow.
 const NO_ROOM: &str = "insufficient resources";
 
@@ -177,7 +178,7 @@ impl Auction {
         let cells =
             || cells().filter(|cell| !work.constraints.is_too_new_for(&self.state, cell.incarnation.node));
         if cells().next().is_none() {
-            return because(format!("{NO_CELL}: each {TOO_OLD}"));
+            return because(format!("{NO_CELL}: each {}", too_old(work)));
         }
         let below_limit = || cells().filter(|cell| !self.is_at_limit(cell.incarnation.node, work));
         if let Some(limit) = work.constraints.per_cell.as_ref().filter(|_| below_limit().next().is_none()) {
@@ -231,7 +232,9 @@ impl Auction {
             }
             (Reason::Evacuating, _) => "is drained".to_owned(),
             (Reason::Labels, _) => "lacks a label of where, or is reserved".to_owned(),
-            (Reason::Rootfs, _) if work.constraints.is_too_new_for(&self.state, node) => TOO_OLD.to_owned(),
+            (Reason::Rootfs, _) if work.constraints.is_too_new_for(&self.state, node) => {
+                too_old(work).to_owned()
+            }
             (Reason::Rootfs, _) => "does not provide the rootfs".to_owned(),
             (Reason::PerCell, _) => "has the limit of per_cell".to_owned(),
             (Reason::Port(port), _) | (_, Some(port)) => {
@@ -254,6 +257,10 @@ impl Auction {
         }
         work.constraints.taken_port(&cell.ports).map(Reason::Port)
     }
+}
+
+fn too_old(work: &AuctionWork) -> &'static str {
+    if work.constraints.needs_filter { NO_FILTER } else { TOO_OLD }
 }
 
 fn shortage(lacked: &[Resource]) -> String {

@@ -53,7 +53,7 @@ pub fn work(state: &State, failed_before: Timestamp, work_max: usize) -> Vec<Auc
     let instances = unclaimed.filter_map(|record| AuctionWork::of_index(state, record.key));
     let tasks = state.tasks.pending().take(work_max).map(|task| {
         let item = Item::Task { guid: task.guid.clone(), updated_at: task.updated_at };
-        let constraints = Constraints::of_task(state, &task.definition);
+        let constraints = Constraints::of_task(state, task.guid.as_str(), &task.definition);
         AuctionWork {
             item,
             needs: task.definition.needs(),

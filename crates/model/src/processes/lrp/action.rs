@@ -9,7 +9,10 @@ use capstan_types as wire;
 use serde::{Deserialize, Serialize};
 
 use super::convert::{Convert, both_ways};
-use crate::machine::encoding::added;
+use crate::machine::{encoding::added, versions};
+
+/// The algorithms of checksums, with the lengths of their hashes. All but the first need cluster version 7.
+pub const CHECKSUM_DIGITS: [(&str, usize); 3] = [("sha256", 64), ("sha1", 40), ("md5", 32)];
 
 /// What an instance or a task does, such as running a program or downloading an archive. Exactly one kind of action, as
 /// a rule. A caller may send several: the first counts, and the others are only stored and shown.
@@ -57,7 +60,7 @@ pub struct Download {
     pub user: Arc<str>,
     /// Names the source of the output.
     pub log_source: Arc<str>,
-    /// `sha256:` and the hash of the archive in lower-case hex; empty accepts any archive.
+    /// One of [`CHECKSUM_DIGITS`], a colon and the hash of the archive in lower-case hex; empty accepts any archive.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub checksum: Arc<str>,
     /// See [`Download::headers_with`].
@@ -92,6 +95,9 @@ pub struct Run {
     pub resource_limits: ResourceLimits,
     pub user: Arc<str>,
     pub log_source: Arc<str>,
+    /// Only Diego's API sets it. Since version 7.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub suppress_log_output: bool,
 }
 
 /// The rlimits of the process that a run action starts.
@@ -149,9 +155,52 @@ impl Action {
         self.kinds.first()
     }
 
+    /// Whether this action, or one inside it, is of such a kind.
+    pub fn has(&self, is_wanted: &impl Fn(&ActionKind) -> bool) -> bool {
+        let has_inside = |kind: &ActionKind| match kind {
+            ActionKind::Download(_) | ActionKind::Upload(_) | ActionKind::Run(_) => false,
+            ActionKind::Timeout(Timeout { action, .. })
+            | ActionKind::EmitProgress(EmitProgress { action, .. })
+            | ActionKind::Try(Try { action, .. }) => {
+                action.as_ref().is_some_and(|inner| inner.has(is_wanted))
+            }
+            ActionKind::Parallel(list) | ActionKind::Serial(list) | ActionKind::Codependent(list) => {
+                list.actions.iter().flatten().any(|inner| inner.has(is_wanted))
+            }
+        };
+        self.kinds.iter().any(|kind| is_wanted(kind) || has_inside(kind))
+    }
+
+    /// The version that the cluster and a worker need for its checksums and its options.
+    pub(crate) fn since(&self) -> u32 {
+        let is_new = |kind: &ActionKind| match kind {
+            ActionKind::Download(it) => !it.checksum.is_empty() && !it.checksum.starts_with("sha256:"),
+            ActionKind::Run(run) => run.suppress_log_output,
+            _ => false,
+        };
+        if self.has(&is_new) { versions::V7 } else { versions::FIRST }
+    }
+
     /// Whether the manifest has an image and no action, so that the command of the image runs.
     pub fn is_image_command(&self) -> bool {
         matches!(self.kind(), Some(ActionKind::Run(run)) if run.is_image_command())
+    }
+}
+
+impl ActionKind {
+    /// The field of a manifest that holds this kind.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Download(_) => "download",
+            Self::Upload(_) => "upload",
+            Self::Run(_) => "run",
+            Self::Timeout(_) => "timeout",
+            Self::EmitProgress(_) => "emit_progress",
+            Self::Try(_) => "try",
+            Self::Parallel(_) => "parallel",
+            Self::Serial(_) => "serial",
+            Self::Codependent(_) => "codependent",
+        }
     }
 }
 
@@ -231,7 +280,7 @@ impl Convert<wire::Action> for Action {
 both_ways! {
     Download = Download { artifact, from, to, cache_key, user, log_source, checksum, headers }
     Upload = Upload { artifact, from, to, user, log_source }
-    Run = Run { path, args, dir, env, resource_limits, user, log_source }
+    Run = Run { path, args, dir, env, resource_limits, user, log_source; - suppress_log_output }
     Timeout = Timeout { action, timeout_ns, log_source }
     EmitProgress = EmitProgress {
         action, start_message, success_message, failure_message_prefix, log_source

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use capstan_types::{
     cluster::{CrashCause, PlacementError},
     legacy,
@@ -158,6 +159,34 @@ pub struct NetInfo {
     /// has no process, ports or tunnel port. Its record stays until it is stopped or loses its cell.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub is_idle: bool,
+    /// Only for a container with a TCP port. No reader but the proxies may see it. Since version 7.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub proxy_port: Option<Arc<ProxyPort>>,
+    /// Whether it is a container whose launcher follows the [policy](super::network_policy). Since version 7.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub has_filter: bool,
+}
+
+/// A port of the cell at which the proxies of the ingress reach the ports of a container, with TLS.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
+pub struct ProxyPort {
+    pub port: u16,
+    /// In DER, signed by itself. Both sides of a connection show it.
+    #[debug(skip)]
+    pub certificate: Bytes,
+    /// Its private key, in PKCS #8.
+    #[debug(skip)]
+    pub key: Bytes,
+}
+
+impl ProxyPort {
+    /// The certificate covers the names below this one. Their first label is a port of the container, or `first`.
+    pub const DOMAIN: &str = "instance.capstan";
+
+    /// The TLS server name for a port of the container; `None` stands for the first.
+    pub fn server_name(port: Option<u16>) -> String {
+        format!("{}.{}", port.map_or_else(|| "first".to_owned(), |port| port.to_string()), Self::DOMAIN)
+    }
 }
 
 /// A port of the cell that leads into a container, for callers with the token.
@@ -167,6 +196,10 @@ pub struct TunnelPort {
     #[serde(rename = "ticket")]
     #[debug(skip)] // Keeps the token out of logs.
     pub token: [u8; 16],
+    /// Callers derive their TLS key from it. Since version 7.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    #[debug(skip)]
+    pub secret: Option<[u8; 32]>,
 }
 
 /// Maps a port of an instance to a port of its node.
@@ -242,6 +275,17 @@ impl ActualRecord {
     /// Whether it is healthy, has a process, and need not stop.
     pub fn is_serving(&self) -> bool {
         self.is_running() && !self.is_idle() && self.stopping().is_none()
+    }
+
+    /// Whether it has a process whose tunnels have no TLS.
+    pub fn has_plain_tunnel(&self) -> bool {
+        let of_phase = || match &self.phase {
+            InstancePhase::Running { net, .. } => net.tunnel_port,
+            _ => None,
+        };
+        let tunnel_port = self.attachment.as_ref().map(|it| it.tunnel_port).or_else(of_phase);
+        let has_process = self.instance().is_some() && !self.is_idle();
+        has_process && tunnel_port.is_some_and(|port| port.secret.is_none())
     }
 
     /// Whether a copy on another cell would not be equivalent.

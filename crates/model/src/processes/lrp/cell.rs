@@ -9,7 +9,7 @@ use super::{Lrps, actual::ResourceNeeds, event::LrpEvent, isolation::Isolation};
 use crate::{
     cluster::nodes::NodeRecord,
     ids::{Incarnation, NodeId},
-    machine::{rejection::Rejection, state::State},
+    machine::{encoding::added, rejection::Rejection, state::State},
 };
 
 /// The announcement of a cell, and whether it takes work.
@@ -28,6 +28,22 @@ pub struct Cell {
     /// The node is drained or leaving. Nothing is placed on the cell, and each of its instances runs until
     /// another one does.
     pub evacuating: bool,
+    /// `None` if its binary or the cluster is older than version 7.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub network: Option<Arc<CellNetwork>>,
+}
+
+/// What the [policy](super::network_policy) needs to know of a cell.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CellNetwork {
+    /// The IPv4 addresses of its machine.
+    pub addresses: Vec<u32>,
+    /// The ends of `cell.ports`.
+    pub ports: (u16, u16),
+    /// Its new containers then have no filter.
+    pub uses_slirp: bool,
+    /// Whether tasks or steps of an older binary may still run there, which call other containers without TLS.
+    pub has_plain_guests: bool,
 }
 
 /// All resources of a cell, in use or not.
@@ -64,6 +80,8 @@ pub struct Announcement {
     pub capacity: Capacity,
     pub rootfs: RootfsProviders,
     pub isolation: Isolation,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub network: Option<Arc<CellNetwork>>,
 }
 
 impl std::ops::Add for UsedResources {
@@ -169,6 +187,7 @@ pub(super) fn announce(state: &State, announced: &Announcement) -> Result<Vec<Lr
         isolation: announced.isolation.clone(),
         silent: false,
         evacuating: node.draining || node.leaving,
+        network: announced.network.clone(),
     };
     Ok(vec![LrpEvent::CellChanged(Arc::new(cell))])
 }
@@ -192,6 +211,15 @@ pub(super) fn heard(state: &State, incarnation: Incarnation) -> Vec<LrpEvent> {
         return changed(&state.lrps, incarnation, |cell| cell.silent = true);
     }
     changed(&state.lrps, incarnation, |cell| cell.silent = false)
+}
+
+/// An older incarnation changes nothing.
+pub(super) fn set_network(
+    lrps: &Lrps,
+    incarnation: Incarnation,
+    network: &Arc<CellNetwork>,
+) -> Vec<LrpEvent> {
+    changed(lrps, incarnation, |cell| cell.network = Some(Arc::clone(network)))
 }
 
 /// Follows the end of an incarnation whose instances are lost.

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     actual::{ActualKey, InstanceKey, NetInfo},
     addresses::Attach,
-    cell::Announcement,
+    cell::{Announcement, CellNetwork},
     definition::{Definition, MutableFields, Update},
     guid::ProcessGuid,
     rollout::Rules,
@@ -112,6 +112,8 @@ pub enum LrpCommand {
     Healed { key: ActualKey, instance: InstanceKey, crash_count: u32, reason: Arc<str> },
     /// The cell of an instance has prepared its next version, or has failed to.
     Prepared { key: ActualKey, instance: InstanceKey, version: u32, error: Option<Arc<str>> },
+    /// The network of a cell has changed since its announcement. A repeat changes nothing.
+    SetCellNetwork { incarnation: Incarnation, network: Arc<CellNetwork> },
 }
 
 /// The command that applies the manifest of a versioned LRP, to create or update it.
@@ -215,6 +217,7 @@ impl LrpCommand {
             | Self::Place(_)
             | Self::Attach { .. }
             | Self::Healed { .. }
+            | Self::SetCellNetwork { .. }
             | Self::Prepared { .. }
             | Self::Running { .. }
             | Self::Crashed { .. }

@@ -20,7 +20,7 @@ macro_rules! both_ways {
     ($($stored:ident = $sent:ident { $($field:ident),* $(; + $flat:ident)? $(; - $unsent:ident)? $(; ..$rest:expr)? })*) => {$(
         impl Convert<$stored> for capstan_types::$sent {
             fn convert(&self) -> $stored {
-                $stored { $($field: self.$field.convert(),)* $($flat: self.convert())? $($unsent: None)? }
+                $stored { $($field: self.$field.convert(),)* $($flat: self.convert())? $($unsent: Default::default())? }
             }
         }
 

@@ -99,6 +99,9 @@ pub struct MutableFields {
     /// Set by the cluster since version 6: whether the entries of `routes.hosts` have options that are in effect.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub has_route_options: bool,
+    /// The fields that its creator sent to Diego's API, and that were not stored. Since version 7.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub dropped_fields: Vec<Arc<str>>,
 }
 
 /// A partial update of the mutable fields of a desired LRP. A field that is `None` stays as it is, and any other is
@@ -125,6 +128,11 @@ impl Definition {
         self.everywhere.as_ref().unwrap_or(&self.sandbox.selector)
     }
 
+    /// Its setup, its action and its monitor.
+    pub fn actions(&self) -> impl Iterator<Item = &Action> {
+        self.setup.iter().chain([&self.action]).chain(&self.monitor)
+    }
+
     pub fn secret_refs(&self) -> SecretRefs {
         SecretRefs { env: self.secrets.clone(), files: self.secret_files.clone() }
     }
@@ -138,13 +146,14 @@ impl MutableFields {
 
     /// The part after a change.
     pub(super) fn updated(&self, update: &Update) -> Self {
-        let Self { instances, routes, annotation, host_ranks, has_route_options } = self;
+        let Self { instances, routes, annotation, host_ranks, has_route_options, dropped_fields } = self;
         Self {
             instances: update.instances.unwrap_or(*instances),
             routes: update.routes.as_ref().unwrap_or(routes).clone(),
             annotation: update.annotation.as_ref().unwrap_or(annotation).clone(),
             host_ranks: host_ranks.clone(),
             has_route_options: *has_route_options,
+            dropped_fields: dropped_fields.clone(),
         }
     }
 }

@@ -13,7 +13,7 @@ use super::{
     guid::ProcessGuid,
     tag::ModificationTag,
 };
-use crate::ingress::declared;
+use crate::ingress::{declared, port_entries};
 
 /// Twice the 200,000 of Diego's own measurements.
 pub const DESIRED_MAX: usize = 400_000;
@@ -41,9 +41,11 @@ pub(crate) struct ChangeableRow {
 }
 
 impl DesiredRecord {
-    /// Whether visitors reach it, by a host name or a fixed port.
+    /// Whether visitors reach it, by a route or a fixed port.
     pub fn is_site(&self) -> bool {
-        !self.definition.publish.is_empty() || declared::all(&self.changeable).next().is_some()
+        !self.definition.publish.is_empty()
+            || declared::all(&self.changeable).next().is_some()
+            || !port_entries::all(&self.changeable.routes).is_empty()
     }
 
     pub fn instances(&self) -> u32 {

@@ -49,7 +49,13 @@ impl LrpDraft {
             if self.allows(versions::V6) {
                 routes::admit_options(&self.lrps, after);
             }
-            routes::rank(&self.lrps, after);
+            routes::rank(&self.lrps, after, self.allows(versions::V7));
+        }
+        if let LrpEvent::DesiredChanged { before, after } = &mut event
+            && !after.changeable.dropped_fields.is_empty()
+            && before.definition != after.definition
+        {
+            Arc::make_mut(after).changeable.dropped_fields.clear();
         }
         self.lrps.apply_to_copy(&event);
         self.events.push(event);

@@ -44,6 +44,9 @@ fn decide(state: &State, at: Timestamp, command: &LrpCommand) -> LrpDecision {
         LrpCommand::AnnounceCell(announcement) => restart::announce_kept(state, at, announcement, &[]),
         LrpCommand::CellSilent { incarnation, term } => cell::silent(state, *incarnation, *term),
         LrpCommand::CellHeard { incarnation } => Ok(cell::heard(state, *incarnation)),
+        LrpCommand::SetCellNetwork { incarnation, network } => {
+            Ok(cell::set_network(&state.lrps, *incarnation, network))
+        }
         LrpCommand::Place(place) => placement::place(state, at, place),
         LrpCommand::Attach { key, instance, attach } => addresses::attach(state, key, *instance, attach),
         LrpCommand::Running { key, instance, net } => report::running(state, at, key, *instance, net),

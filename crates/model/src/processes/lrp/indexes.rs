@@ -48,6 +48,8 @@ pub(super) struct Indexes {
     pub(super) networks: OrdSet<(Arc<str>, ProcessGuid)>,
     /// The addresses of instances. Within a command, both records of an index may have the same.
     pub(super) addresses: OrdSet<(u32, Presence)>,
+    /// The number of records for which [`ActualRecord::has_plain_tunnel`] holds.
+    pub(super) plain_tunnels: usize,
     /// Desired LRPs by their volumes.
     pub(super) mounts: OrdSet<(VolumeName, ProcessGuid)>,
     pub(super) hosts: HostClaims,
@@ -93,6 +95,7 @@ impl Indexes {
 
     pub(super) fn add(&mut self, key: &ActualKey, presence: Presence, actual: &ActualRecord) {
         *self.counts.of(presence, &actual.phase) += 1;
+        self.plain_tunnels += usize::from(actual.has_plain_tunnel());
         self.addresses.extend(actual.attachment.as_ref().map(|attachment| (attachment.address, presence)));
         if let Some(instance) = actual.instance() {
             self.by_cell.insert((instance.cell, key.clone(), presence));
@@ -114,6 +117,7 @@ impl Indexes {
 
     pub(super) fn remove(&mut self, key: &ActualKey, presence: Presence, actual: &ActualRecord) {
         *self.counts.of(presence, &actual.phase) -= 1;
+        self.plain_tunnels -= usize::from(actual.has_plain_tunnel());
         if let Some(attachment) = &actual.attachment {
             self.addresses.remove(&(attachment.address, presence));
         }

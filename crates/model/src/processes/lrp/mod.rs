@@ -17,6 +17,8 @@
 //!   labels.
 //! * [`restart`] has the rules for nodes that restart while their instances run, and `stranded` those for nodes that
 //!   return after the cluster has given them up.
+//! * [`network_policy`] limits the calls of containers. [`exposure`] lists what is not private, and [`enforcement`] the
+//!   fields of Diego that have no effect.
 //! * [`endpoints`] has the healthy instances by name, for readers of the state.
 //!
 //! A command takes full effect within its entry: after it, each desired index has a record, and the cell of
@@ -43,6 +45,7 @@ pub mod actual;
 pub mod addresses;
 pub mod bindings;
 pub mod cell;
+pub mod checks;
 pub mod command;
 pub mod convergence;
 pub mod crash;
@@ -51,9 +54,12 @@ pub mod desired;
 pub mod domain;
 pub mod egress;
 pub mod endpoints;
+pub mod enforcement;
 pub mod event;
+pub mod exposure;
 pub mod guid;
 pub mod network;
+pub mod network_policy;
 pub mod publish;
 pub mod restart;
 pub mod rollout;

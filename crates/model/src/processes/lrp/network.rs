@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     ids::NodeId,
-    machine::{encoding::added, maps::diff, rejection::Rejection, state::State},
+    machine::{encoding::added, maps::diff, rejection::Rejection, state::State, versions},
 };
 
 /// The most host names in a network. Each gets an address of a /24 inside the containers.
@@ -116,7 +116,9 @@ pub fn all(lrps: &Lrps) -> impl Iterator<Item = (Arc<str>, Members)> {
 /// that calls reach all.
 pub(crate) fn members_for(state: &State, network: &str, worker: NodeId) -> Members {
     let (lrps, has_addresses) = (&state.lrps, addresses::are_known_to(state, worker));
-    let as_known = |peer: Peer| {
+    let has_tls = state.allows_on(worker, versions::V7);
+    let as_known = |mut peer: Peer| {
+        peer.tunnel_port.secret = peer.tunnel_port.secret.filter(|_| has_tls);
         if has_addresses { Some(peer) } else { peer.is_serving().then_some(Peer { host: None, ..peer }) }
     };
     let offset = xxh3_64(&worker.0.to_le_bytes());

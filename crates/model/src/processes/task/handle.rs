@@ -77,7 +77,10 @@ fn place(state: &State, at: Timestamp, place: &PlaceTasks) -> Decision {
             used.take(task.definition.needs());
             used.is_within(cell.capacity)
         });
-        if fits && Constraints::of_task(state, &task.definition).still_allow(state, placement.cell.node) {
+        if fits
+            && Constraints::of_task(state, task.guid.as_str(), &task.definition)
+                .still_allow(state, placement.cell.node)
+        {
             draft.change(&task, TaskPhase::Running { cell: placement.cell });
         }
     }

@@ -31,6 +31,9 @@ pub struct Demand {
     pub has_grace: bool,
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub needs_v6: bool,
+    /// The key `egress`. Since version 7.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub needs_filter: bool,
 }
 
 impl Demand {

@@ -15,7 +15,10 @@ use crate::{
     },
     ids::{NodeId, RequestId},
     machine::{encoding::added, state::State, versions},
-    processes::{lrp::isolation::Limit, volumes::VolumeName},
+    processes::{
+        lrp::{isolation::Limit, network_policy},
+        volumes::VolumeName,
+    },
     requests::{
         build::chain::{JobPlace, JobTypes, ValidChain},
         job::is_noop,
@@ -98,6 +101,7 @@ pub(super) enum Obstacle<'a> {
     NoJobType(&'a str),
     TooOld,
     NoCell,
+    NoFilter,
     NoGuardianService,
     NoVolume(&'a VolumeName),
     HeldVolume(&'a VolumeName),
@@ -119,6 +123,9 @@ impl fmt::Display for Obstacle<'_> {
                 f.write_str("runs a version of Capstan that is too old for a key or the image of the step")
             }
             Self::NoCell => f.write_str("is no cell, which limits and volumes need"),
+            Self::NoFilter => {
+                f.write_str("runs an earlier release or has cell.slirp4netns, and cannot enforce 'egress'")
+            }
             Self::NoGuardianService => f.write_str("has no guardian service, which 'grace' needs"),
             Self::HeldVolume(name) => write!(f, "is copying the volume {name}"),
             Self::NoVolume(name) => write!(f, "lacks the volume {name}"),
@@ -145,7 +152,11 @@ impl HostNeeds {
         if let Some(missing) = self.job_types.iter().find(|job_type| !ownership::offers(record, job_type)) {
             return Some(Obstacle::NoJobType(missing));
         }
-        let version = if self.demand.as_ref()?.needs_v6 { versions::V6 } else { versions::V5 };
+        let demand = self.demand.as_ref()?;
+        if demand.needs_filter && !network_policy::can_filter(state, record.incarnation.node) {
+            return Some(Obstacle::NoFilter);
+        }
+        let version = if demand.needs_v6 { versions::V6 } else { versions::V5 };
         (!state.allows_on(record.incarnation.node, version)).then_some(Obstacle::TooOld)
     }
 }

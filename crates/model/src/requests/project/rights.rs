@@ -125,8 +125,17 @@ impl Rights<'_> {
             cache_names: _,
         } = step;
         let environment = defaults.overridden_by(environment);
-        let Environment { secrets, image, network, env: _, shell: _, dir: _, selector: _, umask: _ } =
-            &environment;
+        let Environment {
+            secrets,
+            image,
+            network,
+            env: _,
+            shell: _,
+            dir: _,
+            selector: _,
+            umask: _,
+            egress: _,
+        } = &environment;
         self.secrets(secrets.names())?;
         if let Some(lock) = lock.as_ref().filter(|lock| &*lock.name != "compose") {
             self.object(ObjectKind::Lock, &lock.name)?;

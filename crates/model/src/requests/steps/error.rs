@@ -76,6 +76,8 @@ pub enum StepError {
     BodyNotJson(String),
     #[error("image {0:.300}: {1}")]
     Image(String, InvalidImage),
+    #[error("this worker is too old to enforce the network rules of the step: upgrade it")]
+    NoFilter,
     #[error("network {0:.300}: use A-Z a-z 0-9 _ . - and begin with a letter or digit")]
     Network(String),
     #[error("artifacts: '{0:.300}' {1}")]

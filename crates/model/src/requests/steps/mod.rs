@@ -260,6 +260,9 @@ pub struct Environment {
     /// Only of a file. Since version 6.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub umask: Option<u32>,
+    /// The only outgoing calls of their containers, in the short form. Since version 7.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub egress: Option<Vec<String>>,
 }
 
 impl Frame {
@@ -429,6 +432,7 @@ impl Environment {
         merged.dir = own.dir.clone().or(merged.dir);
         merged.image = own.image.clone().or(merged.image);
         merged.network = own.network.clone().or(merged.network);
+        merged.egress = own.egress.clone().or(merged.egress);
         merged.selector = own.selector.clone().or(merged.selector);
         merged
     }

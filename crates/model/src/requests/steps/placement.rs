@@ -107,7 +107,12 @@ impl Frame {
             Workspace::None | Workspace::IfAlive(_) => {
                 let is_new =
                     step.v5_key().is_some() || step.has_stored_image(self.environment.image.as_ref(), scope);
-                (is_new || needs_v6).then(|| Demand { needs_v6, ..Demand::default() })
+                let needs_filter = self.environment.egress.is_some() || step.environment.egress.is_some();
+                (is_new || needs_v6 || needs_filter).then(|| Demand {
+                    needs_v6,
+                    needs_filter,
+                    ..Demand::default()
+                })
             }
             Workspace::Own | Workspace::Of(_) => self.workspace_demand.as_deref().cloned(),
         }?;
@@ -123,13 +128,16 @@ impl Frame {
     pub(super) fn find_workspace_demand(&self, scope: &Scope) -> Option<Demand> {
         let image = self.environment.image.as_ref();
         let needs_v6 = self.v6_key().is_some();
+        let needs_filter = self.has_egress();
         if !needs_v6
+            && !needs_filter
             && self.v5_key().is_none()
             && !self.steps.iter().any(|step| step.has_stored_image(image, scope))
         {
             return None;
         }
-        let (mut demand, mut left) = (Demand { needs_v6, ..Demand::default() }, Vec::from_iter(&self.steps));
+        let mut demand = Demand { needs_v6, needs_filter, ..Demand::default() };
+        let mut left = Vec::from_iter(&self.steps);
         while let Some(step) = left.pop() {
             demand.has_grace |= step.has_grace();
             if let Some(resources) = &step.resources {

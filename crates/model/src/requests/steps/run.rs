@@ -128,6 +128,11 @@ impl StepRun {
         }
     }
 
+    /// Whether it starts a container: its own, that of a build, or those of services.
+    pub(crate) fn runs_containers(&self) -> bool {
+        self.step.image(None).is_some() || self.step.action.is_build() || !self.step.services.is_empty()
+    }
+
     pub(crate) fn reads_request(&self) -> bool {
         self.scope.others.contains_key("request")
     }

@@ -33,7 +33,8 @@ impl Sequence {
     }
 
     fn v7_key(&self) -> Option<&'static str> {
-        self.compose_key(&["rollback", "down"])
+        let has_egress = self.frame.as_ref().is_some_and(|frame| frame.has_egress());
+        self.compose_key(&["rollback", "down"]).or(has_egress.then_some("egress"))
     }
 
     /// The first of these keys that a `compose` step has.
@@ -74,6 +75,11 @@ impl Frame {
     /// Only those that the hosts of its steps must know.
     pub(crate) fn v6_key(&self) -> Option<&'static str> {
         self.environment.umask.map(|_| "umask").or_else(|| self.all_steps().find_map(Step::v6_key))
+    }
+
+    /// Whether it, or any of its steps, has egress rules.
+    pub(super) fn has_egress(&self) -> bool {
+        self.environment.egress.is_some() || self.all_steps().any(|step| step.environment.egress.is_some())
     }
 
     pub(crate) fn v5_key(&self) -> Option<&'static str> {

@@ -90,6 +90,7 @@ pub(super) fn process(guid: &str, records: Vec<ExplainedRecord>) -> Process {
         ..DesiredLrpCreate::default()
     };
     let explanation = LrpExplanation {
+        not_enforced: vec![],
         now: None,
         process_guid: guid.to_owned(),
         desired: Some(ExplainedDesire {

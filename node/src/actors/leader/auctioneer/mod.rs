@@ -19,7 +19,6 @@ use capstan_model::{
     sometimes,
     time::Timestamp,
 };
-
 use metrics::{Counter, Histogram};
 
 use self::returning_cells::ReturningCells;
@@ -229,6 +228,7 @@ mod tests {
             capacity: Capacity { memory_mb: MEMORY_MB, disk_mb: 0, containers: 9 },
             rootfs: RootfsProviders { preloaded: vec!["host".into()], schemes: vec![] },
             isolation: Default::default(),
+            network: None,
         };
         commit(state, time, Command::Lrp(LrpCommand::AnnounceCell(Box::new(announcement))));
     }

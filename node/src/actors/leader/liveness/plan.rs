@@ -393,6 +393,7 @@ mod tests {
             capacity: Default::default(),
             rootfs: Default::default(),
             isolation: Default::default(),
+            network: None,
         };
         commit(&mut state, 10, Command::Lrp(LrpCommand::AnnounceCell(Box::new(announced))));
         let after = |silence| [seen(1, 1), SeenNode { silence, ..seen(2, 1) }, seen(3, 1)];

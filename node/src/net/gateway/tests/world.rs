@@ -225,6 +225,7 @@ impl World {
             rootfs: RootfsProviders { preloaded: vec!["host".into()], schemes: vec![] },
             isolation: Default::default(),
             kept: vec![],
+            network: None,
         };
         assert_eq!(worker.link.report(announce).await, Ok(ReportOutcome::Accepted));
         worker

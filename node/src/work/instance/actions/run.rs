@@ -3,13 +3,14 @@
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use capstan_model::{mutant, processes::lrp::action::Run};
-use capstan_types::receptor::OutputEvent;
-use capstan_types::words::EXIT_LINE;
+use capstan_types::{receptor::OutputEvent, words::EXIT_LINE};
 use futures::future::BoxFuture;
 use tokio::time::timeout;
 
 use super::{ActionFailure, ActionResult, Scope};
-use crate::work::instance::driver::{Driver, Process, ProcessEnd, ProcessNo, RunningProcess, Signal, Stream};
+use crate::work::instance::driver::{
+    Driver, Keep, Process, ProcessEnd, ProcessNo, RunningProcess, Signal, Stream,
+};
 
 /// The time from SIGTERM to SIGKILL, unless the LRP has another one.
 pub const GRACE: Duration = Duration::from_secs(10);
@@ -38,13 +39,15 @@ pub(super) async fn perform(driver: &dyn Driver, run: &Run, scope: Scope) -> Act
             Err(ActionFailure::plain(reason))
         }
         ProcessEnd::Exited { status, out_of_memory, held } => {
-            scope.hold(&held);
             let suffix = if out_of_memory && status != 0 { " (out of memory)" } else { "" };
             // After an update, this line follows the first lines of the new version.
             let stopped = scope.version().filter(|_| cancelled);
             let stopped = stopped.map(|version| format!(" (version {version}, stopped by Capstan)"));
             let line = format!("{EXIT_LINE}{status}{suffix}{}\n", stopped.unwrap_or_default());
-            scope.report(driver, OutputEvent::Exited { status }, &line);
+            if !run.suppress_log_output {
+                scope.hold(&held);
+                scope.report(driver, OutputEvent::Exited { status }, &line);
+            }
             match status {
                 _ if cancelled => Err(ActionFailure::cancelled()),
                 0 => Ok(()),
@@ -72,7 +75,7 @@ fn process(run: &Run, scope: &Scope) -> Process {
         env: run.env.clone(),
         user: Arc::clone(&run.user),
         open_files: run.resource_limits.nofile,
-        keep: scope.keep(),
+        keep: if run.suppress_log_output { Keep::Held } else { scope.keep() },
         step,
     }
 }

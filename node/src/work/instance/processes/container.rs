@@ -12,7 +12,9 @@ use std::{
 
 use capstan_container::{
     PROGRAM,
-    request::{Bind, BindSource, Enter, ImageHealth, Launch, Membership, Port, TunnelPort},
+    request::{
+        Bind, BindSource, Egress, Enter, ImageHealth, Launch, Membership, Port, ProxyPort, TunnelPort,
+    },
 };
 use capstan_guardian::protocol::End;
 use capstan_model::processes::lrp::version::Health;
@@ -44,10 +46,7 @@ impl HostDriver {
     ) -> Result<Option<Health>, DriverError> {
         let images = self.images()?;
         let pulled = self.pull_all(contents, scope).await?;
-        if contents.network.is_some() {
-            // Programs such as nginx resolve names only at their start.
-            images.networks.refresh().await;
-        }
+        images.networks.prepare_start().await?;
         let image = Image { digest: Some(pulled.digest), ..contents.image.clone() };
         self.launch.get_or_init(|| self.describe(images, &image, contents, mounts));
         if !contents.is_idle {
@@ -124,10 +123,12 @@ impl HostDriver {
     ) -> Option<Membership> {
         let (first, further) = (contents.network.as_ref()?, &contents.extras.networks);
         let listen = listen_address(self.environment.address);
-        let tunnel_port = contents.tunnel_port.as_ref().map(|tunnel_port| TunnelPort {
+        let tunnel = self.contents.private_ports().tunnel;
+        let tunnel_port = tunnel.map(|it| TunnelPort {
             address: listen,
-            port: tunnel_port.host_port(),
-            token: tunnel_port.token,
+            port: it.port,
+            token: it.token,
+            secret: it.secret,
         });
         let names =
             first.names.iter().map(ToString::to_string).chain(further.iter().flat_map(|it| it.names.clone()));
@@ -177,7 +178,17 @@ impl HostDriver {
         gateways.for_each(|address| *address = self.environment.address.to_string());
         let sockets = self.sockets();
         let ports = self.ports.ports().iter().map(leased).chain(contents.publish.iter().copied());
+        let proxy_port = self.contents.private_ports().proxy.map(|proxy| ProxyPort {
+            listen: SocketAddr::new(listen, proxy.port),
+            certificate: proxy.certificate.to_vec(),
+            key: proxy.key.to_vec(),
+            closable: self.ports.ports().iter().map(|port| port.host).collect(),
+        });
+        let name = name.unwrap_or_else(|| self.contents.name.clone());
+        let usual = images.launch(image.to_string(), self.container_directory(), name);
         Launch {
+            egress: Egress { diego_rules: contents.diego_rules.clone(), ..usual.egress },
+            proxy_port,
             guid: self.contents.name.clone(),
             container: contents.options.clone(),
             idle: contents.is_idle,
@@ -189,11 +200,7 @@ impl HostDriver {
             sockets,
             network,
             extras,
-            ..images.launch(
-                image.to_string(),
-                self.container_directory(),
-                name.unwrap_or_else(|| self.contents.name.clone()),
-            )
+            ..usual
         }
     }
 }

@@ -11,6 +11,7 @@ use std::{
 use capstan_container::request::{Bind, FileContent, Invocation, Port};
 use capstan_guardian::protocol::instance::{InstanceSpec, ProcessPlacement};
 use capstan_model::processes::lrp::{
+    egress::Rule,
     sandbox::{Mount, MountOrigin, Network},
     version::Health,
 };
@@ -19,7 +20,7 @@ use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    HostDriver, downloads,
+    HostDriver, PrivateLease, PrivatePorts, downloads,
     transfer::{self, Transfer, provide::Provision},
 };
 use crate::work::{
@@ -27,7 +28,6 @@ use crate::work::{
     instance::{
         actions::Scope,
         driver::{Driver, DriverError, Secrets, StepId},
-        ports::PortLease,
         run::scope_of,
     },
 };
@@ -57,6 +57,8 @@ pub struct Contents {
     pub sockets: BTreeMap<String, SocketAddr>,
     /// The header `Host` of its HTTP check.
     pub health_host: Option<String>,
+    /// The limit of its own files, where Diego's fields are enforced; 0 is unlimited.
+    pub disk_mb: u32,
 }
 
 /// The image, options and networks of the container of an instance or a task.
@@ -68,32 +70,26 @@ pub struct ContainerContents {
     /// Whether process 1 only waits, because the action is not the image's command.
     pub is_idle: bool,
     pub network: Option<Network>,
-    pub tunnel_port: Option<TunnelPortLease>,
+    /// `None` until the cell has leased them.
+    pub private: Option<PrivateLease>,
+    /// Those of `egress_rules`.
+    pub diego_rules: Vec<Rule>,
     /// The fixed ports.
     pub publish: Vec<Port>,
 }
 
-/// The host port at which the members of a network reach a container, and the token for it.
-#[derive(Debug)]
-pub struct TunnelPortLease {
-    /// Has one port.
-    pub port: PortLease,
-    pub token: [u8; 16],
-}
-
 impl Contents {
+    pub(crate) fn private_ports(&self) -> PrivatePorts {
+        let lease = self.container.as_ref().and_then(|container| container.private.as_ref());
+        lease.map(|lease| lease.ports.clone()).unwrap_or_default()
+    }
+
     /// The image of its container, and those with its files.
     pub(crate) fn images(&self) -> Vec<String> {
         self.container
             .iter()
             .flat_map(|it| it.extras.images().map(str::to_owned).chain([it.image.to_string()]))
             .collect()
-    }
-}
-
-impl TunnelPortLease {
-    pub fn host_port(&self) -> u16 {
-        self.port.ports()[0].host
     }
 }
 

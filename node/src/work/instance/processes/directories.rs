@@ -124,6 +124,7 @@ pub(super) fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::work::instance::processes::PrivatePorts;
 
     #[test]
     fn files_of_kept_instances_stay() {
@@ -145,7 +146,7 @@ mod tests {
             output: "kept/0".into(),
             ports: vec![],
             own_network: false,
-            tunnel_port: None,
+            private: PrivatePorts::default(),
             last_number: 1,
             stop_rules: None,
             crash: None,

@@ -3,9 +3,11 @@
 use std::{
     io,
     net::{SocketAddr, UdpSocket},
+    ops::RangeInclusive,
     time::Duration,
 };
 
+use capstan_model::processes::lrp::checks::PortCall;
 use tokio::{io::AsyncReadExt, net::TcpStream, time::timeout};
 
 use crate::work::{http_check::status_of, instance::driver::DriverError};
@@ -13,15 +15,37 @@ use crate::work::{http_check::status_of, instance::driver::DriverError};
 /// The time for a relay to find out that no process listens inside.
 const RESET_MAX: Duration = Duration::from_millis(250);
 
-/// Succeeds if a GET of this path responds with a status from 200 to 399. Tries the addresses in their order.
+/// One of Diego's checks.
+pub(super) async fn call(
+    addresses: &[SocketAddr],
+    call: &PortCall,
+    is_relayed: bool,
+) -> Result<(), DriverError> {
+    let late = |_| {
+        io::Error::new(io::ErrorKind::TimedOut, format!("no response within {} ms", call.timeout.as_millis()))
+    };
+    match &call.path {
+        Some(path) => {
+            let checked = timeout(call.timeout, http(addresses, None, path, 200..=200)).await;
+            checked.map_err(|elapsed| DriverError::HttpCheck(path.clone(), late(elapsed)))?
+        }
+        None => {
+            let checked = timeout(call.timeout + RESET_MAX, tcp(addresses, is_relayed)).await;
+            checked.map_err(late).flatten().map_err(|error| DriverError::TcpCheck(call.port, error))
+        }
+    }
+}
+
+/// Succeeds if a GET of this path responds with a `healthy` status. Tries the addresses in their order.
 /// The default `host` is the address.
 pub(super) async fn http(
     addresses: &[SocketAddr],
     host: Option<&str>,
     path: &str,
+    healthy: RangeInclusive<u16>,
 ) -> Result<(), DriverError> {
     match get(addresses, host, path).await {
-        Ok(200..=399) => Ok(()),
+        Ok(status) if healthy.contains(&status) => Ok(()),
         Ok(status) => Err(DriverError::HttpStatus(path.into(), status)),
         Err(error) => Err(DriverError::HttpCheck(path.into(), error)),
     }
@@ -111,7 +135,8 @@ mod tests {
         ];
         for (response, expected) in cases {
             let (address, served) = answering(response).await;
-            let checked = http(&[address], None, "/ready").await.map_err(|error| error.to_string());
+            let checked =
+                http(&[address], None, "/ready", 200..=399).await.map_err(|error| error.to_string());
             assert_eq!(checked, expected.map_err(str::to_owned), "{response:?}");
             let request = served.await.unwrap();
             assert!(request.starts_with("GET /ready HTTP/1.1\r\n"), "{request}");
@@ -120,11 +145,32 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_check_of_diego_takes_only_the_status_200_within_its_time() {
+        let check = |path: Option<&str>, timeout| PortCall {
+            port: 80,
+            path: path.map(str::to_owned),
+            timeout,
+            interval: Duration::ZERO,
+        };
+        for (response, is_healthy) in
+            [("HTTP/1.1 200 OK\r\n\r\n", true), ("HTTP/1.1 204 None\r\n\r\n", false)]
+        {
+            let (address, _served) = answering(response).await;
+            let checked = call(&[address], &check(Some("/"), Duration::from_secs(60)), false).await;
+            assert_eq!(checked.is_ok(), is_healthy, "{response:?}");
+        }
+        let silent = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+        let late =
+            call(&[silent.local_addr().unwrap()], &check(Some("/"), Duration::from_millis(5)), false).await;
+        assert_eq!(late.unwrap_err().to_string(), "GET /: no response within 5 ms");
+    }
+
+    #[tokio::test]
     async fn the_first_address_with_a_listener_counts() {
         let (address, served) = answering("HTTP/1.1 200 OK\r\n\r\n").await;
-        http(&[deserted().await, address], Some("shop.test"), "/").await.unwrap();
+        http(&[deserted().await, address], Some("shop.test"), "/", 200..=399).await.unwrap();
         assert!(served.await.unwrap().contains("\r\nHost: shop.test\r\n"));
-        let refused = http(&[deserted().await], None, "/").await.unwrap_err().to_string();
+        let refused = http(&[deserted().await], None, "/", 200..=399).await.unwrap_err().to_string();
         assert!(refused.starts_with("GET /: Connection refused"), "{refused}");
     }
 
@@ -139,7 +185,7 @@ mod tests {
             let addresses = [Ipv4Addr::LOCALHOST, listed].map(|ip| SocketAddr::from((ip, port)));
             assert_eq!(tcp(&addresses, false).await.is_ok(), is_healthy, "{bound}");
             if !is_healthy {
-                let reason = http(&addresses, None, "/").await.unwrap_err().to_string();
+                let reason = http(&addresses, None, "/", 200..=399).await.unwrap_err().to_string();
                 assert!(reason.contains(&format!("but callers use 127.0.0.2:{port}")), "{reason}");
             }
         }

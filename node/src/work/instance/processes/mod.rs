@@ -16,6 +16,7 @@ mod downloads;
 mod files;
 mod health;
 mod network;
+mod private_ports;
 mod pull;
 mod resumable;
 mod sockets;
@@ -43,6 +44,7 @@ use capstan_guardian::{
 };
 use capstan_model::processes::lrp::{
     action::{Download, Upload},
+    checks::PortCall,
     version::Health,
 };
 use futures::future::{BoxFuture, FutureExt, Shared, maybe_done};
@@ -53,8 +55,9 @@ use tokio::{
 };
 
 pub use self::{
-    contents::{ContainerContents, Contents, TunnelPortLease},
+    contents::{ContainerContents, Contents},
     directories::CellDirectories,
+    private_ports::{PrivateLease, PrivateNeeds, PrivatePorts},
     resumable::ResumableInstance,
     sockets::main as main_sockets,
     transfer::main as main_transfer,
@@ -295,15 +298,7 @@ impl HostDriver {
 
     fn note(&self) -> Note {
         let (output, ports) = (self.output.clone(), self.ports.ports().to_vec());
-        match self.contents.container.as_ref().and_then(|container| container.tunnel_port.as_ref()) {
-            Some(tunnel_port) => Note::WithTunnelPort {
-                output,
-                ports,
-                tunnel_port: tunnel_port.host_port(),
-                token: tunnel_port.token,
-            },
-            None => Note::V1 { output, ports, own_network: self.has_namespace() },
-        }
+        Note::new(output, ports, self.has_namespace(), &self.contents.private_ports())
     }
 
     fn secrets(&self) -> &Secrets {
@@ -380,6 +375,10 @@ impl HostDriver {
         // Another machine may translate the address for callers, so that the cell cannot use it.
         let mut addresses = vec![SocketAddr::new(local, port), SocketAddr::new(address, port)];
         addresses.dedup();
+        // A launcher listens on all addresses, and may close the port to all but the first.
+        if self.contents.container.is_some() {
+            addresses.truncate(1);
+        }
         Some(addresses)
     }
 
@@ -387,7 +386,7 @@ impl HostDriver {
         let addresses = |port| self.addresses(port).ok_or(DriverError::NoSuchPort(port));
         match health {
             Health::Http { port, path } => {
-                health::http(&addresses(*port)?, self.contents.health_host.as_deref(), path).await
+                health::http(&addresses(*port)?, self.contents.health_host.as_deref(), path, 200..=399).await
             }
             Health::Tcp { port } => {
                 let checked = health::tcp(&addresses(*port)?, self.environment.inside.is_some()).await;
@@ -395,6 +394,11 @@ impl HostDriver {
             }
             Health::Command { .. } => unreachable!("the monitor starts a command as a process"),
         }
+    }
+
+    async fn check_port(&self, call: &PortCall) -> Result<(), DriverError> {
+        let addresses = self.addresses(call.port).ok_or(DriverError::NoSuchPort(call.port))?;
+        health::call(&addresses, call, self.environment.inside.is_some()).await
     }
 }
 
@@ -468,6 +472,10 @@ impl Driver for HostDriver {
 
     fn check<'a>(&'a self, health: &'a Health) -> BoxFuture<'a, Result<(), DriverError>> {
         self.check(health).boxed()
+    }
+
+    fn check_port<'a>(&'a self, call: &'a PortCall) -> BoxFuture<'a, Result<(), DriverError>> {
+        self.check_port(call).boxed()
     }
 
     fn since(&self, step: StepId) -> BoxFuture<'_, Duration> {

@@ -1,11 +1,12 @@
 //! Instances that the guardian has kept while their node restarted.
 
-use std::path::PathBuf;
+use std::{path::PathBuf, sync::Arc};
 
 use capstan_guardian::protocol::instance::{InstanceId, KeptInstance};
+use capstan_model::processes::lrp::actual::{ProxyPort, TunnelPort};
 use serde::{Deserialize, Serialize};
 
-use super::TASKS;
+use super::{PrivatePorts, TASKS};
 use crate::work::instance::{driver::Crash, ports::PortMapping, stop::StopRules};
 
 /// The first process in the network of its instance has at least this number; a download before it has a
@@ -22,8 +23,7 @@ pub struct ResumableInstance {
     pub ports: Vec<PortMapping>,
     /// Whether its processes have their own network.
     pub own_network: bool,
-    /// The host port and the token of a container in a network.
-    pub tunnel_port: Option<(u16, [u8; 16])>,
+    pub private: PrivatePorts,
     /// The number of its last process.
     pub last_number: u32,
     /// `None` for a task, and if release 0.3 or an earlier one has started it.
@@ -49,9 +49,41 @@ pub(super) enum Note {
         #[serde(rename = "ticket")]
         token: [u8; 16],
     },
+    /// A container that has started with cluster version 7.
+    Private {
+        output: PathBuf,
+        ports: Vec<PortMapping>,
+        /// The port, the token and the secret.
+        tunnel: Option<(u16, [u8; 16], [u8; 32])>,
+        /// The port, the certificate and its key.
+        proxy: Option<(u16, Vec<u8>, Vec<u8>)>,
+        has_filter: bool,
+    },
 }
 
 impl Note {
+    /// The oldest variant that has these values, so that a rollback keeps the instance.
+    pub(super) fn new(
+        output: PathBuf,
+        ports: Vec<PortMapping>,
+        own_network: bool,
+        private: &PrivatePorts,
+    ) -> Self {
+        match private.tunnel {
+            _ if *private == PrivatePorts::default() => Self::V1 { output, ports, own_network },
+            Some(TunnelPort { port, token, secret: None }) => {
+                Self::WithTunnelPort { output, ports, tunnel_port: port, token }
+            }
+            tunnel => Self::Private {
+                output,
+                ports,
+                tunnel: tunnel.and_then(|it| Some((it.port, it.token, it.secret?))),
+                proxy: private.proxy.as_ref().map(|it| (it.port, it.certificate.to_vec(), it.key.to_vec())),
+                has_filter: private.has_filter,
+            },
+        }
+    }
+
     /// The rules and the crash follow the note, where earlier releases ignore them. So a rollback keeps the instance.
     pub(super) fn to_bytes(&self, stop_rules: Option<StopRules>, crash: Option<&Crash>) -> Vec<u8> {
         let bytes = match (stop_rules.map(|StopRules { after, within }| (after, within)), crash) {
@@ -72,10 +104,19 @@ impl ResumableInstance {
         let (rules, rest) = postcard::take_from_bytes(rest).ok().unzip();
         let stop_rules = rules.map(|(after, within)| StopRules { after, within });
         let crash = rest.and_then(|rest| postcard::from_bytes(rest).ok());
-        let (output, ports, own_network, tunnel_port) = match note {
-            Note::V1 { output, ports, own_network } => (output, ports, own_network, None),
-            Note::WithTunnelPort { output, ports, tunnel_port, token } => {
-                (output, ports, false, Some((tunnel_port, token)))
+        let (output, ports, own_network, private) = match note {
+            Note::V1 { output, ports, own_network } => (output, ports, own_network, PrivatePorts::default()),
+            Note::WithTunnelPort { output, ports, tunnel_port: port, token } => {
+                let tunnel = Some(TunnelPort { port, token, secret: None });
+                (output, ports, false, PrivatePorts { tunnel, ..PrivatePorts::default() })
+            }
+            Note::Private { output, ports, tunnel, proxy, has_filter } => {
+                let tunnel =
+                    tunnel.map(|(port, token, secret)| TunnelPort { port, token, secret: Some(secret) });
+                let proxy = proxy.map(|(port, certificate, key)| {
+                    Arc::new(ProxyPort { port, certificate: certificate.into(), key: key.into() })
+                });
+                (output, ports, false, PrivatePorts { tunnel, proxy, has_filter })
             }
         };
         let kept = Self {
@@ -83,7 +124,7 @@ impl ResumableInstance {
             output,
             ports,
             own_network,
-            tunnel_port,
+            private,
             last_number: kept.last_number,
             stop_rules,
             crash,
@@ -125,7 +166,7 @@ mod tests {
             output: "web/3".into(),
             ports,
             own_network: true,
-            tunnel_port: None,
+            private: PrivatePorts::default(),
             last_number: 70_000,
             stop_rules: None,
             crash: None,
@@ -138,7 +179,20 @@ mod tests {
         let with_tunnel_port =
             Note::WithTunnelPort { output: "a".into(), ports: vec![], tunnel_port: 5, token: [7; 16] };
         assert_eq!(with_tunnel_port.to_bytes(None, None), [&[1, 1, b'a', 0, 5][..], &[7; 16]].concat());
-        assert_eq!(read(&with_tunnel_port, 1).unwrap().tunnel_port, Some((5, [7; 16])));
+        let tunnel = TunnelPort { port: 5, token: [7; 16], secret: None };
+        let private = PrivatePorts { tunnel: Some(tunnel), ..PrivatePorts::default() };
+        assert_eq!(Note::new("a".into(), vec![], false, &private), with_tunnel_port);
+        assert_eq!(read(&with_tunnel_port, 1).unwrap().private, private);
+
+        let private = PrivatePorts {
+            tunnel: Some(TunnelPort { secret: Some([8; 32]), ..tunnel }),
+            proxy: Some(Arc::new(ProxyPort { port: 6, certificate: "c".into(), key: "k".into() })),
+            has_filter: true,
+        };
+        let with_tls = Note::new("a".into(), vec![], false, &private);
+        let bytes = [&[2, 1, b'a', 0, 1, 5][..], &[7; 16], &[8; 32], &[1, 6, 1, b'c', 1, b'k', 1]].concat();
+        assert_eq!(with_tls.to_bytes(None, None), bytes);
+        assert_eq!(read(&with_tls, 1).unwrap().private, private);
     }
 
     #[test]

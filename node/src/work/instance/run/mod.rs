@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use capstan_model::processes::lrp::{
+    checks::{self, PortCall},
     definition::{Definition, RestartPolicy},
     version::Health,
 };
@@ -110,7 +111,10 @@ impl InstanceRun {
         }
         let acting = scope.at(StepId::ROOT.named("action")).announcing(Arc::clone(readiness));
         let user = user_of(&self.definition.action);
-        match self.check(of_image.as_ref(), &user) {
+        let declared = self.definition.sandbox.to_extras().check_definition;
+        let calls = Vec::from_iter(declared.iter().flat_map(|it| &it.checks).filter_map(PortCall::of));
+        let of_diego = declared.as_ref().map(|_| Check::Ports(&calls));
+        match of_diego.or_else(|| self.check(of_image.as_ref(), &user)) {
             None => {
                 readiness.healthy();
                 perform(&*self.driver, &self.definition.action, acting).await
@@ -123,7 +127,12 @@ impl InstanceRun {
                     checks: &self.checks,
                     pauses: &self.pauses,
                 };
-                let watching = scope.at(StepId::ROOT.named("monitor")).child();
+                let mut watching = scope.at(StepId::ROOT.named("monitor")).child();
+                if let Some(declared) = &declared {
+                    watching = watching
+                        .sourced(&checks::LOG_SOURCE.into())
+                        .sourced(&declared.log_source.as_str().into());
+                }
                 self.run_watched(&monitor, watching, acting.child(), readiness).await
             }
         }

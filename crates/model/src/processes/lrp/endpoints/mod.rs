@@ -320,8 +320,12 @@ impl EndpointTable {
         let Some(start) = start else { return window };
         let before = from(&lowest).take_while(|((_, key), _)| *key < start);
         for (place, Instance { net, node }) in from(&start).chain(before).take(count_max) {
-            // The token of a tunnel port is only for the members of its network.
-            let net = Arc::new(NetInfo { tunnel_port: None, ..NetInfo::clone(net) });
+            // Tokens and keys are only for the members of its network, and for the proxies.
+            let net = Arc::new(NetInfo {
+                address: net.address.clone(),
+                ports: net.ports.clone(),
+                ..NetInfo::default()
+            });
             window.instances.insert(place.clone(), Instance { net, node: *node });
         }
         window

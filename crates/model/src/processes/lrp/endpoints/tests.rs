@@ -233,6 +233,7 @@ fn the_zone_is_that_of_the_last_cell_of_the_node() {
             isolation: Isolation::default(),
             silent: false,
             evacuating: false,
+            network: None,
         })
     };
     state.lrps.cells.insert(NodeId(1), cell("z1"));

@@ -60,7 +60,7 @@ fn found(place: &str, action: &Action) -> Vec<Fault> {
     let Some(kind) = action.kind() else {
         return vec![Fault { place: place.to_owned(), what: ActionProblem::NoKind }];
     };
-    let mut search = Search { place: format!("{place}.{}", name(kind)), faults: vec![] };
+    let mut search = Search { place: format!("{place}.{}", kind.name()), faults: vec![] };
     match kind {
         ActionKind::Download(download) => {
             search.text("from", &download.from);
@@ -88,21 +88,6 @@ fn found(place: &str, action: &Action) -> Vec<Fault> {
         }
     }
     search.faults
-}
-
-/// The field of a manifest that holds this kind.
-pub(super) fn name(kind: &ActionKind) -> &'static str {
-    match kind {
-        ActionKind::Download(_) => "download",
-        ActionKind::Upload(_) => "upload",
-        ActionKind::Run(_) => "run",
-        ActionKind::Timeout(_) => "timeout",
-        ActionKind::EmitProgress(_) => "emit_progress",
-        ActionKind::Try(_) => "try",
-        ActionKind::Parallel(_) => "parallel",
-        ActionKind::Serial(_) => "serial",
-        ActionKind::Codependent(_) => "codependent",
-    }
 }
 
 struct Search {

@@ -3,11 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use super::{
-    action::name,
-    faults::{Faults, MessageStyle, quote},
-};
-use crate::processes::lrp::action::{Action, ActionKind, Download};
+use super::faults::{Faults, MessageStyle, quote};
+use crate::processes::lrp::action::{Action, ActionKind, CHECKSUM_DIGITS, Download};
 
 /// The most headers of one download.
 pub const HEADERS_MAX: usize = 32;
@@ -21,7 +18,7 @@ impl Faults {
         secrets: &BTreeMap<String, String>,
     ) {
         let Some(kind) = action.and_then(Action::kind) else { return };
-        let place = format!("{place}.{}", name(kind));
+        let place = format!("{place}.{}", kind.name());
         let inner = match kind {
             ActionKind::Download(download) => return self.download(&place, download, secrets),
             ActionKind::Upload(_) | ActionKind::Run(_) => return,
@@ -41,15 +38,12 @@ impl Faults {
     fn download(&mut self, place: &str, download: &Download, secrets: &BTreeMap<String, String>) {
         let Download { checksum, headers, .. } = download;
         let mut found = Self::new(MessageStyle::Manifest);
-        let is_hash =
-            |hex: &str| hex.len() == 64 && hex.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
-        let is_checksum = checksum.is_empty() || checksum.strip_prefix("sha256:").is_some_and(is_hash);
-        found.must(
-            is_checksum,
-            &format!("{place}.checksum"),
-            "sha256: and 64 digits of 0-9 a-f",
-            quote(checksum),
-        );
+        let is_hex = |hash: &str| hash.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
+        let is_checksum = checksum.split_once(':').is_some_and(|(algorithm, hash)| {
+            CHECKSUM_DIGITS.contains(&(algorithm, hash.len())) && is_hex(hash)
+        });
+        let form = "sha256: and 64 digits of 0-9 a-f, or sha1: and 40, or md5: and 32";
+        found.must(checksum.is_empty() || is_checksum, &format!("{place}.checksum"), form, quote(checksum));
         found.number(&format!("the size of {place}.headers"), headers.len(), 0..=HEADERS_MAX);
         for (name, value) in headers.iter().take(HEADERS_MAX) {
             let is_name =

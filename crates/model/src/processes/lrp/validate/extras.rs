@@ -8,7 +8,13 @@ use super::{
     faults::{Faults, quote},
     sandbox::{MOUNTS_MAX, SandboxFields, is_host_name, is_image},
 };
-use crate::processes::lrp::{action::ActionKind, definition::Definition, endpoints::is_label};
+use crate::processes::lrp::{
+    action::ActionKind,
+    checks::{CHECKS_MAX, PortCall},
+    definition::Definition,
+    egress::check_short_rules,
+    endpoints::is_label,
+};
 
 /// The most entries of `networks`.
 pub const FURTHER_NETWORKS_MAX: usize = 15;
@@ -22,12 +28,14 @@ impl Faults {
     pub(super) fn extras(&mut self, extras: &Extras, sent: &SandboxFields<'_>) {
         if !extras.is_empty() && !is_image(sent.rootfs) {
             for (field, _) in serde_json::json!(extras).as_object().into_iter().flatten() {
-                let suits_host = matches!(&**field, "overlap" | "sockets" | "health_host");
+                let suits_host =
+                    matches!(&**field, "overlap" | "sockets" | "health_host" | "check_definition");
                 self.must(suits_host, field, "left out without an image", "set");
             }
             return;
         }
         self.networks(extras, sent);
+        self.short_egress(extras);
         let kept = extras.image_volumes.as_deref().unwrap_or_default();
         for (place, path) in self.entries("image_volumes", kept, MOUNTS_MAX) {
             self.path(&place, path, true);
@@ -106,9 +114,44 @@ impl Faults {
             ("dns_options", !extras.dns_options.is_empty()),
             ("internal", extras.internal),
             ("sysctls", !extras.sysctls.is_empty()),
+            ("egress", extras.egress.is_some()),
         ];
         for (field, is_set) in others {
             self.must(!is_set, field, "left out with sockets", "set");
+        }
+    }
+
+    fn short_egress(&mut self, extras: &Extras) {
+        let Some(rules) = &extras.egress else { return };
+        if let Err(error) = check_short_rules(rules) {
+            self.messages.push(error.to_string());
+        }
+        self.must(
+            !extras.internal || rules.is_empty(),
+            "egress",
+            "empty with internal, which allows no call",
+            "not",
+        );
+    }
+
+    /// Diego's checks call the ports of an LRP.
+    pub(super) fn check_definition(&mut self, extras: &Extras, ports: &[u16]) {
+        let Some(definition) = &extras.check_definition else { return };
+        self.must(!definition.checks.is_empty(), "check_definition.checks", "a list of checks", "empty");
+        for (place, check) in self.entries("check_definition.checks", &definition.checks, CHECKS_MAX) {
+            let Some(call) = PortCall::of(check) else {
+                self.messages.push(format!("{place} must have either tcp_check or http_check"));
+                continue;
+            };
+            self.must(ports.contains(&call.port), &format!("the port of {place}"), "one of ports", call.port);
+            let is_path = |path: &String| path.bytes().all(|byte| byte.is_ascii_graphic());
+            let path = quote(call.path.as_deref().unwrap_or_default());
+            self.must(
+                call.path.as_ref().is_none_or(is_path),
+                &format!("the path of {place}"),
+                "such as /health",
+                path,
+            );
         }
     }
 

@@ -63,6 +63,12 @@ pub fn extended_manifest(manifest: &LrpManifest, extras: &Extras) -> Result<Vali
     let desired = checked(&lrp, extras, &mut faults);
     faults.names(&lrp.routes);
     let health = own.health.as_ref().and_then(|health| faults.health(health, &lrp));
+    faults.must(
+        own.health.is_none() || extras.check_definition.is_none(),
+        "health",
+        "left out with check_definition",
+        "set",
+    );
     faults.health_host(extras, own.health.as_ref().is_some_and(|health| health.http.is_some()));
     let (stop, update) = (own.stop.clone().unwrap_or_default(), own.update.clone().unwrap_or_default());
     let mut rules = faults.rules(&stop, &update);

@@ -97,6 +97,7 @@ fn checked(lrp: &DesiredLrpCreate, extras: &Extras, faults: &mut Faults) -> Opti
     faults.env(&definition.env);
     faults.secrets(&lrp.secrets, &lrp.secret_files);
     faults.sandbox_of_lrp(lrp, extras, &definition);
+    faults.check_definition(extras, &definition.ports);
     let Definition { setup, action, monitor, .. } = &definition;
     for (field, action) in
         [("setup", setup.as_ref()), ("action", Some(action)), ("monitor", monitor.as_ref())]

@@ -121,6 +121,7 @@ impl Faults {
             ("overlap", extras.overlap),
             ("sockets", !extras.sockets.is_empty()),
             ("health_host", !extras.health_host.is_empty()),
+            ("check_definition", extras.check_definition.is_some()),
         ];
         for (field, is_set) in of_lrps {
             found.must(!is_set, field, "left out in a task", "set");

@@ -54,7 +54,8 @@ impl Leader {
         leader.run(2, 0..count.into());
         for incarnation in leader.workers.clone() {
             let (zone, capacity, rootfs, isolation) = Default::default();
-            let announcement = Box::new(Announcement { incarnation, zone, capacity, rootfs, isolation });
+            let announcement =
+                Box::new(Announcement { incarnation, zone, capacity, rootfs, isolation, network: None });
             commit(&mut leader.state, Command::Lrp(LrpCommand::AnnounceCell(announcement)));
         }
         leader

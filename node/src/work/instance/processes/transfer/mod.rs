@@ -13,7 +13,9 @@ use std::{
 };
 
 use capstan_container::{http_client, request::Enter};
+use capstan_model::ids::hex;
 use capstan_os::DraftFile;
+use md5::{Digest, Md5};
 use ring::digest;
 use serde::{Deserialize, Serialize};
 use ureq::{
@@ -155,7 +157,7 @@ fn fetch(Fetch { url, headers, checksum: expected, archive, part }: &Fetch) -> R
     let mut draft =
         DraftFile::create(part.clone(), 0o644, &[]).and_then(DraftFile::ignore_umask).map_err(failed)?;
     let (bytes, checksum) =
-        copy_hashing(response.into_body().into_reader(), &mut draft.file).map_err(failed)?;
+        copy_hashing(response.into_body().into_reader(), &mut draft.file, expected).map_err(failed)?;
     if !expected.is_empty() && checksum != *expected {
         return Err((WRONG_CHECKSUM, format!("the archive has the checksum {checksum}, not {expected}")));
     }
@@ -169,16 +171,31 @@ fn fetch(Fetch { url, headers, checksum: expected, archive, part }: &Fetch) -> R
     keep().map_err(failed)
 }
 
-/// Returns the length and the checksum of the bytes.
-fn copy_hashing(mut from: impl Read, to: &mut File) -> io::Result<(u64, String)> {
-    let (mut hash, mut bytes, mut buffer) = (digest::Context::new(&digest::SHA256), 0, vec![0; 64 * 1024]);
+/// Returns the length of the bytes, and their checksum with the algorithm of the `expected` one.
+fn copy_hashing(from: impl Read, to: &mut File, expected: &str) -> io::Result<(u64, String)> {
+    let (name, algorithm) = match expected.split(':').next() {
+        Some("md5") => {
+            let mut hash = Md5::new();
+            let bytes = copy(from, to, |chunk| hash.update(chunk))?;
+            return Ok((bytes, format!("md5:{}", hex(hash.finalize()))));
+        }
+        Some("sha1") => ("sha1", &digest::SHA1_FOR_LEGACY_USE_ONLY),
+        _ => ("sha256", &digest::SHA256),
+    };
+    let mut hash = digest::Context::new(algorithm);
+    let bytes = copy(from, to, |chunk| hash.update(chunk))?;
+    Ok((bytes, format!("{name}:{}", hex(hash.finish()))))
+}
+
+fn copy(mut from: impl Read, to: &mut File, mut inspect: impl FnMut(&[u8])) -> io::Result<u64> {
+    let mut buffer = vec![0; 64 * 1024];
+    let mut bytes = 0;
     while let count @ 1.. = from.read(&mut buffer)? {
-        hash.update(&buffer[..count]);
+        inspect(&buffer[..count]);
         to.write_all(&buffer[..count])?;
         bytes += count as u64;
     }
-    let hex = capstan_model::ids::hex(hash.finish());
-    Ok((bytes, format!("sha256:{hex}")))
+    Ok(bytes)
 }
 
 fn remove_if_there(path: &Path) -> io::Result<()> {

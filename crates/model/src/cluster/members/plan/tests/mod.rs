@@ -192,6 +192,7 @@ impl World {
             isolation: Isolation::default(),
             silent: false,
             evacuating: false,
+            network: None,
         };
         self.state.lrps.evolve(&LrpEvent::CellChanged(Arc::new(cell)), &mut RowSink::new(1));
         self

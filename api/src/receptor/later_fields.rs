@@ -1,0 +1,132 @@
+//! The fields that Diego has gained after the Receptor of 2015, as far as Capstan gives them an effect.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use capstan_model::{
+    machine::{state::State, versions},
+    processes::lrp::{
+        action::{Action, ActionKind, CHECKSUM_DIGITS, Download, EmitProgress, Timeout, Try},
+        enforcement,
+    },
+};
+use serde_json::{Value, json};
+
+use super::go_json::{self, InvalidJson};
+
+/// No hash is longer, and a wrong one only has to differ.
+const CHECKSUM_CHARS_MAX: usize = 128;
+
+/// The later fields in the body of a new LRP or task.
+pub(super) struct LaterFields {
+    body: Value,
+    /// Whether the setting `diego_fields`, or the project, gives them their effect.
+    pub(super) is_on: bool,
+    version: u32,
+    /// The names of the fields that are ignored, although the caller may rely on them.
+    pub(super) dropped: BTreeSet<&'static str>,
+}
+
+impl LaterFields {
+    pub(super) fn read(body: &[u8], state: &State, guid: &str) -> Self {
+        let body = go_json::from_body(body).unwrap_or_default();
+        let is_on = enforcement::is_on(state, guid);
+        let mut fields = Self { body, is_on, version: state.version(), dropped: BTreeSet::new() };
+        let has_readiness_checks = is_set(&fields.body["check_definition"]["readiness_checks"]);
+        fields.drop_if(is_set(&fields.body["volume_mounts"]), "volume_mounts");
+        fields.drop_if(is_on && has_readiness_checks, "readiness_checks");
+        fields
+    }
+
+    pub(super) fn dropped(&self) -> Vec<Arc<str>> {
+        self.dropped.iter().copied().map(Arc::from).collect()
+    }
+
+    /// Adds the later fields to a valid action, which the body has under `name`.
+    pub(super) fn complete(&mut self, name: &str, action: Option<&mut Action>) -> Result<(), InvalidJson> {
+        let sent = field(&self.body, name).clone();
+        self.complete_action(name, action, &sent)
+    }
+
+    fn complete_action(
+        &mut self,
+        place: &str,
+        action: Option<&mut Action>,
+        sent: &Value,
+    ) -> Result<(), InvalidJson> {
+        // Only the first kind counts.
+        let Some(kind) = action.and_then(|action| action.kinds.first_mut()) else { return Ok(()) };
+        let place = format!("{place}.{}", kind.name());
+        let sent = field(sent, kind.name());
+        match kind {
+            ActionKind::Download(download) => self.add_checksum(&place, download, sent)?,
+            ActionKind::Upload(_) => {}
+            ActionKind::Run(run) => {
+                let is_silent = is_set(&sent["suppress_log_output"]);
+                run.suppress_log_output = is_silent && self.is_on;
+                self.drop_if(is_silent && !self.is_on, "suppress_log_output");
+                self.drop_if(is_set(&field(sent, "resource_limits")["nproc"]), "nproc");
+            }
+            ActionKind::Timeout(Timeout { action, .. })
+            | ActionKind::EmitProgress(EmitProgress { action, .. })
+            | ActionKind::Try(Try { action, .. }) => {
+                self.complete_action(
+                    &format!("{place}.action"),
+                    action.as_deref_mut(),
+                    field(sent, "action"),
+                )?;
+            }
+            ActionKind::Parallel(list) | ActionKind::Serial(list) | ActionKind::Codependent(list) => {
+                for (index, action) in list.actions.iter_mut().enumerate() {
+                    let place = format!("{place}.actions[{index}]");
+                    self.complete_action(&place, action.as_mut(), &field(sent, "actions")[index])?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// As in Diego, a value that is no hash lets the download fail.
+    fn add_checksum(
+        &mut self,
+        place: &str,
+        download: &mut Download,
+        sent: &Value,
+    ) -> Result<(), InvalidJson> {
+        if !is_set(&sent["checksum_value"]) {
+            return Ok(());
+        }
+        let lower_case = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_lowercase);
+        let algorithm = lower_case(&sent["checksum_algorithm"]);
+        if CHECKSUM_DIGITS.iter().all(|(known, _)| *known != algorithm) {
+            return Err(InvalidJson(format!("{place}.checksum_algorithm must be md5, sha1 or sha256")));
+        }
+        let hash = lower_case(&sent["checksum_value"]);
+        let hash = String::from_iter(hash.trim_matches('"').chars().take(CHECKSUM_CHARS_MAX));
+        let checksum = format!("{algorithm}:{hash}");
+        if !download.checksum.is_empty() && *download.checksum != checksum {
+            return Err(InvalidJson(format!("{place} must have either checksum or checksum_value")));
+        }
+        let since = if algorithm == "sha256" { versions::V4 } else { versions::V7 };
+        self.drop_if(self.version < since, "checksum_value");
+        if self.version >= since {
+            download.checksum = checksum.into();
+        }
+        Ok(())
+    }
+
+    fn drop_if(&mut self, is_dropped: bool, name: &'static str) {
+        self.dropped.extend(is_dropped.then_some(name));
+    }
+}
+
+/// Go ignores the case of names.
+fn field<'a>(object: &'a Value, name: &str) -> &'a Value {
+    let mut fields = object.as_object().into_iter().flatten();
+    let in_any_case = || fields.find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value);
+    object.get(name).or_else(in_any_case).unwrap_or(&Value::Null)
+}
+
+/// Go writes an unset field as zero.
+pub(super) fn is_set(value: &Value) -> bool {
+    ![json!(null), json!(false), json!(0), json!(""), json!([]), json!({})].contains(value)
+}

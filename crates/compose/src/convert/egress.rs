@@ -1,0 +1,26 @@
+//! `x-capstan.egress`: the calls that a service may make beyond its networks.
+
+use capstan_model::processes::lrp::egress::{Rule, RuleError};
+
+use super::{Converter, Service, needs_version_5};
+use crate::{finding::KeyResult, load::Node};
+
+impl Converter<'_> {
+    pub(super) fn egress(&self, node: &Node, service: &mut Service) -> KeyResult {
+        // Elsewhere a key without a value counts as absent, but a list must not open all when it loses its last rule.
+        let Some(egress) = node.get("x-capstan").and_then(|own| own.entry("egress")) else { return Ok(()) };
+        if self.is_classic {
+            return Err(needs_version_5(egress));
+        }
+        let rules = service.manifest.extras.egress.insert(Vec::new());
+        self.each(egress.items()?, |item| {
+            let text = item.text()?;
+            let refusal =
+                |error: RuleError| item.at.error(format!("{text:.100} is no rule"), error.to_string());
+            text.parse::<Rule>().map_err(refusal)?;
+            rules.push(text.to_owned());
+            Ok(())
+        });
+        Ok(())
+    }
+}

@@ -1,0 +1,124 @@
+//! Applies the network policy of the cluster to one container, and says in its output what that has denied.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+use capstan_base::{
+    egress::{Call, Filter, Verdict},
+    network_policy::{NO_PROJECT, NetworkPolicy, UnitPolicy},
+};
+
+use super::replaced_file::ReplacedFile;
+use crate::{failure::report, request::Launch};
+
+/// A call is allowed by a policy that is at most this old. A denial always has the newest.
+const FRESH_FOR: Duration = Duration::from_millis(100);
+/// The most destinations that the output names as denied or as mapped ports.
+const NOTES_MAX: usize = 100;
+
+/// The policy of one container. It follows the node's file.
+pub(super) struct Policy(Mutex<State>);
+
+struct State {
+    file: Option<ReplacedFile>,
+    checked_at: Instant,
+    /// `None` for a step.
+    guid: Option<String>,
+    unit: UnitPolicy,
+    filter: Filter,
+    refuses_plain_tunnels: bool,
+    /// The calls that the output has named, and whether they were allowed.
+    noted: BTreeSet<(Call, bool)>,
+}
+
+impl Policy {
+    pub(super) fn new(launch: &Launch) -> Self {
+        let egress = &launch.egress;
+        let own_rules = launch.extras.egress.as_deref();
+        let mut filter = Filter::new(launch.range.gateway(), own_rules, egress.diego_rules.clone());
+        filter.is_internal = launch.extras.internal;
+        filter.allows_link_local = launch.link_local;
+        let project = egress.project.as_deref().unwrap_or(NO_PROJECT).into();
+        let mut state = State {
+            file: egress.policy.clone().map(ReplacedFile::new),
+            checked_at: Instant::now(),
+            guid: egress.project.is_none().then(|| launch.guid.clone()),
+            unit: UnitPolicy { project, ..UnitPolicy::default() },
+            filter,
+            refuses_plain_tunnels: false,
+            noted: BTreeSet::new(),
+        };
+        state.reload();
+        Self(Mutex::new(state))
+    }
+
+    pub(super) fn is_restricted(&self) -> bool {
+        self.state().filter.is_restricted()
+    }
+
+    pub(super) fn refuses_plain_tunnels(&self) -> bool {
+        self.state().refuses_plain_tunnels
+    }
+
+    /// Whether only the ingress may reach this port of the container.
+    pub(super) fn closes(&self, port: u16) -> bool {
+        self.state().unit.closed_ports.contains(&port)
+    }
+
+    pub(super) fn allows(&self, call: Call) -> bool {
+        let mut state = self.state();
+        let mut verdict = state.filter.decide(call);
+        if verdict != Verdict::Allow && state.reload() {
+            verdict = state.filter.decide(call);
+        }
+        match verdict {
+            Verdict::AllowAndLog => report(format_args!("egress: allowed a call to {call}")),
+            Verdict::AllowMappedPort if state.is_news(call, true) => {
+                report(format_args!("egress: allowed a call to {call}, a mapped port of another project"));
+            }
+            Verdict::Deny(denial) if denial.is_by_rule() && state.is_news(call, false) => {
+                report(format_args!("egress: denied a call to {call}, because {denial}"));
+            }
+            _ => {}
+        }
+        !matches!(verdict, Verdict::Deny(_))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if state.checked_at.elapsed() > FRESH_FOR {
+            state.reload();
+        }
+        state
+    }
+}
+
+impl State {
+    /// Returns whether the file has changed. It lacks work that is stopping, which keeps its last policy.
+    fn reload(&mut self) -> bool {
+        self.checked_at = Instant::now();
+        let replaced = self.file.as_mut().filter(|file| file.is_replaced());
+        let Some(mut policy) = replaced.and_then(ReplacedFile::read::<NetworkPolicy>) else { return false };
+        self.refuses_plain_tunnels = policy.refuses_plain_tunnels;
+        if let Some(unit) = self.guid.as_deref().and_then(|guid| policy.units.remove(guid)) {
+            self.unit = unit;
+        }
+        if let Some(scope) = policy.scopes.remove(&self.unit.project) {
+            self.filter.set_policy(scope, policy.cell_ports);
+        }
+        true
+    }
+
+    fn is_news(&mut self, call: Call, is_allowed: bool) -> bool {
+        if self.noted.len() > NOTES_MAX || !self.noted.insert((call, is_allowed)) {
+            return false;
+        }
+        if self.noted.len() > NOTES_MAX {
+            report(format_args!("egress: {NOTES_MAX} destinations were named, so further ones are not"));
+        }
+        self.noted.len() <= NOTES_MAX
+    }
+}

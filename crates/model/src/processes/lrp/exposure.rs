@@ -1,0 +1,111 @@
+//! The ways in which the traffic of an LRP is unencrypted or unfiltered (ADR 47).
+
+use std::collections::BTreeSet;
+
+use super::{
+    actual::{ActualRecord, InstancePhase, NetInfo},
+    desired::DesiredRecord,
+    network_policy::{self, has_own_network},
+};
+use crate::{ingress::plain_ports, machine::state::State};
+
+/// What the manifest of an LRP opens to everybody, or its running instances lack.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Exposure {
+    /// With the ports of the container.
+    MappedPorts(Vec<String>),
+    /// With the ports of the node.
+    FixedPorts(Vec<String>),
+    /// A host process, or a container with `sockets`.
+    HostNetwork,
+    /// With the indexes of the instances.
+    Lacks(Protection, BTreeSet<u32>),
+}
+
+/// What a container has only if a node of version 7 has started it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Protection {
+    TunnelTls,
+    IngressTls,
+    Filter,
+}
+
+/// Those that its manifest asks for, and then [`lacking`].
+pub fn all(state: &State, desired: &DesiredRecord) -> Vec<Exposure> {
+    let definition = &desired.definition;
+    let is_container = has_own_network(&definition.rootfs, &definition.sandbox);
+    let lacking = lacking(state, desired);
+    // An older launcher closes no port.
+    let closes = is_container && lacking.iter().all(|(protection, _)| *protection != Protection::IngressTls);
+    let closed = if closes { plain_ports::closed(state, desired) } else { BTreeSet::new() };
+    let mapped =
+        Vec::from_iter(definition.ports.iter().filter(|port| !closed.contains(port)).map(u16::to_string));
+    let fixed = Vec::from_iter(definition.publish.iter().map(|port| port.host_side().to_string()));
+    let of_manifest = [
+        (!mapped.is_empty()).then_some(Exposure::MappedPorts(mapped)),
+        (!fixed.is_empty()).then_some(Exposure::FixedPorts(fixed)),
+        (!is_container).then_some(Exposure::HostNetwork),
+    ];
+    let lacking = lacking.into_iter().map(|(protection, indexes)| Exposure::Lacks(protection, indexes));
+    of_manifest.into_iter().flatten().chain(lacking).collect()
+}
+
+/// What the instances of an LRP would get from a restart, with their indexes.
+pub fn lacking(state: &State, desired: &DesiredRecord) -> Vec<(Protection, BTreeSet<u32>)> {
+    let definition = &desired.definition;
+    if !has_own_network(&definition.rootfs, &definition.sandbox) {
+        return Vec::new();
+    }
+    let scope = network_policy::scope(state, network_policy::project_of(state, desired.guid.as_str()));
+    let needs_filter = network_policy::needs_filter(
+        &scope,
+        &definition.rootfs,
+        &definition.sandbox,
+        &definition.egress_rules,
+    );
+    let is_routed = !plain_ports::routed(state, desired).is_empty();
+    let lacks = |protection, actual: &ActualRecord| match protection {
+        Protection::TunnelTls => actual.has_plain_tunnel(),
+        Protection::IngressTls => is_routed && net_of(actual).is_some_and(|net| net.proxy_port.is_none()),
+        Protection::Filter => needs_filter && net_of(actual).is_some_and(|net| !net.has_filter),
+    };
+    let with_indexes = |protection| {
+        let groups = state.lrps.groups_of(&desired.guid);
+        let lacking =
+            groups.filter(|(_, group)| group.records().any(|(_, actual)| lacks(protection, actual)));
+        let indexes = BTreeSet::from_iter(lacking.map(|(key, _)| key.index));
+        (!indexes.is_empty()).then_some((protection, indexes))
+    };
+    [Protection::TunnelTls, Protection::IngressTls, Protection::Filter]
+        .into_iter()
+        .filter_map(with_indexes)
+        .collect()
+}
+
+/// `None` unless it is healthy and has a process.
+fn net_of(actual: &ActualRecord) -> Option<&NetInfo> {
+    match &actual.phase {
+        InstancePhase::Running { net, .. } if !net.is_idle => Some(net),
+        _ => None,
+    }
+}
+
+impl Exposure {
+    /// Its name for programs, and its meaning for people.
+    pub fn describe(&self) -> (&'static str, &'static str) {
+        match self {
+            Self::MappedPorts(_) => ("mapped_port", "everybody can call it at a port of its node, in clear"),
+            Self::FixedPorts(_) => ("fixed_port", "everybody can call this port of its node, in clear"),
+            Self::HostNetwork => ("host_network", "it uses the network of its node, without TLS or a filter"),
+            Self::Lacks(Protection::TunnelTls, _) => {
+                ("plain_tunnel", "its networks call it in clear until a restart")
+            }
+            Self::Lacks(Protection::IngressTls, _) => {
+                ("plain_ingress", "the ingress calls it in clear until a restart")
+            }
+            Self::Lacks(Protection::Filter, _) => {
+                ("no_filter", "it ignores its egress rules until a restart")
+            }
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! The host ports at which other containers and the proxies reach a container, and the credentials for them.
+
+use std::{io, sync::Arc};
+
+use capstan_container::request;
+use capstan_model::processes::lrp::actual::{ProxyPort, TunnelPort};
+use capstan_raft_store::ports::Entropy;
+use rcgen::{CertificateParams, DnType, KeyPair};
+
+use crate::{
+    os::entropy::SystemEntropy,
+    work::instance::{
+        driver::DriverError,
+        ports::{HostPorts, PortLease, PortMapping},
+    },
+};
+
+/// What a container gets beside its mapped ports. It stays the same for the life of an instance.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PrivatePorts {
+    pub tunnel: Option<TunnelPort>,
+    pub proxy: Option<Arc<ProxyPort>>,
+    /// Whether its launcher follows the network policy.
+    pub has_filter: bool,
+}
+
+/// Which parts of [`PrivatePorts`] a new container needs.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct PrivateNeeds {
+    pub is_member: bool,
+    pub has_tcp_port: bool,
+    /// Whether the cluster knows secrets and certificates of instances.
+    pub has_tls: bool,
+    pub has_filter: bool,
+}
+
+/// [`PrivatePorts`], which no other instance gets until this is dropped.
+#[derive(Debug)]
+pub struct PrivateLease {
+    pub ports: PrivatePorts,
+    _lease: PortLease,
+}
+
+impl PrivateLease {
+    /// # Errors
+    /// Too few ports are free.
+    pub fn new(pool: &HostPorts, needs: PrivateNeeds) -> Result<Self, DriverError> {
+        let has_proxy_port = needs.has_tcp_port && needs.has_tls;
+        let lease = pool.lease(&vec![0; usize::from(needs.is_member) + usize::from(has_proxy_port)])?;
+        let first = lease.ports().first().filter(|_| needs.is_member);
+        let last = lease.ports().last().filter(|_| has_proxy_port);
+        let ports = PrivatePorts {
+            tunnel: first.map(|port| new_tunnel_port(port.host, needs.has_tls)),
+            proxy: last.map(|port| new_proxy_port(port.host)).transpose().map_err(io::Error::other)?,
+            has_filter: needs.has_filter,
+        };
+        Ok(Self { ports, _lease: lease })
+    }
+
+    /// For an instance of an earlier incarnation of the node.
+    pub fn retake(pool: &HostPorts, ports: PrivatePorts) -> Self {
+        let hosts = ports.tunnel.map(|it| it.port).into_iter().chain(ports.proxy.as_ref().map(|it| it.port));
+        let lease = pool.retake(hosts.map(|host| PortMapping { container: 0, host }).collect());
+        Self { ports, _lease: lease }
+    }
+}
+
+fn new_tunnel_port(port: u16, has_tls: bool) -> TunnelPort {
+    let random = || SystemEntropy.u128().to_le_bytes();
+    let mut token = random();
+    while token[0] == request::TunnelPort::TLS_HANDSHAKE {
+        token = random();
+    }
+    let mut secret = [0; 32];
+    secret.copy_from_slice([random(), random()].as_flattened());
+    TunnelPort { port, token, secret: has_tls.then_some(secret) }
+}
+
+/// The certificate never expires, and ends with its instance.
+fn new_proxy_port(port: u16) -> Result<Arc<ProxyPort>, rcgen::Error> {
+    let key = KeyPair::generate()?;
+    let mut params = CertificateParams::new([format!("*.{}", ProxyPort::DOMAIN)])?;
+    // A proxy finds its client certificate by this name.
+    params.distinguished_name.push(DnType::CommonName, format!("{:032x}", SystemEntropy.u128()));
+    let certificate = params.self_signed(&key)?.der().to_vec().into();
+    Ok(Arc::new(ProxyPort { port, certificate, key: key.serialize_der().into() }))
+}

@@ -1,0 +1,96 @@
+//! No container with egress rules is placed where they have no effect. One that is placed on a node of version 7 gets
+//! TLS. Launchers refuse plain tunnels only when nobody is left who would call without TLS.
+
+use std::collections::BTreeSet;
+
+use capstan_invariants::verdicts::judged;
+use capstan_model::{
+    cluster::settings::DiegoFields,
+    machine::{event::Event, state::State, versions::V7},
+    processes::lrp::{
+        actual::{ActualKey, ActualRecord, InstancePhase},
+        event::LrpEvent,
+        network_policy::{self, MappedPorts},
+    },
+};
+
+use super::Invariant;
+use crate::{ledger::Committed, oracle::Observation};
+
+#[derive(Default)]
+pub(crate) struct NetworksArePrivate {
+    /// The instances that were placed on a node of version 7.
+    with_tls: BTreeSet<u128>,
+}
+
+impl Invariant for NetworksArePrivate {
+    fn name(&self) -> &'static str {
+        "containers have TLS, and their egress rules have an effect"
+    }
+
+    fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
+        let Observation::Committed(committed) = observation else { return Ok(()) };
+        for event in &committed.events {
+            if let Event::Lrp(LrpEvent::ActualChanged { key, before, after, .. }) = event {
+                self.check_instance(committed, key, before, after)?;
+            }
+        }
+        check_refusal(&committed.after)
+    }
+}
+
+impl NetworksArePrivate {
+    fn check_instance(
+        &mut self,
+        committed: &Committed,
+        key: &ActualKey,
+        before: &ActualRecord,
+        after: &ActualRecord,
+    ) -> Result<(), String> {
+        let Some(instance) = after.instance() else { return Ok(()) };
+        let node = instance.cell.node;
+        if before.instance().is_none() {
+            judged();
+            if committed.before.allows_on(node, V7) {
+                self.with_tls.insert(instance.instance_guid);
+            } else if has_rules(&committed.before, key, after) && has_rules(&committed.after, key, after) {
+                return Err(format!("{key} has egress rules, and is placed on the old node {node}"));
+            }
+        }
+        if self.with_tls.contains(&instance.instance_guid) && lacks_secret(after) {
+            return Err(format!("{key} was placed with version 7, and has a tunnel port without a secret"));
+        }
+        Ok(())
+    }
+}
+
+/// The load has no projects.
+fn has_rules(state: &State, key: &ActualKey, actual: &ActualRecord) -> bool {
+    let Some(program) = state.lrps.program(&key.guid, actual.version) else { return false };
+    let definition = &program.definition;
+    let is_restricted = state.settings.mapped_ports() == MappedPorts::Closed
+        || state.settings.diego_fields() == DiegoFields::Enforce && !definition.egress_rules.is_empty()
+        || definition.sandbox.extras.as_ref().is_some_and(|extras| extras.egress.is_some());
+    is_restricted && definition.rootfs.starts_with("docker:")
+}
+
+fn lacks_secret(actual: &ActualRecord) -> bool {
+    let InstancePhase::Running { net, .. } = &actual.phase else { return false };
+    !net.is_idle && net.tunnel_port.is_some_and(|port| port.secret.is_none())
+}
+
+fn check_refusal(state: &State) -> Result<(), String> {
+    if !network_policy::refuses_plain_tunnels(state) {
+        return Ok(());
+    }
+    let mut groups = state.lrps.groups();
+    if let Some((key, _)) = groups.find(|(_, group)| group.records().any(|(_, actual)| lacks_secret(actual)))
+    {
+        return Err(format!("plain tunnels are refused, although {key} has no TLS"));
+    }
+    let mut cells = state.lrps.cells().filter(|(_, cell)| cell.rootfs.runs_images());
+    match cells.find(|(node, _)| !state.allows_on(*node, V7)) {
+        Some((node, _)) => Err(format!("plain tunnels are refused, although node {node} has an old binary")),
+        None => Ok(()),
+    }
+}
