@@ -1,4 +1,4 @@
-//! Runs `installed/online/run` and the scripts in `installed/backups`, which test ingress, deployments and backups on installed clusters.
+//! Runs `installed/online/run` and the scripts in `installed/backups` and `installed/network`, which need their own installed clusters.
 
 use std::process::{Command, Stdio};
 
@@ -34,6 +34,11 @@ fn slow_data_that_a_backup_lacks_is_named_and_surviving_data_stays() {
 #[test]
 fn slow_a_standby_takes_over_from_a_lost_primary() {
     run_script("backups/standby", &[], &["restic"]);
+}
+
+#[test]
+fn slow_the_network_is_private_and_follows_its_rules() {
+    run_script("network/run", &[], &[]);
 }
 
 fn run(stages: &[&str], further_programs: &[&str]) {
