@@ -1,4 +1,4 @@
-# A database with a volume on the worker, a client of it on a server, and a site with an instance on each machine.
+# A database with a volume on the worker, a client of it on a server, a fixed port on each machine, and a site with a client.
 name: shop
 services:
   db:
@@ -24,4 +24,14 @@ services:
     image: web
     ports: ["8080:8080"]
     deploy: {mode: global}
+  site:
+    image: web
+    scale: 2
+    x-capstan: {hosts: [shop.internal], port: 8080}
+  crawler:
+    image: busybox
+    x-capstan: {cell: cell-3}
+    depends_on: [site]
+    stop_signal: KILL
+    command: [sh, -c, 'while sleep 0.2; do timeout 10 wget -q -O /dev/null http://site:8080/ && echo crawled || echo FAILED; done']
 volumes: {data: , tally: }
