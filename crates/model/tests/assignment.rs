@@ -351,10 +351,8 @@ fn running(key: ActualKey, instance_guid: u128) -> HostReport {
 
 /// With a pool of that many addresses from 10.1.0.1.
 fn attach(key: ActualKey, instance_guid: u128, addresses: u32) -> HostReport {
-    let (tunnel_port, pool) = (
-        TunnelPort { port: 1, token: instance_guid.to_be_bytes(), secret: None },
-        0x0a01_0001..0x0a01_0001 + addresses,
-    );
+    let tunnel_port = TunnelPort { port: 1, token: instance_guid.to_be_bytes(), secret: None };
+    let pool = 0x0a01_0001..0x0a01_0001 + addresses;
     HostReport::Attach {
         key,
         instance_guid,

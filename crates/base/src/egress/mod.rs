@@ -1,4 +1,4 @@
-//! The filter of a container's outgoing calls (ADR 47). Its launcher asks it, so nothing in the container can change
+//! The filter of a container's outgoing calls (ADR 78). Its launcher asks it, so nothing in the container can change
 //! it. Calls to the members of its networks, and to its resolver, never get here.
 
 mod rule;

@@ -1,4 +1,4 @@
-//! The part of State that the launchers of containers follow (ADR 47): rules of projects, closed ports, and whether
+//! The part of State that the launchers of containers follow (ADR 78): rules of projects, closed ports, and whether
 //! tunnels must have TLS.
 
 use std::{
