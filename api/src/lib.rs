@@ -48,6 +48,7 @@ pub use self::{
     openapi::manifest_schema,
     ops::{
         certificates::{host_certificates, is_certificate_failing},
+        lrps::samples::{InstanceSample, LrpSample, SAMPLED_INSTANCES_MAX, SAMPLED_LRPS_MAX},
         requests::create::{build as build_request, generate_request_id},
         status::diagnosis::blob_store,
         volumes::{lost_volumes, stranded_lrps},

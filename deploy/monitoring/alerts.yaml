@@ -382,3 +382,67 @@ groups:
           problem: alarm
         annotations:
           summary: "{{ $labels.instance }} has an alarm. Run capstan cluster doctor."
+
+      - alert: CapstanLogsNotForwarded
+        expr: sum(capstan_log_forwarders_failing) > 0
+        for: 5m
+        labels:
+          severity: warning
+          problem: alarm
+        annotations:
+          summary: The log collector gets no logs. Run capstan cluster doctor.
+
+      - alert: CapstanLogsLost
+        expr: >-
+          sum(increase(capstan_log_lines_total{outcome!="sent"}[1h])) > 0
+          or sum(increase(capstan_log_gaps_total[1h])) > 0
+        labels:
+          severity: warning
+          problem: alarm
+        annotations:
+          summary: The log collector lacks some logs of the last hour. Run capstan cluster doctor.
+
+  # These are about your applications, so adapt their thresholds. Every server reports the same series.
+  - name: capstan-services
+    rules:
+      - alert: CapstanServiceDown
+        # An LRP that waits for a node that is down has the alert of that node.
+        expr: >-
+          max by (lrp, stack, service) (capstan_service_instances_ready) == 0
+          and max by (lrp, stack, service) (capstan_service_instances_desired) > 0
+          unless max by (lrp, stack, service) (capstan_service_waits_for_node) == 1
+        for: 2m
+        labels:
+          severity: critical
+          problem: alarm
+        annotations:
+          summary: "{{ $labels.lrp }} has no healthy instance. Run capstan status."
+
+      - alert: CapstanServiceRestarts
+        expr: max by (lrp, stack, service) (increase(capstan_service_restarts_total[15m])) >= 3
+        labels:
+          severity: warning
+          problem: alarm
+        annotations:
+          summary: "{{ $labels.lrp }} keeps crashing. Run capstan lrp explain {{ $labels.lrp }}."
+
+      - alert: CapstanSiteErrors
+        expr: >-
+          max by (site) (rate(capstan_site_errors_total[5m]))
+          > 0.05 * max by (site) (rate(capstan_site_requests_total[5m]))
+        for: 5m
+        labels:
+          severity: critical
+          problem: alarm
+        annotations:
+          summary: "More than 5 % of the requests of {{ $labels.site }} fail. See the page of its stack."
+
+      - alert: CapstanSiteSlow
+        expr: >-
+          max by (site) (histogram_quantile(0.95, rate(capstan_site_request_seconds_bucket[5m]))) > 2
+        for: 10m
+        labels:
+          severity: warning
+          problem: alarm
+        annotations:
+          summary: "One in twenty requests of {{ $labels.site }} takes more than 2 s. See the page of its stack."

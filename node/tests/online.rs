@@ -1,4 +1,5 @@
-//! Runs `installed/online/run` and the scripts in `installed/backups` and `installed/network`, which need their own installed clusters.
+//! Runs `installed/online/run` and the scripts in `installed/backups`, `installed/monitoring` and `installed/network`,
+//! which need their own installed clusters.
 
 use std::process::{Command, Stdio};
 
@@ -39,6 +40,11 @@ fn slow_a_standby_takes_over_from_a_lost_primary() {
 #[test]
 fn slow_the_network_is_private_and_follows_its_rules() {
     run_script("network/run", &[], &[]);
+}
+
+#[test]
+fn slow_logs_and_metrics_arrive_and_each_alert_is_true() {
+    run_script("monitoring/run", &[], &["prometheus"]);
 }
 
 fn run(stages: &[&str], further_programs: &[&str]) {

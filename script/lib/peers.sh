@@ -7,6 +7,10 @@ TRAEFIK=traefik=3.7.1
 SEAWEEDFS=seaweedfs=4.18
 GITEA=gitea=1.25.5
 GRPCURL=grpcurl=1.9.3
+# Python with the messages of OTLP, as OpenTelemetry generates them.
+OTLP_MESSAGES=opentelemetry-proto=1.45.1
+# Debian's package would start a service.
+PROMETHEUS=prometheus=2.34.0
 # Debian has restic 0.14.
 CURRENT_RESTIC=restic=0.18.1
 
@@ -25,6 +29,13 @@ use_edge_peers() {
     use_conda_package "$package" || return
     PATH=$before:${PATH%%:*}
   done
+}
+
+# Puts Prometheus on PATH, and sets OTLP_PYTHON to a Python that can decode OTLP. Returns whether it could.
+use_monitoring_peers() {
+  OTLP_PYTHON=$(use_conda_package "$OTLP_MESSAGES" && command -v python3) || return
+  export OTLP_PYTHON
+  use_conda_package "$PROMETHEUS"
 }
 
 # Prints the directory of a current restic.

@@ -110,6 +110,7 @@ check_ui() {
 check_online() {
   prepare_containers
   use_edge_peers || true
+  use_monitoring_peers || true
   CAPSTAN_CURRENT_RESTIC=$(current_restic || true) run_system_tests "$ONLINE_TESTS"
 }
 

@@ -240,6 +240,8 @@ const TABLE: &[Group] = &[
         ("cell-heals-without-backoff", "A cell that cannot reach a majority restarts an instance without its backoff."),
         ("pause-lost-with-trigger", "A trigger that a revert brings back is no longer paused."),
         ("flapping-not-folded", "A problem that comes and goes fires a trigger each time."),
+        ("worse-incident-silent", "An open incident that gets worse fires no trigger."),
+        ("consequence-not-folded", "The loss of a node fires a trigger once more for each LRP that waits for it."),
         ("stranded-not-restored", "A returning node stops the instances that nothing has replaced."),
         ("stopped-before-pull", "An update stops an instance before its cell has the next image."),
         ("stranded-always-listed", "Callers are sent to an unreachable cell although another instance serves."),

@@ -1,6 +1,6 @@
 //! `/cluster/v1/nodes`: the status of all nodes, and `POST …/{id}/drain`, `/undrain` and `/lead`.
 
-use capstan_model::machine::command::Command;
+use capstan_model::{machine::command::Command, requests::triggers::holds::ALERT_HOLD_MAX};
 use capstan_raft_store::handle::Consistency;
 use capstan_types::cluster::{NodeDrain, NodeLead};
 use http::StatusCode;
@@ -9,6 +9,7 @@ use crate::{
     context::{Context, auth},
     http::{
         error::{ApiError, InputError, members::MemberRefusal},
+        query,
         request::RequestHead,
         response::{self, Response, at_index},
     },
@@ -32,11 +33,25 @@ pub(crate) async fn drain(
     let node = resolve(api, id).await?;
     let left_volumes =
         if draining { left_by_drain(api.parts.cluster.view().state(), node) } else { Vec::new() };
-    let command = if draining { Command::DrainNode { node } } else { Command::UndrainNode { node } };
+    let command = match draining {
+        true => Command::DrainNode { node, hold_alerts_secs: hold_alerts_secs(head.query)? },
+        false => Command::UndrainNode { node },
+    };
     let index = api.commit(command, auth::options(head, b"")?).await?;
     let pinned = if draining { pinned_to(api.parts.cluster.view().state(), node) } else { Vec::new() };
     let drain = NodeDrain { id: node.0, draining, pinned, left_volumes };
     Ok(at_index(response::json(StatusCode::ACCEPTED, &drain), index))
+}
+
+fn hold_alerts_secs(query: &str) -> Result<Option<u32>, InputError> {
+    const NAME: &str = "hold_alerts_seconds";
+    let fault = format!("is not a number of seconds up to {}", ALERT_HOLD_MAX.as_secs());
+    match query::parsed::<u32>(query, NAME, &fault)? {
+        Some(secs) if u64::from(secs) > ALERT_HOLD_MAX.as_secs() => {
+            Err(query::refused(NAME, &secs.to_string(), &fault))
+        }
+        secs => Ok(secs),
+    }
 }
 
 /// Asks the leader to hand leadership to a node. The node leads after the response.

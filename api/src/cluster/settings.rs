@@ -39,7 +39,7 @@ pub(crate) async fn put(
     let setting = Setting::parse(&decode_segment(name)?, text.trim())?;
     let options = auth::options(head, &body)?;
     let CommittedReply { reply, index } =
-        api.parts.cluster.propose(Command::SetSetting(setting), options).await?;
+        api.parts.cluster.propose(Command::SetSetting(setting.clone()), options).await?;
     Ok(match reply {
         Ok(_) => at_index(response::json(StatusCode::OK, &entry(&setting)), index),
         Err(rejection) => refused(api, rejection, index),

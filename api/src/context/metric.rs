@@ -27,6 +27,17 @@ pub enum MetricKind {
     Histogram,
 }
 
+impl MetricKind {
+    /// As in the line `# TYPE`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Counter => "counter",
+            Self::Gauge => "gauge",
+            Self::Histogram => "histogram",
+        }
+    }
+}
+
 impl Metric {
     /// A number that only grows.
     pub const fn counter(name: &'static str, labels: &'static [&'static str], help: &'static str) -> Self {

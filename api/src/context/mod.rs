@@ -10,6 +10,7 @@ pub(crate) mod metric;
 pub(crate) mod output_query;
 pub(crate) mod plain_callers;
 pub mod ports;
+pub(crate) mod present_output;
 pub(crate) mod providers;
 pub(crate) mod proxy_config;
 mod proxy_polls;

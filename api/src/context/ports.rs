@@ -6,6 +6,7 @@ mod images;
 mod job_output;
 mod output;
 mod secret_keys;
+mod trends;
 
 use std::{fmt, ops::Range, sync::Arc};
 
@@ -37,6 +38,9 @@ pub use self::{
     job_output::{JobOutputPiece, JobOutputPlace, JobOutputRead, ReadJobLog, ReadJobOutput},
     output::{OutputFrom, OutputLine, OutputPage, OutputPattern, OutputPlace, OutputStream, ReadOutput},
     secret_keys::{KeyError, SecretKeys},
+    trends::{
+        Minute, ServiceMinute, ServiceTrouble, SiteMinute, TREND_MINUTES, TrendQuery, Trends, minute_of,
+    },
 };
 pub use crate::http::error::{ExecError, OutputError, SecretError};
 
@@ -129,6 +133,11 @@ pub trait InstanceUsage: Send + Sync + 'static {
         _instance: Option<u128>,
     ) -> BoxFuture<'static, Result<UsageHistory, RpcError>> {
         Box::pin(std::future::ready(Ok(UsageHistory::default())))
+    }
+
+    /// The last two days, from all servers that respond within about a second.
+    fn trends(&self, _query: TrendQuery) -> BoxFuture<'static, Trends> {
+        Box::pin(std::future::ready(Trends::default()))
     }
 
     /// The instances and tasks that may have processes on `node`. Takes about a second at most.

@@ -15,8 +15,11 @@ use capstan_types::cluster::{Machine, MachineKind, MachineList, MachineState};
 
 use crate::{
     context::Context,
-    http::{error::InputError, query},
-    ops::nodes::{in_query, servers},
+    http::{error::InputError, query, times::utc},
+    ops::{
+        nodes::{in_query, servers},
+        waits,
+    },
 };
 
 /// The most machines or cells in a page, and the default.
@@ -129,6 +132,8 @@ pub(crate) fn to_wire(state: &State, node: NodeId) -> Option<Machine> {
         jobs: incarnation.map_or(0, |host| jobs(state, host)),
         instances: cell.map_or(0, |cell| state.used(cell).containers - tasks),
         tasks,
+        wait: waits::of_node(state, node),
+        alerts_held_until: state.triggers.alerts_held_until(node, state.log_time()).map(utc),
     })
 }
 
@@ -165,9 +170,9 @@ pub(crate) fn why_not_called(api: &Context, state: &State, node: NodeId) -> Opti
     }
 }
 
-/// `None` before the node has a name, and after its removal.
+/// `None` before the node has a name.
 pub(crate) fn name(state: &State, node: NodeId) -> Option<String> {
-    state.labels.get(node).map(|row| row.name.to_string())
+    state.names().shown(node)
 }
 
 pub(crate) fn kind(state: &State, node: NodeId) -> MachineKind {

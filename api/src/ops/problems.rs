@@ -1,31 +1,31 @@
-//! Outages, and the other problems of which triggers tell.
+//! Outages, and the nodes that cause them.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use capstan_model::{
-    cluster::nodes::NodeRecord,
+    backups::subjects,
     ids::NodeId,
     ingress::{PROXY, is_proxy, routes},
     machine::state::State,
-    processes::{compose::service_of, lrp::desired::DesiredRecord},
-    requests::triggers::{CLUSTER_PROBLEMS, IncidentReason, Problems},
+    processes::{compose::service_of, lrp::desired::DesiredRecord, volumes},
+    requests::triggers::occasions,
     time::Timestamp,
 };
-use capstan_types::{
-    cluster::{MachineState, Outage},
-    doctor::{self, Finding},
-    spin_cycle::UtcTime,
-};
+use capstan_types::cluster::{MachineState, Outage};
 
-use super::{ingress, lrps::summary, machines, nodes};
+use super::{ingress, lrps::summary, machines};
 use crate::context::Context;
 
 /// Each is a finding of its own.
 const SITES_NAMED: usize = 20;
 /// The most host names of one outage.
 const HOSTS_MAX: usize = 1_000;
-/// A machine that has been lost for longer keeps no incident of the cluster open, which would hide the next one.
-const SILENCE_MAX: Duration = Duration::from_secs(60 * 60);
+/// The most LRPs whose blocking nodes a status names.
+const BLOCKED_MAX: usize = 200;
 
 /// How far log time is ahead of this node's clock; `None` if that is less than a minute.
 pub(crate) fn time_ahead(api: &Context) -> Option<Duration> {
@@ -48,7 +48,7 @@ pub(crate) fn sites_down(state: &State, is_visible: impl Fn(&str) -> bool, wall:
 }
 
 /// The proxy, which lacks no instance once its machines are gone, and the other LRPs that lack one.
-fn suspects(state: &State) -> impl Iterator<Item = &Arc<DesiredRecord>> {
+pub(super) fn suspects(state: &State) -> impl Iterator<Item = &Arc<DesiredRecord>> {
     let proxy = state.lrps.desired(PROXY).filter(|lrp| is_proxy(state, &lrp.guid));
     let others = state.lrps.down_after(None).chain(state.lrps.idle_sites());
     proxy.into_iter().chain(others.filter(|lrp| !is_proxy(state, &lrp.guid)))
@@ -68,7 +68,7 @@ fn hosts(state: &State, desired: &DesiredRecord, is_visible: impl Fn(&str) -> bo
 }
 
 /// An LRP that has never been healthy gets its time to start, but only once.
-fn outage(
+pub(crate) fn outage(
     state: &State,
     desired: &DesiredRecord,
     is_visible: impl Fn(&str) -> bool,
@@ -100,7 +100,51 @@ fn outage(
     outage.sites = hosts(state, desired, is_visible).into_iter().take(HOSTS_MAX).collect();
     outage.is_updating =
         rollout.is_some_and(|it| it.is_active() && it.good.is_some_and(|good| good != it.wanted));
+    outage.during = occasions::of_lrp(state, desired, blocking_node(state, desired));
     Some(outage)
+}
+
+/// The node that takes no work, and without which an instance of the LRP cannot run.
+pub(crate) fn blocking_node(state: &State, desired: &DesiredRecord) -> Option<NodeId> {
+    let is_closed = |node: &NodeId| machines::machine_state(state, *node) != MachineState::Up;
+    let groups = state.lrps.desired_groups(desired);
+    let mut waiting = groups.filter_map(|(_, group)| group.instance.as_deref()).filter(|it| !it.is_running());
+    let pinned = waiting.find_map(|actual| {
+        // An instance that crashes on a drained node has a problem of its own.
+        let has_no_cell = actual.placement_error().is_some()
+            || actual.instance().is_some_and(|it| is_away(state, it.cell.node));
+        volumes::pin(&state.volumes, actual.bindings.as_deref()?)
+            .ok()?
+            .filter(is_closed)
+            .filter(|_| has_no_cell)
+    });
+    let matching = || state.matching(desired.definition.selector());
+    pinned.or_else(|| matching().next().filter(|_| matching().all(|node| is_closed(&node))))
+}
+
+pub(crate) fn is_away(state: &State, node: NodeId) -> bool {
+    matches!(machines::machine_state(state, node), MachineState::Unreachable | MachineState::Lost)
+}
+
+/// The name of the node that keeps each `lrp/GUID` and `backup/SUBJECT` from running.
+pub(crate) fn blocked(state: &State) -> BTreeMap<String, String> {
+    let mut blocked = BTreeMap::new();
+    for desired in suspects(state).take(BLOCKED_MAX) {
+        if let Some(node) = blocking_node(state, desired) {
+            blocked.insert(incident_name(desired), state.name(node).to_string());
+        }
+    }
+    let has_away_node = || state.records().any(|record| is_away(state, record.incarnation.node));
+    if state.backups.enabled().is_some() && has_away_node() {
+        for (subject, names) in subjects::all(state) {
+            let mut nodes =
+                names.iter().filter_map(|name| state.volumes.get(name.as_str())).map(|it| it.node);
+            if let Some(node) = nodes.find(|node| is_away(state, *node)) {
+                blocked.insert(format!("backup/{subject}"), state.name(node).to_string());
+            }
+        }
+    }
+    blocked
 }
 
 fn why_no_proxy(state: &State) -> String {
@@ -110,52 +154,6 @@ fn why_no_proxy(state: &State) -> String {
     }
 }
 
-fn incident_name(desired: &DesiredRecord) -> String {
+pub(super) fn incident_name(desired: &DesiredRecord) -> String {
     format!("lrp/{}", desired.guid)
-}
-
-/// Asks all servers. Only the leader gets a complete list.
-pub(crate) async fn all(api: &Context) -> Problems {
-    let views = nodes::views(api).await;
-    let (view, wall) = (api.parts.cluster.view(), api.parts.clock.wall());
-    let (state, mut found) = (view.state(), Problems::new());
-    for desired in suspects(state) {
-        if let Some(outage) = outage(state, desired, |_| true, wall) {
-            found.insert(incident_name(desired).into(), describe(&[&outage.finding()]));
-        }
-    }
-    for node in state.records().map(|record| record.incarnation.node).filter(|node| state.is_known(*node)) {
-        if let away @ (MachineState::Unreachable | MachineState::Lost) = machines::machine_state(state, node)
-        {
-            let name = state.name(node);
-            let summary = format!("node {name} is {}", away.name());
-            let description = format!("{summary}; next: start it, or see capstan node remove --help");
-            found.insert(format!("node/{name}").into(), IncidentReason::new(&summary, &description));
-        }
-    }
-    let statuses: Vec<_> = views.iter().filter_map(|view| view.status.as_ref()).collect();
-    // A machine that does not respond may still have its problem.
-    let is_recent = |record: &NodeRecord| record.lost_at.is_none_or(|at| wall.since(at) < SILENCE_MAX);
-    let mut silent =
-        views.iter().filter(|view| view.status.is_none()).filter_map(|view| state.record(NodeId(view.id)));
-    if silent.any(is_recent)
-        || state.records().any(|record| record.is_impaired && record.lost && is_recent(record))
-    {
-        let open = state.triggers.incidents().filter(|(name, _)| name.starts_with("cluster/"));
-        found.extend(open.map(|(name, reason)| (name.clone(), reason.clone())));
-    }
-    let findings = doctor::findings(&statuses, UtcTime::from_unix_nanos(wall.0));
-    for (name, codes) in CLUSTER_PROBLEMS {
-        let own: Vec<_> = findings.iter().filter(|it| codes.contains(&it.code)).collect();
-        found.extend((!own.is_empty()).then(|| (name.into(), describe(&own))));
-    }
-    found
-}
-
-fn describe(findings: &[&Finding]) -> IncidentReason {
-    let (problems, lines): (Vec<_>, Vec<_>) = findings
-        .iter()
-        .map(|it| (&*it.problem, format!("{} ({}); next: {}", it.problem, it.evidence, it.next)))
-        .unzip();
-    IncidentReason::new(&problems.join("\n"), &lines.join("\n"))
 }

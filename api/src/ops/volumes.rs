@@ -102,5 +102,5 @@ pub(crate) fn why_stranded(state: &State, actual: &ActualRecord) -> Option<Strin
         Some(cell) if cell.evacuating => "is drained",
         Some(_) => return None,
     };
-    Some(format!("{} {why}", state.names().cell(node)))
+    Some(format!("{} {why}", state.names().bare(node)))
 }

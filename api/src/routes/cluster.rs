@@ -31,10 +31,10 @@ use super::{
     Content::{self, Bytes, Empty, EventsOrJson, Json, Lines, Text},
     ProjectAccess, Route, delete, get, json,
     parameters::{
-        AFTER, AFTER_RECORD, CALLER, DRY_RUN, ETAG, FILTERED, IF_ABSENT, IF_MEMBERS, IF_REVISION, IF_SPECS,
-        IN_PROJECT, LIMIT, LOCATION, LOSE_VOLUMES, LOST, NEXT, NOW, OF_CELLS, OF_EVENTS, OF_EXPLANATIONS,
-        OF_EXPORTS, OF_JOB_OUTPUT, OF_LRP_OUTPUT, OF_MACHINES, OF_SUMMARIES, OF_USAGE, OPERATION, PREFIX,
-        STALE, WITHOUT_KEYS,
+        AFTER, AFTER_RECORD, CALLER, DRY_RUN, ETAG, FILTERED, HOLD_ALERTS, IF_ABSENT, IF_MEMBERS,
+        IF_REVISION, IF_SPECS, IN_PROJECT, LIMIT, LOCATION, LOSE_VOLUMES, LOST, NEXT, NOW, OF_CELLS,
+        OF_EVENTS, OF_EXPLANATIONS, OF_EXPORTS, OF_JOB_OUTPUT, OF_LRP_OUTPUT, OF_MACHINES, OF_SUMMARIES,
+        OF_USAGE, OPERATION, PREFIX, STALE, WITHOUT_KEYS,
     },
     patch, post, put, receptor,
 };
@@ -311,6 +311,7 @@ pub(super) const ROUTES: &[Route] = &[
         Granted(WriteCluster),
         "Move all work from a node to others",
     ))
+    .with(&[HOLD_ALERTS])
     .by(serve!(|api, call| nodes::drain(api, call.head, call.params[0], true).await)),
     drain(post(
         "undrain_node",

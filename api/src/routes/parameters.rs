@@ -213,6 +213,11 @@ pub(super) const LOST: Parameter =
     query("lost", Form::Flag, "Remove the node at once, because it will never return");
 pub(super) const NOW: Parameter =
     query("now", Form::Flag, "Revoke the key of a worker at once, without waiting for its work to move");
+pub(super) const HOLD_ALERTS: Parameter = query(
+    "hold_alerts_seconds",
+    Form::From(0),
+    "Hold back the alerts of the node for this time, or until its undrain",
+);
 pub(super) const LOSE_VOLUMES: Parameter =
     query("lose_volumes", Form::Flag, "Remove the node although it has volumes, and give them up");
 

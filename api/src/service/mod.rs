@@ -23,14 +23,16 @@ use warp::{Filter, filters::BoxedFilter, path::FullPath};
 
 use self::pipeline::Pipeline;
 use crate::{
-    context::{ApiParts, Context, access::Access, endpoints::Tables},
+    context::{ApiParts, Context, access::Access, endpoints::Tables, present_output::OfPresentNodes},
     http::{
         browsers::HostNames,
         request::{ReleaseAttempt, RequestHead},
         request_id::{self, RequestIds},
         response_body::{self, ResponseBody},
     },
-    ops, routes,
+    ops,
+    ops::lrps::samples::{self, LrpSample},
+    routes,
 };
 
 /// The `tracing` target of the access log.
@@ -55,7 +57,8 @@ impl Api {
     }
 
     /// As [`Api::new`], with access rules for `/v1`, and with the host names that browsers may use.
-    pub fn guarded(parts: ApiParts, access: Access, names: HostNames) -> Self {
+    pub fn guarded(mut parts: ApiParts, access: Access, names: HostNames) -> Self {
+        parts.output = Arc::new(OfPresentNodes { output: parts.output, cluster: parts.cluster.clone() });
         let request_ids = Arc::new(RequestIds::new(parts.cluster.incarnation()));
         let context = Arc::new(Context::new(parts));
         let filter = filter(Arc::new(Pipeline::new(Arc::clone(&context), access, names)));
@@ -85,7 +88,12 @@ impl Api {
 
     /// The problems of which triggers tell.
     pub fn problems(&self) -> BoxFuture<'_, Problems> {
-        Box::pin(ops::problems::all(&self.context))
+        Box::pin(ops::incidents::all(&self.context))
+    }
+
+    /// The LRPs now, for metrics and trends.
+    pub fn sample_lrps(&self) -> BoxFuture<'_, Vec<LrpSample>> {
+        Box::pin(samples::take(&self.context))
     }
 
     /// Whether a node still stops processes whose records are gone, or has yet to say so.

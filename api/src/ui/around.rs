@@ -81,7 +81,7 @@ impl Watch {
         drop(runtime::spawn(async move {
             let views = nodes::views(&ui.api).await;
             let statuses: Vec<_> = views.iter().filter_map(|view| view.status.as_ref()).collect();
-            let found = doctor::findings(&statuses, utc(ui.api.parts.clock.wall()));
+            let found = doctor::fold(doctor::findings(&statuses, utc(ui.api.parts.clock.wall())));
             let mut seen = ui.watch.seen();
             seen.lasting = doctor::lasting(&seen.last, found.clone()).len();
             if seen.lasting < found.len() {

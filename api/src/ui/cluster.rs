@@ -47,7 +47,7 @@ pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
     let hosts = reading.ui.hosts.of(&reading.api, state, named.clone());
     let (views, hosts) = join(nodes::views(&reading.api), hosts).await;
     let statuses: Vec<&ClusterStatus> = views.iter().filter_map(|view| view.status.as_ref()).collect();
-    let findings = doctor::findings(&statuses, reading.now);
+    let findings = doctor::fold(doctor::findings(&statuses, reading.now));
     // Drained workers may be many, so the page shows only the one that the reader asks for.
     let drains =
         servers.iter().copied().chain(planned.filter(|node| state.is_worker(*node))).filter_map(|node| {

@@ -1,5 +1,9 @@
 //! `/ui/compose`: the list of compose stacks. `/ui/compose/{name}`: one of them.
 
+mod activity;
+
+use std::collections::BTreeSet;
+
 use capstan_model::{
     auth::{Operation, projects::ObjectKind},
     backups::view,
@@ -15,12 +19,12 @@ use capstan_ui::{
     page::Page,
     pages::compose::{self as ui, ComposeDetail, StackBackups, TaskOutput},
 };
-use futures::future::join_all;
+use futures::future::{join, join_all};
 
 use super::{PageInput, named, tasks};
 use crate::{
     context::ports::{OutputFrom, ReadOutput},
-    http::error::ApiError,
+    http::{error::ApiError, query},
     ops::{self, instance_output::first_page},
 };
 
@@ -32,8 +36,12 @@ pub(super) fn list(reading: &PageInput) -> Page {
     let all = releases::projects(reading.view.state(), |name| reading.objects.has(ObjectKind::Domain, name));
     ui::list(&named::select(
         reading,
-        all.iter().filter(|it| !it.is_removed()).map(releases::Project::summary),
-        |project| &project.name,
+        all.iter().filter(|it| !it.is_removed()).map(releases::Project::summary).map(|project| {
+            let has_outage =
+                !project.unready.is_empty() && !activity::health(reading, &project, false).outages.is_empty();
+            (project, has_outage)
+        }),
+        |(project, _)| &project.name,
     ))
 }
 
@@ -43,7 +51,7 @@ pub(super) async fn one(reading: &PageInput, name: &str) -> Result<Page, ApiErro
     let lrps = || {
         project.running.iter().filter_map(|(name, it)| Some((name, state.lrps.desired(&it.process_guid)?)))
     };
-    let urls = lrps()
+    let urls: BTreeSet<String> = lrps()
         .flat_map(|(_, lrp)| ops::ingress::routes_of(state, lrp))
         .filter_map(|route| route.url)
         .collect();
@@ -65,7 +73,21 @@ pub(super) async fn one(reading: &PageInput, name: &str) -> Result<Page, ApiErro
     let tasks = join_all(outputs).await;
     let refused = reading.missing_role(Operation::WriteLrps, None, reading.owner(ObjectKind::Domain, name));
     let backups = backups(state, name, reading.api.parts.clock.wall());
-    Ok(ui::page(&ComposeDetail { project, urls, volumes, tasks, backups, refused }))
+    let health = activity::health(reading, &project, !urls.is_empty());
+    let focus = query::non_empty(&reading.query, "at").map(|text| query::time("at", &text)).transpose()?;
+    let (history, output) =
+        join(activity::history(reading, &project, focus), activity::output(reading, &project, focus)).await;
+    Ok(ui::page(&ComposeDetail {
+        project,
+        urls,
+        health,
+        history: history?,
+        output: output?,
+        volumes,
+        tasks,
+        backups,
+        refused,
+    }))
 }
 
 fn backups(state: &State, stack: &str, now: Timestamp) -> Option<StackBackups> {

@@ -100,9 +100,8 @@ impl Screen {
             Self::Requests | Self::Request(_) | Self::Start(_) => Section::Requests,
             Self::Processes | Self::Process(_) => Section::Processes,
             Self::Cluster | Self::Node(_) => Section::Cluster,
-            Self::ComposeProjects
-            | Self::ComposeProject(_)
-            | Self::Tasks
+            Self::ComposeProjects | Self::ComposeProject(_) => Section::Stacks,
+            Self::Tasks
             | Self::Task(_)
             | Self::Events
             | Self::Specs

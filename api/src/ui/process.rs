@@ -1,6 +1,6 @@
 //! `/ui/processes/{guid}`: one process. The parameters `index`, `all`, `version` and `grep` select its output.
 
-mod output;
+pub(super) mod output;
 mod past;
 
 use std::{collections::BTreeSet, ops::Range};

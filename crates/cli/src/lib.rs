@@ -81,7 +81,7 @@ pub use reference::{ReferenceCommand, commands_page, help_and_default, with_over
 pub enum Command {
     /// Run a pipeline from a file, or one command, and show its output
     Run(LeafCommand<run::Run>),
-    /// Show what runs, what fails and what needs attention, on one screen
+    /// Start here: show what runs, what fails and what needs attention, on one screen
     #[command(after_help = status::EXIT_CODES)]
     Status(LeafCommand<status::Status>),
     /// Store the address, the CA and the token of a cluster, for all later commands

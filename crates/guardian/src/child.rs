@@ -203,7 +203,7 @@ impl Child {
 
     /// Queues the new output for the log, if it has one.
     pub(crate) fn write_log(&mut self, key: ProcessKey, spool: &Spool) {
-        if self.has_log() {
+        if self.has_log() || spool.wants_all_of(key) {
             let mut pieces = self.stdout.sink_mut().take_unlogged(Stream::Stdout);
             pieces.extend(self.stderr.sink_mut().take_unlogged(Stream::Stderr));
             spool.append(key, pieces, self.stdout.sink().end() + self.stderr.sink().end());

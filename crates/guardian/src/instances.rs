@@ -17,6 +17,7 @@ use crate::{
     child,
     clock::BootTime,
     defaults::ProcessDefaults,
+    forwarding::ForwardingDirectory,
     instance::{Event, Instance, SavedInstance, Slot, StepEnd},
     keeper::KeeperPool,
     log::log_line,
@@ -57,7 +58,7 @@ impl Instances {
     pub(crate) fn new(defaults: &ProcessDefaults) -> io::Result<Self> {
         Ok(Self {
             all: BTreeMap::new(),
-            recorder: Recorder::start()?,
+            recorder: Recorder::start(ForwardingDirectory::of(&defaults.data))?,
             cgroups: Cgroups::new(cgroup::name_of(&defaults.directory_mark)),
             seen: ProcessTable::default(),
             pause: None,
@@ -83,7 +84,7 @@ impl Instances {
         saved: SavedInstances,
         files: &mut InheritedFiles,
     ) -> io::Result<Self> {
-        let mut recorder = Recorder::start()?;
+        let mut recorder = Recorder::start(ForwardingDirectory::of(&defaults.data))?;
         let mut all = BTreeMap::new();
         for (id, instance) in saved.all {
             all.insert(id, Instance::restore(instance, &mut recorder, files)?);

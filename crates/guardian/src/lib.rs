@@ -66,6 +66,7 @@ mod deleted_files;
 mod drain;
 mod environment;
 mod event_loop;
+pub mod forwarding;
 mod instance;
 mod instances;
 pub mod keeper;

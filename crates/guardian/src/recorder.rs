@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     clock,
     drain::Sink,
+    forwarding::ForwardingDirectory,
     log::log_line,
     output::{self, Bounds, OutputRecord, Stream, Writer},
     protocol::instance::{Destination, OwnLines},
@@ -129,9 +130,9 @@ enum Item {
 impl Recorder {
     /// # Errors
     /// The operating system refuses a thread.
-    pub(crate) fn start() -> io::Result<Self> {
+    pub(crate) fn start(forwarding: ForwardingDirectory) -> io::Result<Self> {
         let queue = Arc::new(Queue::default());
-        let mut files = Files::default();
+        let mut files = Files { forwarding: Some(forwarding), ..Files::default() };
         let items = Arc::clone(&queue);
         let thread =
             thread::Builder::new().name("recorder".to_owned()).spawn(move || files.write_all(&items))?;
@@ -259,6 +260,7 @@ impl Queue {
 /// The state of the thread.
 #[derive(Debug, Default)]
 struct Files {
+    forwarding: Option<ForwardingDirectory>,
     streams: BTreeMap<u64, RecordingStream>,
     writers: BTreeMap<PathBuf, Writer>,
     /// The last error of each output that cannot be written, so that it is logged once.
@@ -353,7 +355,8 @@ impl Files {
 
     fn try_write(&mut self, directory: &Path, record: &OutputRecord) -> io::Result<()> {
         if !self.writers.contains_key(directory) {
-            self.writers.insert(directory.to_owned(), Writer::open(directory, Bounds::default())?);
+            let writer = Writer::open(directory, Bounds::default())?.forwarded_by(self.forwarding.clone());
+            self.writers.insert(directory.to_owned(), writer);
         }
         self.writers.get_mut(directory).expect("it was just put there").append(record)
     }
@@ -382,7 +385,7 @@ mod tests {
     fn everything_is_written_before_it_ends() {
         let directory = tempfile::tempdir().unwrap();
         let output = directory.path().join("app/0");
-        let mut recorder = Recorder::start().unwrap();
+        let mut recorder = Recorder::start(ForwardingDirectory::of(directory.path())).unwrap();
         recorder.say(OwnLines {
             to: to(&output),
             stream: Stream::Stdout,
@@ -402,14 +405,14 @@ mod tests {
     #[test]
     fn another_recorder_continues_in_the_middle_of_a_line() {
         let directory = tempfile::tempdir().unwrap();
-        let mut first = Recorder::start().unwrap();
+        let mut first = Recorder::start(ForwardingDirectory::of(directory.path())).unwrap();
         let mut feed = first.feed(to(directory.path()), Stream::Stdout);
         feed.push(b"one\ntw");
         let written = feed.written(&first.flush().unwrap());
         assert_eq!((texts(directory.path()), &*written.line), (vec!["one".to_owned()], &b"tw"[..]));
         // A program that another one replaces drops nothing.
         std::mem::forget((first, feed));
-        let mut second = Recorder::start().unwrap();
+        let mut second = Recorder::start(ForwardingDirectory::of(directory.path())).unwrap();
         second.resume(written).push(b"o\nthree\n");
         drop(second);
         assert_eq!(texts(directory.path()), ["one", "two", "three"]);

@@ -122,6 +122,7 @@ pub mod backups;
 pub mod blobs;
 pub mod certificates;
 pub mod cluster;
+pub mod forwarding;
 pub mod history;
 pub mod ingress;
 pub mod machine;

@@ -280,11 +280,11 @@ impl World {
             2 if b == 0 => Command::NodeLost { incarnation, term },
             2 if b == 1 => Command::Lrp(LrpCommand::CellSilent { incarnation, term }),
             2 => Command::Lrp(LrpCommand::CellHeard { incarnation }),
-            3 if b == 0 => Command::DrainNode { node },
+            3 if b == 0 => Command::DrainNode { node, hold_alerts_secs: None },
             3 => Command::UndrainNode { node },
             // The first available server is in `request.url`.
             4 if b == 0 => Command::UndrainNode { node: NodeId(1) },
-            4 => Command::DrainNode { node: NodeId(1) },
+            4 => Command::DrainNode { node: NodeId(1), hold_alerts_secs: None },
             5 => {
                 let name = Some(format!("n{b}").into());
                 let set = SetLabels { node, name, is_reserved: None, values: Default::default() };
@@ -437,7 +437,7 @@ fn a_change_names_only_the_worker_that_it_concerns() {
 #[test]
 fn a_worker_gets_only_the_networks_of_its_work_and_its_own_window_of_their_peers() {
     let mut world = World::new();
-    world.steps.apply(Command::DrainNode { node: world.workers[2].node }).unwrap();
+    world.steps.apply(Command::DrainNode { node: world.workers[2].node, hold_alerts_secs: None }).unwrap();
     world.apply_lrp(0, 150, 1_000, true).unwrap();
     world.apply_lrp(2, 60, 1_000, true).unwrap();
     world.place();
@@ -577,7 +577,10 @@ fn a_worker_cannot_set_the_outputs_of_another_step() {
 fn a_late_report_does_not_end_a_later_task_with_the_same_guid() {
     let mut world = World::new();
     for worker in [1, 2] {
-        world.steps.apply(Command::DrainNode { node: world.workers[worker].node }).unwrap();
+        world
+            .steps
+            .apply(Command::DrainNode { node: world.workers[worker].node, hold_alerts_secs: None })
+            .unwrap();
     }
     world.desire_task(1).unwrap();
     world.place();

@@ -211,7 +211,7 @@ fn apply_checks_the_roles_of_the_token_again() {
     let receptor =
         Author { name: "diego".into(), credential: Credential::Receptor, acl: None, project: None };
     assert_eq!(because(&world.put(&receptor)), Some(DeniedBecause::NoRole(Operation::WriteVariables)));
-    let drain = Command::DrainNode { node: NodeId(1) };
+    let drain = Command::DrainNode { node: NodeId(1), hold_alerts_secs: None };
     assert!(because(&world.apply(Some(&of_token(2)), None, drain)).is_some());
 }
 
@@ -241,7 +241,7 @@ fn a_session_has_the_rights_of_its_token_until_that_is_revoked() {
     assert_eq!(world.put(&of_token(3)), Err(NotAuthenticated::NoSuchToken.into()), "it is only a code");
     world.apply(None, None, open_session(3, 4)).unwrap();
     assert!(world.put(&of_token(4)).is_ok());
-    let drain = Command::DrainNode { node: NodeId(1) };
+    let drain = Command::DrainNode { node: NodeId(1), hold_alerts_secs: None };
     assert!(because(&world.apply(Some(&of_token(4)), None, drain)).is_some());
     world.revoke(&root(), 2).unwrap();
     assert_eq!(world.put(&of_token(4)), Err(NotAuthenticated::NoSuchToken.into()));
@@ -439,7 +439,7 @@ fn the_audit_names_the_caller_of_each_change() {
     world.put(&ann).unwrap();
     let missing = Command::DeleteVariable { name: "b".parse().unwrap(), condition: WriteCondition::Any };
     assert!(world.apply(Some(&ann), None, missing).is_err());
-    world.apply(Some(&ann), None, Command::DrainNode { node: NodeId(1) }).unwrap();
+    world.apply(Some(&ann), None, Command::DrainNode { node: NodeId(1), hold_alerts_secs: None }).unwrap();
     world.apply(Some(&root()), None, Command::Auth(create(3, "bob", &["dba"], None))).unwrap();
     let all = [
         "3 root auth:admin: made token 0000000000000003 for bob with dba",

@@ -154,7 +154,7 @@ fn command_after(command: &Command) -> Option<Command> {
         | Command::Workers(_)
         | Command::Members(_) => None,
         Command::NodeLost { .. } => Some(Command::TakeOver),
-        Command::TakeOver => Some(Command::DrainNode { node: NodeId(300) }),
+        Command::TakeOver => Some(Command::DrainNode { node: NodeId(300), hold_alerts_secs: None }),
         Command::DrainNode { .. } => Some(Command::UndrainNode { node: NodeId(300) }),
         Command::UndrainNode { .. } => Some(Command::NodeLeaving { incarnation: incarnation(1, 2) }),
         Command::NodeLeaving { .. } => Some(Command::EndSuspended { request: RequestId([0xab; 12]) }),
@@ -168,7 +168,8 @@ fn command_after(command: &Command) -> Option<Command> {
         })),
         Command::RevertSpecs(_) => Some(Command::Release),
         Command::Release => Some(Command::ReportBudget { incarnation: incarnation(1, 2), bytes_max: 300 }),
-        Command::ReportBudget { .. } => {
+        Command::ReportBudget { .. } => Some(Command::AuditForwarded { next: 300 }),
+        Command::AuditForwarded { .. } => {
             let confine = PolicyChange { confine_monitoring: Some(true), ..PolicyChange::default() };
             Some(Command::Auth(AuthCommand::ChangePolicy(confine)))
         }
@@ -415,7 +416,8 @@ fn setting_after(setting: &Setting) -> Option<Setting> {
         Setting::UnusedImageMinutes(_) => Some(Setting::InstanceVolumeMinutes(300)),
         Setting::InstanceVolumeMinutes(_) => Some(Setting::DiegoFields(DiegoFields::Enforce)),
         Setting::DiegoFields(_) => Some(Setting::MappedPorts(MappedPorts::Closed)),
-        Setting::MappedPorts(_) => None,
+        Setting::MappedPorts(_) => Some(Setting::LogCollector("http://a:4318".parse().unwrap())),
+        Setting::LogCollector(_) => None,
     }
 }
 

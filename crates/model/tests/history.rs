@@ -167,7 +167,13 @@ fn events_of_nodes_variables_and_tasks_share_one_order() {
             Command::Task(TaskCommand::Cancel { guid: "t".parse().unwrap() }),
         ],
     );
-    world.apply(1, vec![Command::DrainNode { node: NodeId(2) }, Command::UndrainNode { node: NodeId(2) }]);
+    world.apply(
+        1,
+        vec![
+            Command::DrainNode { node: NodeId(2), hold_alerts_secs: None },
+            Command::UndrainNode { node: NodeId(2) },
+        ],
+    );
     world.apply(1, vec![Command::NodeLeaving { incarnation: incarnation(2, 1) }]);
     world.apply(1, vec![Command::NodeLost { incarnation: incarnation(2, 1), term: 0 }]);
     world.apply(1, vec![Command::NodeJoined(joined(2, 2))]);

@@ -374,7 +374,7 @@ fn replica() -> Replica {
             apply(Command::Task(TaskCommand::Resolving { guid }));
         }
     }
-    apply(Command::DrainNode { node: NodeId(2) });
+    apply(Command::DrainNode { node: NodeId(2), hold_alerts_secs: None });
     apply(Command::Lrp(LrpCommand::Converge { draw: 300 }));
     replica
 }

@@ -198,7 +198,9 @@ impl World {
             }
             Op::Heard { node } => Command::Lrp(LrpCommand::CellHeard { incarnation: self.incarnation(node) }),
             Op::Lose { node } => Command::NodeLost { incarnation: self.incarnation(node), term: 0 },
-            Op::Drain { node, draining: true } => Command::DrainNode { node: NodeId(node) },
+            Op::Drain { node, draining: true } => {
+                Command::DrainNode { node: NodeId(node), hold_alerts_secs: None }
+            }
             Op::Drain { node, draining: false } => Command::UndrainNode { node: NodeId(node) },
             Op::Leave { node } => Command::NodeLeaving { incarnation: self.incarnation(node) },
             Op::Desire { lrp, instances, memory_mb } => {

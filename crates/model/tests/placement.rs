@@ -314,7 +314,9 @@ impl World {
                 self.lrp(LrpCommand::CellHeard { incarnation: cell(node) });
             }
             Op::Lose { node } => self.apply(Command::NodeLost { incarnation: cell(node), term: 0 }),
-            Op::Drain { node, draining: true } => self.apply(Command::DrainNode { node: NodeId(node) }),
+            Op::Drain { node, draining: true } => {
+                self.apply(Command::DrainNode { node: NodeId(node), hold_alerts_secs: None });
+            }
             Op::Drain { node, draining: false } => self.apply(Command::UndrainNode { node: NodeId(node) }),
             Op::Kill { pick } | Op::Crash { pick } => {
                 let instances = self.instances();

@@ -256,7 +256,7 @@ impl World {
             Op::Drain { node, draining } => {
                 let node = NodeId(node);
                 self.apply(if draining {
-                    Command::DrainNode { node }
+                    Command::DrainNode { node, hold_alerts_secs: None }
                 } else {
                     Command::UndrainNode { node }
                 });

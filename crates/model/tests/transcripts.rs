@@ -323,7 +323,9 @@ fn describe_event(event: &Event) -> String {
         Event::Backups(event) => format!("{event:?}"),
         Event::Certificate(event) => format!("{event:?}"),
         Event::Secrets(event) => format!("{event:?}"),
-        Event::WorkerChanged { .. } | Event::LabelsChanged { .. } => format!("{event:?}"),
+        Event::WorkerChanged { .. } | Event::LabelsChanged { .. } | Event::AuditForwarded { .. } => {
+            format!("{event:?}")
+        }
         Event::Blob(event) => format!("{event:?}"),
         Event::Volume(event) => format!("{event:?}"),
         Event::Trigger(event) => format!("{event:?}"),

@@ -7,9 +7,10 @@ use maud::{Markup, html};
 pub enum Section {
     Now,
     Requests,
+    Stacks,
     Processes,
     Cluster,
-    /// Stacks, tasks, events, specs, triggers, variables, secrets, volumes and access.
+    /// Tasks, events, specs, triggers, variables, secrets, volumes and access.
     More,
 }
 

@@ -7,7 +7,8 @@ use std::{cmp::Reverse, time::Duration};
 
 use crate::{
     cluster::{LrpSummary, OpenUpdate, TriggerEntry, UpdateStage},
-    doctor::{Finding, Problem},
+    doctor::{self, Finding, NextStep, Problem},
+    words,
 };
 
 /// How long a failed request or a reverted update needs attention.
@@ -18,7 +19,7 @@ pub const FAILED_WITHIN: Duration = Duration::from_secs(24 * 60 * 60);
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Attention {
-    /// The problems of the cluster.
+    /// The problems of the cluster, each with its consequences.
     pub findings: Vec<Finding>,
     /// Those that wait for a promotion, then the newest failures. An update has its process if the failed
     /// version keeps instances down.
@@ -49,6 +50,11 @@ impl Attention {
         processes.retain(|lrp| {
             findings.iter().all(|finding| finding.outage_of.as_ref() != Some(&lrp.process_guid))
         });
+        let mut findings = doctor::fold(findings);
+        for cause in &mut findings {
+            let blocked = processes.extract_if(.., |lrp| cause.blocked_lrps.contains(&lrp.process_guid));
+            cause.consequences.extend(blocked.map(|lrp| consequence(&lrp)));
+        }
         updates.sort_by_key(|OpenUpdate { update, .. }| {
             Reverse((update.stage == UpdateStage::Waiting, update.failed.as_ref().map(|failed| failed.at)))
         });
@@ -61,6 +67,12 @@ impl Attention {
         });
         Self { findings, updates: updates.collect(), processes, triggers }
     }
+}
+
+fn consequence(lrp: &LrpSummary) -> Finding {
+    let LrpSummary { process_guid: guid, running, wanted, problem: reason, .. } = lrp;
+    let problem = format!("{guid} runs {running} of {}", words::count((*wanted).into(), "instance"));
+    Finding::new(Problem::StrandedLrp, problem, reason, NextStep::run(format!("capstan lrp explain {guid}")))
 }
 
 #[cfg(test)]

@@ -5,13 +5,15 @@
 //! * On every server: [`owner`] runs the requests that it owns. `budget`, `disk` and `name` report facts about it.
 //! * Below both: a [`sequence`] actor runs tries and waits for retries.
 //! * On the leader, for one term: those in [`leader`].
-//! * To other systems: [`callbacks`] of tasks, `traces` of requests.
+//! * To other systems: [`callbacks`] of tasks, `traces` of requests, and the `forwarding` of logs. Both use `collector`.
 //! * For all of them: `tools` and `log_clock`; `alarm` ends them together; `mailbox` and `state_changes` wake them.
 
 mod alarm;
 mod budget;
 pub mod callbacks;
+mod collector;
 mod disk;
+pub(crate) mod forwarding;
 pub mod host;
 pub mod leader;
 mod log_clock;

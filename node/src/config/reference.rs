@@ -61,6 +61,7 @@ pub fn page() -> String {
         let bounds = match &setting.bounds {
             Bounds::Numbers(bounds) => format!("{} to {}", bounds.start(), bounds.end()),
             Bounds::Words(words) => words.join(", "),
+            Bounds::UrlOrOff => "off, or a URL".to_owned(),
         };
         row(&mut page, &[&code(setting.name), &code(&setting.default.value()), &bounds, setting.meaning]);
     }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use capstan_api::ports::{
     CaptureError, CaptureRequest, CaptureState, ExecAccepted, ExecError, ExecInput, ExecOutput, ExecStart,
     JobOutputPiece, JobOutputRead, MeasuredInstance, OutputPage, ReadJobLog, ReadJobOutput, ReadOutput,
-    ResolveError, RpcError, SessionKey, TryStatus,
+    ResolveError, RpcError, SessionKey, TrendQuery, Trends, TryStatus,
 };
 use capstan_model::{
     auth::Author,
@@ -109,6 +109,12 @@ pub const SURVEY_VOLUMES: PeerCall<Vec<VolumeName>, Result<Vec<VolumeFacts>, Cap
 pub const BEGIN_CAPTURE: PeerCall<CaptureRequest, Result<CaptureState, CaptureError>> = PeerCall::new(54, 54);
 /// By the number of its first session.
 pub const POLL_CAPTURE: PeerCall<u128, Result<CaptureState, CaptureError>> = PeerCall::new(55, 55);
+
+/// Reads the counters of the proxy with this port, as JSON. Nodes know this call and the next one from
+/// [`capstan_model::machine::versions::V7`] on.
+pub const PROXY_COUNTERS: PeerCall<u16, Vec<u8>> = PeerCall::new(56, 56);
+/// Reads the trends that a server has stored.
+pub const READ_TRENDS: PeerCall<TrendQuery, Trends> = PeerCall::new(57, 57);
 
 /// The reply of the blob store, to a server or a worker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -22,18 +22,19 @@ use crate::{
         blobs::BlobStore,
         calls::{
             CREATE_EXEC, DISK_USAGE, GET_KEY, HOST_NAME, IMAGE_PULLS, LIVE_STATUS, MACHINE_FACTS,
-            MEASURE_INSTANCES, NODE_STATUS, READ_EXEC, READ_OUTPUT, READ_TAGGED_OUTPUT, RUNNING_UNITS,
-            SEARCH_OUTPUT, STORE_KEY, USAGE_HISTORY, WRITE_EXEC,
+            MEASURE_INSTANCES, NODE_STATUS, PROXY_COUNTERS, READ_EXEC, READ_OUTPUT, READ_TAGGED_OUTPUT,
+            READ_TRENDS, RUNNING_UNITS, SEARCH_OUTPUT, STORE_KEY, USAGE_HISTORY, WRITE_EXEC,
         },
         gateway::Gateway,
         keyring::Keyring,
     },
-    rpc::{captures, image_tags, instance_output, node_status, spans, tries::Tries},
+    rpc::{captures, image_tags, instance_output, node_status, spans, trends, tries::Tries},
     work::{
         cell::{CellTools, Drivers},
         exec::Sessions,
         images::{ImageQuery, Images},
         instance::processes::CellDirectories,
+        trends::TrendStore,
         usage_history::{UsageSampler, measure},
     },
 };
@@ -69,6 +70,8 @@ pub struct ServerHandlers {
     pub blobs: BlobStore,
     /// For the calls of other gateways.
     pub gateway: Gateway,
+    /// For [`READ_TRENDS`].
+    pub trends: TrendStore,
     /// For [`NODE_STATUS`], once this node serves HTTP.
     pub api: Arc<OnceLock<Api>>,
     /// For the leader, from the same moment on.
@@ -136,6 +139,11 @@ impl ServerHandlers {
         if NODE_STATUS.read_request(message).is_some() {
             return Some(ready(node_status::of_this_node(self.api.get())).boxed());
         }
+        if let Some(query) = READ_TRENDS.read_request(message) {
+            return Some(
+                trends::own_trends(self.trends.clone(), query).map(|it| READ_TRENDS.reply(&it)).boxed(),
+            );
+        }
         self.gateway.serve_call(from, message).or_else(|| self.blobs.serve_call(from, message))
     }
 }
@@ -189,6 +197,9 @@ impl Dispatcher {
         if RUNNING_UNITS.read_request(message).is_some() {
             let units = self.cell.as_ref().map(CellTools::running).unwrap_or_default();
             return ready(RUNNING_UNITS.reply_json(&units)).boxed();
+        }
+        if let Some(port) = PROXY_COUNTERS.read_request(message) {
+            return trends::counters_reply(port).boxed();
         }
         if MACHINE_FACTS.read_request(message).is_some() {
             return ready(MACHINE_FACTS.reply_json(&self.machine.facts())).boxed();

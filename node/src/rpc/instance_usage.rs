@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use capstan_api::ports::{InstanceUsage, MeasuredInstance, RpcError, RunningUnit};
+use capstan_api::ports::{InstanceUsage, MeasuredInstance, RpcError, RunningUnit, TrendQuery, Trends};
 use capstan_guardian::client::InstanceClient;
 use capstan_model::ids::NodeId;
 use capstan_raft_store::peer::Transport;
@@ -11,6 +11,7 @@ use capstan_types::cluster::UsageHistory;
 use futures::future::{BoxFuture, FutureExt, ready};
 use serde::de::DeserializeOwned;
 
+use super::trends::TrendReader;
 use crate::{
     net::calls::{MEASURE_INSTANCES, RUNNING_UNITS, USAGE_HISTORY},
     work::{
@@ -35,6 +36,7 @@ pub struct Usages {
     pub cell: Option<CellTools>,
     pub me: NodeId,
     pub transport: Arc<dyn Transport>,
+    pub trends: TrendReader,
 }
 
 impl InstanceUsage for Usages {
@@ -58,6 +60,10 @@ impl InstanceUsage for Usages {
         }
         let call = USAGE_HISTORY.call(&*self.transport, node, &instance, CALL_MAX);
         call.map(|reply| parse(&reply?, HISTORY_BYTES_MAX)).boxed()
+    }
+
+    fn trends(&self, query: TrendQuery) -> BoxFuture<'static, Trends> {
+        self.trends.clone().read(query).boxed()
     }
 
     fn running(&self, node: NodeId) -> BoxFuture<'static, Result<Vec<RunningUnit>, RpcError>> {

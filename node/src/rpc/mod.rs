@@ -13,4 +13,5 @@ pub(crate) mod log_pruning;
 pub mod machine;
 pub mod node_status;
 pub(crate) mod spans;
+pub mod trends;
 pub mod tries;

@@ -37,6 +37,7 @@ const VERSION_PATIENCE: Duration = Duration::from_secs(20);
 pub(super) struct Health {
     /// The cluster, if this incarnation takes part in its bootstrap.
     new_cluster: Option<ClusterHandle>,
+    cluster: ClusterHandle,
     draining: AtomicBool,
     specs: OwnSpecs,
     /// The certificate of the configuration, if it has one.
@@ -64,6 +65,7 @@ impl Health {
     ) -> Self {
         Self {
             new_cluster: node.is_new.then(|| node.cluster.clone()),
+            cluster: node.cluster.clone(),
             draining: AtomicBool::new(false),
             specs,
             certificate,
@@ -150,6 +152,7 @@ impl NodeHealth for Health {
             alarms: self.known_alarms(),
             pulls: self.images.iter().flat_map(|images| images.pulls.all()).collect(),
             workers: self.gateway.summary(),
+            forwarding: self.gateway.forwarding().troubled(self.cluster.view().state()),
             machines: self.machines.borrow().clone(),
             connected_peers: self.net.connected_peers().into_iter().map(|peer| peer.0).collect(),
             ..self.machine.facts()

@@ -175,12 +175,12 @@ mod tests {
             seen.drained.get(&NodeId(1)).copied()
         };
         assert_eq!(drained(&state, 5), None);
-        commit(&mut state, Command::DrainNode { node: NodeId(1) });
+        commit(&mut state, Command::DrainNode { node: NodeId(1), hold_alerts_secs: None });
         assert_eq!(drained(&state, 6), Some(Timestamp(6)));
         assert_eq!(drained(&state, 7), Some(Timestamp(6)));
         commit(&mut state, Command::UndrainNode { node: NodeId(1) });
         assert_eq!(drained(&state, 8), None);
-        commit(&mut state, Command::DrainNode { node: NodeId(1) });
+        commit(&mut state, Command::DrainNode { node: NodeId(1), hold_alerts_secs: None });
         assert_eq!(drained(&state, 9), Some(Timestamp(9)));
     }
 }

@@ -32,6 +32,7 @@ pub mod shutdown;
 pub mod specs;
 mod startup;
 mod systemd;
+mod trends;
 mod work_parts;
 mod worker;
 

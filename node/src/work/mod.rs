@@ -18,4 +18,5 @@ pub mod instance;
 mod internal;
 pub mod jobs;
 pub mod launch;
+pub mod trends;
 pub mod usage_history;

@@ -75,6 +75,7 @@ const UNRELEASED: &[Table] = &[
     Table::BackupRepository,
     Table::Backup,
     Table::BackupSubject,
+    Table::RemovedName,
     Table::BackupPolicy,
     Table::BackupJob,
 ];

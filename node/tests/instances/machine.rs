@@ -177,6 +177,7 @@ fn cell(world: &World, given: &Given) -> Arc<HostCell> {
         instances: world.file("instances"),
         outputs: world.file("outputs"),
         downloads: world.file("downloads"),
+        ..CellDirectories::of(&world.file("data"))
     };
     let user = WorkUser { guardian: world.executor.instances(), name: None };
     let volumes = Volumes { directory: world.file("volumes"), allowed: vec![], user };

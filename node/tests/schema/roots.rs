@@ -85,6 +85,8 @@ fn add_calls(tracer: &mut Tracer) {
         add_call(tracer, &calls::MACHINE_FACTS),
         add_call(tracer, &calls::DISK_USAGE),
         add_call(tracer, &calls::RUNNING_UNITS),
+        add_call(tracer, &calls::PROXY_COUNTERS),
+        add_call(tracer, &calls::READ_TRENDS),
         add_call(tracer, &calls::SURVEY_VOLUMES),
         add_call(tracer, &calls::BEGIN_CAPTURE),
         add_call(tracer, &calls::POLL_CAPTURE),

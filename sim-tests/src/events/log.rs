@@ -232,6 +232,7 @@ impl EventLog {
             | Event::Released { .. }
             | Event::WorkerChanged { .. }
             | Event::LabelsChanged { .. }
+            | Event::AuditForwarded { .. }
             | Event::Members(_) => return None,
         })
     }

@@ -58,6 +58,8 @@ pub(super) fn set(draw: &mut Draw, definition: &Definition) -> Fault {
     let value = match &definition.bounds {
         Bounds::Numbers(range) => (range.start() + draw.rng.random_range(0..3)).min(*range.end()).to_string(),
         Bounds::Words(words) => words[draw.rng.random_range(0..words.len())].to_owned(),
+        // Simulated nodes forward nothing, but their assignments have the setting.
+        Bounds::UrlOrOff => "http://collector:4318".to_owned(),
     };
     Fault::Operator(OperatorFault::Set(definition.name.to_owned(), value))
 }
@@ -155,7 +157,7 @@ pub(super) async fn give_work(world: &World) {
 pub(crate) async fn set_setting(world: &World, setting: Setting) {
     while !world.machines.oracle.committed_state().settings.all().contains(&setting) {
         if let Some(leader) = world.machines.leader() {
-            console::propose(world, leader, Command::SetSetting(setting)).await;
+            console::propose(world, leader, Command::SetSetting(setting.clone())).await;
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
     }

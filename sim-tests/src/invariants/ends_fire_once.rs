@@ -27,6 +27,8 @@ type Watched = (Arc<str>, RequestId, Vec<Arc<str>>);
 
 #[derive(Default)]
 pub(crate) struct EndsFireOnce {
+    /// The cause of each open incident.
+    causes: BTreeMap<Arc<str>, Option<Arc<str>>>,
     triggers: BTreeMap<Arc<str>, Arc<Trigger>>,
     /// The live requests whose ends count.
     requests: BTreeMap<RequestId, Watched>,
@@ -74,7 +76,16 @@ impl EndsFireOnce {
                 self.ended(("node", &incarnation.node.to_string()), "LOST", "", &[]);
             }
             Event::Trigger(TriggerEvent::Incident { name, reason }) => {
-                self.ended(("problem", name), if reason.is_some() { "OPEN" } else { "RESOLVED" }, "", &[]);
+                let (state, cause) = match reason {
+                    Some(reason) => {
+                        self.causes.insert(name.clone(), reason.cause.clone());
+                        ("OPEN", reason.cause.clone())
+                    }
+                    None => ("RESOLVED", self.causes.remove(name).flatten()),
+                };
+                sometimes!("an incident follows from the loss of a node", cause.is_some());
+                let told = cause.map(|cause| self.following("problem", &cause)).unwrap_or_default();
+                self.ended(("problem", name), state, "", &told);
             }
             Event::Trigger(TriggerEvent::Missed { name, earlier, .. }) => {
                 self.ended(("trigger", name), "MISSED", "", earlier);
@@ -102,6 +113,15 @@ impl EndsFireOnce {
             self.requests.insert(request.id, (Arc::clone(&request.request_type), root, led_by));
         }
         Ok(())
+    }
+
+    /// The triggers that name a subject.
+    fn following(&self, kind: &str, name: &str) -> Vec<Arc<str>> {
+        let follows = |trigger: &Trigger| {
+            let TriggerSource::After { subject, .. } = &trigger.when else { return false };
+            subject.split_once('/').is_some_and(|of| of == (kind, name) || of == (kind, "*"))
+        };
+        self.triggers.iter().filter(|(_, trigger)| follows(trigger)).map(|(own, _)| own.clone()).collect()
     }
 
     fn ended(&mut self, (kind, name): (&str, &str), state: &str, id: &str, earlier: &[Arc<str>]) {

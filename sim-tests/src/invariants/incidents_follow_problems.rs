@@ -88,6 +88,12 @@ impl IncidentsFollowProblems {
             let Event::Trigger(TriggerEvent::Incident { name, reason }) = event else { continue };
             sometimes!("an incident begins", reason.is_some());
             sometimes!("an incident ends", reason.is_none());
+            let told =
+                committed.before.triggers.incidents().find(|(open, _)| *open == name).map(|(_, told)| told);
+            if told.zip(reason.as_ref()).is_some_and(|(told, now)| !now.facts.is_subset(&told.facts)) {
+                sometimes!("an incident gets worse");
+                continue;
+            }
             if is_open(&committed.before, name) == reason.is_some() && committed.commands.len() == 1 {
                 return Err(format!("the incident {name} is reported twice in a row"));
             }
@@ -165,8 +171,14 @@ impl Problem {
 }
 
 fn duties(problems: &BTreeMap<String, Problem>, state: &State) -> Vec<Duty> {
+    let is_new_loss = |(name, problem): (&String, &Problem)| {
+        name.starts_with("node/") && problem.evidence != Evidence::Absent && !is_open(state, name)
+    };
+    let awaits_cause = problems.iter().any(is_new_loss);
     let duty = |(name, problem): (&String, &Problem)| {
         let (within, condition) = match (problem.evidence, is_open(state, name)) {
+            // It may follow from the loss of that node, whose own duty bounds the wait.
+            (Evidence::Certain, false) if awaits_cause && name.starts_with("lrp/") => return None,
             (Evidence::Certain, false) => (DEBOUNCE, format!("the problem {name} has no incident")),
             (Evidence::Absent, true) => {
                 (problem.patience_max(), format!("the incident {name} has no problem"))
@@ -198,6 +210,11 @@ fn problems(state: &State) -> BTreeMap<String, Evidence> {
         if is_away && !is_restarting && state.is_known(node) && !state.is_leaving(node) {
             found.insert(format!("node/{}", state.name(node)), Evidence::Certain);
         }
+    }
+    let is_held = |node| state.triggers.alerts_held_until(node, state.log_time()).is_some();
+    if state.records().any(|record| is_held(record.incarnation.node)) {
+        // The scenarios check which problems a drain holds back.
+        found.values_mut().for_each(|evidence| *evidence = Evidence::Possible);
     }
     found
 }

@@ -71,7 +71,7 @@ async fn end_work(world: &World) {
     loop {
         // The change of a setting that had no response may still be committed.
         for definition in DEFINITIONS {
-            faults::set_setting(world, definition.default).await;
+            faults::set_setting(world, definition.default.clone()).await;
         }
         let state = world.machines.oracle.committed_state();
         for task in state.tasks.iter().filter(|task| task.completed().is_none()) {

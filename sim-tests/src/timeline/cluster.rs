@@ -111,6 +111,7 @@ fn of_trigger(event: &TriggerEvent, before: &State) -> Option<Line> {
             let subject = name.split_once('/').map_or(&**name, |(_, subject)| subject);
             return Some(Line::about(&subject, format!("the incident {name} {news}")));
         }
+        TriggerEvent::IncidentRevised { .. } | TriggerEvent::AlertsHeld(_) => return None,
         TriggerEvent::Changed { name, trigger: None } => (name, "is removed".to_owned()),
         TriggerEvent::Changed { name, trigger: Some(trigger) } => {
             let was_paused = before.triggers.get(name).map(|old| old.paused.is_some());

@@ -252,6 +252,8 @@ pub enum OutputError {
     /// The node with the output does not respond.
     #[error("{}", self.message(&MachineNames::default()))]
     Unreachable { node: NodeId, reason: String },
+    #[error("{}", self.message(&MachineNames::default()))]
+    Removed { node: NodeId },
     /// The node cannot read the output.
     #[error("{}", self.message(&MachineNames::default()))]
     Unreadable { node: NodeId, reason: String },
@@ -267,6 +269,9 @@ impl OutputError {
         match self {
             Self::Unreachable { node, reason } => {
                 format!("the output is on node {}, which does not respond: {reason}", names.node(*node))
+            }
+            Self::Removed { node } => {
+                format!("the output is gone, because its node {} was removed", names.bare(*node))
             }
             Self::Unreadable { node, reason } => {
                 format!("the output on node {} cannot be read: {reason}", names.node(*node))

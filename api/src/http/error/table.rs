@@ -368,6 +368,7 @@ impl ApiError {
                 OutputError::Unreachable { .. } | OutputError::Unmeasured { .. } => {
                     (S::SERVICE_UNAVAILABLE, "cell_unreachable")
                 }
+                OutputError::Removed { .. } => (S::GONE, "node_removed"),
                 OutputError::Unreadable { .. } => (S::INTERNAL_SERVER_ERROR, "output"),
                 OutputError::Unsearchable { .. } => (S::CONFLICT, "search_failed"),
             },

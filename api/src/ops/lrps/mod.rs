@@ -6,6 +6,7 @@ pub(crate) mod explain;
 pub(crate) mod hosts;
 pub(crate) mod images;
 mod pulls;
+pub(crate) mod samples;
 pub(crate) mod shapes;
 pub(crate) mod summary;
 pub(crate) mod tag;

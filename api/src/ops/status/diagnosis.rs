@@ -9,7 +9,7 @@ use capstan_model::{
     ids::NodeId,
     ingress::{routes, tcp},
     machine::state::State,
-    processes::lrp::{cell::cell_id, guid::ProcessGuid, isolation::Limit},
+    processes::lrp::{guid::ProcessGuid, isolation::Limit},
     requests::request::{LiveRequest, RequestState},
     time::Timestamp,
 };
@@ -25,7 +25,7 @@ use crate::{
         certificates::{host_certificates, is_certificate_failing},
         ingress,
         lrps::shapes::placement_error,
-        network, problems, volumes,
+        network, problems, volumes, waits,
     },
 };
 
@@ -64,7 +64,7 @@ pub(crate) fn of(api: &Context, state: &State) -> Diagnosis {
         stranded_lrps: counted(volumes::stranded_lrps(state).into_iter()),
         lost_volumes: counted(
             volumes::lost_volumes(state)
-                .map(|(name, volume)| (name, format!("it was on {}", cell_id(volume.node)))),
+                .map(|(name, volume)| (name, format!("it was on {}", state.names().cell(volume.node)))),
         ),
         repository: backups::health(api, state, |_| true),
         left_volumes: counted(volumes::left_volumes(state)),
@@ -87,6 +87,8 @@ pub(crate) fn of(api: &Context, state: &State) -> Diagnosis {
         unheard_proxies: ingress::unheard_proxies(api, state),
         proxies_are_relayed: ingress::are_proxies_relayed(state),
         outages: problems::sites_down(state, |_| true, api.parts.clock.wall()),
+        blocked: problems::blocked(state),
+        waits: waits::all(state, api.parts.clock.wall()),
         unenforced_memory: counted(state.lrps.cells().filter_map(|(node, cell)| {
             let lacking = cell.isolation.unlimited.iter().find(|it| it.limit == Limit::Memory)?;
             (state.lrps.used(cell.incarnation).memory_mb > 0).then(|| (state.name(node), &lacking.reason))

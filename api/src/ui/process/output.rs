@@ -83,7 +83,7 @@ pub(super) async fn selected(reading: &PageInput, key: &ActualKey) -> Result<Out
 }
 
 /// The last lines of these indices, the oldest first, and the reasons why some are missing.
-pub(super) async fn newest(
+pub(in crate::ui) async fn newest(
     reading: &PageInput,
     guid: &ProcessGuid,
     indices: Range<u32>,
@@ -109,34 +109,72 @@ pub(super) async fn newest(
     };
     tail.catch_up(lines_max).await;
     tail.used_at = reading.api.parts.clock.wall();
-    let problems = tail.problems.iter().map(|((index, _), problem)| format!("{guid}/{index}: {problem}"));
-    let newest = (tail.lines.clone(), problems.collect());
+    let newest = (tail.lines.clone(), tail.described_problems(&guid));
     // If the instances write faster than the page reads, the next version skips to their last lines.
     *kept = tail.merge.is_caught_up().then_some(tail);
     Ok(newest)
 }
 
+/// As [`newest`], for the first lines from a time on.
+pub(in crate::ui) async fn first_since(
+    reading: &PageInput,
+    guid: &ProcessGuid,
+    indices: Range<u32>,
+    since: Timestamp,
+    lines_max: usize,
+) -> Result<(Vec<InstanceLine>, Vec<String>), ArchiveError> {
+    let query = MergeQuery {
+        guid: guid.clone(),
+        indices,
+        since: Some(since),
+        tail: None,
+        stream: None,
+        grep: None,
+        follow: true,
+    };
+    let now = reading.api.parts.clock.wall();
+    let merge = Merge::open(Arc::clone(&reading.api.parts.output), &reading.view, query, None, now).await?;
+    let mut tail = Tail { merge, used_at: now, lines: Vec::new(), problems: BTreeMap::new() };
+    for _ in 0..ROUNDS_MAX {
+        if tail.merge.is_caught_up() || tail.lines.len() >= lines_max {
+            break;
+        }
+        tail.read_round().await;
+    }
+    tail.lines.truncate(lines_max);
+    let problems = tail.described_problems(guid);
+    Ok((tail.lines, problems))
+}
+
 impl Tail {
+    fn described_problems(&self, guid: &ProcessGuid) -> Vec<String> {
+        self.problems.iter().map(|((index, _), problem)| format!("{guid}/{index}: {problem}")).collect()
+    }
+
+    async fn read_round(&mut self) {
+        for record in self.merge.next().await {
+            match record {
+                LrpOutputRecord::Line(line) => self.lines.push(line),
+                LrpOutputRecord::Unreadable { index, node, message } => {
+                    self.problems.insert((index, node), message);
+                }
+                LrpOutputRecord::Readable { index, node } => {
+                    self.problems.remove(&(index, node));
+                }
+                // A page has fewer instances than a merge may have.
+                LrpOutputRecord::Truncated { .. }
+                | LrpOutputRecord::Cursor { .. }
+                | LrpOutputRecord::Unknown => {}
+            }
+        }
+    }
+
     async fn catch_up(&mut self, lines_max: usize) {
         for _ in 0..ROUNDS_MAX {
             if self.merge.is_caught_up() {
                 break;
             }
-            for record in self.merge.next().await {
-                match record {
-                    LrpOutputRecord::Line(line) => self.lines.push(line),
-                    LrpOutputRecord::Unreadable { index, node, message } => {
-                        self.problems.insert((index, node), message);
-                    }
-                    LrpOutputRecord::Readable { index, node } => {
-                        self.problems.remove(&(index, node));
-                    }
-                    // A page has fewer instances than a merge may have.
-                    LrpOutputRecord::Truncated { .. }
-                    | LrpOutputRecord::Cursor { .. }
-                    | LrpOutputRecord::Unknown => {}
-                }
-            }
+            self.read_round().await;
             self.lines.drain(..self.lines.len().saturating_sub(lines_max));
         }
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use capstan_client::{
     CallError,
+    cluster::ClusterWait,
     cluster::Outage,
     doctor::{self, Finding},
     spin_cycle::UtcTime,
@@ -40,6 +41,11 @@ impl DoctorReport {
         doctor::best(&statuses_of(&self.responses)).map_or((0, 0), |best| (best.nodes.len(), best.workers))
     }
 
+    /// The operations that continue by themselves. The others are findings.
+    pub(crate) fn waits(&self) -> Vec<ClusterWait> {
+        waits(&self.responses)
+    }
+
     /// Whether the caller has only scoped roles, and so gets too few facts for a diagnosis.
     fn is_redacted(responses: &[NodeResponse]) -> bool {
         statuses_of(responses)
@@ -56,6 +62,11 @@ impl DoctorReport {
         let errors = self.responses.into_iter().filter_map(|response| response.result.err());
         Err(errors.max_by_key(CallError::status).unwrap_or(CallError::Unreachable { tried: Vec::new() }))
     }
+}
+
+fn waits(responses: &[NodeResponse]) -> Vec<ClusterWait> {
+    let facts = doctor::best(&statuses_of(responses)).and_then(|best| best.diagnosis.as_ref());
+    facts.iter().flat_map(|facts| &facts.waits).filter(|wait| !wait.needs_operator).cloned().collect()
 }
 
 /// Asks all servers, and again if a problem may pass by itself.
@@ -100,7 +111,14 @@ pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<
                 let [problem, evidence, next] = [problem, evidence, next].map(|text| escape::line(text));
                 console.note(&format!("warning: {problem}\n  {evidence}\n  next: {next}"))?;
             }
-            render(&findings, nodes, console)?;
+            for wait in waits(&responses) {
+                console.note(&format!(
+                    "{}\n  next: {}",
+                    escape::line(&wait.sentence()),
+                    escape::line(&wait.next)
+                ))?;
+            }
+            render(&doctor::fold(findings.clone()), nodes, console)?;
         }
     }
     for response in &responses {
@@ -124,10 +142,13 @@ async fn check_certificates(
 }
 
 fn render(findings: &[Finding], nodes: usize, console: &mut Console) -> Result<(), Failure> {
-    for Finding { problem, evidence, next, .. } in findings {
+    for Finding { problem, evidence, next, consequences, .. } in findings {
         let mark = console.painted(Shade::Bad, "!");
         console.line(format!("{mark} {}", escape::line(problem)))?;
         console.line(format!("  {}", escape::line(evidence)))?;
+        for consequence in consequences {
+            console.line(format!("  so {}", escape::line(&consequence.problem)))?;
+        }
         let label = console.painted(Shade::Strong, "next:");
         console.line(format!("  {label} {}", escape::line(next)))?;
     }

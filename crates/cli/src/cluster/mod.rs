@@ -17,9 +17,9 @@ use crate::{console::Console, failure::Failure, options::CallOptions};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum ClusterCommand {
-    /// Ask every node for its view of the cluster
+    /// Show the Raft state of each server; for the health of the cluster, use capstan status
     Status,
-    /// Find problems, and the commands that fix them; exits with 0 only if there is none
+    /// Explain the cluster's problems in capstan status, with their evidence; exits with 0 only if there is none
     Doctor,
     /// List the ports, processes and instances whose traffic is unencrypted or unfiltered
     Network,

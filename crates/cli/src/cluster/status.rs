@@ -28,7 +28,12 @@ pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<
             let nodes: Vec<Value> = responses.iter().map(as_json).collect();
             console.json(&json!({ "nodes": nodes }))?;
         }
-        Output::Table => render(&responses, console)?,
+        Output::Table => {
+            render(&responses, console)?;
+            if console.terminal.out {
+                console.note_dim("this is the state of Raft; capstan status shows what needs attention")?;
+            }
+        }
     }
     if responses.iter().any(|response| response.result.is_ok()) {
         return Ok(());

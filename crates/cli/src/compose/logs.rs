@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use crate::{
     console::Console,
     failure::{Exit, Failure},
+    lrp::logs::window::LineWindow,
     lrp::logs::{
         all::{show_labelled, show_notice},
         shown_text,
@@ -42,6 +43,9 @@ pub(super) struct Logs {
     /// Only lines since this time, such as 10m or 2027-01-02T13:00:00Z
     #[arg(long, value_name = "WHEN", value_parser = when::parse)]
     since: Option<When>,
+    /// Only lines written before this time, written as for --since
+    #[arg(long, value_name = "WHEN", value_parser = when::parse, conflicts_with = "follow")]
+    until: Option<When>,
     /// Show the time of each line
     #[arg(short, long)]
     timestamps: bool,
@@ -99,6 +103,8 @@ pub(super) async fn run(
     let client = options.client()?;
     console.terminal.out_colour &= !logs.no_color;
     let since = logs.since.map(|since| since.from((console.now)()));
+    let until = logs.until.map(|until| until.from((console.now)()));
+    let mut window = LineWindow::new(until, logs.tail.flatten());
     let writers = writers(&client, project, &logs.services, since).await?;
     let mut width = writers.iter().map(|writer| writer.label(Some(0)).len()).max().unwrap_or(0);
     let (mut reads, mut outcome) = (FuturesUnordered::new(), Ok(()));
@@ -112,7 +118,12 @@ pub(super) async fn run(
                     match received {
                         LogItem::Line(fields, index) => {
                             width = width.max(writer.label(index).len());
-                            show(writer, fields, index, width, logs, options.output, console)?;
+                            let at = fields["at"].as_str().and_then(UtcTime::parse);
+                            if let Some((writer, fields, index)) =
+                                window.offer(index.unwrap_or(0), at, (writer, fields, index))
+                            {
+                                show(writer, fields, index, width, logs, options.output, console)?;
+                            }
                         }
                         LogItem::Notice(notice) => {
                             if let Some(missing) = show_notice(&notice, &writer.guid, console)?
@@ -138,6 +149,9 @@ pub(super) async fn run(
             if logs.follow {
                 console.flush()?;
             }
+        }
+        for (writer, fields, index) in window.finish() {
+            show(writer, fields, index, width, logs, options.output, console)?;
         }
     }
     outcome
@@ -238,7 +252,9 @@ async fn receive<'a>(
     logs: &Logs,
     opened: Option<ServiceStream>,
 ) -> (&'a Writer, Result<Option<(LogItem, ServiceStream)>, CallError>) {
-    let (follow, tail, since) = (logs.follow, logs.tail.flatten(), writer.since);
+    let follow = logs.follow;
+    let tail = logs.tail.flatten().filter(|_| logs.until.is_none());
+    let since = writer.since;
     let read = async {
         let mut opened = match opened {
             Some(opened) => opened,

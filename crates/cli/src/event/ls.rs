@@ -1,7 +1,7 @@
 //! `capstan event ls`.
 
 use capstan_client::{
-    EventQuery, ReadOptions,
+    Client, EventQuery, ReadOptions,
     cluster::{ALL_EVENT_KINDS, PastEvent},
     spin_cycle::UtcTime,
     words::events::Sentence,
@@ -25,6 +25,9 @@ pub struct Ls {
     /// Only events since this time: a day or a time in UTC ('2026-11-20 14:00'), yesterday, or an age (2h)
     #[arg(long, value_name = "WHEN", value_parser = when::parse)]
     since: Option<When>,
+    /// Only events before this time, written as for --since
+    #[arg(long, value_name = "WHEN", value_parser = when::parse, conflicts_with = "around")]
+    until: Option<When>,
     /// Events before and after this time, written as for --since
     #[arg(long, value_name = "WHEN", value_parser = when::parse, conflicts_with = "before")]
     around: Option<When>,
@@ -59,12 +62,17 @@ const PAGE_MAX: u64 = 1_000;
 pub(super) async fn run(ls: Ls, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let now = (console.now)();
     let client = options.client()?;
-    let Ls { since, around, kind: kinds, request, process, node, before, limit } = ls;
+    let Ls { since, until, around, kind: kinds, request, process, node, before, limit } = ls;
     let node = match node {
         Some(node) => Some(NamedNode::resolve(&client, &node).await?.id),
         None => None,
     };
     let (since, at) = (since.map(|when| when.from(now)), around.map(|when| when.from(now)));
+    let until = until.map(|when| when.from(now));
+    let before = match until.filter(|_| before.is_none()) {
+        Some(until) => first_event_from(&client, until).await?,
+        None => before,
+    };
     let limited = |left: u64| Some(left.min(PAGE_MAX));
     let mut query =
         EventQuery { kinds, request, process, node, since, before, at, limit: limited(limit), after: None };
@@ -78,6 +86,7 @@ pub(super) async fn run(ls: Ls, options: &CallOptions, console: &mut Console) ->
         found.events.extend(page.events);
         found.next = page.next;
     }
+    found.events.retain(|event| until.is_none_or(|until| !is_from(event, until)));
     match options.output {
         Output::Json => console.json(&found)?,
         Output::Table if found.events.is_empty() => console.note_dim("no events")?,
@@ -89,6 +98,17 @@ pub(super) async fn run(ls: Ls, options: &CallOptions, console: &mut Console) ->
         }
     }
     Ok(())
+}
+
+/// The id of the first event at or after a time.
+async fn first_event_from(client: &Client, time: UtcTime) -> Result<Option<String>, Failure> {
+    let query = EventQuery { at: Some(time), limit: Some(2), ..EventQuery::default() };
+    let around = client.past_events(&query, ReadOptions::default()).await?.events;
+    Ok(around.into_iter().rfind(|event| is_from(event, time)).map(|event| event.id))
+}
+
+fn is_from(event: &PastEvent, time: UtcTime) -> bool {
+    Sentence::of_past(event).at.is_some_and(|at| at >= time)
 }
 
 fn table(events: &[PastEvent], now: UtcTime) -> Table {

@@ -30,48 +30,48 @@ use crate::{
 pub struct Enable {
     /// Contact of the ACME account; ordering certificates accepts the terms of their CA
     #[arg(long)]
-    email: Option<String>,
+    pub(super) email: Option<String>,
     /// ACME directory that issues the certificates
     #[arg(long, value_name = "URL", default_value_t = IngressConfig::default().acme_directory)]
-    acme_directory: String,
+    pub(super) acme_directory: String,
     /// CA of that directory's HTTPS, in PEM [default: those of the servers' machines]
     #[arg(long, value_name = "FILE", value_parser = read_pem)]
-    acme_ca: Option<String>,
+    pub(super) acme_ca: Option<String>,
     /// Domain whose hosts get certificates of the internal CA; can be repeated
     #[arg(long, value_name = "DOMAIN")]
-    internal_domain: Vec<String>,
+    pub(super) internal_domain: Vec<String>,
     /// Domain that uses ACME although it is internal; can be repeated
     #[arg(long, value_name = "DOMAIN")]
-    acme_domain: Vec<String>,
+    pub(super) acme_domain: Vec<String>,
     /// Port for HTTP, which redirects and responds to ACME challenges
     #[arg(long, value_name = "PORT", default_value_t = 80, value_parser = clap::value_parser!(u16).range(1..))]
-    http_port: u16,
+    pub(super) http_port: u16,
     /// Port for HTTPS
     #[arg(long, value_name = "PORT", default_value_t = 443, value_parser = clap::value_parser!(u16).range(1..))]
-    https_port: u16,
+    pub(super) https_port: u16,
     /// Address or network of a load balancer or CDN that is trusted to report the client's address; can be repeated
     #[arg(long, value_name = "NETWORK", value_delimiter = ',')]
-    trusted_proxy: Vec<String>,
+    pub(super) trusted_proxy: Vec<String>,
     /// Treat all traffic on the HTTP port as HTTPS, for a load balancer that terminates TLS and uses the PROXY protocol
     #[arg(long, requires = "proxy_protocol")]
-    tls_offload: bool,
+    pub(super) tls_offload: bool,
     /// Host name at which the proxies accept webhooks
     #[arg(long, value_name = "HOST", value_parser = host_name)]
-    hooks_host: Option<String>,
+    pub(super) hooks_host: Option<String>,
     /// Host name at which the proxies serve the web UI and the API, to callers with a token
     #[arg(long, value_name = "HOST", value_parser = host_name)]
-    ui_host: Option<String>,
+    pub(super) ui_host: Option<String>,
     /// Port of the proxies for a TCP route, or a range such as 7000-7009; can be repeated
     #[arg(long, value_name = "PORTS", value_delimiter = ',', value_parser = parse_ports)]
-    tcp_port: Vec<RangeInclusive<u16>>,
+    pub(super) tcp_port: Vec<RangeInclusive<u16>>,
     /// Let only the proxies reach the routed ports of containers, unless their files open them
     #[arg(long)]
-    close_plain_ports: bool,
+    pub(super) close_plain_ports: bool,
     #[command(flatten)]
-    proxy: ProxyOptions,
+    pub(super) proxy: ProxyOptions,
     /// Time limit of the wait
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = humantime::parse_duration)]
-    wait_max: Duration,
+    pub(super) wait_max: Duration,
 }
 
 #[derive(Debug, clap::Args)]

@@ -3,6 +3,7 @@
 mod enable;
 pub(crate) mod handshakes;
 mod ls;
+mod set;
 mod traefik;
 
 use capstan_client::{Client, cluster::IngressRoute, receptor::Routes};
@@ -15,6 +16,8 @@ use crate::{console::Console, failure::Failure, options::CallOptions, text::esca
 pub enum IngressCommand {
     /// Start the proxies, or replace all their options, and wait until they have the routes
     Enable(Box<enable::Enable>),
+    /// Change some options of enable, and keep the others; without options, bring the proxies up to date
+    Set(Box<set::Set>),
     /// List the URLs of all LRPs, with their certificates and problems
     Ls,
     /// Print the certificate of the CA for internal host names
@@ -37,6 +40,10 @@ pub(crate) async fn run(
     let (json, text) = match command {
         IngressCommand::Enable(enable) => {
             enable.run(&client, console).await?;
+            return ls::run(&client, options.output, console).await;
+        }
+        IngressCommand::Set(set) => {
+            set.run(&client, console).await?;
             return ls::run(&client, options.output, console).await;
         }
         IngressCommand::Ls => return ls::run(&client, options.output, console).await,

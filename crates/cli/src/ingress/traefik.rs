@@ -12,7 +12,11 @@ use capstan_client::{
 use capstan_formats::manifest::versioned_lrp_of_text;
 use capstan_model::{
     certificates::Config,
-    ingress::{PROXY, declared::is_host_name},
+    ingress::{
+        PROXY,
+        declared::is_host_name,
+        metrics::{self, LATENCY_BOUNDS_MS},
+    },
 };
 use serde_json::{Value, json};
 
@@ -28,28 +32,28 @@ const START: &str = "export TRAEFIK_ENTRYPOINTS_CAPSTAN_ADDRESS=HOST:$PORT \
 pub(super) struct ProxyOptions {
     /// Image with Traefik 3.7 and a shell
     #[arg(long, default_value = "traefik:v3.7.1")]
-    image: Image,
+    pub(super) image: Image,
     /// Run this installed Traefik as a host process, instead of an image
     #[arg(long, value_name = "PATH", conflicts_with = "image")]
-    program: Option<String>,
+    pub(super) program: Option<String>,
     /// Machines that run a proxy, such as role=edge [default: all servers that can]
     #[arg(long = "where", value_name = "SELECTOR")]
-    selector: Option<Selector>,
+    pub(super) selector: Option<Selector>,
     /// CA of the servers' http.certificate, in PEM [default: the CA of the cluster]
     #[arg(long, value_name = "FILE", value_parser = read_pem)]
-    server_ca: Option<String>,
+    pub(super) server_ca: Option<String>,
     /// Name in the certificates of all servers [default: the address of each]
     #[arg(long, value_name = "HOST", value_parser = host_name)]
-    server_name: Option<String>,
+    pub(super) server_name: Option<String>,
     /// Accept the PROXY protocol from the trusted proxies
     #[arg(long, requires = "trusted_proxy")]
-    proxy_protocol: bool,
+    pub(super) proxy_protocol: bool,
     /// Log each HTTP request with its status and duration; capstan lrp logs capstan-ingress shows them
     #[arg(long)]
-    access_log: bool,
+    pub(super) access_log: bool,
     /// Serve Traefik's Prometheus metrics at this address; a bare port listens on 127.0.0.1
     #[arg(long, value_name = "[ADDRESS:]PORT", value_parser = metrics_address)]
-    metrics: Option<SocketAddr>,
+    pub(super) metrics: Option<SocketAddr>,
 }
 
 pub(super) fn read_pem(path: &str) -> Result<String, String> {
@@ -113,7 +117,7 @@ impl ProxyOptions {
             "domain": PROXY,
             "everywhere": self.machines(client).await?,
             "run": ["/bin/sh", "-c", start, self.program.as_deref().unwrap_or("traefik")],
-            "env": self.variables(config, file),
+            "env": self.variables(config, file, has_sockets),
             "ports": [own_port],
             "publish": publish,
             "files": [{ "path": file, "text": self.route_to_servers(config, has_sockets, client).await?.to_string() }],
@@ -133,7 +137,7 @@ impl ProxyOptions {
     }
 
     /// The static configuration of Traefik.
-    fn variables(&self, config: &IngressConfig, file: &str) -> BTreeMap<String, String> {
+    fn variables(&self, config: &IngressConfig, file: &str, has_sockets: bool) -> BTreeMap<String, String> {
         let mut all = BTreeMap::new();
         let mut set = |name: &str, value: &str| _ = all.insert(format!("TRAEFIK_{name}"), value.to_owned());
         set("GLOBAL_CHECKNEWVERSION", "false");
@@ -175,7 +179,17 @@ impl ProxyOptions {
         if let Some(address) = self.metrics {
             set("ENTRYPOINTS_METRICS_ADDRESS", &address.to_string());
             set("METRICS_PROMETHEUS_ENTRYPOINT", "metrics");
+        } else if has_sockets {
+            // The servers need only the series of the routers.
+            set("METRICS_PROMETHEUS_MANUALROUTING", "true");
+            set("METRICS_PROMETHEUS_ADDENTRYPOINTSLABELS", "false");
+            set("METRICS_PROMETHEUS_ADDSERVICESLABELS", "false");
+        }
+        if has_sockets {
+            let buckets = LATENCY_BOUNDS_MS.map(|ms| (f64::from(ms) / 1_000.0).to_string());
+            set("METRICS_PROMETHEUS_BUCKETS", &buckets.join(","));
             set("ENTRYPOINTS_CAPSTAN_OBSERVABILITY_METRICS", "false");
+            all.insert(metrics::VARIABLE.to_owned(), "true".to_owned());
         }
         all
     }
@@ -258,6 +272,11 @@ impl ProxyOptions {
                 "forwardingTimeouts": { "dialTimeout": "1s", "responseHeaderTimeout": "2s" },
             } },
         } });
+        if has_sockets {
+            let rule = format!("ClientIP(`127.0.0.1`) && Host(`127.0.0.1`) && Path(`{}`)", metrics::PATH);
+            file["http"]["routers"]["metrics"] =
+                json!({ "entryPoints": ["capstan"], "rule": rule, "service": "prometheus@internal" });
+        }
         if !config.hooks_host.is_empty() || !config.ui_host.is_empty() {
             // A server closes an idle connection after a while, and a webhook must not be sent just then.
             let timeouts = json!({ "dialTimeout": "1s", "idleConnTimeout": "5s" });

@@ -1,6 +1,7 @@
 //! `capstan lrp logs NAME`: the output of an instance, or of all.
 
 pub(crate) mod all;
+pub(crate) mod window;
 
 use std::collections::BTreeSet;
 
@@ -10,6 +11,7 @@ use capstan_client::{
 };
 use serde_json::json;
 
+use self::window::LineWindow;
 use super::about_lrp;
 use crate::{
     console::Console,
@@ -44,6 +46,9 @@ pub struct Logs {
     /// (2h)
     #[arg(long, value_name = "WHEN", value_parser = when::parse)]
     since: Option<When>,
+    /// Only lines written before this time, written as for --since
+    #[arg(long, value_name = "WHEN", value_parser = when::parse, conflicts_with = "follow")]
+    until: Option<When>,
     /// Only lines of this stream
     #[arg(long, value_enum)]
     stream: Option<StreamArg>,
@@ -65,6 +70,7 @@ enum StreamArg {
 }
 
 pub(super) async fn run(logs: &Logs, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
+    let until = logs.until.map(|until| until.from((console.now)()));
     let query = LogQuery {
         follow: logs.follow,
         since: logs.since.map(|since| since.from((console.now)())),
@@ -72,7 +78,7 @@ pub(super) async fn run(logs: &Logs, options: &CallOptions, console: &mut Consol
             StreamArg::Stdout => Stream::Out,
             StreamArg::Stderr => Stream::Err,
         }),
-        tail: logs.tail,
+        tail: logs.tail.filter(|_| until.is_none()),
         version: logs.version,
     };
     let (client, guid) = (options.client()?, &logs.guid);
@@ -80,7 +86,8 @@ pub(super) async fn run(logs: &Logs, options: &CallOptions, console: &mut Consol
         let LogQuery { follow, since, stream, tail, .. } = query;
         let query =
             LrpOutputQuery { first_index: logs.index, since, tail, stream, grep: logs.grep.clone(), follow };
-        return all::run(&client, guid, query, options.output, console).await;
+        return all::run(&client, guid, query, LineWindow::new(until, logs.tail), options.output, console)
+            .await;
     }
     let indexes: BTreeSet<u32> = match client.instances_of(guid).await {
         Ok(instances) => instances.iter().map(|instance| instance.index).collect(),
@@ -100,11 +107,18 @@ pub(super) async fn run(logs: &Logs, options: &CallOptions, console: &mut Consol
         console.note(&format!("showing {guid}/{index}, one of {} instances; {others}", indexes.len()))?;
     }
     let mut last = None;
+    let mut window = LineWindow::new(until, logs.tail);
     while let Some(line) = lines.next().await.map_err(|error| broken(error, logs, index, last))? {
-        last = show_line(line, options.output, console)?.or(last);
+        let at = until.and_then(|_| serde_json::from_str::<OutputLine>(&line).ok()).map(|line| line.at);
+        if let Some(line) = window.offer(index, at, line) {
+            last = show_line(line, options.output, console)?.or(last);
+        }
         if logs.follow {
             console.flush()?;
         }
+    }
+    for line in window.finish() {
+        show_line(line, options.output, console)?;
     }
     if logs.follow {
         let next = last.map_or_else(|| format!("capstan lrp show {guid}"), |last| resume(logs, index, last));

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use capstan_client::{Client, StopSubject, StopWait, cluster::MachineState, words::count};
+use capstan_model::{machine::versions::V7, requests::triggers::holds::ALERT_HOLD_MAX};
 use tokio::time::{Instant, timeout};
 
 use super::{about_node, machine};
@@ -28,6 +29,15 @@ pub struct Drain {
     /// Time limit of --wait
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = humantime::parse_duration)]
     wait_max: Duration,
+    /// Hold back the alerts of the node for this time, such as 30m, or until its undrain; what still lasts then fires
+    #[arg(long, value_name = "DURATION", value_parser = parse_hold)]
+    hold_alerts: Option<Duration>,
+}
+
+fn parse_hold(text: &str) -> Result<Duration, String> {
+    let hold = humantime::parse_duration(text).map_err(|error| error.to_string())?;
+    let longest = humantime::format_duration(ALERT_HOLD_MAX);
+    (hold <= ALERT_HOLD_MAX).then_some(hold).ok_or_else(|| format!("the longest hold is {longest}"))
 }
 
 #[derive(Debug, clap::Args)]
@@ -44,7 +54,22 @@ pub(super) async fn drain(
 ) -> Result<(), Failure> {
     let client = options.client()?;
     let node = NamedNode::resolve(&client, &drain.node).await?;
-    let response = client.drain_node(node.id, true).await.map_err(about_node)?;
+    let response = match drain.hold_alerts {
+        None => client.drain_node(node.id, true).await.map_err(about_node)?,
+        // An older server would drain the node, and ignore the hold.
+        Some(_) if client.cluster_status().await?.version < Some(V7) => {
+            let message = format!("--hold-alerts needs cluster version {V7}");
+            return Err(Failure::new(Exit::Refused, message, "capstan cluster status"));
+        }
+        Some(hold) => {
+            let response = client.drain_node_quietly(node.id, hold).await.map_err(about_node)?;
+            console.note(&format!(
+                "the alerts of node {node} are held back for {}",
+                humantime::format_duration(hold)
+            ))?;
+            response
+        }
+    };
     note_pinned(&response, console)?;
     if drain.wait {
         let processes = StopWait::begin(&client, StopSubject::Node(node.id), drain.wait_max).await;

@@ -32,6 +32,9 @@ struct NodeRow {
     no_vote_reason: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     replication_error: Option<String>,
+    /// What its replacement, removal or drain waits for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    wait: Option<String>,
     name: Option<String>,
     kind: Option<MachineKind>,
     reserved: bool,
@@ -69,12 +72,22 @@ fn merged(mut servers: BTreeMap<u64, NodeRow>, machines: Vec<Machine>, selects_a
 }
 
 fn listed(server: Option<NodeRow>, machine: Machine) -> NodeRow {
-    let Machine { id, name, kind, state, reserved, labels, .. } = machine;
+    let Machine { id, name, kind, state, reserved, labels, wait, .. } = machine;
+    let wait = wait.map(|wait| wait.sentence());
     let state = match &server {
         Some(server) if state != MachineState::Unreachable => server.state,
         _ => state.name(),
     };
-    NodeRow { id, state, name: Some(name), kind: Some(kind), reserved, labels, ..server.unwrap_or_default() }
+    NodeRow {
+        id,
+        state,
+        name: Some(name),
+        kind: Some(kind),
+        reserved,
+        labels,
+        wait,
+        ..server.unwrap_or_default()
+    }
 }
 
 /// All servers by id. A new member has not reported yet, and a cluster of version 1 has no members.
@@ -128,7 +141,11 @@ fn table(nodes: &[NodeRow]) -> Table {
             Cell::text(node.state).shaded(shade),
             Cell::text(if node.votes { "yes" } else { "no" }),
             Cell::text(
-                node.replication_error.as_deref().or(node.no_vote_reason.as_deref()).unwrap_or_default(),
+                node.replication_error
+                    .as_deref()
+                    .or(node.wait.as_deref())
+                    .or(node.no_vote_reason.as_deref())
+                    .unwrap_or_default(),
             ),
         ];
         let added = machines::columns(node.name.as_deref(), node.kind, &node.labels, node.reserved);

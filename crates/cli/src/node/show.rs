@@ -37,6 +37,17 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
         ("tasks", machine.tasks.to_string()),
         ("jobs", machine.jobs.to_string()),
     ]))?;
+    if let Some(wait) = machine.wait {
+        console.line(format!("\n{}\nnext: {}", escape::line(&wait.sentence()), escape::line(&wait.next)))?;
+    }
+    let now = (console.now)();
+    if let Some(left) = machine.alerts_held_until.and_then(|until| capstan_client::words::between(now, until))
+    {
+        console.line(format!(
+            "\nits alerts are held back for another {}",
+            capstan_client::words::duration(left)
+        ))?;
+    }
     for disk in disks().await? {
         console.line(format!("\n{}", describe(&disk)))?;
     }

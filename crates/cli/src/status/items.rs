@@ -18,7 +18,8 @@ pub(super) fn finding(finding: &Finding) -> Item {
         matches!(code, Problem::UnreachableWorkers | Problem::WorkerAlarm | Problem::WorkerBinary);
     let problem =
         if outage_of.is_some() || is_of_workers { format!("{problem}: {evidence}") } else { problem.clone() };
-    Item { part: Part::Cluster, problem, next: next.clone() }
+    let consequences = finding.consequences.iter().map(|it| it.problem.clone()).collect();
+    Item { part: Part::Cluster, problem, next: next.clone(), consequences }
 }
 
 pub(super) fn approval(approval: &PendingApproval, now: UtcTime) -> Item {
@@ -31,6 +32,7 @@ pub(super) fn approval(approval: &PendingApproval, now: UtcTime) -> Item {
             ago(*since, now)
         ),
         next: format!("capstan request approve {} {}", quoted(request_id), quoted(job_id)),
+        consequences: Vec::new(),
     }
 }
 
@@ -56,6 +58,7 @@ pub(super) fn mixed(stack: &ComposeProject, now: UtcTime) -> Option<Item> {
             release.number
         ),
         next: format!("capstan compose -p {name} rollback"),
+        consequences: Vec::new(),
     })
 }
 
@@ -79,6 +82,7 @@ pub(super) fn update(open: &OpenUpdate, stacks: &[ComposeProject], now: UtcTime)
                 stack.name, failed.reason
             ),
             next: format!("capstan compose -p {} logs {}", stack.name, quoted(service)),
+            consequences: Vec::new(),
         };
     }
     let (what, command) = match &update.failed {
@@ -95,7 +99,7 @@ pub(super) fn update(open: &OpenUpdate, stacks: &[ComposeProject], now: UtcTime)
         None => (update.to_string(), "show"),
     };
     let next = format!("capstan lrp {command} {}", quoted(guid));
-    Item { part: Part::Updates, problem: format!("process {guid}: {what}"), next }
+    Item { part: Part::Updates, problem: format!("process {guid}: {what}"), next, consequences: Vec::new() }
 }
 
 pub(super) fn process(lrp: &LrpSummary, stacks: &[ComposeProject]) -> Item {
@@ -107,7 +111,12 @@ pub(super) fn process(lrp: &LrpSummary, stacks: &[ComposeProject]) -> Item {
         ),
         None => (format!("process {guid}"), format!("capstan lrp explain {}", quoted(guid))),
     };
-    Item { part: Part::Processes, problem: format!("{name} runs {running} of {wanted}: {problem}"), next }
+    Item {
+        part: Part::Processes,
+        problem: format!("{name} runs {running} of {wanted}: {problem}"),
+        next,
+        consequences: Vec::new(),
+    }
 }
 
 pub(super) fn failure(request: &RequestDetail, now: UtcTime) -> Item {
@@ -121,6 +130,7 @@ pub(super) fn failure(request: &RequestDetail, now: UtcTime) -> Item {
         part: Part::FailedRequests,
         problem: format!("request {} {how}", request.kind),
         next: format!("capstan request show {}", quoted(&request.id)),
+        consequences: Vec::new(),
     }
 }
 
@@ -138,7 +148,7 @@ pub(super) fn missed(entry: &TriggerEntry, now: UtcTime) -> Option<Item> {
 fn trigger(entry: &TriggerEntry, what: &str, command: &str) -> Item {
     let name = format!("{}/{}", entry.request, entry.name);
     let next = format!("capstan trigger {command} {}", quoted(&name));
-    Item { part: Part::Triggers, problem: format!("trigger {name} {what}"), next }
+    Item { part: Part::Triggers, problem: format!("trigger {name} {what}"), next, consequences: Vec::new() }
 }
 
 #[cfg(test)]

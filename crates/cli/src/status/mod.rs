@@ -9,15 +9,19 @@ mod screen;
 #[cfg(test)]
 mod tests;
 
-use self::report::Report;
+use self::report::{Part, Report};
 use crate::{
     console::Console,
     failure::{Exit, Failure},
     options::CallOptions,
 };
 
-/// The exit codes, as `--help` shows them.
+/// The related commands and the exit codes, as `--help` shows them.
 pub(crate) const EXIT_CODES: &str = "\
+Start here. Two commands go further:
+  capstan cluster doctor  shows the evidence for each problem of the cluster
+  capstan cluster status  shows the Raft state of each server
+
 Exit codes:
   0  everything was checked, and nothing needs attention
   1  something needs attention, or could not be checked
@@ -31,5 +35,17 @@ pub(crate) async fn run(options: &CallOptions, console: &mut Console) -> Result<
     let now = (console.now)();
     let report = Report::of(read::all(options, now).await?, now)?;
     options.output.print(&report, screen::render(&report, console), console)?;
+    if let Some(next) = further_command(&report) {
+        options.output.suggest(next, console)?;
+    }
     if report.is_healthy() { Ok(()) } else { Err(Failure::Shown(Exit::Refused)) }
+}
+
+fn further_command(report: &Report) -> Option<&'static str> {
+    let lacks_server = report.cluster.as_ref().is_some_and(|machines| machines.responding < machines.servers);
+    if lacks_server {
+        return Some("capstan cluster doctor shows the evidence, and capstan cluster status each server");
+    }
+    let is_of_cluster = report.attention.iter().any(|item| item.part == Part::Cluster);
+    is_of_cluster.then_some("capstan cluster doctor shows the evidence")
 }

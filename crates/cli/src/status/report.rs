@@ -3,6 +3,7 @@
 use capstan_client::{
     CallError,
     attention::Attention,
+    cluster::ClusterWait,
     cluster::LrpSummary,
     spin_cycle::{State, UtcTime},
 };
@@ -22,6 +23,9 @@ pub(super) struct Report {
     pub(super) requests: Option<Requests>,
     /// In the order of [`Part`].
     pub(super) attention: Vec<Item>,
+    /// The operations that continue by themselves.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) waits: Vec<ClusterWait>,
     /// The parts that have more than the report counts or lists.
     pub(super) truncated: Vec<Part>,
     pub(super) unchecked: Vec<UncheckedPart>,
@@ -72,6 +76,9 @@ pub(super) struct Item {
     pub(super) part: Part,
     pub(super) problem: String,
     pub(super) next: String,
+    /// The problems that follow from this one.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) consequences: Vec<String>,
 }
 
 /// A part of the report that could not be read, with the reason and the next step.
@@ -122,6 +129,7 @@ impl Report {
         report.processes = processes.as_deref().map(Processes::of);
         report.requests = requests.as_ref().map(Requests::of);
 
+        report.waits = cluster.as_ref().map(DoctorReport::waits).unwrap_or_default();
         let findings = cluster.map(|cluster| cluster.findings).unwrap_or_default();
         let found = Attention::of(findings, updates.updates, processes.unwrap_or_default(), triggers);
         report.attention.extend(found.findings.iter().map(finding));

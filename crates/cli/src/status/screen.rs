@@ -14,6 +14,7 @@ const HEAD_LINES: usize = 4;
 const SENTENCE_CHARS_MAX: usize = 118;
 /// The most types of running requests that are named.
 const TYPES_MAX: usize = 3;
+const WAITS_MAX: usize = 3;
 
 /// The parts with items: the name of one item, that of several, and the command that lists all.
 const LISTS: [(Part, &str, &str, &str); 6] = [
@@ -44,21 +45,29 @@ impl List<'_> {
     }
 
     fn lines(&self) -> usize {
-        2 * self.shown + usize::from(self.has_rest())
+        let consequences =
+            self.items[..self.shown].iter().filter(|item| !item.consequences.is_empty()).count();
+        2 * self.shown + consequences + usize::from(self.has_rest())
     }
 }
 
 pub(super) fn render(report: &Report, console: &Console) -> String {
     let mut lines = vec![counts(report, console), String::new()];
     let unchecked = unchecked(&report.unchecked, console);
-    let lists = fitted(report, LINES_MAX - HEAD_LINES - unchecked.len());
+    let waits = waits(report, console);
+    let lists = fitted(report, LINES_MAX - HEAD_LINES - unchecked.len() - waits.len());
     for ((part, one, many, command), list) in LISTS.into_iter().zip(&lists) {
         let mark = match part {
             Part::Approvals => console.painted(Shade::Busy, "?"),
             _ => console.painted(Shade::Bad, "!"),
         };
         for item in &list.items[..list.shown] {
-            lines.extend(entry(&mark, &item.problem, &item.next, console));
+            let [problem, next] = entry(&mark, &item.problem, &item.next, console);
+            lines.push(problem);
+            if !item.consequences.is_empty() {
+                lines.push(format!("  so {}", sentence(&item.consequences.join("; "), console)));
+            }
+            lines.push(next);
         }
         if list.has_rest() {
             let rest = match (list.items.len() - list.shown, list.is_truncated) {
@@ -69,6 +78,7 @@ pub(super) fn render(report: &Report, console: &Console) -> String {
             lines.push(format!("  {rest}: {command}"));
         }
     }
+    lines.extend(waits);
     lines.extend(unchecked);
     if report.is_healthy() {
         lines.push(console.painted(Shade::Good, "nothing needs attention"));
@@ -91,6 +101,19 @@ fn fitted(report: &Report, lines_max: usize) -> [List<'_>; 6] {
         longest.shown -= 1;
     }
     lists
+}
+
+/// The first operations that wait.
+fn waits(report: &Report, console: &Console) -> Vec<String> {
+    let mark = console.painted(Shade::Busy, "…");
+    let shown = report.waits.iter().take(WAITS_MAX);
+    let mut lines: Vec<String> =
+        shown.map(|wait| format!("{mark} {}", sentence(&wait.sentence(), console))).collect();
+    if report.waits.len() > WAITS_MAX {
+        lines
+            .push(format!("  and {} more that wait: capstan cluster doctor", report.waits.len() - WAITS_MAX));
+    }
+    lines
 }
 
 fn counts(report: &Report, console: &Console) -> String {

@@ -158,7 +158,8 @@ requests   1 running (deploy), 1 waiting
 ! trigger backup/nightly missed a start 20 min ago: no leader
   next: capstan trigger show backup/nightly
 ";
-    assert_eq!((&*ran.out, &*ran.err, ran.exit), (expected, "", Exit::Refused));
+    let further = "next: capstan cluster doctor shows the evidence\n";
+    assert_eq!((&*ran.out, &*ran.err, ran.exit), (expected, further, Exit::Refused));
 }
 
 #[tokio::test]

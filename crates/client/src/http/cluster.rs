@@ -43,6 +43,19 @@ impl Client {
         self.call(&HttpRequest::new(Method::POST, path, Repeat::Harmless)).await?.json()
     }
 
+    /// Drains a node, and holds back its alerts for this time or until its undrain. It needs cluster version 7:
+    /// servers of 0.5.0 ignore the time.
+    pub async fn drain_node_quietly(
+        &self,
+        node: u64,
+        hold_alerts: std::time::Duration,
+    ) -> Result<NodeDrain, CallError> {
+        let mut call =
+            HttpRequest::new(Method::POST, format!("/cluster/v1/nodes/{node}/drain"), Repeat::Harmless);
+        call.query.push(("hold_alerts_seconds", hold_alerts.as_secs().to_string()));
+        self.call(&call).await?.json()
+    }
+
     /// Reads a cell with its instances and tasks. The status is 404 if there is none.
     pub async fn cell(&self, id: &str) -> Result<CellDetail, CallError> {
         let path = format!("/cluster/v1/cells/{}", segment(id)?);

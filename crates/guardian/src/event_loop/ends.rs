@@ -46,8 +46,8 @@ impl EventLoop {
             .collect();
         for key in settled {
             let Some(mut child) = self.register.end(&key) else { continue };
+            child.write_log(key, &self.spool);
             if child.has_log() {
-                child.write_log(key, &self.spool);
                 self.spool.close(key);
             }
             if let Some(keeper) = child.take_idle_keeper().filter(|_| self.purge.is_none()) {

@@ -33,6 +33,7 @@ use crate::{
     child::{Child, Pipe},
     clock::BootTime,
     defaults::ProcessDefaults,
+    forwarding::ForwardingDirectory,
     instance::Slot,
     instances::Instances,
     keeper::KeeperPool,
@@ -128,7 +129,7 @@ impl EventLoop {
         let mask = if service.is_some() { signals::of_service() } else { signals::child_ended() };
         let timer = TimerFd::new(ClockId::CLOCK_BOOTTIME, TimerFlags::TFD_NONBLOCK | TimerFlags::TFD_CLOEXEC);
         Ok(Self {
-            spool: Spool::start(LogDirectory::of(&defaults.data))?,
+            spool: Spool::start(LogDirectory::of(&defaults.data), ForwardingDirectory::of(&defaults.data))?,
             defaults,
             link,
             service,

@@ -25,6 +25,7 @@ use std::{
 use capstan_base::ids::{JobId, RequestId, TryNo};
 
 use crate::{
+    forwarding::ignore_missing,
     output::Stream,
     protocol::{OutputPiece, OutputPlace},
 };
@@ -74,7 +75,7 @@ impl LogDirectory {
             let name = log.file_name();
             match name.to_str().and_then(|name| name.split_once('-')?.0.parse::<RequestId>().ok()) {
                 Some(request) if deleted.contains(&request) => {
-                    unless_missing(fs::remove_dir_all(log.path()))?;
+                    ignore_missing(fs::remove_dir_all(log.path()))?;
                 }
                 request => kept.extend(request),
             }
@@ -86,17 +87,27 @@ impl LogDirectory {
         &self.0
     }
 
-    pub fn path_of(&self, (request, job, try_no): LogKey) -> PathBuf {
-        self.0.join(format!("{request}-{job}-{try_no}"))
+    pub fn path_of(&self, key: LogKey) -> PathBuf {
+        self.0.join(log_name(key))
     }
 }
 
-fn entries(directory: &Path) -> io::Result<Vec<DirEntry>> {
-    unless_missing(fs::read_dir(directory).and_then(Iterator::collect))
+/// Whether more may follow the result of [`LogDirectory::read`].
+pub fn is_full_page(pieces: &[OutputPiece]) -> bool {
+    pieces.iter().map(segment::stored_bytes).sum::<usize>() >= PAGE_BYTES
 }
 
-/// Both the guardian and the node remove files, so a missing one counts as empty.
-fn unless_missing<T: Default>(result: io::Result<T>) -> io::Result<T> {
-    result
-        .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(T::default()) } else { Err(error) })
+fn log_name((request, job, try_no): LogKey) -> String {
+    format!("{request}-{job}-{try_no}")
+}
+
+/// The try whose log has a directory of this name.
+pub fn parse_log_name(name: &str) -> Option<LogKey> {
+    let (request, rest) = name.split_once('-')?;
+    let (job, try_no) = rest.rsplit_once('-')?;
+    Some((request.parse().ok()?, job.parse().ok()?, TryNo(try_no.parse().ok()?)))
+}
+
+fn entries(directory: &Path) -> io::Result<Vec<DirEntry>> {
+    ignore_missing(fs::read_dir(directory).and_then(Iterator::collect))
 }

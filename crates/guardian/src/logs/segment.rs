@@ -10,8 +10,8 @@ use std::{
 
 use capstan_base::time::Timestamp;
 
-use super::{entries, unless_missing};
-use crate::{output::Stream, protocol::OutputPiece};
+use super::entries;
+use crate::{forwarding::ignore_missing, output::Stream, protocol::OutputPiece};
 
 const HEADER_BYTES: usize = 16;
 
@@ -67,7 +67,7 @@ pub(super) fn read(log: &Path, stream: Stream, after: u64, wanted: usize) -> io:
     let first = starts.partition_point(|start| *start <= after).saturating_sub(1);
     let (mut pieces, mut found) = (Vec::new(), 0);
     for mut offset in starts.into_iter().skip(first) {
-        let records = unless_missing(fs::read(path(log, stream, offset)))?;
+        let records = ignore_missing(fs::read(path(log, stream, offset)))?;
         for (at, bytes) in decode(&records) {
             let known = usize::try_from(after.saturating_sub(offset)).unwrap_or(usize::MAX);
             if known < bytes.len() {

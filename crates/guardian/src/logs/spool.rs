@@ -14,9 +14,10 @@ use std::{
     time::Duration,
 };
 
-use super::{LogDirectory, LogKey, store::LogStore};
+use super::{LogDirectory, LogKey, log_name, store::LogStore};
 use crate::{
     clock::BootTime,
+    forwarding::{ActiveOutput, ForwardingDirectory},
     protocol::{OutputPiece, QuestionId, key::ProcessKey},
 };
 
@@ -33,6 +34,7 @@ type Work = Box<dyn FnOnce(&mut LogStore) + Send>;
 #[derive(Debug)]
 pub(crate) struct Spool {
     queue: Sender<Work>,
+    forwarding: ForwardingDirectory,
     queued_bytes: Arc<AtomicUsize>,
     /// As of the last [`Spool::poll`], so that the timer and the choice of pipes agree.
     is_full: bool,
@@ -42,16 +44,21 @@ pub(crate) struct Spool {
 impl Spool {
     /// # Errors
     /// The operating system refuses a thread.
-    pub(crate) fn start(directory: LogDirectory) -> io::Result<Self> {
+    pub(crate) fn start(directory: LogDirectory, forwarding: ForwardingDirectory) -> io::Result<Self> {
         let (queue, queued) = mpsc::channel::<Work>();
         let mut store = LogStore::new(directory);
         let write_all = move || queued.into_iter().for_each(|work| work(&mut store));
         thread::Builder::new().name("spool".to_owned()).spawn(write_all)?;
-        Ok(Self { queue, queued_bytes: Arc::default(), is_full: false, flushes: Vec::new() })
+        Ok(Self { queue, forwarding, queued_bytes: Arc::default(), is_full: false, flushes: Vec::new() })
     }
 
     pub(crate) fn set_budget(&self, bytes: u64) {
         self.push(move |store| store.set_budget(bytes));
+    }
+
+    /// Whether a process needs a log however little it writes, because the node forwards all output from the logs.
+    pub(crate) fn wants_all_of(&self, key: ProcessKey) -> bool {
+        log_of(key).is_some() && self.forwarding.is_on()
     }
 
     /// Queues the next output of a process, which has written `total` bytes by now.
@@ -63,8 +70,10 @@ impl Spool {
         }
         let (size, queued) = (bytes + size_of_val(&*pieces), Arc::clone(&self.queued_bytes));
         queued.fetch_add(size, Ordering::Relaxed);
+        let forwarding = self.forwarding.clone();
         self.push(move |store| {
             store.append(key, &pieces);
+            forwarding.mark(&ActiveOutput::Try(log_name(key)));
             queued.fetch_sub(size, Ordering::Relaxed);
         });
     }

@@ -13,8 +13,8 @@ use std::{
 
 use capstan_os::Space;
 
-use super::{LogDirectory, LogKey, entries, segment, unless_missing};
-use crate::{log::log_line, output::Stream, protocol::OutputPiece};
+use super::{LogDirectory, LogKey, entries, segment};
+use crate::{forwarding::ignore_missing, log::log_line, output::Stream, protocol::OutputPiece};
 
 /// A longer stream loses its middle. At least half of this stays at each end.
 const LOG_BYTES_MAX: u64 = 100 * 1024 * 1024;
@@ -115,7 +115,7 @@ impl LogStore {
             let target = limit.saturating_sub(bytes.max(limit / 10));
             for (_, bytes, log) in logs {
                 if used > target && !self.open.contains_key(&log) {
-                    unless_missing(fs::remove_dir_all(log))?;
+                    ignore_missing(fs::remove_dir_all(log))?;
                     used -= bytes;
                 }
             }

@@ -116,7 +116,8 @@ fn pruning_removes_only_the_named_requests() {
 fn a_slow_disk_fills_the_queue_and_loses_nothing() {
     let (_data, logs, mut earlier) = empty();
     earlier.append(key(1), &[piece(Stream::Stderr, 0)]);
-    let mut spool = Spool::start(logs.clone()).unwrap();
+    let mut spool =
+        Spool::start(logs.clone(), crate::forwarding::ForwardingDirectory::of(logs.path())).unwrap();
     let (release, disk) = mpsc::channel::<()>();
     spool.push(move |_| disk.recv().unwrap());
     let (request, job, try_no) = key(1);

@@ -18,7 +18,7 @@ impl Lines {
     }
 
     /// The last line, if it has no end yet.
-    pub(crate) fn partial(&self) -> &[u8] {
+    pub fn partial(&self) -> &[u8] {
         &self.partial
     }
 

@@ -12,8 +12,8 @@ mod writer;
 
 pub use self::{
     lines::{LINE_BYTES_MAX, Lines},
-    reader::{Cursor, Page, Query, exists, find, find_where, read_from},
+    reader::{Cursor, Page, Query, exists, find, find_where, read_from, valid_cursor},
     record::{OutputRecord, Stream},
-    segments::{Bounds, remove_old},
+    segments::{Bounds, UNSENT_SEGMENTS_MAX, remove_old},
     writer::Writer,
 };

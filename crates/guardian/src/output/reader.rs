@@ -3,6 +3,7 @@
 use std::{
     fs::File,
     io::{self, BufRead, BufReader, Seek, SeekFrom},
+    os::unix::fs::FileExt,
     path::Path,
 };
 
@@ -118,6 +119,21 @@ pub fn read_from(directory: &Path, from: Cursor, bytes_max: u64) -> io::Result<P
         }
     }
     Ok(page)
+}
+
+/// Checks a stored cursor. A power cut may have taken the end of the files, and new lines may have taken its place. Then
+/// the result is the start of a file, so that lines repeat instead of being skipped.
+///
+/// # Errors
+/// The directory cannot be read.
+pub fn valid_cursor(directory: &Path, stored: Cursor) -> io::Result<Cursor> {
+    let newest = segments::list(directory)?.last().copied().unwrap_or(0);
+    let is_after_line = stored.offset.checked_sub(1).is_some_and(|last| {
+        let mut byte = [0];
+        let file = File::open(segments::path(directory, stored.segment));
+        file.and_then(|file| file.read_exact_at(&mut byte, last)).is_ok() && byte == *b"\n"
+    });
+    Ok(if is_after_line { stored } else { Cursor { segment: stored.segment.min(newest), offset: 0 } })
 }
 
 /// Iterates over the complete lines of one file.

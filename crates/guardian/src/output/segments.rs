@@ -6,6 +6,13 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use capstan_os::Space;
+
+use crate::forwarding::{ActiveOutput, ForwardingDirectory, SentPosition, ignore_missing};
+
+/// The most files of an output while they wait for the log collector, and the disk has room.
+pub const UNSENT_SEGMENTS_MAX: usize = 256;
+
 /// The rotation and retention limits of an instance's output files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bounds {
@@ -45,36 +52,70 @@ pub(super) fn path(directory: &Path, number: u64) -> PathBuf {
     directory.join(format!("{number:010}.log"))
 }
 
-/// Removes files beyond the bounds, but never the newest.
-pub(super) fn trim(directory: &Path, bounds: &Bounds, now: SystemTime) -> io::Result<()> {
+/// Removes files beyond the bounds, but never the newest. `forwarding` is `None` while it is off.
+pub(super) fn trim(
+    directory: &Path,
+    bounds: &Bounds,
+    now: SystemTime,
+    forwarding: Option<&ForwardingDirectory>,
+) -> io::Result<()> {
     let numbers = list(directory)?;
     let Some((_, closed)) = numbers.split_last() else { return Ok(()) };
-    let too_many = numbers.len().saturating_sub(bounds.segments_max);
+    let sent = forwarding.map(|_| SentPosition::read(directory).unwrap_or_default());
+    let unsent_max = if sent.is_some() && has_room(directory) { UNSENT_SEGMENTS_MAX } else { 0 };
     for (place, number) in closed.iter().enumerate() {
         let path = path(directory, *number);
+        let is_unsent = sent.is_some_and(|sent| *number >= sent.place[0]);
+        let files_max = if is_unsent { unsent_max.max(bounds.segments_max) } else { bounds.segments_max };
         let is_old = || {
             let written = fs::metadata(&path)?.modified()?;
             io::Result::Ok(now.duration_since(written).is_ok_and(|age| age > bounds.age_max))
         };
-        if place < too_many || is_old()? {
-            fs::remove_file(&path)?;
+        if numbers.len() - place <= files_max && !is_old()? {
+            break;
         }
+        if let Some((forwarding, sent)) = forwarding.zip(sent) {
+            forwarding.note_dropped(unsent_lines(directory, *number, sent)?);
+        }
+        fs::remove_file(&path)?;
     }
     Ok(())
 }
 
+/// Unsent lines give way well before the node refuses writes.
+fn has_room(directory: &Path) -> bool {
+    Space::at(directory).is_ok_and(|disk| disk.free > 3 * disk.reserve())
+}
+
+fn unsent_lines(directory: &Path, number: u64, sent: SentPosition) -> io::Result<u64> {
+    let [sent_file, sent_offset] = sent.place;
+    if number < sent_file {
+        return Ok(0);
+    }
+    let bytes = fs::read(path(directory, number))?;
+    let start = if number == sent_file { usize::try_from(sent_offset).unwrap_or(usize::MAX) } else { 0 };
+    Ok(bytes.iter().skip(start).filter(|byte| **byte == b'\n').count() as u64)
+}
+
 /// Removes the outputs below `root` that have no line younger than `age_max`. `root` has a directory for each
-/// LRP, with a directory for each index. Blocks.
+/// LRP, with a directory for each index. It counts the lines that the log collector still lacks. Blocks.
 ///
 /// # Errors
 /// A file or directory cannot be read or removed. A missing `root` is not an error.
-pub fn remove_old(root: &Path, age_max: Duration) -> io::Result<()> {
+pub fn remove_old(root: &Path, age_max: Duration, forwarding: &ForwardingDirectory) -> io::Result<()> {
     let now = SystemTime::now();
+    let unsent = ignore_missing(forwarding.marked())?;
     for lrp in directories(root)? {
         for index in directories(&lrp)? {
             let last_file = list(&index)?.last().map(|number| path(&index, *number));
             let written = fs::metadata(last_file.as_ref().unwrap_or(&index))?.modified()?;
             if now.duration_since(written).is_ok_and(|age| age > age_max) {
+                if ActiveOutput::of_lines(&index).is_some_and(|output| unsent.contains(&output)) {
+                    let sent = SentPosition::read(&index).unwrap_or_default();
+                    for number in list(&index)? {
+                        forwarding.note_dropped(unsent_lines(&index, number, sent)?);
+                    }
+                }
                 fs::remove_dir_all(&index)?;
             }
         }
@@ -109,9 +150,10 @@ mod tests {
             let file = fs::File::options().append(true).open(path(&root.path().join(output), 1)).unwrap();
             file.set_modified(long_ago).unwrap();
         }
-        remove_old(root.path(), Duration::from_secs(500)).unwrap();
+        let forwarding = ForwardingDirectory::of(root.path());
+        remove_old(root.path(), Duration::from_secs(500), &forwarding).unwrap();
         let left = ["a/0", "a/1", "b"].map(|output| root.path().join(output).exists());
         assert_eq!(left, [false, true, false]);
-        remove_old(&root.path().join("missing"), Duration::ZERO).unwrap();
+        remove_old(&root.path().join("missing"), Duration::ZERO, &forwarding).unwrap();
     }
 }

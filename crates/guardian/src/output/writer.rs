@@ -4,13 +4,14 @@ use std::{
     fs::{self, File, OpenOptions},
     io::{self, Write},
     path::{Path, PathBuf},
-    time::SystemTime,
+    time::{Instant, SystemTime},
 };
 
 use super::{
     record::OutputRecord,
     segments::{self, Bounds},
 };
+use crate::forwarding::{ActiveOutput, ForwardingDirectory, MARK_EVERY};
 
 /// The only writer of an instance's output files. It passes lines to the operating system at once and never syncs: the
 /// last lines before a power cut are not worth that time.
@@ -19,6 +20,8 @@ pub struct Writer {
     directory: PathBuf,
     bounds: Bounds,
     current: Segment,
+    forwarding: Option<ForwardingDirectory>,
+    marked_at: Option<Instant>,
 }
 
 /// The newest file.
@@ -40,7 +43,13 @@ impl Writer {
         fs::create_dir_all(directory)?;
         let number = segments::list(directory)?.last().copied().unwrap_or(1);
         let current = Segment::open(directory, number)?;
-        Ok(Self { directory: directory.to_owned(), bounds, current })
+        Ok(Self { directory: directory.to_owned(), bounds, current, forwarding: None, marked_at: None })
+    }
+
+    /// While forwarding is on there, the writer announces its lines, and keeps unsent ones longer.
+    #[must_use]
+    pub fn forwarded_by(self, forwarding: Option<ForwardingDirectory>) -> Self {
+        Self { forwarding, ..self }
     }
 
     /// # Errors
@@ -51,7 +60,20 @@ impl Writer {
         record.encode(&mut line);
         self.current.file.write_all(&line)?;
         self.current.bytes += line.len() as u64;
+        self.mark();
         Ok(())
+    }
+
+    fn mark(&mut self) {
+        if self.marked_at.is_some_and(|at| at.elapsed() < MARK_EVERY) {
+            return;
+        }
+        self.marked_at = Some(Instant::now());
+        if let Some((forwarding, output)) =
+            self.forwarding.as_ref().zip(ActiveOutput::of_lines(&self.directory))
+        {
+            forwarding.mark(&output);
+        }
     }
 
     /// Begins a new file if this one is full or old, and removes files beyond the bounds.
@@ -60,7 +82,8 @@ impl Writer {
         let is_full = self.current.bytes >= self.bounds.segment_bytes;
         if is_full || (self.current.bytes > 0 && age > self.bounds.age_max / 4) {
             self.current = Segment::open(&self.directory, self.current.number + 1)?;
-            segments::trim(&self.directory, &self.bounds, now)?;
+            let forwarding = self.forwarding.as_ref().filter(|forwarding| forwarding.is_on());
+            segments::trim(&self.directory, &self.bounds, now, forwarding)?;
         }
         Ok(())
     }

@@ -33,6 +33,9 @@ const WHAT_BYTES_MAX: usize = 1_000;
 pub struct AuditRange {
     first: u64,
     next: u64,
+    /// See [`Self::first_unforwarded`]. Since version 7.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    forwarded: u64,
 }
 
 /// One change by one caller.
@@ -117,6 +120,11 @@ impl AuditRange {
         self.next
     }
 
+    /// The number of the oldest record that the log collector lacks. It may have been removed.
+    pub fn first_unforwarded(self) -> u64 {
+        self.forwarded
+    }
+
     /// Writes the row `now` over this one. There is no row before the first record.
     pub(super) fn replace_with(self, now: Self, sink: &mut RowSink) {
         let row = |trail: Self| (trail != Self::default()).then_some(trail);
@@ -156,6 +164,12 @@ impl Auth {
             request,
         };
         self.append(&row, sink);
+    }
+
+    pub(crate) fn note_forwarded(&mut self, next: u64, sink: &mut RowSink) {
+        let now = AuditRange { forwarded: next, ..self.trail };
+        self.trail.replace_with(now, sink);
+        self.trail = now;
     }
 
     pub(crate) fn record_denial(&mut self, at: Timestamp, denial: &RecordDenial, sink: &mut RowSink) {
@@ -200,6 +214,12 @@ pub fn page(rows: &dyn RowReader, wanted: &AuditFilter, limit: usize) -> Result<
         records.push(record);
     }
     Ok(Page { records, next })
+}
+
+/// At most `limit` records from this number on, the oldest first.
+pub fn records_from(rows: &dyn RowReader, first: u64, limit: usize) -> Result<Vec<AuditRow>, LoadError> {
+    let found = rows.scan(&record_key(first), &Key::new(Table::Audit).end(), limit);
+    found.iter().map(|(key, value)| read(key, value)).collect()
 }
 
 /// Finds the callers who made changes. Remembers the records of the last log entry, because it may have a

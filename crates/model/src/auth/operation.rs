@@ -235,6 +235,7 @@ impl Operation {
             | Command::AcceptTry(_)
             | Command::Adoption(_)
             | Command::SetImpaired { .. }
+            | Command::AuditForwarded { .. }
             | Command::Expire(_)
             | Command::TrimEvents { .. }
             | Command::TrimRequests(_) => return None,

@@ -54,7 +54,10 @@ pub(crate) fn subject(command: &Command, names: &MachineNames) -> String {
         Command::PauseRequest(pause) => format!("paused request {}", pause.request),
         Command::ResumeRequest(resume) => format!("resumed request {}", resume.request),
         Command::StopRequest(stop) => format!("stopped request {}", stop.request),
-        Command::DrainNode { node } => format!("drained node {}", names.node(*node)),
+        Command::DrainNode { node, hold_alerts_secs: None } => format!("drained node {}", names.node(*node)),
+        Command::DrainNode { node, hold_alerts_secs: Some(secs) } => {
+            format!("drained node {}, and held back its alerts for {secs} s", names.node(*node))
+        }
         Command::UndrainNode { node } => format!("undrained node {}", names.node(*node)),
         Command::PushSpecs(push) => {
             let files = push.files.iter().map(|file| (&*file.path, &*file.text));
@@ -132,6 +135,7 @@ pub(crate) fn subject(command: &Command, names: &MachineNames) -> String {
         | Command::AcceptTry(_)
         | Command::Adoption(_)
         | Command::SetImpaired { .. }
+        | Command::AuditForwarded { .. }
         | Command::Expire(_)
         | Command::TrimEvents { .. }
         | Command::TrimRequests(_) => String::new(),

@@ -17,7 +17,7 @@ use crate::{
         state::State,
         versions,
     },
-    requests::placement::adoption::NodeGuardian,
+    requests::{placement::adoption::NodeGuardian, triggers::holds},
     time::Timestamp,
 };
 
@@ -150,17 +150,30 @@ pub(crate) fn leave(state: &State, incarnation: Incarnation) -> Result<Vec<Event
     Ok(if is_change { vec![Event::NodeLeaving { incarnation }] } else { vec![] })
 }
 
-/// Decides on `DrainNode` and `UndrainNode`. Repeats change nothing. While the cluster is held, no node is
-/// undrained.
-pub(crate) fn drain(state: &State, node: NodeId, draining: bool) -> Result<Vec<Event>, Rejection> {
+/// Decides on `DrainNode`. A repeat changes nothing but the hold.
+pub(crate) fn drain(
+    state: &State,
+    at: Timestamp,
+    node: NodeId,
+    hold_alerts_secs: Option<u32>,
+) -> Result<Vec<Event>, Rejection> {
     let known = state.record(node).ok_or(Rejection::NoSuchNode { node })?;
-    if !draining && state.is_held() {
+    let drained = (!known.draining).then_some(Event::NodeDrained { node, draining: true });
+    let held = hold_alerts_secs.map(|secs| holds::begin(state, at, node, secs));
+    Ok(held.into_iter().chain(drained).collect())
+}
+
+/// Decides on `UndrainNode`. Repeats change nothing. While the cluster is held, no node is undrained.
+pub(crate) fn undrain(state: &State, at: Timestamp, node: NodeId) -> Result<Vec<Event>, Rejection> {
+    let known = state.record(node).ok_or(Rejection::NoSuchNode { node })?;
+    if state.is_held() {
         return Err(Rejection::NotReleased);
     }
-    if !draining && is_leaving_worker(state, node) {
+    if is_leaving_worker(state, node) {
         return Err(Rejection::BeingRemoved { node });
     }
-    Ok(if known.draining == draining { vec![] } else { vec![Event::NodeDrained { node, draining }] })
+    let undrained = known.draining.then_some(Event::NodeDrained { node, draining: false });
+    Ok(holds::end(state, at, node).into_iter().chain(undrained).collect())
 }
 
 /// Decides on `ReportBudget`. An incarnation that has ended changes nothing.

@@ -3,16 +3,20 @@
 //! A released default never changes, since replicas that disagree about it would diverge. A new default needs
 //! a new cluster version.
 
-use std::{num::IntErrorKind, ops::RangeInclusive, str::FromStr, time::Duration};
+use std::{num::IntErrorKind, ops::RangeInclusive, str::FromStr, sync::Arc, time::Duration};
 
 use capstan_base::network_policy::MappedPorts;
 use serde::{Deserialize, Serialize};
 
-use crate::machine::{
-    event::Event,
-    rejection::Rejection,
-    reply::{CommandOutput, Decision},
-    rows::{self, Key, LoadError, RowSink, Table},
+use crate::{
+    forwarding::CollectorUrl,
+    machine::{
+        event::Event,
+        rejection::Rejection,
+        reply::{CommandOutput, Decision},
+        rows::{self, Key, LoadError, RowSink, Table},
+        state::State,
+    },
 };
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -93,6 +97,8 @@ impl FromStr for DiegoFields {
 pub enum Bounds {
     Numbers(RangeInclusive<u64>),
     Words(&'static [&'static str]),
+    /// See [`CollectorUrl`].
+    UrlOrOff,
 }
 
 /// The name, default, bounds and description of a cluster setting.
@@ -111,7 +117,7 @@ pub struct Definition {
 macro_rules! settings {
     ($(#[doc = $meaning:literal] $name:ident: $variant:ident($value:ty) = $default:expr, $bounds:expr;)+) => {
         /// One setting and its value.
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+        #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
         pub enum Setting {
             $(#[doc = $meaning] $variant($value),)+
         }
@@ -140,7 +146,7 @@ macro_rules! settings {
         impl Settings {
             /// Every setting as it is now, in the order of their numbers.
             pub fn all(&self) -> Vec<Setting> {
-                vec![$(Setting::$variant(self.$name),)+]
+                vec![$(Setting::$variant(self.$name.clone()),)+]
             }
 
             fn assign(&mut self, setting: Setting) {
@@ -207,6 +213,8 @@ settings! {
     diego_fields: DiegoFields(DiegoFields) = DiegoFields::Ignore, Bounds::Words(&["ignore", "enforce"]);
     /// Whether containers reach the mapped ports of other projects; with logged they do, and their output says so
     mapped_ports: MappedPorts(MappedPorts) = MappedPorts::Open, Bounds::Words(&MappedPorts::NAMES);
+    /// OpenTelemetry collector that gets all output, the access log and the audit log, by OTLP over HTTP
+    log_collector: LogCollector(CollectorUrl) = CollectorUrl::OFF, Bounds::UrlOrOff;
 }
 
 /// Hours and days are counted in log time.
@@ -273,6 +281,11 @@ impl Settings {
         self.mapped_ports
     }
 
+    /// `None` while nothing is forwarded.
+    pub fn log_collector(&self) -> Option<&Arc<str>> {
+        self.log_collector.get()
+    }
+
     pub fn artifact_age_max(&self) -> Duration {
         DAY * self.artifact_days
     }
@@ -301,16 +314,17 @@ impl Settings {
     }
 
     /// The value that the setting of the same name has now.
-    fn current(&self, setting: Setting) -> Setting {
+    fn current(&self, setting: &Setting) -> Setting {
         let named = self.all().into_iter().find(|current| current.name() == setting.name());
         named.expect("every setting has a value")
     }
 
     /// Writes the row of a setting that is not at its default, and changes it.
-    pub(crate) fn evolve(&mut self, setting: Setting, sink: &mut RowSink) {
-        let row = |value: Setting| (value != value.definition().default).then_some(value);
-        sink.replace(&key(setting), row(self.current(setting)).as_ref(), row(setting).as_ref());
-        self.assign(setting);
+    pub(crate) fn evolve(&mut self, setting: &Setting, sink: &mut RowSink) {
+        let has_row = |value: &&Setting| **value != value.definition().default;
+        let before = self.current(setting);
+        sink.replace(&key(setting), Some(&before).filter(has_row), Some(setting).filter(has_row));
+        self.assign(setting.clone());
     }
 
     pub(crate) fn load_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
@@ -322,12 +336,12 @@ impl Settings {
     /// Writes every row of the settings as if it were new.
     pub(crate) fn dump(&self, sink: &mut RowSink) {
         for setting in self.all().into_iter().filter(|setting| *setting != setting.definition().default) {
-            sink.replace(&key(setting), None, Some(&setting));
+            sink.replace(&key(&setting), None, Some(&setting));
         }
     }
 }
 
-fn key(setting: Setting) -> Key {
+fn key(setting: &Setting) -> Key {
     Key::new(Table::Setting).fixed(setting.name().as_bytes())
 }
 
@@ -356,6 +370,10 @@ impl Definition {
         let reason = match &self.bounds {
             Bounds::Words(words) if words.contains(&value) => return Ok(()),
             Bounds::Words(words) => format!("{value:?} is neither {}", words.join(" nor ")),
+            Bounds::UrlOrOff => match value.parse::<CollectorUrl>() {
+                Ok(_) => return Ok(()),
+                Err(error) => error.to_string(),
+            },
             Bounds::Numbers(bounds) => match value.parse::<u64>() {
                 Ok(number) if bounds.contains(&number) => return Ok(()),
                 Err(error) if *error.kind() != IntErrorKind::PosOverflow => {
@@ -373,10 +391,17 @@ fn invalid(name: &str, reason: String) -> Rejection {
 }
 
 /// Decides on `SetSetting`. A value that the setting has already changes nothing.
-pub(crate) fn set(settings: &Settings, setting: Setting) -> Decision {
+pub(crate) fn set(state: &State, setting: &Setting) -> Decision {
     setting.definition().check(&setting.value())?;
-    let changed = settings.current(setting) != setting;
-    Ok((CommandOutput::Done, if changed { vec![Event::SettingChanged(setting)] } else { vec![] }))
+    if state.settings.current(setting) == *setting {
+        return Ok((CommandOutput::Done, Vec::new()));
+    }
+    let mut events = vec![Event::SettingChanged(setting.clone())];
+    if matches!(setting, Setting::LogCollector(_)) && state.settings.log_collector().is_none() {
+        // The collector gets no records from the time before it.
+        events.push(Event::AuditForwarded { next: state.auth.trail().next() });
+    }
+    Ok((CommandOutput::Done, events))
 }
 
 #[cfg(test)]
@@ -417,8 +442,8 @@ mod tests {
 
     #[test]
     fn a_command_cannot_bring_what_parsing_would_refuse() {
-        assert!(set(&Settings::default(), Setting::VariablesMax(0)).is_err());
-        assert!(set(&Settings::default(), Setting::IdempotencyHours(u32::MAX)).is_err());
+        assert!(set(&State::default(), &Setting::VariablesMax(0)).is_err());
+        assert!(set(&State::default(), &Setting::IdempotencyHours(u32::MAX)).is_err());
     }
 
     #[test]
@@ -429,7 +454,7 @@ mod tests {
         let newer = settings
             .all()
             .into_iter()
-            .filter(|setting| Command::SetSetting(*setting).since() > versions::FIRST);
+            .filter(|setting| Command::SetSetting(setting.clone()).since() > versions::FIRST);
         let names: Vec<_> = newer.map(|setting| setting.name()).collect();
         assert_eq!(
             names,
@@ -443,7 +468,8 @@ mod tests {
                 "unused_image_minutes",
                 "instance_volume_minutes",
                 "diego_fields",
-                "mapped_ports"
+                "mapped_ports",
+                "log_collector"
             ]
         );
     }

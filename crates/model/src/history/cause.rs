@@ -74,7 +74,7 @@ fn command_for(event: &PublicEvent) -> Option<Command> {
             Command::DeleteVariable { name: name.clone(), condition: WriteCondition::Any }
         }
         PublicEvent::Node(NodeNews { incarnation, step }) => match step {
-            NodeStep::Drained => Command::DrainNode { node: incarnation.node },
+            NodeStep::Drained => Command::DrainNode { node: incarnation.node, hold_alerts_secs: None },
             NodeStep::Undrained => Command::UndrainNode { node: incarnation.node },
             NodeStep::Joined | NodeStep::Lost | NodeStep::Leaving | NodeStep::Left => return None,
         },

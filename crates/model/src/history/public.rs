@@ -247,6 +247,7 @@ impl PublicEvent {
             | Event::GuardianChanged { .. }
             | Event::SessionEnded { .. }
             | Event::SettingChanged(_)
+            | Event::AuditForwarded { .. }
             | Event::HistoryTrimmed { .. }
             | Event::RequestsTrimmed(_)
             | Event::SpecsPushed { .. }

@@ -5,6 +5,7 @@
 
 pub mod declared;
 pub mod defaults;
+pub mod metrics;
 pub mod networks;
 pub mod plain_ports;
 pub mod port_entries;

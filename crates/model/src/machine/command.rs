@@ -21,7 +21,7 @@ use crate::{
     ids::{ClusterId, CommandId, DiskId, Incarnation, NodeId, RequestId, VariableName},
     ingress::{declared, port_entries},
     machine::{
-        encoding,
+        encoding::{self, added},
         schema::{self, Root},
         versions,
     },
@@ -99,6 +99,9 @@ pub enum Command {
     /// Makes a node hand over its work and take no new work, across restarts too.
     DrainNode {
         node: NodeId,
+        /// Holds back the alerts of the node for this many seconds. Since version 7.
+        #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+        hold_alerts_secs: Option<u32>,
     },
     /// Ends a drain.
     UndrainNode {
@@ -175,6 +178,11 @@ pub enum Command {
     PutCompose(PutCompose),
     Stack(Box<StackCommand>),
     Backups(Box<BackupsCommand>),
+    /// Records that the log collector has the audit records before this one. Proposed by the leader; repeats change
+    /// nothing.
+    AuditForwarded {
+        next: u64,
+    },
 }
 
 /// A condition that a variable must meet for a write.
@@ -387,6 +395,7 @@ impl Command {
             | Self::AcceptTry(_)
             | Self::Adoption(_)
             | Self::SetImpaired { .. }
+            | Self::AuditForwarded { .. }
             | Self::Expire(_) => true,
             Self::PutVariable { .. }
             | Self::DeleteVariable { .. }

@@ -75,6 +75,10 @@ pub enum Event {
         name: VariableName,
     },
     SettingChanged(Setting),
+    /// The log collector needs no audit record before this one.
+    AuditForwarded {
+        next: u64,
+    },
     Workflow(WorkflowEvent),
     Lrp(LrpEvent),
     Task(TaskEvent),

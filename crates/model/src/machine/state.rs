@@ -362,6 +362,7 @@ impl State {
             Table::Volume => self.volumes.load_row(key, value)?,
             Table::Worker | Table::HighestWorker => self.workers.load_row(table, key, value)?,
             Table::Labels => self.labels.load_row(key, value)?,
+            Table::RemovedName => self.labels.load_removed_name(key, value)?,
             Table::Store
             | Table::FinishedRequest
             | Table::FinishedChain
@@ -414,13 +415,19 @@ impl State {
                 nodes::evolve(self, *node, sink, |record| record.draining = *draining);
             }
             Event::WorkerChanged { node, now } => self.workers.evolve(*node, now.as_ref(), sink),
-            Event::LabelsChanged { node, now } => self.labels.evolve(*node, now.as_ref(), sink),
+            Event::LabelsChanged { node, now } => {
+                if now.is_none() && self.allows(versions::V7) {
+                    self.labels.keep_name(*node, sink);
+                }
+                self.labels.evolve(*node, now.as_ref(), sink);
+            }
             Event::SessionEnded { incarnation } => self.sessions.evolve_ended(*incarnation, sink),
             Event::VariablePut { name, value, revision } => {
                 self.variables.evolve_put(name, value, *revision, sink);
             }
             Event::VariableDeleted { name } => self.variables.evolve_deleted(name, sink),
-            Event::SettingChanged(setting) => self.settings.evolve(*setting, sink),
+            Event::SettingChanged(setting) => self.settings.evolve(setting, sink),
+            Event::AuditForwarded { next } => self.auth.note_forwarded(*next, sink),
             Event::Workflow(event) => {
                 self.requests.evolve(event, sink);
                 self.blobs.follow_request(event, sink);

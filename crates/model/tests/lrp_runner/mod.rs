@@ -97,7 +97,9 @@ impl goldenscript::Runner for Runner {
             }
             Command::Heard(cell) => Ok(self.lrp(LrpCommand::CellHeard { incarnation: cell.0 })),
             Command::Lose(cell) => Ok(self.apply(ModelCommand::NodeLost { incarnation: cell.0, term: 0 })),
-            Command::Drain(node) => Ok(self.apply(ModelCommand::DrainNode { node: NodeId(*node) })),
+            Command::Drain(node) => {
+                Ok(self.apply(ModelCommand::DrainNode { node: NodeId(*node), hold_alerts_secs: None }))
+            }
             Command::Undrain(node) => Ok(self.apply(ModelCommand::UndrainNode { node: NodeId(*node) })),
             Command::Leave(cell) => Ok(self.apply(ModelCommand::NodeLeaving { incarnation: cell.0 })),
             Command::At(secs) => {

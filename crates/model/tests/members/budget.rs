@@ -109,7 +109,7 @@ fn a_full_state_refuses_growth_and_nothing_else() {
         update(Update { instances: Some(1), ..Update::default() }),
         Command::StopRequest(StopRequest { request: request().id, force: false }),
         Command::Lrp(LrpCommand::Remove { guid: "web".parse().unwrap(), if_tag: None }),
-        Command::DrainNode { node: NodeId(3) },
+        Command::DrainNode { node: NodeId(3), hold_alerts_secs: None },
         Command::Members(MembersCommand::Invite(invite(1, 1))),
     ];
     for command in others {

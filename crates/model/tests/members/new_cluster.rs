@@ -300,7 +300,7 @@ fn after_a_recovery_the_jobs_of_other_nodes_wait_for_the_end_of_their_leases() {
 #[test]
 fn a_recovered_node_takes_work_even_if_it_was_drained() {
     let mut world = World::new();
-    world.accept(1, [start(1), Command::DrainNode { node: NodeId(1) }]);
+    world.accept(1, [start(1), Command::DrainNode { node: NodeId(1), hold_alerts_secs: None }]);
     assert_eq!(world.owner(1), Some(incarnation(1, 1)));
     world.begin_anew(recovered());
     world.accept(1, [Command::NodeJoined(joined(1, 2))]);

@@ -136,7 +136,7 @@ fn only_administrators_change_members_and_the_audit_names_them() {
 
     world.raise(raise(versions::V5));
     let node = world.add_worker("db-7", "", false);
-    world.propose(1, Some(&admin), Command::DrainNode { node: NodeId(node) });
+    world.propose(1, Some(&admin), Command::DrainNode { node: NodeId(node), hold_alerts_secs: None });
     let page = audit::page(&MemoryRows(&world.replica.rows), &AuditFilter::default(), 1).unwrap();
     assert_eq!(&*page.records[0].what, "drained node 5");
     assert_eq!(page.records[0].with_names.as_deref(), Some("drained node db-7"));

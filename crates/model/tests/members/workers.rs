@@ -135,7 +135,10 @@ fn a_worker_has_incarnations_as_a_server_does_but_no_session() {
     assert!(!state.nodes.contains_key(&node) && state.sessions.of(incarnation(4, 1)).is_none());
     assert_eq!(state.workers.get(node).unwrap().newest, 5);
 
-    world.accept(1, [Command::DrainNode { node }, Command::Workers(worker_joined(4, 2))]);
+    world.accept(
+        1,
+        [Command::DrainNode { node, hold_alerts_secs: None }, Command::Workers(worker_joined(4, 2))],
+    );
     assert!(world.replica.state.record(node).unwrap().draining);
     let mut copy = joined(4, 2);
     copy.incarnation.nonce = 9;

@@ -162,7 +162,11 @@ impl World {
 
     pub(crate) fn drain(&mut self, node: u64, draining: bool) {
         let node = NodeId(node);
-        self.apply(if draining { Command::DrainNode { node } } else { Command::UndrainNode { node } });
+        self.apply(if draining {
+            Command::DrainNode { node, hold_alerts_secs: None }
+        } else {
+            Command::UndrainNode { node }
+        });
     }
 
     /// The first entry of another leader.

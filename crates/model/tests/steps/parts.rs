@@ -162,7 +162,7 @@ fn happen(world: &mut World, started: &mut u8, happening: &Happening) {
             Command::FailUnmatched(FailUnmatched { jobs: parts::unmatched(world.state()).collect(), since })
         }
         Happening::Label(node, is_db) => label(node, is_db),
-        Happening::Drain(node, true) => Command::DrainNode { node: NodeId(node) },
+        Happening::Drain(node, true) => Command::DrainNode { node: NodeId(node), hold_alerts_secs: None },
         Happening::Drain(node, false) => Command::UndrainNode { node: NodeId(node) },
         Happening::Leave(node) => Command::NodeLeaving { incarnation: current(world, node) },
         Happening::Lose(node) => Command::NodeLost { incarnation: current(world, node), term: 0 },

@@ -251,7 +251,7 @@ impl Runner {
                     grace: Duration::from_secs(*secs),
                 }))
             }
-            Command::Drain(node) => ModelCommand::DrainNode { node: NodeId(*node) },
+            Command::Drain(node) => ModelCommand::DrainNode { node: NodeId(*node), hold_alerts_secs: None },
             Command::Undrain(node) => ModelCommand::UndrainNode { node: NodeId(*node) },
             Command::Label { node, labels } => {
                 let value = |value: &str| (!value.is_empty()).then(|| Arc::from(value));

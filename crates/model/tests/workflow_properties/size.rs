@@ -115,7 +115,7 @@ fn jobs_that_end_in_one_entry_write_each_row_once() {
 fn requests_are_taken_over_256_at_a_time() {
     let count: u16 = 600;
     let mut world = World::new(vec![]);
-    world.apply(Command::DrainNode { node: NodeId(3) }).0.unwrap();
+    world.apply(Command::DrainNode { node: NodeId(3), hold_alerts_secs: None }).0.unwrap();
     let wait = Wait::try_from(Arc::from("1h")).unwrap();
     let chain = chain_of(3, "sleep", Some(wait));
     let ids: Vec<RequestId> = (0..count)
@@ -166,7 +166,7 @@ fn requests_are_taken_over_256_at_a_time() {
     let failed = world.reportable();
     assert_eq!(failed.len(), 0, "every lost try waits for its retry");
     world.join(2, true);
-    world.apply(Command::DrainNode { node: NodeId(3) }).0.unwrap();
+    world.apply(Command::DrainNode { node: NodeId(3), hold_alerts_secs: None }).0.unwrap();
     for (taken, untaken) in [(256, 344), (512, 88), (600, 0)] {
         assert_eq!((owned(&world, 2), left(&world)), (taken, untaken));
         world.apply(Command::TakeOver).0.unwrap();

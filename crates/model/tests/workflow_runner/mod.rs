@@ -179,7 +179,9 @@ impl goldenscript::Runner for Runner {
                 Ok(format!("{}\n", state.requests.to_take_over(state).count()))
             }
             Command::Bound(owner) => Ok(self.bound(owner.0)),
-            Command::Drain(node) => Ok(self.apply(ModelCommand::DrainNode { node: NodeId(*node) })),
+            Command::Drain(node) => {
+                Ok(self.apply(ModelCommand::DrainNode { node: NodeId(*node), hold_alerts_secs: None }))
+            }
             Command::Undrain(node) => Ok(self.apply(ModelCommand::UndrainNode { node: NodeId(*node) })),
             Command::Leave(incarnation) => {
                 Ok(self.apply(ModelCommand::NodeLeaving { incarnation: incarnation.0 }))

@@ -240,8 +240,11 @@ impl World {
             }
             Happening::Drain { node, draining } => {
                 let node = NodeId(node);
-                let command =
-                    if draining { Command::DrainNode { node } } else { Command::UndrainNode { node } };
+                let command = if draining {
+                    Command::DrainNode { node, hold_alerts_secs: None }
+                } else {
+                    Command::UndrainNode { node }
+                };
                 self.apply(command).0.unwrap();
             }
             Happening::Leave { node } => {

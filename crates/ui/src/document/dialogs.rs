@@ -3,10 +3,11 @@
 use maud::{Markup, html};
 
 /// The keys with their effects.
-const KEYS: [(&str, &str); 16] = [
+const KEYS: [(&str, &str); 17] = [
     ("/", "find"),
     ("g n", "go to Now"),
     ("g r", "go to Requests"),
+    ("g s", "go to Stacks"),
     ("g p", "go to Processes"),
     ("g c", "go to Cluster"),
     ("j k", "next row, row before"),

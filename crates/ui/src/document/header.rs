@@ -6,16 +6,16 @@ use super::{PageContext, notices};
 use crate::page::Section;
 
 /// The sections with their addresses, names and keys.
-const SECTIONS: [(Section, &str, &str, &str); 4] = [
+const SECTIONS: [(Section, &str, &str, &str); 5] = [
     (Section::Now, "/ui/", "Now", "g n"),
     (Section::Requests, "/ui/requests", "Requests", "g r"),
+    (Section::Stacks, "/ui/compose", "Stacks", "g s"),
     (Section::Processes, "/ui/processes", "Processes", "g p"),
     (Section::Cluster, "/ui/cluster", "Cluster", "g c"),
 ];
 
 /// The pages of [`Section::More`].
-const MORE: [(&str, &str); 9] = [
-    ("/ui/compose", "Stacks"),
+const MORE: [(&str, &str); 8] = [
     ("/ui/tasks", "Tasks"),
     ("/ui/events", "Events"),
     ("/ui/specs", "Specs"),

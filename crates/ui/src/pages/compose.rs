@@ -1,26 +1,35 @@
-//! Stacks: their services, releases, volumes, backups and migrations.
+//! Stacks: their problems, services, releases, volumes, backups and output. `history` has their last two days.
 
-use std::collections::BTreeSet;
+mod graph;
+pub mod history;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_types::{
     Image,
     cluster::{
         BackupEntry, BackupSummary, ComposeProject, ComposeRelease, ComposeRollback, ComposeVolumeKind,
-        ReleaseResult, RollbackPlan, VolumeEntry,
+        LrpSummary, ReleaseFailure, ReleaseResult, RollbackPlan, VolumeEntry,
     },
+    doctor::Finding,
     receptor::{self, OutputStream},
+    spin_cycle::UtcTime,
     words,
 };
 use maud::{Markup, html};
 
+use self::history::StackHistory;
 use super::{
     named::{ListLayout, NameMatches},
+    now::attention,
     text::{encoded, shortened},
     volumes,
 };
 use crate::{
     page::{Block, Page, Section},
-    parts::{Action, OutputLine, StatusStyle, at, badge, command, empty, failure, head, output, problem},
+    parts::{
+        Action, OutputLine, StatusStyle, Tab, at, badge, command, empty, failure, head, output, problem, tabs,
+    },
 };
 
 /// The place of a process in its stack, which is its domain.
@@ -50,13 +59,37 @@ const LINE_CHARS: usize = 1_000;
 pub struct ComposeDetail {
     pub project: ComposeProject,
     pub urls: BTreeSet<String>,
-
+    pub health: StackHealth,
+    pub history: StackHistory,
+    pub output: StackOutput,
     pub volumes: Vec<VolumeEntry>,
     pub tasks: Vec<TaskOutput>,
     /// `None` if the cluster has no repository.
     pub backups: Option<StackBackups>,
     /// Why the reader cannot roll back.
     pub refused: Option<String>,
+}
+
+/// What is wrong with a stack now.
+#[derive(Debug, Clone, Default)]
+pub struct StackHealth {
+    /// Its outages, and that of the ingress if it has sites.
+    pub outages: Vec<Finding>,
+    /// By service.
+    pub services: BTreeMap<String, LrpSummary>,
+}
+
+/// The lines of a stack's services.
+#[derive(Debug, Clone, Default)]
+pub struct StackOutput {
+    /// `None` for all of them.
+    pub service: Option<String>,
+    /// The time from which they are shown; `None` for the newest ones.
+    pub from: Option<UtcTime>,
+    /// The oldest first, each with its service and index.
+    pub lines: Vec<(String, receptor::OutputLine)>,
+    /// Why some are missing.
+    pub problems: Vec<String>,
 }
 
 /// The backups of one stack.
@@ -77,7 +110,8 @@ pub struct TaskOutput {
     pub lines: Result<Vec<receptor::OutputLine>, String>,
 }
 
-pub fn list(shown: &NameMatches<ComposeProject>) -> Page {
+/// Each stack comes with whether one of its services is down.
+pub fn list(shown: &NameMatches<(ComposeProject, bool)>) -> Page {
     let listing = ListLayout {
         title: "Stacks",
         id: "compose",
@@ -88,16 +122,17 @@ pub fn list(shown: &NameMatches<ComposeProject>) -> Page {
         ),
         same: "capstan compose ls",
     };
-    listing.page(shown, |project| {
+    let page = listing.page(shown, |(project, has_outage)| {
         let last = project.record.releases.last();
         let cells = html! {
             td { a href={ "/ui/compose/" (encoded(&project.name)) } { b { (project.name) } } }
-            td { (project.running.len()) " " (state(project)) }
+            td { (project.running.len()) " " (state(project, *has_outage)) }
             td { @if let Some(last) = last { (last.number) " " (result(project, last)) " " (commit(last)) } }
             td { @if let Some(time) = last.and_then(|last| last.at) { (at(time)) } }
         };
         (project.name.clone(), cells)
-    })
+    });
+    Page { section: Section::Stacks, ..page }
 }
 
 pub fn page(shown: &ComposeDetail) -> Page {
@@ -115,9 +150,13 @@ pub fn page(shown: &ComposeDetail) -> Page {
     };
     let all = html! { a.go href="/ui/compose" { "All stacks" } };
     let mut blocks = vec![
-        Block::new("top", head(&project.name, state(project), all, &facts)),
-        Block::new("problems", drift),
+        Block::new("top", head(&project.name, state(project, !shown.health.outages.is_empty()), all, &facts)),
+        Block::new("problems", html! { (problems(shown)) (drift) }),
         Block::new("services", services(shown)),
+        Block::new("history", history::graphs(project, &shown.history)),
+        Block::new("timeline", history::timeline(project, &shown.history)),
+        Block::new("output-title", output_title(shown)),
+        service_output(&shown.output),
         Block::new("releases", releases(shown)),
         Block::new("volumes", volume_table(shown)),
         Block::new("backups", backups(shown)),
@@ -125,11 +164,15 @@ pub fn page(shown: &ComposeDetail) -> Page {
     blocks.extend(shown.tasks.iter().enumerate().map(|(number, task)| task_output(number, task)));
     let name = capstan_types::input::search::quoted(&project.name);
     blocks.push(Block::new("commands", command(&format!("capstan compose -p {name} history"))));
-    Page { title: format!("Stack {}", project.name), section: Section::More, blocks }
+    Page { title: format!("Stack {}", project.name), section: Section::Stacks, blocks }
 }
 
-fn state(project: &ComposeProject) -> Markup {
+fn state(project: &ComposeProject, has_outage: bool) -> Markup {
     match project.unready.len() {
+        _ if has_outage && project.running_release.is_some() => {
+            html! { (badge(StatusStyle::Bad, "outage")) " " (badge(StatusStyle::Runs, "deploying")) }
+        }
+        _ if has_outage => badge(StatusStyle::Bad, "outage"),
         _ if project.running_release.is_some() => badge(StatusStyle::Runs, "deploying"),
         _ if project.running.is_empty() => badge(StatusStyle::Stopped, "down"),
         _ if project.mixed => badge(StatusStyle::Bad, "mixed"),
@@ -139,6 +182,65 @@ fn state(project: &ComposeProject) -> Markup {
         0 => html! {},
         count => badge(StatusStyle::Again, &format!("{count} not ready")),
     }
+}
+
+fn problems(ComposeDetail { project, health, .. }: &ComposeDetail) -> Markup {
+    let degraded = health.services.iter().filter(|(_, lrp)| !lrp.problem.is_empty() && !health.is_down(lrp));
+    let failed =
+        project.record.releases.last().filter(|_| project.mixed && project.running_release.is_none());
+    html! {
+        @for outage in &health.outages { (attention::finding(outage, StatusStyle::Bad)) }
+        @for (name, lrp) in degraded {
+            @let headline = html! { b { (name) } " " (attention::runs(lrp)) };
+            @let explain = html! { a.go href={ "/ui/processes/" (encoded(&lrp.process_guid)) } { "Explain" } };
+            (problem(StatusStyle::Again, "degraded", headline, Some(&lrp.problem), explain))
+        }
+        @if let Some(release) = failed {
+            @let headline = html! { "The stack is mixed, because release " (release.number) " has not succeeded" };
+            @let rollback = command(&format!("capstan compose -p {} rollback", project.name));
+            (problem(StatusStyle::Bad, "mixed", headline, release.failure.as_ref().map(ReleaseFailure::headline), rollback))
+        }
+    }
+}
+
+impl StackHealth {
+    fn is_down(&self, lrp: &LrpSummary) -> bool {
+        self.outages.iter().any(|outage| outage.outage_of.as_ref() == Some(&lrp.process_guid))
+    }
+}
+
+fn output_title(ComposeDetail { project, output, .. }: &ComposeDetail) -> Markup {
+    let time = output.from.map(|from| format!("at={from}&")).unwrap_or_default();
+    let tab = |name, service: Option<&String>| Tab {
+        name,
+        address: format!(
+            "?{time}service={}#output-title",
+            service.map(|it| encoded(it).to_string()).unwrap_or_default()
+        ),
+        key: None,
+        is_open: output.service.as_ref() == service,
+    };
+    let of_services = project.running.keys().map(|service| tab(service, Some(service)));
+    html! {
+        h2 { "Output" @if let Some(from) = output.from { " from " (at(from)) " on" } }
+        (tabs(&Vec::from_iter([tab("All", None)].into_iter().chain(of_services))))
+    }
+}
+
+fn service_output(shown: &StackOutput) -> Block {
+    let texts = Vec::from_iter(shown.lines.iter().map(|(_, line)| shortened(&line.text, LINE_CHARS)));
+    let lines = shown.lines.iter().zip(&texts).map(|((instance, line), text)| OutputLine {
+        at: Some(line.at),
+        instance: Some(instance),
+        text,
+        is_stderr: line.stream == OutputStream::Stderr,
+        look: None,
+    });
+    let end = html! {
+        @for problem in &shown.problems { (failure(problem)) }
+        @if shown.lines.is_empty() && shown.problems.is_empty() { "The nodes have no such lines." }
+    };
+    output("output", &Vec::from_iter(lines), html! {}, None, end)
 }
 
 fn result(project: &ComposeProject, release: &ComposeRelease) -> Markup {
@@ -167,17 +269,22 @@ fn table(title: &str, columns: &[&str], rows: &Markup) -> Markup {
     }
 }
 
-fn services(ComposeDetail { project, .. }: &ComposeDetail) -> Markup {
+fn services(ComposeDetail { project, health, .. }: &ComposeDetail) -> Markup {
     let rows = html! {
         @for (name, service) in &project.running {
+            @let lrp = health.services.get(name);
             tr {
                 td { a href={ "/ui/processes/" (encoded(&service.process_guid)) } { b { (name) } } }
                 td {
                     @if project.stopped.contains(name) { (badge(StatusStyle::Stopped, "stopped")) }
+                    @else if lrp.is_some_and(|lrp| health.is_down(lrp)) { (badge(StatusStyle::Bad, "down")) }
                     @else if project.unready.contains(name) { (badge(StatusStyle::Again, "not ready")) }
                     @else { (badge(StatusStyle::Good, "ready")) }
                 }
-                td { (service.instances.map_or_else(|| "global".to_owned(), |count| count.to_string())) }
+                td {
+                    @if let Some(lrp) = lrp { (lrp.running) " of " (lrp.wanted) }
+                    @if service.instances.is_none() { " " span.dim { "global" } }
+                }
                 td {
                     @if let Some(Ok(image)) = Image::from_rootfs(&service.rootfs) {
                         (image.without_digest()) " " span.dim { (format!("{:.19}", image.digest.unwrap_or_default())) }
@@ -191,6 +298,8 @@ fn services(ComposeDetail { project, .. }: &ComposeDetail) -> Markup {
 
 fn releases(shown: &ComposeDetail) -> Markup {
     let all = &shown.project.record.releases;
+    // A rollback and its target have the same services, but only the newer one runs.
+    let running = shown.project.rollbacks.iter().rfind(|plan| plan.changes.is_empty()).map(|plan| plan.to);
     let rows = html! {
         @for release in all.iter().rev() {
             @let changed = shown.project.record.changed_by(release);
@@ -209,7 +318,8 @@ fn releases(shown: &ComposeDetail) -> Markup {
                 }
                 td {
                     @match shown.project.rollbacks.iter().find(|plan| plan.to == release.number) {
-                        Some(plan) if plan.changes.is_empty() => span.dim { "runs now" },
+                        Some(plan) if Some(plan.to) == running => span.dim { "runs now" },
+                        Some(plan) if plan.changes.is_empty() => span.dim { "same as " (running.unwrap_or_default()) },
                         Some(plan) => (rollback(shown, plan).button()),
                         None => {}
                     }

@@ -130,6 +130,57 @@ pub struct Diagnosis {
     /// What is unencrypted or unfiltered; absent if nothing is, and before cluster version 7.
     #[serde(skip_serializing_if = "crate::is_default")]
     pub network: NetworkHealth,
+    /// The node that takes no work, for each `lrp/GUID` and `backup/SUBJECT` that it keeps from running; absent if there
+    /// are none.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub blocked: BTreeMap<String, String>,
+    /// The operations of the cluster that have begun, and wait for something; absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub waits: Vec<ClusterWait>,
+    /// The trouble that this node and its workers have with the log collector, by name; absent if they have none.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub forwarding: BTreeMap<String, ForwardingHealth>,
+}
+
+/// An operation that waits, such as the replacement of a server.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ClusterWait {
+    /// The operation, such as `the removal of node db1`.
+    pub operation: String,
+    /// What it waits for.
+    pub reason: String,
+    /// The command that ends the wait, or shows more about it.
+    pub next: String,
+    /// Whether it waits until an operator acts.
+    pub needs_operator: bool,
+}
+
+impl ClusterWait {
+    /// One sentence.
+    pub fn sentence(&self) -> String {
+        format!("{} waits: {}", self.operation, self.reason)
+    }
+}
+
+/// How a node fares with the log collector.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ForwardingHealth {
+    /// Why it has been unable to send for a while; null if it can.
+    pub failure: Option<String>,
+    /// The lines that were deleted before they were sent. This count and the next two end an hour after the last loss.
+    pub dropped_lines: u64,
+    /// The places at which output of steps was deleted before it was sent.
+    pub gaps: u64,
+    /// The lines that the collector has refused.
+    pub refused_lines: u64,
+    /// The collector's reason for the last refusal.
+    pub refusal: String,
 }
 
 fn is_zero(count: &u64) -> bool {
@@ -159,6 +210,9 @@ pub struct Outage {
     /// Its name in that stack.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub service: String,
+    /// The release, restore or drain that is under way, such as `release 4 of shop`; absent if there is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub during: Option<String>,
 }
 
 /// What only a machine itself can see.

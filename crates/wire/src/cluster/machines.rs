@@ -44,6 +44,12 @@ pub struct Machine {
     /// The newest cluster version that a worker knows; absent unless it runs an earlier release than this server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub known_version: Option<u32>,
+    /// What its replacement, removal or drain waits for; absent if nothing does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wait: Option<super::ClusterWait>,
+    /// The end of the time for which a drain holds back its alerts; absent without a hold.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub alerts_held_until: Option<crate::spin_cycle::UtcTime>,
 }
 
 /// The kind of a machine.

@@ -62,8 +62,8 @@ pub use compose::{
 pub use course::Course;
 pub use deployment::{Deployment, DeploymentFailure};
 pub use diagnosis::{
-    AlarmStatus, BackupStatus, BlobStoreStatus, CertificateStatus, Diagnosis, DiskSpace, DrainedNode,
-    ImagePull, MachineFacts, Outage, StateBudget, UnresolvedName, Waiting,
+    AlarmStatus, BackupStatus, BlobStoreStatus, CertificateStatus, ClusterWait, Diagnosis, DiskSpace,
+    DrainedNode, ForwardingHealth, ImagePull, MachineFacts, Outage, StateBudget, UnresolvedName, Waiting,
 };
 pub use disks::DiskUsage;
 pub use endpoints::{Endpoint, EndpointList, EndpointLists};

@@ -82,12 +82,15 @@ fn expires(node: u64, certificate: &CertificateStatus, seen: &Observations<'_>) 
         }
         Some(_) => return None,
     };
-    Some(Finding::new(
-        Problem::CertificateExpires,
-        problem,
-        format!("{file} is valid until {}", words::when(*expires_at, seen.now)),
-        format!("on {named}, put a new certificate into {file}: the node reads it within a minute"),
-    ))
+    Some(
+        Finding::new(
+            Problem::CertificateExpires,
+            problem,
+            format!("{file} is valid until {}", words::when(*expires_at, seen.now)),
+            format!("on {named}, put a new certificate into {file}: the node reads it within a minute"),
+        )
+        .with_facts(super::certificates::expiry_facts(&named, left)),
+    )
 }
 
 fn plain_http(seen: &Observations<'_>) -> Option<Finding> {

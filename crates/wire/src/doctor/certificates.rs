@@ -1,5 +1,7 @@
 //! Hosts of the ingress that get no certificate.
 
+use std::time::Duration;
+
 use super::{Finding, NextStep, Problem, seen::Observations};
 use crate::{
     cluster::{CertificateIssuer, HostCertificate},
@@ -35,5 +37,16 @@ fn finding(certificate: &HostCertificate, now: UtcTime) -> Finding {
     let wait = certificate.next_attempt_at.and_then(|at| words::between(now, at));
     let again = wait.map(|wait| format!("; next attempt in {}", words::duration(wait))).unwrap_or_default();
     let evidence = format!("{}{again}", certificate.error.as_deref().unwrap_or(reason));
-    Finding::new(Problem::CertificateExpires, problem, evidence, next)
+    let left = certificate.expires_at.and_then(|end| words::between(now, end));
+    Finding::new(Problem::CertificateExpires, problem, evidence, next).with_facts(expiry_facts(host, left))
+}
+
+/// A certificate gets worse when it has only a day left, and when that is over.
+pub(super) fn expiry_facts(owner: &str, left: Option<Duration>) -> impl Iterator<Item = String> {
+    let is_last_day = left.is_none_or(|left| left < Duration::from_secs(24 * 3_600));
+    let states = [("expires", true), ("expires today", is_last_day), ("is invalid", left.is_none())];
+    states
+        .into_iter()
+        .filter(|(_, holds)| *holds)
+        .map(move |(state, _)| format!("the certificate of {owner} {state}"))
 }

@@ -40,6 +40,7 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
             "start or undrain its node, or pin it to another cell; for details, and if its machine is gone",
         );
         Finding::new(Problem::StrandedLrp, problem, reason(stranded), next)
+            .caused_by(seen.blocker_of_all(stranded))
     });
     let imageless = facts.imageless_instances.as_ref().map(|waiting| {
         let problem = format!("{} an image", number(waiting, "instance needs", "instances need"));

@@ -15,34 +15,45 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
     });
     let proxy = proxy_problem(seen.diagnoses().map(|(_, facts)| facts)).map(|evidence| {
         let next = NextStep::run("capstan lrp logs capstan-ingress --all")
-            .after("run capstan ingress enable again, with the same options; for the errors");
+            .after("run capstan ingress set, which repairs the proxies; for the errors");
         Finding::new(Problem::Alarm, "the ingress does not follow its routes", evidence, next)
+            .caused_by(seen.blocker_of_lrp("capstan-ingress"))
     });
     let dead = dead_proxies(facts).map(|evidence| {
         let next = NextStep::run("capstan lrp explain capstan-ingress").after(
             "take these addresses out of the DNS records of your sites until their proxies run; \
              for the cause",
         );
+        let only_node = facts.dead_proxies.keys().next().filter(|_| facts.dead_proxies.len() == 1);
         Finding::new(Problem::Alarm, "visitors may reach an address without a proxy", evidence, next)
+            .caused_by(only_node.map(String::as_str))
     });
     let relayed = facts.proxies_are_relayed.then(|| {
         let evidence = "they are slower than they could be, and hide the addresses of IPv6 visitors";
-        let next = "upgrade their machines, and run capstan ingress enable again, with the same options";
+        let next = "upgrade their machines, and run capstan ingress set";
         Finding::new(Problem::Alarm, "the proxies do not use the network of their machines", evidence, next)
     });
     proxy.into_iter().chain(dead).chain(routes).chain(relayed).collect()
 }
 
 impl Outage {
+    /// The LRP, as its team calls it.
+    pub fn name(&self) -> String {
+        let Self { process_guid, stack, service, .. } = self;
+        if stack.is_empty() { process_guid.clone() } else { format!("service {service} of {stack}") }
+    }
+
     /// Describes it for people.
     pub fn finding(&self) -> Finding {
-        let Self { process_guid: guid, sites, reason, stack, service, .. } = self;
-        let name = if stack.is_empty() { guid.clone() } else { format!("service {service} of {stack}") };
+        let Self { process_guid: guid, sites, reason, during, .. } = self;
+        let name = self.name();
         let problem = match &sites[..] {
             [] => format!("{name} is down"),
             [site] => format!("{site} is down"),
             [site, others @ ..] => format!("{site} and {} more are down", others.len()),
         };
+        let during = during.as_ref().map(|occasion| format!(", during {occasion}")).unwrap_or_default();
+        let problem = problem + &during;
         let evidence =
             format!("{name} has no healthy instance{}{reason}", if reason.is_empty() { "" } else { ": " });
         let next = self.next_step();

@@ -41,12 +41,15 @@ pub(super) fn find_others(seen: &Observations<'_>) -> Vec<Finding> {
         let next = NextStep::run("systemctl restart capstan").after(format!(
             "give it that address again, or correct any setting that names it and run on {name}"
         ));
-        Some(Finding::new(
-            Problem::WorkerAlarm,
-            problem,
-            "other machines still call its instances there",
-            next,
-        ))
+        Some(
+            Finding::new(
+                Problem::WorkerAlarm,
+                problem,
+                "other machines still call its instances there",
+                next,
+            )
+            .on_node(name),
+        )
     });
     let unenforced = seen
         .best
@@ -88,12 +91,18 @@ impl DiskSpace {
 /// One slow clock has its own finding, so all nodes have to agree.
 fn time_ahead(seen: &Observations<'_>) -> Option<Finding> {
     let ahead = Duration::from_secs(seen.diagnoses().map(|(_, facts)| facts.time_ahead_seconds).min()??);
-    Some(Finding::new(
-        Problem::WrongClock,
-        format!("the time of the cluster is {} ahead of the clocks of its servers", words::duration(ahead)),
-        "their clocks were ahead once, and its time never goes back; schedules run at the wrong times",
-        "it loses 14 minutes a day by itself; to correct more, restore a backup from before the jump",
-    ))
+    Some(
+        Finding::new(
+            Problem::WrongClock,
+            format!(
+                "the time of the cluster is {} ahead of the clocks of its servers",
+                words::duration(ahead)
+            ),
+            "their clocks were ahead once, and its time never goes back; schedules run at the wrong times",
+            "it loses 14 minutes a day by itself; to correct more, restore a backup from before the jump",
+        )
+        .with_facts(["the time of the cluster is ahead"]),
+    )
 }
 
 fn state_nearly_full(seen: &Observations<'_>) -> Option<Finding> {
@@ -112,7 +121,9 @@ fn state_nearly_full(seen: &Observations<'_>) -> Option<Finding> {
         format!("{} of {}: {}", words::size(*used_bytes), words::size(*budget_bytes), largest.join(", "));
     let remedy = remedy.as_ref().map(|remedy| format!("{remedy}, or ")).unwrap_or_default();
     let next = format!("{remedy}give {} more memory and restart it", seen.named(&[*node]));
-    Some(Finding::new(Problem::StateNearlyFull, problem, evidence, next))
+    let is_full = used_bytes >= budget_bytes;
+    let facts = ["the state is nearly full"].into_iter().chain(is_full.then_some("the state is full"));
+    Some(Finding::new(Problem::StateNearlyFull, problem, evidence, next).with_facts(facts))
 }
 
 fn clocks(seen: &Observations<'_>) -> impl Iterator<Item = Finding> {
@@ -127,6 +138,8 @@ fn clocks(seen: &Observations<'_>) -> impl Iterator<Item = Finding> {
                 "compared with the median of all voters; beyond 2 s, the node is not ready",
                 format!("on node {name}: timedatectl set-ntp true"),
             )
+            .on_node(&name)
+            .with_facts([format!("the clock of node {name} is wrong")])
         })
     })
 }
@@ -134,15 +147,16 @@ fn clocks(seen: &Observations<'_>) -> impl Iterator<Item = Finding> {
 fn disk(seen: &Observations<'_>, node: &str, disk: &DiskSpace) -> Option<Finding> {
     let DiskSpace { path, free_bytes, total_bytes, reserve_bytes, full_in_hours } = disk;
     let named = format!("node {node}");
-    let problem = if free_bytes < reserve_bytes {
-        format!("the disk of {named} is full: its work may fail, and the node may stop")
+    let (level, problem) = if free_bytes < reserve_bytes {
+        (3, format!("the disk of {named} is full: its work may fail, and the node may stop"))
     } else if disk.is_nearly_full() {
-        format!("the disk of {named} is nearly full")
+        (2, format!("the disk of {named} is nearly full"))
     } else {
         let hours = full_in_hours.filter(|hours| *hours < FULL_IN_HOURS && !seen.is_local())?;
         let left = Duration::from_secs(hours * 3_600);
-        format!("the disk of {named} will be full in {}", words::duration(left))
+        (1, format!("the disk of {named} will be full in {}", words::duration(left)))
     };
+    let facts = ["fills", "is nearly full", "is full"].map(|state| format!("{path} on {named} {state}"));
     let inodes =
         machines(seen).filter(|(name, _)| *name == node).find_map(|(_, facts)| facts.scarce_inodes.get(path));
     let [free, total, reserve] = [*free_bytes, *total_bytes, *reserve_bytes].map(words::size);
@@ -156,7 +170,7 @@ fn disk(seen: &Observations<'_>, node: &str, disk: &DiskSpace) -> Option<Finding
          du -xh{count} --max-depth=3 \"$(df --output=target {} | tail -1)\" | sort -h | tail",
         quoted(path)
     );
-    Some(Finding::new(Problem::DiskFills, problem, evidence, next))
+    Some(Finding::new(Problem::DiskFills, problem, evidence, next).on_node(node).with_facts(&facts[..level]))
 }
 
 fn slow_disk(seen: &Observations<'_>, node: u64, fsync_ms: u64) -> Option<Finding> {

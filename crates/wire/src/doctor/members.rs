@@ -177,7 +177,7 @@ fn unreachable_node(seen: &Observations<'_>, node: &NodeStatus, is_last_loss: bo
         };
         let next = NextStep::run(format!("capstan node invite --replaces {name}"))
             .after(format!("{check}; if a copy of its data directory has run, stop both"));
-        return Some(Finding::new(Problem::SilentNode, problem, evidence, next));
+        return Some(Finding::new(Problem::SilentNode, problem, evidence, next).on_node(&name));
     }
     let is_voter = seen.best.voters.contains(&id);
     let problem = if is_voter && is_last_loss {
@@ -209,7 +209,7 @@ fn unreachable_node(seen: &Observations<'_>, node: &NodeStatus, is_last_loss: bo
         )
         .into()
     };
-    Some(Finding::new(Problem::SilentNode, problem, evidence, next))
+    Some(Finding::new(Problem::SilentNode, problem, evidence, next).on_node(&name))
 }
 
 /// With one or two voters, all of them must be up.

@@ -10,13 +10,16 @@
 //! * `access`: encryption and authentication. `work`: backups, and work that waits.
 //! * `containers`: images, volumes and pins. `workers`: their heartbeats, and the limit of servers.
 //! * `alarms`: what nodes report themselves. `blobs`: the blob store. `certificates`: those of the ingress.
+//! * `logs`: the log collector. `causes`: findings that follow from the loss of a node.
 
 mod access;
 mod alarms;
 mod blobs;
+mod causes;
 mod certificates;
 mod containers;
 mod ingress;
+mod logs;
 mod machines;
 mod members;
 mod network;
@@ -34,14 +37,13 @@ use serde::{Deserialize, Serialize};
 
 use self::seen::Observations;
 pub use self::{
+    causes::fold,
     ingress::{dead_proxies, proxy_problem},
+    logs::log_findings,
     repository::backup_findings,
     seen::{best, reports},
 };
-use crate::{
-    cluster::{ClusterStatus, Outage},
-    spin_cycle::UtcTime,
-};
+use crate::{cluster::ClusterStatus, spin_cycle::UtcTime};
 
 /// From this duration of an fsync on, a disk counts as hanging, and its node as down.
 pub const FSYNC_HANGS_AFTER: Duration = Duration::from_secs(5);
@@ -169,6 +171,21 @@ pub struct Finding {
     /// The LRP whose sites are down, if that is the problem.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outage_of: Option<String>,
+    /// The node whose absence or drain leads to this problem.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub caused_by: Option<String>,
+    /// The problems that follow from this one, once [`fold`] has moved them here.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub consequences: Vec<Finding>,
+    /// The nodes that have the problem.
+    #[serde(skip)]
+    pub nodes: Vec<String>,
+    /// If those nodes are down, the guids of the LRPs that wait for them.
+    #[serde(skip)]
+    pub blocked_lrps: Vec<String>,
+    /// What is wrong, in words without the numbers that change. A problem that gets worse keeps its facts, and gains one.
+    #[serde(skip)]
+    pub facts: Vec<String>,
 }
 
 /// What to do about a problem. A string converts to advice without a command.
@@ -216,14 +233,33 @@ impl Finding {
         next: impl Into<NextStep>,
     ) -> Self {
         let next_step: NextStep = next.into();
+        let problem: String = problem.into();
         Self {
             code,
-            problem: problem.into(),
+            facts: vec![problem.clone()],
+            problem,
             evidence: evidence.into(),
             next: next_step.to_string(),
             next_step,
             outage_of: None,
+            caused_by: None,
+            consequences: Vec::new(),
+            nodes: Vec::new(),
+            blocked_lrps: Vec::new(),
         }
+    }
+
+    fn on_node(self, name: &str) -> Self {
+        Self { nodes: vec![name.to_owned()], ..self }
+    }
+
+    /// For a sentence with a number that changes.
+    fn with_facts(self, facts: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        Self { facts: facts.into_iter().map(Into::into).collect(), ..self }
+    }
+
+    fn caused_by(self, node: Option<&str>) -> Self {
+        Self { caused_by: node.map(str::to_owned), ..self }
     }
 }
 
@@ -244,9 +280,14 @@ pub fn findings(statuses: &[&ClusterStatus], now: UtcTime) -> Vec<Finding> {
     found.extend(privacy::find(&seen));
     found.extend(blobs::find(&seen));
     found.extend(machines::find_others(&seen));
+    found.extend(work::waits_for_operator(&seen));
+    found.extend(log_findings(statuses));
     // Without a leader, the facts about instances are old, and nothing else can be repaired.
     let outages = seen.best.diagnosis.iter().filter(|_| seen.has_leader()).flat_map(|facts| &facts.outages);
-    outages.map(Outage::finding).chain(found).collect()
+    let outages = outages.map(|outage| outage.finding().caused_by(seen.blocker_of_lrp(&outage.process_guid)));
+    let mut found: Vec<Finding> = outages.chain(found).collect();
+    causes::note_blocked_lrps(&seen, &mut found);
+    found
 }
 
 /// What an operator should know, although the cluster is healthy with it.

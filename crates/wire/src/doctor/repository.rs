@@ -4,7 +4,11 @@ use super::{Finding, NextStep, Problem, seen::Observations};
 use crate::{cluster::BackupHealth, words};
 
 pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
-    health(seen).into_iter().flat_map(backup_findings).chain(without_restic(seen)).collect()
+    let problems =
+        health(seen).into_iter().flat_map(|health| health.problems.keys().zip(backup_findings(health)));
+    let problems =
+        problems.map(|(subject, finding)| finding.caused_by(seen.blocker(&format!("backup/{subject}"))));
+    problems.chain(without_restic(seen)).collect()
 }
 
 /// The findings about failed and overdue backups. A caller with only scoped roles gets these too.

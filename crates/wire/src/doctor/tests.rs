@@ -729,3 +729,40 @@ fn the_third_lost_term_is_a_finding_that_names_the_timing_settings() {
     assert!(finding.evidence.contains("nodes 2 and 3 lost the leadership 3 times"), "{finding:?}");
     assert!(finding.next.contains("timing.election_max"), "{finding:?}");
 }
+
+#[test]
+fn the_consequences_of_a_lost_node_stand_below_it() {
+    let mut leader = status(1, 3);
+    leader.nodes[2].lost = true;
+    let down = leader.name_of(3);
+    let facts = leader.diagnosis.as_mut().unwrap();
+    let outage = |guid: &str| serde_json::from_value(json!({ "process_guid": guid })).unwrap();
+    facts.outages = vec![outage("db"), outage("crashes")];
+    facts.stranded_lrps = Some(Waiting { count: 1, example: "db".to_owned(), reason: String::new() });
+    facts.dead_proxies.insert(down.clone(), "10.0.0.13".to_owned());
+    facts.blocked.insert("lrp/db".to_owned(), down);
+
+    let flat = findings(&[&leader, &status(2, 3)], at(NOW));
+    assert_eq!(flat.len(), 5, "programs still get each finding: {flat:?}");
+    let folded = fold(flat);
+    let shown = Vec::from_iter(folded.iter().map(|it| (it.code, it.consequences.len())));
+    assert_eq!(shown, [(Problem::SilentNode, 3), (Problem::Alarm, 0)]);
+    assert_eq!(folded[0].blocked_lrps, ["db"]);
+}
+
+#[test]
+fn a_disk_gains_a_fact_only_when_it_gets_worse() {
+    let facts_with = |free_bytes: u64, hours: u64| {
+        let mut leader = status(1, 3);
+        let disk = leader.diagnosis.as_mut().unwrap().disk.as_mut().unwrap();
+        disk.free_bytes = free_bytes;
+        disk.full_in_hours = Some(hours);
+        findings(&[&leader, &status(2, 3), &status(3, 3)], at(NOW)).remove(0).facts
+    };
+    let fills = facts_with(9 * GIB, 50);
+    let nearly_full = facts_with(GIB + 1, 1);
+    let full = facts_with(0, 0);
+    assert_eq!(fills, facts_with(5 * GIB, 20));
+    assert!(nearly_full.starts_with(&fills) && full.starts_with(&nearly_full));
+    assert_eq!([fills.len(), nearly_full.len(), full.len()], [1, 2, 3]);
+}

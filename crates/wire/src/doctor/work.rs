@@ -58,7 +58,7 @@ fn old_backup(node: u64, backups: &BackupStatus, seen: &Observations<'_>) -> Opt
         "give node {node} room and access to {directory}: it tries again within a minute; for a \
              backup elsewhere"
     ));
-    Some(Finding::new(Problem::OldBackup, text, evidence, next))
+    Some(Finding::new(Problem::OldBackup, text, evidence, next).on_node(&node))
 }
 
 fn is_held(seen: &Observations<'_>) -> bool {
@@ -93,6 +93,7 @@ fn waiting(seen: &Observations<'_>) -> Vec<Finding> {
         let problem = format!("{} no cell", number(waiting, "instance finds", "instances find"));
         let next = NextStep::run(format!("capstan lrp explain {}", waiting.example));
         Finding::new(Problem::UnplacedInstances, problem, reason(waiting), next)
+            .caused_by(seen.blocker_of_all(waiting))
     });
     let schedules = facts.missed_schedules.as_ref().map(|missed| {
         let problem = format!("{} a start", number(missed, "schedule has missed", "schedules have missed"));
@@ -110,6 +111,15 @@ fn waiting(seen: &Observations<'_>) -> Vec<Finding> {
         Finding::new(Problem::UnmatchedJobs, problem, reason(waiting), next)
     });
     drained.chain(requests).chain(unmatched).chain(instances).chain(schedules).collect()
+}
+
+/// The operations that never end by themselves.
+pub(super) fn waits_for_operator(seen: &Observations<'_>) -> impl Iterator<Item = Finding> {
+    let waits = seen.best.diagnosis.iter().flat_map(|facts| &facts.waits);
+    waits.filter(|wait| wait.needs_operator).map(|wait| {
+        let next = NextStep::run(&wait.next);
+        Finding::new(Problem::Alarm, wait.sentence(), "it continues only after an operator has acted", next)
+    })
 }
 
 fn drained(seen: &Observations<'_>) -> impl Iterator<Item = Finding> {

@@ -24,7 +24,11 @@ fn unwell(health: &WorkerHealth, all: u64) -> impl Iterator<Item = Finding> {
         let problem = format!("{count} of {all} workers {}", if *count == 1 { one } else { many });
         let more = count.saturating_sub(names.len() as u64);
         let named = if more == 0 { list(names) } else { format!("{} and {more} more", names.join(", ")) };
-        (*count > 0).then(|| Finding::new(code, problem, named, next))
+        let facts = names.iter().map(|name| format!("worker {name} {one}"));
+        (*count > 0).then(|| Finding {
+            nodes: names.clone(),
+            ..Finding::new(code, problem, named, next).with_facts(facts)
+        })
     };
     let brake = health.brake.then(|| {
         Finding::new(

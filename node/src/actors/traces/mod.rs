@@ -7,9 +7,8 @@
 //! The exporter is a cursor over the events of the cluster, and has no queue. While the collector does not
 //! response, the cursor stays in its place.
 //!
-//! * `ids`: the ids of traces and spans. `spans`: their form. `collector`: one HTTP request and its outcome.
+//! * `ids`: the ids of traces and spans. `spans`: their form.
 
-mod collector;
 pub(crate) mod ids;
 mod spans;
 
@@ -31,7 +30,7 @@ use serde_json::Value;
 use tokio::{task::spawn_blocking, time::sleep};
 use tracing::warn;
 
-use self::collector::{Collector, ExportOutcome};
+use super::collector::{Collector, ExportOutcome, Signal};
 
 const SPANS: Metric = Metric::counter(
     "capstan_trace_spans_total",
@@ -51,7 +50,7 @@ const SPANS_MAX: usize = 1_000;
 /// Sends traces to the collector at this address for as long as the node runs.
 pub(crate) async fn export(cluster: ClusterHandle, collector: String) {
     let (sent, refused) = (SPANS.as_counter(&["sent"]), SPANS.as_counter(&["refused"]));
-    let collector = Collector::new(&collector);
+    let collector = Collector::new(&collector, Signal::Traces);
     let place = EventCursor::after_all(cluster.view().state(), cluster.node_id());
     let mut exporter = Exporter { cluster, collector, place, sent, refused };
     loop {
@@ -110,7 +109,11 @@ impl Exporter {
     async fn send(&self, spans: &[Value]) {
         let (url, count, mut pause) = (self.collector.url(), spans.len() as u64, POLL_INTERVAL);
         loop {
-            match self.collector.post(spans::body(self.cluster.node_id(), spans), count).await {
+            match self
+                .collector
+                .post(spans::body(self.cluster.node_id(), spans).into_bytes(), count, &[])
+                .await
+            {
                 ExportOutcome::Final { refused, message } => {
                     if refused > 0 {
                         warn!(

@@ -1,5 +1,6 @@
 //! The log and the metrics of a process.
 
+mod access_lines;
 mod raft_stop;
 mod recent_lines;
 
@@ -14,15 +15,18 @@ use nix::{
 use tracing::{Dispatch, error};
 use tracing_subscriber::{
     EnvFilter, Layer as _,
-    filter::{LevelFilter, Targets},
+    filter::{LevelFilter, Targets, filter_fn},
     fmt,
     layer::SubscriberExt,
     util::SubscriberInitExt,
 };
 
-use self::raft_stop::RaftStopFilter;
-pub(crate) use self::raft_stop::expect_raft_stop;
 pub use self::recent_lines::RecentLines;
+use self::{access_lines::AccessWriter, raft_stop::RaftStopFilter};
+pub(crate) use self::{
+    access_lines::{AccessLine, AccessLines},
+    raft_stop::expect_raft_stop,
+};
 use crate::config::{LogFormat, LogSettings};
 
 const MEMORY: Metric = Metric::gauge("process_resident_memory_bytes", &[], "Memory of the process in RAM");
@@ -65,6 +69,12 @@ fn log_of(settings: &LogSettings, lines: &RecentLines) -> Dispatch {
     let memory = fmt::layer().with_writer(move || kept.clone()).with_ansi(false).log_internal_errors(false);
     let log = tracing_subscriber::registry().with(RaftStopFilter).with(filter);
     let log = log.with(memory.with_filter(for_support()));
+    let forwarded =
+        fmt::layer().with_writer(|| AccessWriter).json().flatten_event(true).with_span_list(false);
+    let has_access_log = settings.access;
+    // The span has the method and the path.
+    let is_access = filter_fn(move |it| has_access_log && (it.target() == ACCESS_LOG || it.name() == "http"));
+    let log = log.with(forwarded.with_filter(is_access.with_max_level_hint(LevelFilter::INFO)));
     let color = settings.color.unwrap_or_else(|| io::stderr().is_terminal());
     // An error about a closed standard error would go there too, and panic.
     let stderr = fmt::layer().with_writer(io::stderr).with_ansi(color).log_internal_errors(false);

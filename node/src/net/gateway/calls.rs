@@ -68,6 +68,10 @@ impl Transport for WithWorkers {
         request: PeerRequest,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<PeerReply, PeerError>> {
+        if self.shared.parts.cluster.view().state().is_gone(node) {
+            // Another machine may have its address now.
+            return ready(Err(PeerError::Unreachable { node, reason: "it was removed".to_owned() })).boxed();
+        }
         let request = match request {
             PeerRequest::Application(it) if self.shared.parts.cluster.view().state().is_worker(node) => it,
             request => return self.servers.call(node, channel, request, deadline),

@@ -11,6 +11,7 @@
 
 mod calls;
 mod follow;
+pub mod forwarding;
 pub(crate) mod heartbeats;
 pub mod protocol;
 mod requests;
@@ -27,7 +28,11 @@ use capstan_api::{
     Tables,
     ports::{RpcError, SecretKeys},
 };
-use capstan_model::{cluster::members::KeyHash, ids::NodeId};
+use capstan_model::{
+    cluster::members::KeyHash,
+    forwarding::{OutputOrigin, ResourceAttributes},
+    ids::NodeId,
+};
 use capstan_raft_store::{
     handle::{ClusterHandle, Consistency},
     peer::Transport,
@@ -46,6 +51,7 @@ pub use self::{
 };
 use self::{
     follow::FollowedState,
+    forwarding::ForwardingBoard,
     heartbeats::Queue,
     protocol::{Closure, FROM_WORKER_BYTES_MAX, ToWorker},
     sessions::Sessions,
@@ -99,6 +105,7 @@ struct GatewayState {
     roster: Roster,
     reports: Semaphore,
     tables: OnceLock<Tables>,
+    forwarding: ForwardingBoard,
 }
 
 impl Gateway {
@@ -112,6 +119,7 @@ impl Gateway {
             queue: Queue::default(),
             reports: Semaphore::new(REPORTS_MAX),
             tables: OnceLock::new(),
+            forwarding: ForwardingBoard::default(),
         });
         runtime::spawn(follow::run(Arc::clone(&shared)));
         runtime::spawn(heartbeats::run(Arc::clone(&shared)));
@@ -144,6 +152,19 @@ impl Gateway {
     /// The problems of workers, at most a second old; `None` unless this server leads.
     pub fn summary(&self) -> Option<WorkerHealth> {
         Some(self.0.roster.of_leader(&self.0.parts.cluster)?.summary.clone())
+    }
+
+    /// How this server and its workers fare with the log collector.
+    pub(crate) fn forwarding(&self) -> &ForwardingBoard {
+        &self.0.forwarding
+    }
+
+    /// The attributes of the lines of each origin.
+    pub(crate) fn describe_output(
+        &self,
+        origins: Vec<OutputOrigin>,
+    ) -> impl Future<Output = Result<Vec<ResourceAttributes>, String>> + use<> {
+        forwarding::describe(self.0.parts.cluster.view(), origins)
     }
 
     /// The number of workers that this server serves.

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use capstan_api::ports::SecretError;
 use capstan_model::{
     blobs::BlobError,
+    forwarding::{OutputOrigin, ResourceAttributes},
     ids::{DiskId, Incarnation},
     placement::assignment::{Assignment, Difference, HostReport},
     processes::lrp::endpoints::EndpointTable,
@@ -25,6 +26,7 @@ use capstan_raft_store::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::forwarding::ForwardingReport;
 use crate::net::{
     blobs::{BlobCall, BlobReply},
     link::ReportOutcome,
@@ -119,6 +121,9 @@ pub enum Request {
     Endpoints(String),
     /// Since version 5.
     Blob(BlobCall),
+    /// Since version 7, as the next one.
+    DescribeOutput(Vec<OutputOrigin>),
+    ReportForwarding(ForwardingReport),
 }
 
 /// A server's reply to an RPC from a worker.
@@ -132,6 +137,9 @@ pub enum Response {
     /// Another attempt may succeed. A report may have been committed nevertheless.
     Failed(String),
     Blob(Result<BlobReply, BlobError>),
+    /// One for each origin.
+    Described(Vec<ResourceAttributes>),
+    Noted,
 }
 
 /// Why a server's gateway closes the connection of a worker.

@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep_until};
 use super::{
     GatewayState,
     follow::FollowedState,
+    forwarding,
     protocol::{REQUESTS_MAX, Request, Response},
     wire::WireError,
 };
@@ -87,6 +88,8 @@ impl Request {
             Self::Report(HostReport::TryEnded { .. })
             | Self::Secret(_)
             | Self::Endpoints(_)
+            | Self::DescribeOutput(_)
+            | Self::ReportForwarding(_)
             | Self::Blob(BlobCall::DeclareImage(_)) => 1,
             Self::Report(_) => SMALL_REPORT_WEIGHT,
             // Chunks do not enter the log. The rate of requests bounds a worker to 50 MiB a second.
@@ -152,6 +155,13 @@ impl GatewayState {
                 Ok(Response::Blob(self.parts.blobs.serve(call).await))
             }
             Request::Blob(_) => Ok(Response::Blob(Err(BlobError::NotAssigned))),
+            Request::DescribeOutput(origins) => {
+                forwarding::describe(self.parts.cluster.view(), origins).await.map(Response::Described)
+            }
+            Request::ReportForwarding(report) => {
+                self.forwarding.note(from.node, report);
+                Ok(Response::Noted)
+            }
         };
         response.unwrap_or_else(Response::Failed)
     }

@@ -1,8 +1,9 @@
 //! The page of metrics: those of this process, and those of the cluster from its latest state.
 //!
 //! The metrics of the cluster are the same on all nodes that have applied the same entries. Labels are few
-//! and fixed, so that deleted cells and LRPs leave no metrics.
+//! and fixed, so that deleted cells and LRPs leave no metrics. Only `services` names LRPs and sites.
 
+mod services;
 mod standing;
 
 use std::sync::Arc;
@@ -20,14 +21,16 @@ use capstan_raft_store::{
     handle::{APPLY_SECONDS, COMMIT_SECONDS, ClusterHandle},
 };
 
-use super::{backups, health::Health};
+use tokio::sync::watch;
+
+use super::{backups, health::Health, trends::LatestSample};
 use crate::{
     actors::{
         leader::{auctioneer, converger},
         traces,
     },
     config::telemetry::{self, Metrics},
-    net::{peer, tls},
+    net::{gateway::forwarding, peer, tls},
     work::cell::counters,
 };
 
@@ -93,6 +96,7 @@ fn of_node() -> impl Iterator<Item = &'static Metric> {
         backups::METRICS,
         converger::METRICS,
         counters::METRICS,
+        forwarding::METRICS,
         peer::METRICS,
         OF_STORE,
         standing::OF_NODE,
@@ -105,7 +109,7 @@ fn of_node() -> impl Iterator<Item = &'static Metric> {
 
 /// The metrics of the cluster.
 fn of_cluster() -> impl Iterator<Item = &'static Metric> {
-    OF_WORK.iter().chain(standing::OF_CLUSTER)
+    OF_WORK.iter().chain(standing::OF_CLUSTER).chain(services::METRICS)
 }
 
 /// The metrics page of a server.
@@ -113,12 +117,18 @@ pub(super) struct Page {
     process: Arc<Metrics>,
     cluster: ClusterHandle,
     health: Arc<Health>,
+    sample: watch::Receiver<Arc<LatestSample>>,
 }
 
 impl Page {
-    pub(super) fn new(process: Arc<Metrics>, cluster: ClusterHandle, health: Arc<Health>) -> Self {
+    pub(super) fn new(
+        process: Arc<Metrics>,
+        cluster: ClusterHandle,
+        health: Arc<Health>,
+        sample: watch::Receiver<Arc<LatestSample>>,
+    ) -> Self {
         of_cluster().chain(of_node()).for_each(Metric::describe);
-        Self { process, cluster, health }
+        Self { process, cluster, health, sample }
     }
 }
 
@@ -131,7 +141,11 @@ impl MetricsPage for Page {
         sample_lrps(view.state());
         sample_tasks(view.state());
         sample_cells(view.state());
-        self.process.render()
+        self.health.gateway.forwarding().sample(view.state());
+        let mut page = self.process.render();
+        let sample = Arc::clone(&self.sample.borrow());
+        services::render(&sample, view.state().lrps.desired_len(), &mut page);
+        page
     }
 }
 
@@ -208,7 +222,6 @@ fn sample_cells(state: &State) {
 mod tests {
     use std::{collections::BTreeSet, fs, io::Write, path::Path};
 
-    use capstan_api::metrics::MetricKind;
     use goldenfile::Mint;
 
     use super::*;
@@ -222,11 +235,7 @@ those that deserve an alarm.
 
     fn table<'a>(title: &str, metrics: impl Iterator<Item = &'a Metric>) -> String {
         let rows = metrics.map(|Metric { name, kind, labels, help }| {
-            let kind = match kind {
-                MetricKind::Counter => "counter",
-                MetricKind::Gauge => "gauge",
-                MetricKind::Histogram => "histogram",
-            };
+            let kind = kind.name();
             format!("| `{name}` | {kind} | {} | {help} |\n", labels.join(", "))
         });
         let rows: String = rows.collect();

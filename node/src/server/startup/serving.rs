@@ -18,6 +18,7 @@ use super::{
     storage, work,
 };
 use crate::{
+    actors::forwarding::{self, ForwardedFiles, ServerForwarding},
     actors::{
         self, Alarm, BackupFirst, Tools,
         callbacks::HttpCallbacks,
@@ -36,6 +37,7 @@ use crate::{
         tls::{self, authority::RealAuthorities, http::OwnCertificate},
     },
     os::{clock::SystemClock, entropy::SystemEntropy, restic::Restic},
+    rpc::trends::TrendReader,
     rpc::{
         captures::AllCaptures,
         dispatch::{Dispatcher, ServerHandlers, ServerService},
@@ -48,6 +50,7 @@ use crate::{
         spans::WithRequestIds,
         tries::{AllTries, TryList},
     },
+    server::trends::TrendSampler,
     server::{
         actor_thread::ActorThread,
         admin_token,
@@ -63,6 +66,7 @@ use crate::{
         specs,
         systemd::{Systemd, WatchdogTargets},
     },
+    work::trends::TrendStore,
     work::{cell::CellTools, executor::lease},
 };
 
@@ -105,6 +109,7 @@ impl PreparedNode {
             keyring: keyring.clone(),
             blobs: blobs.clone(),
             gateway: gateway.clone(),
+            trends: TrendStore::of(&config.data),
             api: Arc::default(),
             backups: Arc::default(),
         };
@@ -158,6 +163,8 @@ impl PreparedNode {
             blobs,
             Arc::new(SystemEntropy),
         ));
+        let of_logs = ServerForwarding { cluster: cluster.clone(), link: Arc::clone(&link) as _, gateway };
+        tokio::spawn(forwarding::run(Arc::new(of_logs), ForwardedFiles::of(&config.data)));
         start_helpers(&node, shown, machine, backups, keyring, hangup);
         let executor = Arc::clone(&node.host.executor);
         Ok(RunningNode {
@@ -244,12 +251,15 @@ fn api(
     health: &Arc<Health>,
 ) -> Api {
     let config = &node.config;
-    let metrics = Page::new(Arc::clone(&shown.metrics), node.cluster.clone(), Arc::clone(health));
     let drivers = own.drivers();
     let Dispatcher { tries, directories, guardian, sampler, cell, sessions, .. } = own;
     let transport = server.gateway.transport(Arc::new(node.net.clone()));
     let transport: Arc<dyn Transport> = Arc::new(WithRequestIds { transport, cluster: node.cluster.clone() });
     let (me, transport) = (node.member.node, || Arc::clone(&transport));
+    let trends = TrendSampler::new(node.cluster.clone(), transport(), server.trends.clone());
+    let metrics =
+        Page::new(Arc::clone(&shown.metrics), node.cluster.clone(), Arc::clone(health), trends.latest());
+    let trend_reader = TrendReader::new(node.cluster.clone(), transport(), server.trends.clone());
     let tries = Arc::new(AllTries { own: tries, me, transport: transport() });
     tokio::spawn(Arc::clone(&tries).prune_logs(node.cluster.clone(), PRUNE_EVERY));
     let cluster = node.cluster.clone();
@@ -266,7 +276,14 @@ fn api(
         live_status: Arc::clone(&tries) as _,
         output: Arc::new(Outputs { directories, me, transport: transport(), has_tags }),
         job_output: tries,
-        instance_usage: Arc::new(Usages { guardian, sampler, cell, me, transport: transport() }),
+        instance_usage: Arc::new(Usages {
+            guardian,
+            sampler,
+            cell,
+            me,
+            transport: transport(),
+            trends: trend_reader,
+        }),
         exec: Arc::clone(&backups.sessions),
         repositories: Arc::clone(&backups.repositories),
         captures: Arc::clone(&backups.captures),
@@ -294,6 +311,7 @@ fn api(
         heartbeat_after: capstan_api::HEARTBEAT_AFTER,
     };
     let api = Api::guarded(parts, config.receptor.clone(), config.http_names.clone());
+    tokio::spawn(trends.run(api.clone()));
     // Nothing else sets them.
     let _ = server.api.set(api.clone());
     let _ = server.backups.set(backups);

@@ -32,7 +32,11 @@ use super::{
     work_parts::{self, Host},
 };
 use crate::{
-    actors::{self, Alarm, host::HostTools},
+    actors::{
+        self, Alarm,
+        forwarding::{self, ForwardedFiles},
+        host::HostTools,
+    },
     config::{Config, Start, directory, worker_identity::WorkerIdentity},
     net::{
         dns::{DnsServer, Lists},
@@ -119,6 +123,7 @@ impl WorkerStart {
         tokio::spawn(Arc::clone(&machine.keeper).run(is_cell, calls.drivers(), None));
         tokio::spawn(lease::follow(link.lease(), Arc::clone(&executor) as _));
         tokio::spawn(join::keep_servers(config.data.clone(), identity, link.servers()));
+        tokio::spawn(forwarding::run(Arc::new(link.clone()), ForwardedFiles::of(&config.data)));
         follow_names(resolver, &link);
         tokio::spawn(watch_machine(machine, link.clone()));
         let tools = HostTools {

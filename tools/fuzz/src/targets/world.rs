@@ -199,7 +199,7 @@ pub(crate) fn commands() -> Vec<(&'static str, Command)> {
         ("stop", Command::StopRequest(StopRequest { request: request(1), force: false })),
         ("lose", Command::NodeLost { incarnation: incarnation(1, 1), term: 0 }),
         ("take-over", Command::TakeOver),
-        ("drain", Command::DrainNode { node: NodeId(1) }),
+        ("drain", Command::DrainNode { node: NodeId(1), hold_alerts_secs: None }),
         ("undrain", Command::UndrainNode { node: NodeId(1) }),
         ("leave", Command::NodeLeaving { incarnation: incarnation(1, 1) }),
         ("end-suspended", Command::EndSuspended { request: request(1) }),

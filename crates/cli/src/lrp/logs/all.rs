@@ -1,8 +1,11 @@
 //! `capstan lrp logs NAME --all`: the output of all instances, as a server merges it.
 
-use capstan_client::{Client, LrpOutputQuery, cluster::LrpOutputRecord, input::search::quoted};
+use capstan_client::{
+    Client, LrpOutputQuery, cluster::InstanceLine, cluster::LrpOutputRecord, input::search::quoted,
+};
 
 use super::shown_text;
+use super::window::LineWindow;
 use crate::{
     console::{Console, Shade},
     failure::{Exit, Failure},
@@ -15,6 +18,7 @@ pub(super) async fn run(
     client: &Client,
     guid: &str,
     query: LrpOutputQuery,
+    mut window: LineWindow<InstanceLine>,
     output: Output,
     console: &mut Console,
 ) -> Result<(), Failure> {
@@ -23,21 +27,32 @@ pub(super) async fn run(
         Some("no_such_lrp") => about_lrp(error),
         _ => error.into(),
     })?;
-    let (mut width, mut missing) = (0, None);
+    let mut width = 0;
+    let mut show = |line: InstanceLine, console: &mut Console| {
+        if output == Output::Json {
+            // One object on each line, because the output may not end.
+            return Ok(console.line(serde_json::json!(line))?);
+        }
+        let label = format!("{guid}/{}", line.index);
+        width = width.max(label.len());
+        show_labelled(&label, width, &line.line.text, console)
+    };
+    let mut missing = None;
     while let Some(record) = records.next().await? {
         match record {
-            // One object on each line, because the output may not end.
-            LrpOutputRecord::Line(line) if output == Output::Json => console.line(serde_json::json!(line))?,
             LrpOutputRecord::Line(line) => {
-                let label = format!("{guid}/{}", line.index);
-                width = width.max(label.len());
-                show_labelled(&label, width, &line.line.text, console)?;
+                if let Some(line) = window.offer(line.index, Some(line.line.at), line) {
+                    show(line, console)?;
+                }
             }
             notice => missing = show_notice(&notice, guid, console)?.or(missing),
         }
         if follow {
             console.flush()?;
         }
+    }
+    for line in window.finish() {
+        show(line, console)?;
     }
     if follow {
         return Ok(console.note(&format!("{} was removed", escape::line(guid)))?);

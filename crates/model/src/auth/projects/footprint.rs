@@ -119,6 +119,7 @@ impl<'a> Footprint<'a> {
             | Command::AcceptTry(_)
             | Command::Adoption(_)
             | Command::SetImpaired { .. }
+            | Command::AuditForwarded { .. }
             | Command::Expire(_)
             | Command::TrimEvents { .. }
             | Command::TrimRequests(_) => None,

@@ -13,6 +13,9 @@ use crate::{
     },
 };
 
+/// The most removed machines whose names are kept: those that joined last.
+const REMOVED_NAMES_MAX: usize = 1_000;
+
 /// A key, its value, and a machine that has it.
 type Entry = (Arc<str>, Arc<str>, NodeId);
 
@@ -22,6 +25,8 @@ pub struct LabelTable {
     pub(super) by_node: OrdMap<NodeId, Arc<Labels>>,
     /// All labels, and the names under the key [`NAME`].
     index: OrdSet<Entry>,
+    /// The last names of removed machines, for messages. Other machines may have them now. Since version 7.
+    pub(super) removed: OrdMap<NodeId, Arc<str>>,
 }
 
 impl LabelTable {
@@ -74,6 +79,19 @@ impl LabelTable {
         sink.replace(&key(node), before.as_ref(), now);
     }
 
+    /// Call it before the row of the machine is removed.
+    pub(crate) fn keep_name(&mut self, node: NodeId, sink: &mut RowSink) {
+        let Some(name) = self.by_node.get(&node).map(|labels| labels.name.clone()) else { return };
+        let before = self.removed.insert(node, name.clone());
+        sink.replace(&removed_key(node), before.as_ref(), Some(&name));
+        if self.removed.len() > REMOVED_NAMES_MAX
+            && let Some((oldest, name)) = self.removed.get_min().cloned()
+        {
+            self.removed.remove(&oldest);
+            sink.replace(&removed_key(oldest), Some(&name), None);
+        }
+    }
+
     fn replace(&mut self, node: NodeId, now: Option<Arc<Labels>>) -> Option<Arc<Labels>> {
         let before = self.by_node.remove(&node);
         for entry in before.iter().flat_map(|labels| entries(node, labels)) {
@@ -92,7 +110,15 @@ impl LabelTable {
         Ok(())
     }
 
+    pub(crate) fn load_removed_name(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
+        self.removed.insert(NodeId(KeyReader::only_u64(key)?), rows::decode(key, value)?);
+        Ok(())
+    }
+
     pub(crate) fn dump(&self, sink: &mut RowSink) {
+        for (node, name) in &self.removed {
+            sink.replace(&removed_key(*node), None, Some(name));
+        }
         self.iter().for_each(|(node, labels)| sink.replace(&key(node), None, Some(labels)));
     }
 }
@@ -100,6 +126,10 @@ impl LabelTable {
 fn entries(node: NodeId, labels: &Labels) -> impl Iterator<Item = Entry> {
     let values = labels.values.iter().map(move |(key, value)| (key.clone(), value.clone(), node));
     values.chain([(NAME.into(), labels.name.clone(), node)])
+}
+
+fn removed_key(node: NodeId) -> Key {
+    Key::new(Table::RemovedName).u64(node.0)
 }
 
 fn key(node: NodeId) -> Key {

@@ -219,7 +219,7 @@ fn set_role(state: &State, node: NodeId, role: Role) -> Decision {
     }
     if role == Role::Leaving {
         // A node that has never started has nothing to drain.
-        events.extend(nodes::drain(state, node, true).unwrap_or_default());
+        events.extend(nodes::drain(state, state.log_time(), node, None).unwrap_or_default());
     }
     Ok((CommandOutput::Done, events))
 }

@@ -113,7 +113,7 @@ fn remove(state: &State, node: NodeId, revoke: bool, lose_volumes: bool) -> Resu
     let now = Worker { is_leaving: true, is_revoked: worker.is_revoked || revoke, ..worker.clone() };
     let mut events = if now == *worker { vec![] } else { vec![changed(node, now)] };
     // A worker that has never started has nothing to drain.
-    events.extend(nodes::drain(state, node, true).unwrap_or_default());
+    events.extend(nodes::drain(state, state.log_time(), node, None).unwrap_or_default());
     if revoke && mutant!("revoke-ends-at-once") {
         events.extend(worker.record.iter().flat_map(|record| nodes::end(state, record)));
     }

@@ -17,7 +17,7 @@ mod panics;
 use crate::{
     auth, backups, blobs, certificates,
     cluster::{self, members, new_cluster, nodes, settings, workers},
-    history,
+    forwarding, history,
     ids::CommandId,
     machine::{
         command::{Command, Entry},
@@ -76,15 +76,18 @@ fn decide(state: &State, at: Timestamp, command: &Command) -> Decision {
         Command::NodeJoined(joined) => done(nodes::join(state, joined)),
         Command::PutVariable { name, value, condition } => variables::put(state, name, value, *condition),
         Command::DeleteVariable { name, condition } => variables::delete(state, name, *condition),
-        Command::SetSetting(setting) => settings::set(&state.settings, *setting),
+        Command::SetSetting(setting) => settings::set(state, setting),
+        Command::AuditForwarded { next } => done(Ok(forwarding::advance_audit(state, *next))),
         Command::CreateRequest(create) => run::handle::create_request(state, at, create).map(of_workflow),
         Command::FinishTry(finish) => run::handle::finish_try(state, at, finish).map(of_workflow),
         Command::StartRetry(start) => run::handle::start_retry(state, at, start).map(of_workflow),
         Command::StopRequest(stop) => run::stop::stop_request(state, at, stop).map(of_workflow),
         Command::NodeLost { incarnation, term } => done(nodes::lose(state, *incarnation, *term)),
         Command::TakeOver => Ok(of_workflow((CommandOutput::Done, run::handle::take_over(state, at)))),
-        Command::DrainNode { node } => done(nodes::drain(state, *node, true)),
-        Command::UndrainNode { node } => done(nodes::drain(state, *node, false)),
+        Command::DrainNode { node, hold_alerts_secs } => {
+            done(nodes::drain(state, at, *node, *hold_alerts_secs))
+        }
+        Command::UndrainNode { node } => done(nodes::undrain(state, at, *node)),
         Command::NodeLeaving { incarnation } => done(nodes::leave(state, *incarnation)),
         Command::EndSuspended { request } => run::handle::end_suspended(state, at, *request).map(of_workflow),
         Command::CreateWithTerms(create) => {
@@ -188,6 +191,7 @@ fn for_requests(state: &State, at: Timestamp, event: &Event) -> Vec<Event> {
         | Event::VariablePut { .. }
         | Event::VariableDeleted { .. }
         | Event::SettingChanged(_)
+        | Event::AuditForwarded { .. }
         | Event::Workflow(_)
         | Event::Lrp(_)
         | Event::Task(_)

@@ -157,6 +157,8 @@ pub enum Table {
     BackupPolicy = 0x4c,
     /// By number: a job of the backups.
     BackupJob = 0x4d,
+    /// By node id: the last name of a removed machine.
+    RemovedName = 0x4e,
     /// By request: a finished one.
     FinishedRequest = 0x80,
     /// By request: the chain of a finished one.
@@ -201,7 +203,7 @@ pub enum Table {
 pub const ARCHIVE_FROM: u8 = 0x80;
 
 impl Table {
-    const ALL: [Self; 83] = [
+    const ALL: [Self; 84] = [
         Self::Store,
         Self::Tick,
         Self::Cluster,
@@ -266,6 +268,7 @@ impl Table {
         Self::BackupSubject,
         Self::BackupPolicy,
         Self::BackupJob,
+        Self::RemovedName,
         Self::FinishedRequest,
         Self::FinishedChain,
         Self::FinishedJobs,

@@ -79,6 +79,7 @@ impl Table {
             Self::PendingTrigger => visitor.visit::<LiveRow<triggers::PendingStart>>(),
             Self::Volume => visitor.visit::<LiveRow<volumes::Volume>>(),
             Self::Labels => visitor.visit::<LiveRow<cluster::labels::Labels>>(),
+            Self::RemovedName => visitor.visit::<LiveRow<Arc<str>>>(),
             Self::Blob => visitor.visit::<LiveRow<blobs::Blob>>(),
             Self::Image => visitor.visit::<LiveRow<blobs::StoredImage>>(),
             Self::Ingress => visitor.visit::<LiveRow<certificates::Setup>>(),

@@ -44,6 +44,9 @@ pub struct Difference {
     /// A worker never loses its policy within one incarnation.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     policy: Option<Arc<NetworkPolicy>>,
+    /// The new value, which is empty if the forwarding ends.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    log_collector: Option<Arc<str>>,
 }
 
 impl Difference {
@@ -68,6 +71,8 @@ impl Assignment {
             volumes: changes(&self.volumes, &newer.volumes),
             networks: changes(&self.networks, &newer.networks),
             policy: newer.policy.clone().filter(|_| self.policy != newer.policy),
+            log_collector: (self.log_collector != newer.log_collector)
+                .then(|| newer.log_collector.clone().unwrap_or_default()),
         };
         if mutant!("stop-not-in-difference") {
             difference
@@ -88,6 +93,9 @@ impl Assignment {
         apply(&mut self.volumes, difference.volumes);
         apply(&mut self.networks, difference.networks);
         self.policy = difference.policy.or(self.policy.take());
+        if let Some(url) = difference.log_collector {
+            self.log_collector = Some(url).filter(|url| !url.is_empty());
+        }
         if let Some(name) = difference.name {
             self.name = name;
         }

@@ -29,6 +29,7 @@ pub use self::{
 };
 use crate::{
     blobs::{ImageId, image_users},
+    forwarding,
     ids::{Incarnation, JobId, NodeId, RequestId},
     machine::{encoding, state::State, versions},
     processes::{
@@ -75,6 +76,9 @@ pub struct Assignment {
     /// `None` for a server, as its networks are. Since version 7.
     #[serde(default, skip_serializing_if = "encoding::added::is_unset", with = "encoding::added")]
     pub policy: Option<Arc<NetworkPolicy>>,
+    /// The setting `log_collector`. Since version 7.
+    #[serde(default, skip_serializing_if = "encoding::added::is_unset", with = "encoding::added")]
+    pub log_collector: Option<Arc<str>>,
 }
 
 /// What the cluster knows about an incarnation.
@@ -150,6 +154,9 @@ impl Assignment {
     fn refresh_rest(&mut self, state: &State, me: Incarnation) {
         (self.index, self.standing, self.name) =
             (state.index(), IncarnationStatus::of(state, me), state.name(me.node));
+        // Without a record, this may be an old worker whose admission the state lacks.
+        let can_forward = state.record(me.node).is_some() && state.allows_on(me.node, versions::V7);
+        self.log_collector = state.settings.log_collector().filter(|_| can_forward).cloned();
         let known = self.tries.clone();
         let tries = state.placed_under(me).map(|running| {
             let key = (running.id.request, running.id.job);
@@ -187,8 +194,11 @@ impl Assignment {
         of_instances.chain(self.tasks.values().map(|task| &task.definition.sandbox))
     }
 
-    /// Whether any of its work uses a secret. A worker may read no other.
+    /// Whether any of its work, or the forwarding of its logs, uses a secret. A worker may read no other.
     pub fn has_secret(&self, name: &SecretName) -> bool {
+        if self.log_collector.is_some() && name.as_str() == forwarding::HEADERS_SECRET {
+            return true;
+        }
         let of_instances = self.programs.values().map(|program| program.definition.secret_refs());
         let of_tasks = self.tasks.values().map(|task| task.definition.secret_refs());
         let of_tries = self.tries.values().filter_map(|given| given.job.secret_refs().cloned());

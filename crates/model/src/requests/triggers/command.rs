@@ -4,7 +4,9 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use super::{IncidentReason, MissedRuns, PendingStart, RetainedPause, Trigger, TriggerSource};
+use super::{
+    IncidentReason, MissedRuns, PendingStart, RetainedPause, Trigger, TriggerSource, holds::AlertHolds,
+};
 use crate::{
     ids::RequestId,
     machine::encoding::added,
@@ -38,7 +40,8 @@ pub enum TriggerCommand {
         status: u16,
         reason: Arc<str>,
     },
-    /// Opens an incident, or ends it if there is no reason. The leader of this term proposes it; repeats change nothing.
+    /// Opens or revises an incident, or ends it if there is no reason. The leader of this term proposes it; repeats
+    /// change nothing.
     NoteIncident {
         name: Arc<str>,
         reason: Option<IncidentReason>,
@@ -107,6 +110,12 @@ pub enum TriggerEvent {
         name: Arc<str>,
         reason: Option<IncidentReason>,
     },
+    /// An open incident has changed without getting worse. This fires nothing.
+    IncidentRevised {
+        name: Arc<str>,
+        reason: IncidentReason,
+    },
+    AlertsHeld(AlertHolds),
     /// `None` forgets the pause of a removed trigger.
     PauseRetained {
         name: Arc<str>,

@@ -1,10 +1,13 @@
 //! The ends that triggers wait for. The entry with the end also stores the [`PendingStart`] starts.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
 use capstan_types::{Image, cluster::ReleaseResult};
 
-use super::{MissedRuns, PENDING_MAX, PendingStart, Trigger, TriggerEvent, TriggerSource, cascade, overlap};
+use super::{
+    MissedRuns, PENDING_MAX, PendingStart, Trigger, TriggerEvent, TriggerSource, cascade, incidents,
+    occasions, overlap,
+};
 use crate::{
     auth::projects::ObjectKind,
     ids::NodeId,
@@ -33,7 +36,9 @@ struct End<'a> {
     kind: &'static str,
     name: String,
     state: &'static str,
-    reason: &'a str,
+    reason: Cow<'a, str>,
+    /// The incident whose triggers do not fire for this one.
+    cause: Option<Arc<str>>,
     request: Option<&'a LiveRequest>,
     /// A lost node and its name, from [`versions::V5`] on.
     machine: Option<(NodeId, Arc<str>)>,
@@ -51,7 +56,7 @@ pub(crate) fn follow(state: &State, event: &Event) -> Vec<Event> {
     mutant!("pending-trigger-lost", return events);
     let Some(end) = End::of(state, event) else { return events };
     let mut queued = end.starts(state);
-    queued.extend(End::of_stopped_node(state, event).iter().flat_map(|end| end.starts(state)));
+    queued.extend(End::of_late_loss(state, event).iter().flat_map(|end| end.starts(state)));
     if !queued.is_empty() && state.allows(versions::V5) {
         if is_repeated_crash(state, event) {
             return events;
@@ -104,7 +109,8 @@ impl<'a> End<'a> {
             kind,
             name: name.to_string(),
             state,
-            reason,
+            reason: reason.into(),
+            cause: None,
             request: None,
             machine: None,
             earlier: Vec::new(),
@@ -116,6 +122,20 @@ impl<'a> End<'a> {
     fn caused_by(self, request: Option<&LiveRequest>) -> Self {
         let Some(origin) = request.and_then(|live| live.terms.origin.as_ref()) else { return self };
         Self { earlier: origin.triggers.clone(), cascade: origin.cascade, ..self }
+    }
+
+    /// Adds the release, the restore or the drain that is under way, from [`versions::V7`] on.
+    fn during(self, state: &State, occasion: Option<String>) -> Self {
+        let occasion = occasion.filter(|_| state.allows(versions::V7));
+        Self { reason: occasions::mention(&self.reason, occasion).into(), ..self }
+    }
+
+    fn of_crash(state: &State, key: &ActualKey, reason: &'a str) -> Self {
+        let actual = state.lrps.group(key).and_then(|group| group.instance.as_deref());
+        let node = actual.and_then(ActualRecord::instance).map(|instance| instance.cell.node);
+        let occasion =
+            state.lrps.desired(key.guid.as_str()).and_then(|lrp| occasions::of_lrp(state, lrp, node));
+        Self::new("lrp", &key.guid, "CRASHED", reason).during(state, occasion)
     }
 
     fn of(state: &'a State, event: &'a Event) -> Option<Self> {
@@ -151,21 +171,31 @@ impl<'a> End<'a> {
             Event::Lrp(LrpEvent::ActualChanged { key, before, after, .. })
                 if after.crash_count > 0 && after.crash_count != before.crash_count =>
             {
-                end("lrp", &key.guid, "CRASHED", &after.crash_reason)
+                Self::of_crash(state, key, &after.crash_reason)
             }
-            Event::Lrp(LrpEvent::CrashedAgain { key, reason, .. }) => {
-                end("lrp", &key.guid, "CRASHED", reason)
-            }
+            Event::Lrp(LrpEvent::CrashedAgain { key, reason, .. }) => Self::of_crash(state, key, reason),
             Event::NodeLost { incarnation } if !state.record(incarnation.node)?.leaving => {
                 let node = incarnation.node;
+                if state.triggers.alerts_held_until(node, state.log_time()).is_some() {
+                    return None;
+                }
                 let machine = state.allows(versions::V5).then(|| (node, state.name(node)));
                 Self { machine, ..end("node", &node, "LOST", "") }
+                    .during(state, occasions::of_node(state, node))
             }
             Event::Trigger(TriggerEvent::Incident { name, reason: Some(reason) }) => {
-                end("problem", name, "OPEN", &reason.description)
+                Self { cause: reason.cause.clone(), ..end("problem", name, "OPEN", &reason.description) }
             }
             Event::Trigger(TriggerEvent::Incident { name, reason: None }) => {
-                end("problem", name, "RESOLVED", &state.triggers.incidents.get(name)?.summary)
+                let reason = state.triggers.incidents.get(name)?;
+                let mut resolved = end("problem", name, "RESOLVED", &reason.summary);
+                resolved.cause.clone_from(&reason.cause);
+                if state.allows(versions::V7)
+                    && let Some(why) = incidents::why_gone(state, name, reason)
+                {
+                    resolved.reason = why.into();
+                }
+                resolved
             }
             Event::Trigger(TriggerEvent::Missed { name, missed, earlier, cascade }) => Self {
                 cascade: *cascade,
@@ -176,27 +206,41 @@ impl<'a> End<'a> {
         })
     }
 
-    /// A node that has shut down counts as lost only if it stays away while pinned work waits for it.
-    fn of_stopped_node(state: &State, event: &Event) -> Option<Self> {
+    /// A node that has shut down counts as lost only if it stays away while pinned work waits for it. A loss that a
+    /// drain has held back counts if it outlasts the hold.
+    fn of_late_loss(state: &State, event: &Event) -> Option<Self> {
         let Event::Trigger(TriggerEvent::Incident { name, reason: Some(_) }) = event else { return None };
+        if state.triggers.incidents.contains_key(name) {
+            return None;
+        }
         let name = name.strip_prefix("node/")?;
         let node = state.named(name)?;
-        let is_missed = state.record(node)?.leaving && has_pinned_instance(state, node);
-        is_missed.then(|| Self { machine: Some((node, name.into())), ..Self::new("node", &node, "LOST", "") })
+        let record = state.record(node)?;
+        let was_held = record.lost_at.and_then(|at| state.triggers.alerts_held_until(node, at)).is_some();
+        let is_missed = if record.leaving { has_pinned_instance(state, node) } else { was_held };
+        let lost = Self { machine: Some((node, name.into())), ..Self::new("node", &node, "LOST", "") };
+        is_missed.then(|| lost.during(state, occasions::of_node(state, node)))
     }
 
     fn starts(&self, state: &State) -> Vec<PendingStart> {
-        let subjects = self.subjects(state);
-        let waiting = subjects.iter().flat_map(|subject| {
-            let from = (subject.clone(), Arc::default());
-            state
-                .triggers
-                .by_subject
-                .range(from..)
-                .take_while(move |(of, _)| of == subject)
-                .map(|(_, name)| name)
-        });
-        waiting.filter_map(|name| self.pending_for(state, name, state.triggers.get(name)?)).collect()
+        let mut waiting = self.waiting_triggers(state);
+        if let Some(cause) = self.cause.as_ref().filter(|_| !mutant!("consequence-not-folded")) {
+            let told = Self::new(self.kind, cause, self.state, "").waiting_triggers(state);
+            waiting.retain(|name| !told.contains(name));
+        }
+        waiting
+            .into_iter()
+            .filter_map(|name| self.pending_for(state, name, state.triggers.get(name)?))
+            .collect()
+    }
+
+    fn waiting_triggers<'s>(&self, state: &'s State) -> Vec<&'s Arc<str>> {
+        let mut names = Vec::new();
+        for subject in self.subjects(state) {
+            let from_subject = state.triggers.by_subject.range((subject.clone(), Arc::default())..);
+            names.extend(from_subject.take_while(|(of, _)| *of == subject).map(|(_, name)| name));
+        }
+        names
     }
 
     /// The values of `after` that match, each once.
@@ -265,7 +309,7 @@ impl<'a> End<'a> {
             ("kind", self.kind),
             ("name", &self.name),
             ("state", self.state),
-            ("reason", self.reason),
+            ("reason", &self.reason),
             ("id", &id),
         ];
         let fields = fields.into_iter().chain(self.machine.as_ref().map(|(_, name)| ("machine", &**name)));

@@ -1,15 +1,23 @@
 //! *Incidents* are problems that have lasted for a while. Their starts and ends fire the triggers of `problem/…` (ADR 73).
 //!
 //! The leader finds problems, and [`IncidentWatch`] debounces them. State has the open incidents, so a new leader
-//! repeats none.
+//! repeats none. An open incident fires again when it gains a fact, such as one more disk that is full.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use capstan_types::doctor::Problem;
 use serde::{Deserialize, Serialize};
 
 use super::{TriggerEvent, Triggers};
-use crate::machine::{event::Event, rejection::Rejection, state::State};
+use crate::{
+    ids::NodeId,
+    ingress::is_proxy,
+    machine::{encoding::added, event::Event, rejection::Rejection, state::State},
+};
 
 /// A problem becomes an incident after this time, and ends when it has been absent for as long.
 const DEBOUNCE: Duration = Duration::from_secs(20);
@@ -17,16 +25,20 @@ const DEBOUNCE: Duration = Duration::from_secs(20);
 const FLAPPING: Duration = Duration::from_secs(5 * 60);
 pub const INCIDENTS_MAX: usize = 1_000;
 const REASON_BYTES_MAX: usize = 1_024;
+const FACTS_MAX: usize = 64;
 
 /// The findings of the doctor that lead to an outage or to a loss of data if nobody acts, with their names for triggers.
-pub const CLUSTER_PROBLEMS: [(&str, &[Problem]); 6] = [
+pub const CLUSTER_PROBLEMS: [(&str, &[Problem]); 7] = [
     ("cluster/disk", &[Problem::DiskFills]),
     ("cluster/certificate", &[Problem::CertificateExpires]),
     ("cluster/backup", &[Problem::NoBackups, Problem::OldBackup]),
     ("cluster/clock", &[Problem::WrongClock]),
     ("cluster/state", &[Problem::StateNearlyFull, Problem::StateDiffers]),
     ("cluster/worker", &[Problem::WorkerAlarm, Problem::WorkerBrake]),
+    (LOGS_PROBLEM, &[]),
 ];
+/// Logs do not reach the collector. These findings have no code of their own.
+pub const LOGS_PROBLEM: &str = "cluster/logs";
 
 /// The problems of a cluster, by name: `lrp/GUID`, `node/NAME` or `cluster/CODE`.
 pub type Problems = BTreeMap<Arc<str>, IncidentReason>;
@@ -38,13 +50,39 @@ pub struct IncidentReason {
     pub summary: Arc<str>,
     /// The problem with its evidence and its remedy.
     pub description: Arc<str>,
+    /// Hashes of what is wrong, without the numbers that change. This field and the next ones exist since version 7.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub facts: BTreeSet<u64>,
+    /// The incident that has led to this one, and names it. A trigger that follows both fires only for the cause.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub cause: Option<Arc<str>>,
+    /// The machines that have the problem.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub nodes: Vec<NodeId>,
 }
 
 impl IncidentReason {
     /// Truncates long strings.
     pub fn new(summary: &str, description: &str) -> Self {
         let truncate = |text: &str| text[..text.floor_char_boundary(REASON_BYTES_MAX)].into();
-        Self { summary: truncate(summary), description: truncate(description) }
+        Self {
+            summary: truncate(summary),
+            description: truncate(description),
+            facts: BTreeSet::new(),
+            cause: None,
+            nodes: Vec::new(),
+        }
+    }
+
+    pub fn add_fact(&mut self, fact: &str) {
+        if self.facts.len() < FACTS_MAX {
+            self.facts.insert(xxhash_rust::xxh3::xxh3_64(fact.as_bytes()));
+        }
+    }
+
+    /// Whether it fires again in place of `before`. An incident from before version 7 has no facts to compare.
+    pub fn is_worse_than(&self, before: &Self) -> bool {
+        !before.facts.is_empty() && !self.facts.is_subset(&before.facts)
     }
 }
 
@@ -53,6 +91,8 @@ impl IncidentReason {
 pub struct IncidentWatch {
     sightings: BTreeMap<Arc<str>, ProblemSighting>,
     ended_at: BTreeMap<Arc<str>, Duration>,
+    /// For each open incident, the facts that only it or only its problem has, and since when.
+    changed_facts: BTreeMap<(Arc<str>, u64), Duration>,
 }
 
 #[derive(Debug)]
@@ -80,7 +120,7 @@ impl Triggers {
 }
 
 impl IncidentWatch {
-    /// Takes the present problems. Returns the incidents that begin, with their descriptions, and those that end.
+    /// Takes the present problems. Returns the incidents that begin or change, with their reasons, and those that end.
     pub fn changes(
         &mut self,
         triggers: &Triggers,
@@ -103,10 +143,17 @@ impl IncidentWatch {
                 seen.last = now;
             }
         }
-        let (mut changes, mut room) = (Vec::new(), open.len()..INCIDENTS_MAX);
+        let mut changes = self.revisions(triggers, found, now);
+        let mut room = open.len()..INCIDENTS_MAX;
+        let has_lasted =
+            |name: &Arc<str>| self.sightings.get(name).is_some_and(|it| now - it.first >= DEBOUNCE);
+        // A consequence waits for its cause, so that one message names both.
+        let waits = |reason: &IncidentReason| {
+            reason.cause.as_ref().is_some_and(|cause| !open.contains_key(cause) && !has_lasted(cause))
+        };
         for (name, seen) in &self.sightings {
             match (open.contains_key(name), found.get(name)) {
-                (false, Some(reason)) if now - seen.first >= DEBOUNCE && room.next().is_some() => {
+                (false, Some(reason)) if has_lasted(name) && !waits(reason) && room.next().is_some() => {
                     changes.push((name.clone(), Some(reason.clone())));
                 }
                 (true, None) if now - seen.last >= seen.patience => {
@@ -118,6 +165,67 @@ impl IncidentWatch {
         }
         changes
     }
+
+    /// The open incidents that have gained a fact for [`DEBOUNCE`], or lost one for [`FLAPPING`].
+    fn revisions(
+        &mut self,
+        triggers: &Triggers,
+        found: &Problems,
+        now: Duration,
+    ) -> Vec<(Arc<str>, Option<IncidentReason>)> {
+        let earlier = std::mem::take(&mut self.changed_facts);
+        let mut revisions = Vec::new();
+        for (name, told) in &triggers.incidents {
+            let Some(present) = found.get(name) else { continue };
+            let mut has_gained = false;
+            let mut kept = told.facts.clone();
+            for fact in told.facts.symmetric_difference(&present.facts) {
+                let key = (name.clone(), *fact);
+                let since = earlier.get(&key).copied().unwrap_or(now);
+                self.changed_facts.insert(key, since);
+                if present.facts.contains(fact) {
+                    has_gained |= now - since >= DEBOUNCE;
+                } else if now - since >= FLAPPING {
+                    kept.remove(fact);
+                }
+            }
+            mutant!("worse-incident-silent", has_gained = false);
+            if has_gained {
+                let mut worse = present.clone();
+                worse.facts.extend(kept.into_iter().take(FACTS_MAX));
+                // Whoever was told of it before must also be told of its end.
+                worse.cause = told.cause.as_ref().and(worse.cause);
+                revisions.push((name.clone(), Some(worse)));
+            } else if kept != told.facts && !kept.is_empty() {
+                revisions.push((name.clone(), Some(IncidentReason { facts: kept, ..told.clone() })));
+            }
+        }
+        revisions
+    }
+}
+
+/// What the message about the end of an incident says, if its subject is gone instead of back.
+pub(super) fn why_gone(state: &State, name: &str, reason: &IncidentReason) -> Option<String> {
+    let summary = &reason.summary;
+    if let Some(guid) = name.strip_prefix("lrp/") {
+        let what = match state.lrps.desired(guid) {
+            None => "removed",
+            Some(lrp) if lrp.instances() == 0 && !is_proxy(state, &lrp.guid) => "stopped",
+            Some(_) => return None,
+        };
+        return Some(format!("{guid} was {what}, and has not recovered"));
+    }
+    reason.nodes.iter().find_map(|node| {
+        let machine = state.names().bare(*node);
+        if !state.is_known(*node) {
+            return Some(format!("node {machine} was removed, and has not recovered"));
+        }
+        if state.is_leaving(*node) {
+            return Some(format!("node {machine} is being removed, so this is no longer checked: {summary}"));
+        }
+        let is_lost = state.record(*node)?.lost;
+        is_lost.then(|| format!("node {machine} is lost, so this is no longer checked: {summary}"))
+    })
 }
 
 /// Decides on `NoteIncident`.
@@ -130,7 +238,16 @@ pub(super) fn note(
     if term != state.term() {
         return Err(Rejection::OtherTerm { given: term, now: state.term() });
     }
-    let is_news = state.triggers.incidents.contains_key(name) != reason.is_some();
-    let event = TriggerEvent::Incident { name: name.clone(), reason: reason.cloned() };
-    Ok(Vec::from_iter(is_news.then_some(Event::Trigger(event))))
+    let before = state.triggers.incidents.get(name);
+    let name = name.clone();
+    let event = match (before, reason) {
+        _ if before == reason => None,
+        // Before version 7, reasons have no facts and never change.
+        (Some(before), Some(reason)) if before.facts == reason.facts => None,
+        (Some(before), Some(reason)) if !reason.is_worse_than(before) => {
+            Some(TriggerEvent::IncidentRevised { name, reason: reason.clone() })
+        }
+        _ => Some(TriggerEvent::Incident { name, reason: reason.cloned() }),
+    };
+    Ok(Vec::from_iter(event.map(Event::Trigger)))
 }

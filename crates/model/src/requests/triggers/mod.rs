@@ -8,12 +8,15 @@
 //! * `command`, `handle`: the commands and the decisions on them. `ends`: the causes of `after`.
 //! * `cascade`: bounds what one end leads to. `overlap`: the running request of a schedule. `webhook`: its calls.
 //! * `incidents`: the problems that have lasted. `pauses`: those of removed triggers.
+//! * `holds`: alerts that a drain holds back. `occasions`: the planned work that may explain an alert.
 
 mod cascade;
 mod command;
 mod ends;
 mod handle;
+pub mod holds;
 mod incidents;
+pub mod occasions;
 mod overlap;
 mod pauses;
 mod schedule;
@@ -26,7 +29,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::{
     command::{Cause, DeclaredTrigger, Fire, TriggerCommand, TriggerEvent},
-    incidents::{CLUSTER_PROBLEMS, INCIDENTS_MAX, IncidentReason, IncidentWatch, Problems},
+    incidents::{CLUSTER_PROBLEMS, INCIDENTS_MAX, IncidentReason, IncidentWatch, LOGS_PROBLEM, Problems},
     pauses::RetainedPause,
     schedule::{Schedule, ScheduleError, rfc3339},
     webhook::Delivery,
@@ -190,6 +193,9 @@ pub(crate) struct Head {
     /// The starts of each cascade after those of its first end. Since version 5.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     cascades: Arc<BTreeMap<u64, u32>>,
+    /// Since version 7.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    holds: holds::AlertHolds,
 }
 
 impl TriggerSource {
@@ -286,6 +292,11 @@ impl Triggers {
                 sink.replace(&incident_key(name), self.incidents.remove(name).as_ref(), reason.as_ref());
                 self.incidents.extend(reason.clone().map(|reason| (name.clone(), reason)));
             }
+            TriggerEvent::IncidentRevised { name, reason } => {
+                let before = self.incidents.insert(name.clone(), reason.clone());
+                sink.replace(&incident_key(name), before.as_ref(), Some(reason));
+            }
+            TriggerEvent::AlertsHeld(holds) => self.head.holds = holds.clone(),
             TriggerEvent::PauseRetained { name, retained } => {
                 let old = self.retained_pauses.remove(name);
                 sink.replace(&retained_pause_key(name), old.as_ref(), retained.as_ref());

@@ -164,7 +164,7 @@ pub(super) fn trigger(entry: &TriggerEntry, now: UtcTime) -> Markup {
     card(Some(&id_of("t", &name)), &[FailureKey::of_trigger(entry)], notice)
 }
 
-fn runs(lrp: &LrpSummary) -> Markup {
+pub(crate) fn runs(lrp: &LrpSummary) -> Markup {
     html! { "runs " (lrp.running) " of " (count(lrp.wanted.into(), "instance")) }
 }
 
@@ -198,12 +198,14 @@ pub(super) fn minor_finding(finding: &Finding) -> Markup {
 }
 
 fn finding_with(finding: &Finding, look: StatusStyle, button: Markup) -> Markup {
-    let Finding { problem: headline, evidence, next_step, .. } = finding;
+    let Finding { problem: headline, evidence, next_step, consequences, .. } = finding;
+    let mut lines = vec![evidence.clone()];
+    lines.extend(consequences.iter().map(|it| format!("so {}", it.problem)));
     let NextStep { advice, command: line, .. } = next_step;
     let next = html! {
         @if !advice.is_empty() { span { "Next: " (advice) @if line.is_some() { ":" } } }
         @if let Some(line) = line { (command(line)) }
         (button)
     };
-    problem(look, "problem", html! { (headline) }, Some(evidence), next)
+    problem(look, "problem", html! { (headline) }, Some(&lines.join("\n")), next)
 }

@@ -191,6 +191,7 @@ pub fn page(shown: &Now) -> Page {
 /// Whether the cluster does nothing, or accepts no writes, until a person solves this problem.
 pub(crate) fn is_outage(finding: &Finding) -> bool {
     finding.outage_of.is_some()
+        || finding.consequences.iter().any(is_outage)
         || matches!(finding.code, Problem::NoMajority | Problem::NoLeader | Problem::NotReleased)
 }
 

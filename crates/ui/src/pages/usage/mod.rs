@@ -35,7 +35,7 @@ const MEMORY: Resource = Resource {
 };
 
 /// 100% is one CPU, as in `top`.
-fn percent(millicores: u64) -> String {
+pub(super) fn percent(millicores: u64) -> String {
     match millicores {
         0..100 => format!("{}.{}%", millicores / 10, millicores % 10),
         _ => format!("{}%", millicores / 10),
@@ -93,7 +93,7 @@ fn y(value: u64, top: u64) -> u64 {
 
 /// The SVG paths of a step curve that ends at the right edge, and of the area below it. Both leave gaps for
 /// missing values.
-fn paths(values: &[Option<u64>], width: usize, top: u64) -> (String, String) {
+pub(super) fn paths(values: &[Option<u64>], width: usize, top: u64) -> (String, String) {
     let heights: Vec<Option<u64>> = values.iter().map(|value| value.map(|value| y(value, top))).collect();
     let (mut line, mut area, mut x) = (String::new(), String::new(), width - values.len());
     for run in heights.chunk_by(|one, next| one.is_some() == next.is_some()) {

@@ -105,7 +105,7 @@ mod tests {
     #[test]
     fn the_leader_does_not_wait_for_drained_and_lost_cells() {
         let mut state = stopped();
-        commit(&mut state, secs(200), Command::DrainNode { node: NodeId(2) });
+        commit(&mut state, secs(200), Command::DrainNode { node: NodeId(2), hold_alerts_secs: None });
         let term = state.term();
         commit(&mut state, secs(200), Command::NodeLost { incarnation: incarnation(3), term });
         let seen = [reporting(next_incarnation(1))];

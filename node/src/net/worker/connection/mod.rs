@@ -22,6 +22,7 @@ use capstan_api::ports::SecretError;
 use capstan_model::{
     blobs::BlobError,
     cluster::members::KeyHash,
+    forwarding::{OutputOrigin, ResourceAttributes},
     ids::{DiskId, Incarnation},
     placement::assignment::{Assignment, HostReport},
     secrets::SecretName,
@@ -38,6 +39,7 @@ use tokio::{
 };
 
 use self::endpoints::Cache;
+use crate::net::gateway::forwarding::ForwardingReport;
 use crate::net::{
     blobs::{BlobCall, BlobReply},
     gateway::{
@@ -167,6 +169,23 @@ impl WorkerLink {
     /// Tells the leader whether this worker has a problem. The caller logs the reason.
     pub fn set_alarm(&self, has_alarm: bool) {
         self.0.has_alarm.store(has_alarm, Ordering::Relaxed);
+    }
+
+    /// The attributes of the lines of each origin.
+    pub(crate) async fn describe_output(
+        self,
+        origins: Vec<OutputOrigin>,
+    ) -> Result<Vec<ResourceAttributes>, LinkError> {
+        match self.request(Request::DescribeOutput(origins)).await? {
+            Response::Described(attributes) => Ok(attributes),
+            _ => Err(LinkError::Unexpected),
+        }
+    }
+
+    pub(crate) async fn report_forwarding(self, report: ForwardingReport) {
+        if let Err(error) = self.request(Request::ReportForwarding(report)).await {
+            tracing::debug!(%error, "cannot report on the forwarding of logs");
+        }
     }
 
     async fn request(self, request: Request) -> Result<Response, LinkError> {

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use capstan_guardian::{output, protocol::instance::InstanceId};
+use capstan_guardian::{forwarding::ForwardingDirectory, output, protocol::instance::InstanceId};
 
 use super::{downloads, output_name, resumable::ResumableInstance};
 use crate::os::files::make_unlisted;
@@ -25,6 +25,8 @@ pub struct CellDirectories {
     pub outputs: PathBuf,
     /// Fetched archives.
     pub downloads: PathBuf,
+    /// Counts the output that expires before it was forwarded.
+    pub forwarding: ForwardingDirectory,
 }
 
 impl CellDirectories {
@@ -32,16 +34,17 @@ impl CellDirectories {
     pub fn of(data: &Path) -> Self {
         let cell = data.join("cell");
         let below = |name| cell.join(name);
-        Self { instances: below("instances"), outputs: below("outputs"), downloads: below("downloads") }
+        Self {
+            instances: below("instances"),
+            outputs: below("outputs"),
+            downloads: below("downloads"),
+            forwarding: ForwardingDirectory::of(data),
+        }
     }
 
     /// The same with the files of instances in a work directory. Their output stays with the node.
     pub fn with_work_in(&self, work: &Path) -> Self {
-        Self {
-            instances: work.join("instances"),
-            outputs: self.outputs.clone(),
-            downloads: work.join("downloads"),
-        }
+        Self { instances: work.join("instances"), downloads: work.join("downloads"), ..self.clone() }
     }
 
     /// The directory for the output of an index of an LRP, which may not exist. [`output::read_from`] reads it.
@@ -78,7 +81,7 @@ impl CellDirectories {
         mut running: impl Iterator<Item = &'a Path>,
     ) -> io::Result<()> {
         running.try_for_each(|output| renew(&self.outputs.join(output)))?;
-        output::remove_old(&self.outputs, age_max)
+        output::remove_old(&self.outputs, age_max, &self.forwarding)
     }
 
     /// The archives with a cache key, and their validators.

@@ -82,7 +82,7 @@ const FETCHES_MAX: usize = 5;
 /// The most files that a cell sends at once.
 const UPLOADS_MAX: usize = 5;
 /// Has the outputs of tasks, below [`CellDirectories::outputs`].
-const TASKS: &str = ".tasks";
+pub(crate) const TASKS: &str = ".tasks";
 
 /// The resources that all instances of a cell share.
 #[derive(Debug)]

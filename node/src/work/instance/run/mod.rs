@@ -24,7 +24,7 @@ use crate::work::instance::pauses::Pauses;
 /// Longer crash reasons are truncated.
 pub const REASON_BYTES_MAX: usize = 1024;
 /// The name of a source without a name.
-const LOG_SOURCE: &str = "LOG";
+pub(crate) const LOG_SOURCE: &str = "LOG";
 
 /// Ready when the cluster allows an instance or a task to start, with its secrets.
 pub type StartPermission = BoxFuture<'static, Result<Secrets, OpenError>>;

@@ -174,7 +174,7 @@ impl World {
     }
 
     fn set(mut self, setting: Setting) -> Self {
-        self.state.settings.evolve(setting, &mut RowSink::new(1));
+        self.state.settings.evolve(&setting, &mut RowSink::new(1));
         self
     }
 

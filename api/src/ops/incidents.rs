@@ -1,0 +1,190 @@
+//! Lists the present problems of which triggers tell (ADR 73), each with its cause and its facts.
+
+use std::{sync::Arc, time::Duration};
+
+use capstan_model::{
+    cluster::nodes::NodeRecord,
+    ids::NodeId,
+    ingress::is_proxy,
+    machine::{state::State, versions},
+    requests::triggers::{CLUSTER_PROBLEMS, IncidentReason, LOGS_PROBLEM, Problems, occasions},
+    time::Timestamp,
+};
+use capstan_types::{
+    cluster::NodeView,
+    doctor::{self, Finding},
+    spin_cycle::UtcTime,
+};
+
+use super::{
+    machines, nodes,
+    problems::{blocking_node, incident_name, is_away, outage, suspects},
+};
+use crate::context::Context;
+
+/// A machine that has been lost for longer keeps no incident of the cluster open, which would hide the next one.
+const SILENCE_MAX: Duration = Duration::from_secs(60 * 60);
+/// The most consequences that the message about a node lists.
+const CONSEQUENCES_NAMED: usize = 8;
+const NODES_MAX: usize = 16;
+/// Each incident has this fact.
+const EXISTS: &str = "it exists";
+/// So a problem that outlasts its cause fires by itself.
+const HAS_NO_CAUSE: &str = "no node explains it";
+
+/// A problem before its cause is known.
+struct Candidate {
+    name: Arc<str>,
+    reason: IncidentReason,
+    /// One sentence, for the message about its cause.
+    headline: String,
+    blocking_node: Option<NodeId>,
+}
+
+/// Asks all servers. Only the leader gets a complete list.
+pub(crate) async fn all(api: &Context) -> Problems {
+    let views = nodes::views(api).await;
+    let view = api.parts.cluster.view();
+    let state = view.state();
+    let wall = api.parts.clock.wall();
+    let is_held = |node: NodeId| state.triggers.alerts_held_until(node, state.log_time().max(wall)).is_some();
+
+    let mut candidates = of_lrps(state, wall);
+    candidates.extend(of_cluster(state, &views, wall, is_held));
+    let mut found = Problems::new();
+    let known = state.records().map(|record| record.incarnation.node).filter(|node| state.is_known(*node));
+    for node in known.filter(|node| is_away(state, *node)) {
+        let name: Arc<str> = format!("node/{}", state.name(node)).into();
+        let mut consequences =
+            Vec::from_iter(candidates.iter_mut().filter(|it| it.blocking_node == Some(node)));
+        for consequence in &mut consequences {
+            consequence.reason.cause = Some(name.clone());
+        }
+        if !is_held(node) || is_open(state, &name) {
+            found.insert(name, of_node(state, node, &consequences));
+        }
+    }
+    for Candidate { name, mut reason, blocking_node, .. } in candidates {
+        if blocking_node.is_some_and(is_held) && !is_open(state, &name) {
+            continue;
+        }
+        if reason.cause.is_none() {
+            reason.add_fact(HAS_NO_CAUSE);
+        }
+        found.insert(name, reason);
+    }
+
+    if may_hide_problems(state, &views, wall) {
+        for (name, reason) in state.triggers.incidents().filter(|(name, _)| name.starts_with("cluster/")) {
+            let present = found.entry(name.clone()).or_insert_with(|| reason.clone());
+            present.facts.extend(&reason.facts);
+        }
+    }
+    if !state.allows(versions::V7) {
+        for reason in found.values_mut() {
+            *reason = IncidentReason::new(&reason.summary, &reason.description);
+        }
+    }
+    found
+}
+
+fn is_open(state: &State, name: &str) -> bool {
+    state.triggers.incidents().any(|(open, _)| **open == *name)
+}
+
+/// A machine that does not respond may still have its problem.
+fn may_hide_problems(state: &State, views: &[NodeView], wall: Timestamp) -> bool {
+    let is_recent = |record: &NodeRecord| record.lost_at.is_none_or(|at| wall.since(at) < SILENCE_MAX);
+    let mut silent =
+        views.iter().filter(|view| view.status.is_none()).filter_map(|view| state.record(NodeId(view.id)));
+    silent.any(is_recent)
+        || state.records().any(|record| record.is_impaired && record.lost && is_recent(record))
+}
+
+fn of_lrps(state: &State, wall: Timestamp) -> Vec<Candidate> {
+    let candidates = suspects(state).filter_map(|desired| {
+        let outage = outage(state, desired, |_| true, wall)?;
+        let finding = outage.finding();
+        // A site needs both its LRP and a proxy, so the end of one incident does not say that it is back.
+        let subject = if is_proxy(state, &desired.guid) { "the ingress".to_owned() } else { outage.name() };
+        let mut reason = IncidentReason::new(&format!("{subject} is down"), &describe(&finding));
+        reason.add_fact(EXISTS);
+        Some(Candidate {
+            name: incident_name(desired).into(),
+            reason,
+            headline: finding.problem,
+            blocking_node: blocking_node(state, desired),
+        })
+    });
+    candidates.collect()
+}
+
+fn of_node(state: &State, node: NodeId, consequences: &[&mut Candidate]) -> IncidentReason {
+    let summary = format!("node {} is {}", state.name(node), machines::machine_state(state, node).name());
+    let headline = occasions::mention(&summary, occasions::of_node(state, node));
+    let mut lines = vec![format!("{headline}; next: start it, or see capstan node remove --help")];
+    lines.extend(consequences.iter().take(CONSEQUENCES_NAMED).map(|it| format!("so {}", it.headline)));
+    if consequences.len() > CONSEQUENCES_NAMED {
+        lines.push(format!(
+            "and {} more; capstan cluster doctor lists them",
+            consequences.len() - CONSEQUENCES_NAMED
+        ));
+    }
+    let mut reason = IncidentReason::new(&summary, &lines.join("\n"));
+    reason.nodes = vec![node];
+    reason.add_fact(EXISTS);
+    for consequence in consequences {
+        reason.add_fact(&consequence.name);
+    }
+    reason
+}
+
+fn of_cluster(
+    state: &State,
+    views: &[NodeView],
+    wall: Timestamp,
+    is_held: impl Fn(NodeId) -> bool,
+) -> Vec<Candidate> {
+    let statuses: Vec<_> = views.iter().filter_map(|view| view.status.as_ref()).collect();
+    let findings = doctor::findings(&statuses, UtcTime::from_unix_nanos(wall.0));
+    let of_logs = doctor::log_findings(&statuses);
+    let is_all_held = |finding: &Finding| {
+        !finding.nodes.is_empty() && finding.nodes.iter().all(|name| state.named(name).is_some_and(&is_held))
+    };
+    let candidates = CLUSTER_PROBLEMS.into_iter().filter_map(|(name, codes)| {
+        let mut own: Vec<&Finding> = match name {
+            LOGS_PROBLEM => of_logs.iter().collect(),
+            _ => findings.iter().filter(|it| codes.contains(&it.code)).collect(),
+        };
+        own.retain(|finding| is_open(state, name) || !is_all_held(finding));
+        of_findings(state, name, &own)
+    });
+    candidates.collect()
+}
+
+/// `None` without findings.
+fn of_findings(state: &State, name: &str, findings: &[&Finding]) -> Option<Candidate> {
+    let first_cause = &findings.first()?.caused_by;
+    let common_cause =
+        first_cause.as_ref().filter(|_| findings.iter().all(|it| it.caused_by == *first_cause));
+    let machines = findings.iter().flat_map(|it| &it.nodes).filter_map(|name| state.named(name));
+    let nodes: Vec<NodeId> = machines.take(NODES_MAX).collect();
+    let problems: Vec<&str> = findings.iter().map(|it| &*it.problem).collect();
+    let mut lines: Vec<String> = findings.iter().map(|it| describe(it)).collect();
+    if let Some(occasion) = occasions::of_cluster(state, &nodes) {
+        lines[0].insert_str(0, &format!("during {occasion}: "));
+    }
+
+    let mut reason = IncidentReason::new(&problems.join("\n"), &lines.join("\n"));
+    reason.nodes = nodes;
+    reason.add_fact(EXISTS);
+    for fact in findings.iter().flat_map(|it| &it.facts) {
+        reason.add_fact(fact);
+    }
+    let blocking_node = common_cause.and_then(|name| state.named(name));
+    Some(Candidate { name: name.into(), reason, headline: problems.join(", and "), blocking_node })
+}
+
+fn describe(finding: &Finding) -> String {
+    format!("{} ({}); next: {}", finding.problem, finding.evidence, finding.next)
+}

@@ -1,0 +1,146 @@
+//! The operations of the cluster that have begun, and wait for something.
+
+use capstan_model::{ids::NodeId, machine::state::State, time::Timestamp};
+use capstan_types::{
+    cluster::{ClusterWait, ReleaseStage},
+    words::count,
+};
+
+use super::{lrps::shapes::placement_error, machines, problems::is_away};
+
+/// The most waits of each kind in a status.
+const LISTED_MAX: usize = 20;
+const NAMED_MAX: usize = 3;
+
+pub(crate) fn all(state: &State, now: Timestamp) -> Vec<ClusterWait> {
+    let unavailable = state.lrps.closed_cells().map(|cell| cell.node).filter(|node| state.is_worker(*node));
+    let nodes = state.members.present().map(|(node, _)| node).chain(unavailable);
+    let mut waits = Vec::from_iter(nodes.filter_map(|node| of_node(state, node)).take(LISTED_MAX));
+    waits.extend(of_releases(state).take(LISTED_MAX));
+    waits.extend(of_backup_jobs(state, now).take(LISTED_MAX));
+    waits.extend(of_volumes(state).take(LISTED_MAX));
+    waits
+}
+
+/// What the replacement, the removal or the drain of a node waits for.
+pub(crate) fn of_node(state: &State, node: NodeId) -> Option<ClusterWait> {
+    let name = state.name(node);
+    let show = format!("capstan node show {name}");
+    if state.is_leaving(node) {
+        let operation = format!("the removal of node {name}");
+        let reason = remaining_work(state, node)?;
+        return Some(wait(operation, reason, show));
+    }
+    if let Some(replacement) = of_replacement(state, node) {
+        return Some(replacement);
+    }
+    let is_draining = state.record(node)?.draining && !state.is_held() && !is_away(state, node);
+    let reason = is_draining.then(|| remaining_work(state, node))??;
+    Some(wait(format!("the drain of node {name}"), reason, show))
+}
+
+fn of_replacement(state: &State, node: NodeId) -> Option<ClusterWait> {
+    let (heir, _) = state.members.present().find(|(_, heir)| heir.replaces == Some(node))?;
+    let name = state.name(node);
+    let heir_name = state.name(heir);
+    let operation = format!("the replacement of node {name} by {heir_name}");
+    let volumes: Vec<String> = state.volumes.kept_on(node).map(ToString::to_string).collect();
+    let Some(first) = volumes.first() else {
+        let reason = format!("{heir_name} must have all data before {name} leaves");
+        return Some(wait(operation, reason, "capstan node ls".to_owned()));
+    };
+    // The data of a machine that is gone comes back from a backup.
+    let next = match is_away(state, node) {
+        true => format!("capstan node remove {name} --lost"),
+        false => format!("capstan volume move {first} --cell {heir_name}"),
+    };
+    let reason = format!("{name} still has {}: {}", count(volumes.len() as u64, "volume"), named(&volumes));
+    let mut replacement = wait(operation, reason, next);
+    replacement.needs_operator = true;
+    Some(replacement)
+}
+
+/// `None` if the node has only work that stays there.
+fn remaining_work(state: &State, node: NodeId) -> Option<String> {
+    let incarnation = state.record(node)?.incarnation;
+    let pinned = if state.is_leaving(node) { Vec::new() } else { super::volumes::pinned_to(state, node) };
+    let mut parts = Vec::new();
+    let instances = state.lrps.on_cell(incarnation).filter(|it| !pinned.contains(&it.key.guid.to_string()));
+    let mut moving = Vec::new();
+    for record in instances {
+        let replacement = state.lrps.group(record.key).and_then(|group| group.instance.as_deref());
+        match replacement.map(|actual| placement_error(&actual.phase)).filter(|error| !error.is_empty()) {
+            Some(error) if parts.is_empty() => {
+                parts.push(format!("{} finds no other node: {error}", record.key.guid));
+            }
+            _ => moving.push(record.key.guid.to_string()),
+        }
+    }
+    moving.dedup();
+    if !moving.is_empty() {
+        parts.push(format!("instances of {} have yet to move", named(&moving)));
+    }
+    let running = [
+        (state.tasks.count_on(incarnation).into(), "task"),
+        (machines::jobs(state, incarnation), "job"),
+        (state.requests.owned_count(incarnation).into(), "request"),
+    ];
+    let running = running.into_iter().filter(|(amount, _)| *amount > 0);
+    parts.extend(running.map(|(amount, noun)| format!("it still has {}", count(amount, noun))));
+    let others = state.members.present().map(|(member, _)| member).filter(|member| *member != node).collect();
+    if state.members.is_leaving(node) && state.blobs.need(node, &others) {
+        parts.push("other servers still copy its images and artifacts".to_owned());
+    }
+    (!parts.is_empty()).then(|| parts.join("; "))
+}
+
+fn of_releases(state: &State) -> impl Iterator<Item = ClusterWait> {
+    state.compose.iter().filter_map(|(stack, stored)| {
+        let run = stored.run()?;
+        let next = format!("capstan compose -p {stack} ps");
+        let is_unfinished = |guid: &&String| {
+            let runs_task = state.tasks.get(guid).is_some_and(|task| task.completed().is_none());
+            runs_task || state.lrps.rollout(guid).is_some_and(|rollout| rollout.is_active())
+        };
+        let unfinished = run.plan.steps.iter().filter(|step| is_unfinished(&&step.guid));
+        let services: Vec<String> = unfinished.map(|step| step.service.clone()).collect();
+        let reason = match run.stage {
+            _ if state.is_held() => "the restored cluster is not released yet".to_owned(),
+            ReleaseStage::Undoing => "it goes back to the release before it".to_owned(),
+            _ if services.is_empty() => "its next step has not begun".to_owned(),
+            _ => format!("{} must become healthy or complete", named(&services)),
+        };
+        Some(wait(format!("release {} of {stack}", run.number), reason, next))
+    })
+}
+
+fn of_backup_jobs(state: &State, now: Timestamp) -> impl Iterator<Item = ClusterWait> {
+    state.backups.open_jobs().filter_map(move |job| {
+        let operation = format!("the {} of {}", job.kind.name(), job.subject.described());
+        Some(wait(operation, job.obstacle(state, now)?, "capstan backup jobs".to_owned()))
+    })
+}
+
+fn of_volumes(state: &State) -> impl Iterator<Item = ClusterWait> {
+    let removing =
+        state.volumes.iter().filter(|(_, volume)| volume.is_removing && !state.is_gone(volume.node));
+    removing.filter(|(_, volume)| is_away(state, volume.node)).map(|(name, volume)| {
+        let reason = format!("its node {} is down", state.name(volume.node));
+        wait(format!("the removal of volume {name}"), reason, "capstan volume ls".to_owned())
+    })
+}
+
+fn wait(operation: String, reason: String, next: String) -> ClusterWait {
+    let mut wait = ClusterWait::default();
+    wait.operation = operation;
+    wait.reason = reason;
+    wait.next = next;
+    wait
+}
+
+fn named(names: &[String]) -> String {
+    match names.len().checked_sub(NAMED_MAX) {
+        None | Some(0) => names.join(", "),
+        Some(more) => format!("{} and {more} more", names[..NAMED_MAX].join(", ")),
+    }
+}

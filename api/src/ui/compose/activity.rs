@@ -1,0 +1,182 @@
+//! What a stack does and did: its problems, its history and its output. The parameters `last` and `at` select the time,
+//! and `service` the output.
+
+use std::collections::BTreeSet;
+
+use capstan_model::{
+    auth::projects::ObjectKind,
+    ingress::{PROXY, is_proxy, metrics, routes},
+    processes::lrp::desired::DesiredRecord,
+    time::Timestamp,
+};
+use capstan_types::cluster::{ComposeProject, InstanceLine};
+use capstan_ui::pages::{
+    compose::{
+        StackHealth, StackOutput,
+        history::{Incident, SPANS, StackHistory, Traffic},
+    },
+    process::indices_around,
+};
+use futures::future::join_all;
+
+use crate::{
+    context::ports::{Minute, SiteMinute, TREND_MINUTES, TrendQuery, Trends, minute_of},
+    http::{
+        error::InputError,
+        query,
+        times::{timestamp, utc},
+    },
+    ops::{lrps::summary, problems},
+    ui::{PageInput, process::output},
+};
+
+/// The most sites with graphs, and the most services with graphs or merged output.
+const SHOWN_MAX: usize = 12;
+const LINES_MAX: usize = 200;
+/// The minutes that the graphs show before and after a chosen time.
+const AROUND_MINUTES: u32 = 30;
+
+fn services<'a>(
+    reading: &'a PageInput,
+    project: &'a ComposeProject,
+) -> impl Iterator<Item = (&'a String, &'a DesiredRecord)> {
+    let visible =
+        project.running.iter().filter(|(_, it)| reading.objects.has(ObjectKind::Lrp, &it.process_guid));
+    visible.filter_map(|(name, it)| Some((name, &**reading.view.state().lrps.desired(&it.process_guid)?)))
+}
+
+/// In the words of the page Now.
+pub(super) fn health(reading: &PageInput, project: &ComposeProject, has_sites: bool) -> StackHealth {
+    let state = reading.view.state();
+    let now = timestamp(reading.now);
+    let own: BTreeSet<&str> = project.running.values().map(|it| &*it.process_guid).collect();
+    let proxy = state.lrps.desired(PROXY).filter(|proxy| has_sites && is_proxy(state, &proxy.guid));
+    let needed =
+        proxy.map(|proxy| &**proxy).into_iter().chain(services(reading, project).map(|(_, lrp)| lrp));
+    let outages = needed.filter_map(|lrp| problems::outage(state, lrp, |guid| own.contains(guid), now));
+    let summarise = |lrp| summary::to_wire(state, lrp, &state.lrps.summary(lrp, state.log_time().max(now)));
+    StackHealth {
+        outages: outages.map(|outage| outage.finding()).collect(),
+        services: services(reading, project).map(|(name, lrp)| (name.clone(), summarise(lrp))).collect(),
+    }
+}
+
+pub(super) async fn history(
+    reading: &PageInput,
+    project: &ComposeProject,
+    focus: Option<Timestamp>,
+) -> Result<StackHistory, InputError> {
+    let state = reading.view.state();
+    let routes = services(reading, project).flat_map(|(_, lrp)| routes::of(&state.lrps, lrp).flatten());
+    let routes = routes.filter(|route| route.redirect.is_none() && state.certificates.config().is_some());
+    let sites: BTreeSet<String> = routes.map(|route| route.site.to_string()).collect();
+    let shown: Vec<_> = services(reading, project).take(SHOWN_MAX).collect();
+    let query = TrendQuery {
+        sites: sites.iter().take(SHOWN_MAX).cloned().collect(),
+        services: shown.iter().map(|(_, lrp)| lrp.guid.to_string()).collect(),
+    };
+    let omitted = sites.len() + project.running.len() - query.sites.len() - shown.len();
+    let mut trends = reading.api.parts.instance_usage.trends(query).await;
+
+    let end = minute_of(timestamp(reading.now)) + 1;
+    let focus = focus.map(minute_of);
+    let minutes = match focus {
+        Some(minute) => minute.saturating_sub(AROUND_MINUTES)..minute.saturating_add(AROUND_MINUTES),
+        None => end.saturating_sub(span(&reading.query, &trends, end)?)..end,
+    };
+    let is_unmeasured = !sites.is_empty() && !metrics::are_measured(state);
+    let mut history = StackHistory { minutes, focus, is_unmeasured, omitted, ..StackHistory::default() };
+    for (name, lrp) in shown {
+        let usage = trends.services.remove(lrp.guid.as_str()).unwrap_or_default();
+        let usage = usage.into_iter().map(|(minute, it)| (minute, (it.cpu_millicores, it.memory_mib)));
+        history.services.insert(name.clone(), usage.collect());
+        for trouble in trends.troubles.remove(lrp.guid.as_str()).unwrap_or_default() {
+            let minutes = trouble.first..trouble.last.saturating_add(1);
+            history.incidents.push(Incident {
+                service: name.clone(),
+                minutes,
+                is_outage: trouble.is_outage,
+                reason: trouble.reason,
+            });
+        }
+    }
+    for (site, minutes) in trends.sites {
+        let traffic = |(minute, SiteMinute { requests, errors, median_ms, p95_ms })| {
+            (minute, Traffic { requests, errors, median_ms, p95_ms })
+        };
+        history.sites.insert(site, minutes.into_iter().map(traffic).collect());
+    }
+    Ok(history)
+}
+
+/// The minutes of the graphs. By default, that is the shortest span with all that the servers have measured.
+fn span(query: &str, trends: &Trends, end: Minute) -> Result<u32, InputError> {
+    if let Some(last) = query::non_empty(query, "last") {
+        let chosen = SPANS.into_iter().find(|(value, ..)| *value == last).map(|(.., minutes)| minutes);
+        let values = SPANS.map(|(value, ..)| value).join(", ");
+        return chosen.ok_or_else(|| query::refused("last", &last, &format!("is none of {values}")));
+    }
+    let of_sites = trends.sites.values().filter_map(|minutes| minutes.keys().next());
+    let of_services = trends.services.values().filter_map(|minutes| minutes.keys().next());
+    let age = of_sites.chain(of_services).min().map_or(0, |oldest| end.saturating_sub(*oldest));
+    Ok(SPANS
+        .into_iter()
+        .map(|(.., minutes)| minutes)
+        .find(|minutes| age <= *minutes)
+        .unwrap_or(TREND_MINUTES))
+}
+
+pub(super) async fn output(
+    reading: &PageInput,
+    project: &ComposeProject,
+    from: Option<Timestamp>,
+) -> Result<StackOutput, InputError> {
+    let service = query::non_empty(&reading.query, "service").map(String::from);
+    if let Some(unknown) = service.as_ref().filter(|name| !project.running.contains_key(*name)) {
+        return Err(query::refused("service", unknown, "is not a service of this stack"));
+    }
+    let wanted = services(reading, project)
+        .filter(|(name, _)| service.as_ref().is_none_or(|service| service == *name));
+    let wanted: Vec<_> = wanted.collect();
+    let mut reads = Vec::new();
+    for (_, lrp) in wanted.iter().take(SHOWN_MAX) {
+        reads.push(lines_of(reading, lrp, from));
+    }
+
+    let mut shown = StackOutput { service, from: from.map(utc), ..StackOutput::default() };
+    for ((name, lrp), (lines, problems)) in wanted.iter().zip(join_all(reads).await) {
+        let label = |index| {
+            if lrp.instances() == 1 && index == 0 { (*name).clone() } else { format!("{name}/{index}") }
+        };
+        shown.lines.extend(lines.into_iter().map(|it| (label(it.index), it.line)));
+        shown.problems.extend(problems);
+    }
+    if wanted.len() > SHOWN_MAX {
+        shown.problems.push(format!(
+            "These are the lines of the first {SHOWN_MAX} services. The others have their own tabs."
+        ));
+    }
+    shown.lines.sort_by_key(|(_, line)| line.at);
+    if from.is_some() {
+        shown.lines.truncate(LINES_MAX);
+    } else {
+        shown.lines.drain(..shown.lines.len().saturating_sub(LINES_MAX));
+    }
+    Ok(shown)
+}
+
+/// With the reasons why some are missing.
+async fn lines_of(
+    reading: &PageInput,
+    lrp: &DesiredRecord,
+    from: Option<Timestamp>,
+) -> (Vec<InstanceLine>, Vec<String>) {
+    // The indices of a global service are the ids of its nodes.
+    let first = reading.view.state().lrps.groups_of(&lrp.guid).next().map_or(0, |(key, _)| key.index);
+    let indices = indices_around(first);
+    let read = match from {
+        Some(since) => output::first_since(reading, &lrp.guid, indices, since, LINES_MAX).await,
+        None => output::newest(reading, &lrp.guid, indices, None, LINES_MAX).await,
+    };
+    read.unwrap_or_else(|error| (Vec::new(), vec![error.to_string()]))
+}

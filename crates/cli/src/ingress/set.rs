@@ -1,0 +1,202 @@
+//! `capstan ingress set`: `enable`, with the present value of each option that the command line does not name.
+
+use std::collections::BTreeSet;
+
+use capstan_client::{Client, Image, cluster::IngressConfig, receptor::DesiredLrpCreate};
+use capstan_model::ingress::PROXY;
+use clap::{
+    Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches,
+    builder::{PossibleValuesParser, Resettable},
+    parser::ValueSource,
+};
+use serde_json::Value;
+
+use super::{enable::Enable, traefik::ProxyOptions};
+use crate::{
+    console::Console,
+    failure::{Exit, Failure},
+};
+
+const UNSET: &str = "unset";
+
+#[derive(Debug)]
+pub struct Set {
+    /// The options that are not given have their defaults.
+    options: Enable,
+    /// The long names of the options that are given or unset.
+    changed: BTreeSet<String>,
+}
+
+/// The options of `enable` that describe the ingress, as their ids and long names.
+fn option_names() -> Vec<(String, String)> {
+    let command = Enable::augment_args(Command::new("enable"));
+    let names = command
+        .get_arguments()
+        .filter_map(|arg| Some((arg.get_id().to_string(), arg.get_long()?.to_owned())));
+    names.filter(|(id, _)| id != "wait_max").collect()
+}
+
+impl Args for Set {
+    fn augment_args(command: Command) -> Command {
+        // The present options may have what a given one requires.
+        let command = Enable::augment_args(command).mut_args(|arg| arg.requires(Resettable::Reset));
+        let names = option_names().into_iter().map(|(_, long)| &*long.leak());
+        let unset = Arg::new(UNSET)
+            .long(UNSET)
+            .value_name("OPTION")
+            .action(ArgAction::Append)
+            .value_delimiter(',')
+            .value_parser(PossibleValuesParser::new(names))
+            .hide_possible_values(true)
+            .help("Give an option its default again, such as access-log; can be repeated");
+        command.arg(unset)
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl FromArgMatches for Set {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let is_given = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
+        let mut changed: BTreeSet<String> =
+            option_names().into_iter().filter(|(id, _)| is_given(id)).map(|(_, long)| long).collect();
+        for name in matches.get_many::<String>(UNSET).into_iter().flatten().collect::<BTreeSet<_>>() {
+            if !changed.insert(name.clone()) {
+                let message = format!("--{name} is both given and unset\n");
+                return Err(clap::Error::raw(clap::error::ErrorKind::ArgumentConflict, message));
+            }
+        }
+        Ok(Self { options: Enable::from_arg_matches(matches)?, changed })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+impl Set {
+    pub(super) async fn run(mut self, client: &Client, console: &mut Console) -> Result<(), Failure> {
+        let not_enabled =
+            || Failure::new(Exit::Refused, "the ingress is not enabled", "capstan ingress enable --help");
+        let config = client.ingress_config().await?.ok_or_else(not_enabled)?;
+        let proxy = match client.desired_lrp(PROXY).await {
+            Err(error) if error.is_not_found() => return Err(not_enabled()),
+            proxy => proxy?.manifest,
+        };
+        // The CA of the cluster may have changed since, so only that of an operator is kept.
+        let has_own_certificate =
+            client.cluster_status().await?.diagnosis.is_some_and(|facts| facts.certificate.is_some());
+        self.keep_config(config);
+        self.keep_proxy(&proxy, has_own_certificate);
+
+        let Enable { tls_offload, trusted_proxy, proxy: ProxyOptions { proxy_protocol, .. }, .. } =
+            &self.options;
+        if *tls_offload && !proxy_protocol {
+            return Err(Failure::new(
+                Exit::Usage,
+                "--tls-offload needs --proxy-protocol",
+                "give both, or unset both",
+            ));
+        }
+        if *proxy_protocol && trusted_proxy.is_empty() {
+            return Err(Failure::new(
+                Exit::Usage,
+                "--proxy-protocol needs --trusted-proxy",
+                "give both, or unset both",
+            ));
+        }
+        self.options.run(client, console).await
+    }
+
+    fn keep_config(&mut self, present: IngressConfig) {
+        let changed = &self.changed;
+        // It names every field, so that a new option cannot be forgotten here.
+        let Enable {
+            email,
+            acme_directory,
+            acme_ca,
+            internal_domain,
+            acme_domain,
+            http_port,
+            https_port,
+            trusted_proxy,
+            tls_offload,
+            hooks_host,
+            ui_host,
+            tcp_port,
+            close_plain_ports,
+            proxy: _,
+            wait_max: _,
+        } = &mut self.options;
+        let optional = |text: String| Some(text).filter(|text| !text.is_empty());
+        keep(changed, "email", email, optional(present.email));
+        keep(changed, "acme-directory", acme_directory, present.acme_directory);
+        keep(changed, "acme-ca", acme_ca, optional(present.acme_ca));
+        keep(changed, "internal-domain", internal_domain, present.internal_domains);
+        keep(changed, "acme-domain", acme_domain, present.acme_domains);
+        keep(changed, "http-port", http_port, present.http_port);
+        keep(changed, "https-port", https_port, present.https_port);
+        keep(changed, "trusted-proxy", trusted_proxy, present.trusted_proxies);
+        keep(changed, "tls-offload", tls_offload, present.tls_offload);
+        keep(changed, "hooks-host", hooks_host, optional(present.hooks_host));
+        keep(changed, "ui-host", ui_host, optional(present.ui_host));
+        keep(changed, "tcp-port", tcp_port, present.tcp_ports.into_iter().map(|port| port..=port).collect());
+        keep(changed, "close-plain-ports", close_plain_ports, present.close_plain_ports);
+    }
+
+    /// Reads back what [`ProxyOptions::manifest`] has written.
+    fn keep_proxy(&mut self, present: &DesiredLrpCreate, has_own_certificate: bool) {
+        let changed = &self.changed;
+        let ProxyOptions {
+            image,
+            program,
+            selector,
+            server_ca,
+            server_name,
+            proxy_protocol,
+            access_log,
+            metrics,
+        } = &mut self.options.proxy;
+        let variable = |name: &str| {
+            present.env.iter().find(|it| it.name == format!("TRAEFIK_{name}")).map(|it| &it.value)
+        };
+        let file =
+            present.files.first().and_then(|file| serde_json::from_str::<Value>(file.text.as_ref()?).ok());
+        let transport = &file.unwrap_or_default()["http"]["serversTransports"]["servers"];
+        let text = |value: &Value| value.as_str().filter(|text| !text.is_empty()).map(str::to_owned);
+
+        if !changed.contains("image") && !changed.contains("program") {
+            let run = present.action.as_ref().and_then(|action| action.run.as_ref());
+            match Image::from_rootfs(&present.rootfs) {
+                Some(Ok(pinned)) => *image = pinned,
+                _ => *program = run.and_then(|run| run.args.last()).cloned(),
+            }
+        }
+        let machines = present.everywhere.clone().filter(|selector| selector.to_string() != "kind=server");
+        keep(changed, "where", selector, machines);
+        keep(changed, "server-ca", server_ca, text(&transport["rootCAs"][0]).filter(|_| has_own_certificate));
+        keep(changed, "server-name", server_name, text(&transport["serverName"]));
+        keep(
+            changed,
+            "proxy-protocol",
+            proxy_protocol,
+            variable("ENTRYPOINTS_WEB_PROXYPROTOCOL_TRUSTEDIPS").is_some(),
+        );
+        keep(changed, "access-log", access_log, variable("ACCESSLOG").is_some());
+        keep(
+            changed,
+            "metrics",
+            metrics,
+            variable("ENTRYPOINTS_METRICS_ADDRESS").and_then(|it| it.parse().ok()),
+        );
+    }
+}
+
+fn keep<T>(changed: &BTreeSet<String>, name: &str, option: &mut T, present: T) {
+    if !changed.contains(name) {
+        *option = present;
+    }
+}

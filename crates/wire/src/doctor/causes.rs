@@ -1,0 +1,63 @@
+//! One cause is one finding: the problems that follow from the loss of a node stand below that node's finding.
+
+use super::{Finding, Problem, seen::Observations};
+use crate::cluster::Waiting;
+
+impl<'a> Observations<'a> {
+    /// The node that keeps `lrp/GUID` or `backup/SUBJECT` from running.
+    pub(super) fn blocker(&self, subject: &str) -> Option<&'a str> {
+        self.best.diagnosis.as_ref()?.blocked.get(subject).map(String::as_str)
+    }
+
+    pub(super) fn blocker_of_lrp(&self, guid: &str) -> Option<&'a str> {
+        self.blocker(&format!("lrp/{guid}"))
+    }
+
+    /// The node that explains all of some waiting LRPs, of which only one is known by name.
+    pub(super) fn blocker_of_all(&self, waiting: &Waiting) -> Option<&'a str> {
+        let node = self.blocker_of_lrp(&waiting.example)?;
+        (self.blocked_lrps(node).count() as u64 >= waiting.count).then_some(node)
+    }
+
+    fn blocked_lrps(&self, node: &str) -> impl Iterator<Item = &'a str> {
+        let blocked = self.best.diagnosis.iter().flat_map(|facts| &facts.blocked);
+        blocked
+            .filter(move |(_, blocker)| *blocker == node)
+            .filter_map(|(subject, _)| subject.strip_prefix("lrp/"))
+    }
+}
+
+impl Finding {
+    /// Whether it says that its nodes are down.
+    fn is_loss_of_node(&self) -> bool {
+        matches!(self.code, Problem::SilentNode | Problem::UnreachableWorkers)
+    }
+
+    fn explains(&self, other: &Self) -> bool {
+        self.is_loss_of_node() && other.caused_by.as_ref().is_some_and(|node| self.nodes.contains(node))
+    }
+}
+
+pub(super) fn note_blocked_lrps(seen: &Observations<'_>, findings: &mut [Finding]) {
+    for finding in findings.iter_mut().filter(|finding| finding.is_loss_of_node()) {
+        let blocked = finding.nodes.iter().flat_map(|node| seen.blocked_lrps(node));
+        finding.blocked_lrps = blocked.map(str::to_owned).collect();
+    }
+}
+
+/// Moves each consequence below its cause. A cause takes the place of its first consequence, so the worst stay first.
+pub fn fold(findings: Vec<Finding>) -> Vec<Finding> {
+    let cause_of = |place: usize| findings.iter().position(|cause| cause.explains(&findings[place]));
+    let mut folded: Vec<(usize, Finding)> = Vec::new();
+    for (place, finding) in findings.iter().enumerate() {
+        let root = cause_of(place).unwrap_or(place);
+        let at = folded.iter().position(|(known, _)| *known == root).unwrap_or_else(|| {
+            folded.push((root, findings[root].clone()));
+            folded.len() - 1
+        });
+        if root != place {
+            folded[at].1.consequences.push(finding.clone());
+        }
+    }
+    folded.into_iter().map(|(_, finding)| finding).collect()
+}

@@ -1,0 +1,63 @@
+//! Logs that do not reach the collector. All nodes share it, so each problem is one finding.
+
+use std::collections::BTreeMap;
+
+use super::{Finding, NextStep, Problem, list};
+use crate::{
+    cluster::{ClusterStatus, ForwardingHealth},
+    words::count,
+};
+
+const NODES_NAMED: usize = 5;
+
+/// The findings about the setting `log_collector`, which are among the [`findings`](super::findings).
+pub fn log_findings(statuses: &[&ClusterStatus]) -> Vec<Finding> {
+    let facts = statuses.iter().filter_map(|status| status.diagnosis.as_ref());
+    let by_node: BTreeMap<&String, &ForwardingHealth> = facts.flat_map(|facts| &facts.forwarding).collect();
+    let nodes_where = |holds: fn(&ForwardingHealth) -> bool| {
+        let names: Vec<&String> = by_node.iter().filter(|(_, it)| holds(it)).map(|(name, _)| *name).collect();
+        named(&names)
+    };
+    let total = |amount: fn(&ForwardingHealth) -> u64| {
+        by_node.values().fold(0_u64, |sum, health| sum.saturating_add(amount(health)))
+    };
+
+    let mut found = Vec::new();
+    if let Some(failure) = by_node.values().find_map(|health| health.failure.as_ref()) {
+        let evidence = format!("{} cannot send: {failure}", nodes_where(|it| it.failure.is_some()));
+        let next = NextStep::run("capstan settings ls")
+            .after("repair the collector, and the nodes continue where they stopped; for its address");
+        found.push(Finding::new(Problem::Alarm, "the log collector gets no logs", evidence, next));
+    }
+    let missing = [(total(|it| it.dropped_lines), "line"), (total(|it| it.gaps), "part")];
+    if missing.iter().any(|(amount, _)| *amount > 0) {
+        let [lines, parts] = missing.map(|(amount, noun)| (amount > 0).then(|| count(amount, noun)));
+        let parts = parts.map(|parts| format!("{parts} of the output of steps"));
+        let amounts = list(&Vec::from_iter(lines.into_iter().chain(parts)));
+        let nodes = nodes_where(|it| it.dropped_lines > 0 || it.gaps > 0);
+        found.push(Finding::new(
+            Problem::Alarm,
+            "some logs were deleted before the collector got them",
+            format!("{nodes} had no room to keep {amounts}"),
+            "give the collector more capacity, or the nodes more disk space; this finding ends an hour after the last loss",
+        ));
+    }
+    if let Some(refused) = by_node.values().find(|health| health.refused_lines > 0) {
+        let lines = count(total(|it| it.refused_lines), "line");
+        found.push(Finding::new(
+            Problem::Alarm,
+            "the log collector has refused some logs",
+            format!("{lines} of {}: {}", nodes_where(|it| it.refused_lines > 0), refused.refusal),
+            "change the limits of the collector; this finding ends an hour after the last refusal",
+        ));
+    }
+    found
+}
+
+fn named(nodes: &[&String]) -> String {
+    match nodes {
+        [one] => format!("node {one}"),
+        _ if nodes.len() <= NODES_NAMED => format!("nodes {}", list(nodes)),
+        _ => format!("{} nodes, such as {},", nodes.len(), list(&nodes[..NODES_NAMED])),
+    }
+}

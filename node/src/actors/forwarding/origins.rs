@@ -1,0 +1,74 @@
+//! Caches the attributes of the origins of lines. The cluster may forget an origin before the collector is back, and a
+//! worker must go on while no server responds.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use capstan_model::forwarding::{OutputOrigin, ResourceAttributes};
+
+use super::ForwardingLink;
+use crate::{net::link::LinkError, work::instance::processes::output_name};
+
+/// Beyond this many origins, the idle ones are forgotten.
+const KNOWN_MAX: usize = 10_000;
+
+#[derive(Default)]
+pub(super) struct Origins {
+    known: BTreeMap<OutputOrigin, ResourceAttributes>,
+    /// Those that have been quiet. Other work may have their names when they write again.
+    idle: BTreeSet<OutputOrigin>,
+}
+
+impl Origins {
+    pub(super) fn note_idle(&mut self, mut origins: BTreeSet<OutputOrigin>) {
+        self.idle.append(&mut origins);
+        if self.known.len() > KNOWN_MAX {
+            for origin in std::mem::take(&mut self.idle) {
+                self.known.remove(&origin);
+            }
+        }
+    }
+
+    /// Asks a server about the new and the idle ones. It fails only if an origin stays unknown.
+    pub(super) async fn learn(
+        &mut self,
+        origins: BTreeSet<&OutputOrigin>,
+        link: &dyn ForwardingLink,
+    ) -> Result<(), LinkError> {
+        let mut asked = Vec::new();
+        for origin in origins {
+            if self.idle.remove(origin) || !self.known.contains_key(origin) {
+                asked.push(origin.clone());
+            }
+        }
+        if asked.is_empty() {
+            return Ok(());
+        }
+        match link.describe(asked.iter().map(|origin| with_full_guid(origin, link)).collect()).await {
+            Ok(attributes) => self.known.extend(asked.into_iter().zip(attributes)),
+            Err(_) if asked.iter().all(|origin| self.known.contains_key(origin)) => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// `None` stands for the access log.
+    pub(super) fn attributes(&self, origin: Option<&OutputOrigin>) -> ResourceAttributes {
+        match origin {
+            Some(origin) => self.known.get(origin).cloned().unwrap_or_default(),
+            None => ResourceAttributes::new("access", "capstan"),
+        }
+    }
+}
+
+/// The directory of a very long guid has a hash as its name.
+fn with_full_guid(origin: &OutputOrigin, link: &dyn ForwardingLink) -> OutputOrigin {
+    let mut origin = origin.clone();
+    if let OutputOrigin::Instance { guid, .. } | OutputOrigin::Task { guid } = &mut origin {
+        let assignment = link.assignment();
+        let mut running = assignment.instances.values().map(|it| &it.key.guid).chain(assignment.tasks.keys());
+        if let Some(full) = running.find(|full| output_name(full.as_str(), 0).starts_with(&*guid)) {
+            *guid = full.to_string();
+        }
+    }
+    origin
+}

@@ -1,0 +1,140 @@
+//! Turns two samples of the LRPs into their CPU time, their restarts and their troubles.
+
+use std::collections::BTreeMap;
+
+use capstan_api::{
+    InstanceSample, LrpSample,
+    ports::{Minute, ServiceMinute, ServiceTrouble},
+};
+use tokio::time::Instant;
+
+use super::TrendUpdate;
+
+/// The metrics of one LRP.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ServiceMetrics {
+    pub(crate) guid: String,
+    /// Both are empty unless it is a service of a stack.
+    pub(crate) stack: String,
+    pub(crate) service: String,
+    pub(crate) wanted: u32,
+    pub(crate) ready: u32,
+    pub(crate) waits_for_node: bool,
+    /// This field and the next count from the start of this server.
+    pub(crate) restarts: u64,
+    pub(crate) cpu_ms: u64,
+    /// `None` if no node has measured an instance.
+    pub(crate) memory_bytes: Option<u64>,
+}
+
+#[derive(Default)]
+pub(super) struct Services {
+    /// By guid.
+    known: BTreeMap<String, TrackedService>,
+}
+
+struct TrackedService {
+    metrics: ServiceMetrics,
+    instances: BTreeMap<u32, InstanceSample>,
+    sampled_at: Instant,
+    peak: Option<(Minute, ServiceMinute)>,
+}
+
+impl Services {
+    /// Only the services of stacks get trends.
+    pub(super) fn add(
+        &mut self,
+        lrps: Vec<LrpSample>,
+        minute: Minute,
+        update: &mut TrendUpdate,
+    ) -> Vec<ServiceMetrics> {
+        let mut earlier = std::mem::take(&mut self.known);
+        for lrp in lrps {
+            let guid = lrp.summary.process_guid.clone();
+            let before = earlier.remove(&guid);
+            let tracked = TrackedService::of(&lrp, before.as_ref(), minute);
+            if lrp.service.is_some() {
+                let has_restarted =
+                    before.is_some_and(|before| tracked.metrics.restarts > before.metrics.restarts);
+                update.services.extend(tracked.peak.map(|(_, peak)| (guid.clone(), peak)));
+                update
+                    .troubles
+                    .extend(trouble(&lrp, has_restarted, minute).map(|trouble| (guid.clone(), trouble)));
+            }
+            self.known.insert(guid, tracked);
+        }
+        self.known.values().map(|tracked| tracked.metrics.clone()).collect()
+    }
+}
+
+impl TrackedService {
+    fn of(lrp: &LrpSample, before: Option<&Self>, minute: Minute) -> Self {
+        let memory = lrp.instances.values().filter_map(|it| it.usage).map(|usage| usage.memory_bytes);
+        let mut metrics = ServiceMetrics {
+            guid: lrp.summary.process_guid.clone(),
+            stack: lrp.service.as_ref().map(|_| lrp.summary.domain.clone()).unwrap_or_default(),
+            service: lrp.service.clone().unwrap_or_default(),
+            wanted: lrp.summary.wanted,
+            ready: lrp.summary.running,
+            waits_for_node: lrp.waits_for_node,
+            restarts: 0,
+            cpu_ms: 0,
+            memory_bytes: memory.reduce(u64::saturating_add),
+        };
+        let mut peak = None;
+        if let Some(before) = before {
+            let pairs = || lrp.instances.iter().map(|(index, now)| (before.instances.get(index), now));
+            let cpu_ms: u64 = pairs().map(|(before, now)| cpu_ms_between(before, now)).sum();
+            let restarts: u64 = pairs().map(|(before, now)| u64::from(crashes_between(before, now))).sum();
+            metrics.cpu_ms = before.metrics.cpu_ms + cpu_ms;
+            metrics.restarts = before.metrics.restarts + restarts;
+
+            let elapsed_ms = before.sampled_at.elapsed().as_millis().max(1);
+            let known = before.peak.filter(|(of, _)| *of == minute).map(|(_, peak)| peak).unwrap_or_default();
+            peak = metrics.memory_bytes.map(|bytes| {
+                let millicores = u32::try_from(u128::from(cpu_ms) * 1_000 / elapsed_ms).unwrap_or(u32::MAX);
+                let mib = u32::try_from(bytes.div_ceil(1 << 20)).unwrap_or(u32::MAX);
+                let cpu_millicores = known.cpu_millicores.max(millicores);
+                (minute, ServiceMinute { cpu_millicores, memory_mib: known.memory_mib.max(mib) })
+            });
+        }
+        Self { metrics, instances: lrp.instances.clone(), sampled_at: Instant::now(), peak }
+    }
+}
+
+fn guid_of(sample: &InstanceSample) -> Option<u128> {
+    sample.instance.map(|instance| instance.instance_guid)
+}
+
+fn cpu_ms_between(before: Option<&InstanceSample>, now: &InstanceSample) -> u64 {
+    let Some(usage) = now.usage else { return 0 };
+    match before.filter(|before| guid_of(before) == guid_of(now)) {
+        // Without a cgroup, the CPU time can fall when a process ends.
+        Some(before) => before.usage.map_or(0, |earlier| usage.cpu_ms.saturating_sub(earlier.cpu_ms)),
+        None => usage.cpu_ms,
+    }
+}
+
+fn crashes_between(before: Option<&InstanceSample>, now: &InstanceSample) -> u32 {
+    match before {
+        None => now.crash_count,
+        Some(before) if now.crash_count > before.crash_count => now.crash_count - before.crash_count,
+        // The count begins again with the first crash after a long healthy time.
+        Some(before) if before.is_running && guid_of(before) != guid_of(now) => now.crash_count,
+        Some(_) => 0,
+    }
+}
+
+fn trouble(lrp: &LrpSample, has_restarted: bool, minute: Minute) -> Option<ServiceTrouble> {
+    let crashed = lrp.instances.iter().find(|(_, it)| has_restarted && it.crash_count > 0);
+    let crash = crashed.map(|(index, it)| format!("index {index} has crashed: {}", it.crash_reason));
+    let problem = Some(lrp.summary.problem.clone()).filter(|problem| !problem.is_empty());
+    let reason = lrp.outage.clone().filter(|reason| !reason.is_empty()).or(problem).or(crash);
+    let is_outage = lrp.outage.is_some();
+    (is_outage || reason.is_some()).then(|| ServiceTrouble {
+        first: minute,
+        last: minute,
+        is_outage,
+        reason: reason.unwrap_or_default(),
+    })
+}

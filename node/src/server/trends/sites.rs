@@ -1,0 +1,139 @@
+//! Adds up what all proxies have counted for each site since the last sample.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use capstan_api::ports::{Minute, SiteMinute};
+use capstan_model::{
+    ingress::{PROXY, metrics, routes},
+    machine::{state::State, versions},
+    processes::lrp::actual::InstancePhase,
+};
+use capstan_raft_store::{handle::ClusterHandle, peer::Transport};
+use futures::future::join_all;
+
+use crate::{
+    rpc::trends::proxy_counters,
+    work::trends::proxy::{MEASURED_SITES_MAX, ProxyCounters, SiteCounters},
+};
+
+/// The counters of each running proxy, by the guid of its instance; `None` if it has not responded.
+pub(super) type ProxyReadings = BTreeMap<u128, Option<ProxyCounters>>;
+
+#[derive(Default)]
+pub(super) struct Sites {
+    /// `None` before the first sample with proxies.
+    proxies: Option<BTreeMap<u128, LastReading>>,
+    totals: ProxyCounters,
+    minute: Minute,
+    of_minute: ProxyCounters,
+}
+
+/// `None` if the proxy has never responded, so that its counters may be of any age.
+type LastReading = Option<(Minute, ProxyCounters)>;
+
+pub(super) async fn read_proxies(cluster: &ClusterHandle, transport: &dyn Transport) -> ProxyReadings {
+    let mut proxies = Vec::new();
+    let view = cluster.view();
+    let state = view.state();
+    let proxy = state.lrps.desired(PROXY).filter(|_| metrics::are_measured(state));
+    let groups = proxy.into_iter().flat_map(|proxy| state.lrps.groups_of(&proxy.guid));
+    for (_, actual) in groups.flat_map(|(_, group)| group.records()) {
+        if let InstancePhase::Running { instance, net, .. } = &actual.phase
+            && let Some(port) = net.ports.first()
+            && state.allows_on(instance.cell.node, versions::V7)
+        {
+            proxies.push((instance.instance_guid, instance.cell.node, port.host_port));
+        }
+    }
+    drop(view);
+    let read =
+        async |(guid, node, port)| (guid, proxy_counters(transport, cluster.node_id(), node, port).await);
+    join_all(proxies.into_iter().map(read)).await.into_iter().collect()
+}
+
+/// The sites that are measured.
+pub(super) fn names(state: &State) -> BTreeSet<String> {
+    if !metrics::are_measured(state) {
+        return BTreeSet::new();
+    }
+    let all = routes::all(&state.lrps).filter_map(|(_, route)| Some(route.ok()?.site.to_string()));
+    BTreeSet::from_iter(all).into_iter().take(MEASURED_SITES_MAX).collect()
+}
+
+impl Sites {
+    /// Returns the minute so far of each site. Without a proxy that has counted it, there is none.
+    pub(super) fn add(
+        &mut self,
+        readings: ProxyReadings,
+        names: &BTreeSet<String>,
+        minute: Minute,
+    ) -> Vec<(String, SiteMinute)> {
+        if minute != self.minute {
+            self.minute = minute;
+            self.of_minute.clear();
+        }
+        self.totals.retain(|site, _| names.contains(site));
+        let mut earlier = self.proxies.take();
+        let mut latest = BTreeMap::new();
+        for (proxy, reading) in readings {
+            // A proxy that has started since the last sample has counted from zero.
+            let fresh = || Some((minute, ProxyCounters::new()));
+            let before = earlier.as_mut().and_then(|earlier| earlier.remove(&proxy).unwrap_or_else(fresh));
+            if let (Some(now), Some((read_in, before))) = (&reading, &before) {
+                self.add_difference(names, now, before, minute.saturating_sub(*read_in) <= 1);
+            }
+            latest.insert(proxy, reading.map(|now| (minute, now)).or(before));
+        }
+        // A server that has just started may not know the proxies yet.
+        self.proxies = Some(latest).filter(|latest| !latest.is_empty());
+        self.of_minute.iter().map(|(site, counters)| (site.clone(), counters.to_minute())).collect()
+    }
+
+    pub(super) fn totals(&self) -> ProxyCounters {
+        self.totals.clone()
+    }
+
+    /// Unless it `is_recent`, the difference is that of many minutes, and would look like a peak.
+    fn add_difference(
+        &mut self,
+        names: &BTreeSet<String>,
+        now: &ProxyCounters,
+        before: &ProxyCounters,
+        is_recent: bool,
+    ) {
+        for site in names {
+            let of = |counters: &ProxyCounters| counters.get(site).copied().unwrap_or_default();
+            let difference = of(now).since(of(before));
+            let add_to = |sums: &mut ProxyCounters| {
+                let sum: &mut SiteCounters = sums.entry(site.clone()).or_default();
+                *sum = sum.plus(difference);
+            };
+            add_to(&mut self.totals);
+            if is_recent {
+                add_to(&mut self.of_minute);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn restarts_of_servers_and_proxies_make_no_peaks() {
+        let mut sites = Sites::default();
+        let mut sample = |minute, proxies: &[(u128, Option<u64>)]| {
+            let counters =
+                |requests| [("a".to_owned(), SiteCounters { requests, ..SiteCounters::default() })].into();
+            let readings = proxies.iter().map(|(guid, requests)| (*guid, requests.map(counters))).collect();
+            let of_minute = sites.add(readings, &["a".to_owned()].into(), minute);
+            (of_minute.first().map(|(_, it)| it.requests), sites.totals().get("a").map(|it| it.requests))
+        };
+        assert_eq!(sample(1, &[(1, Some(9_000)), (2, None)]), (None, None), "the first sample");
+        assert_eq!(sample(1, &[(1, Some(9_010)), (2, Some(7_000))]), (Some(10), Some(10)));
+        assert_eq!(sample(1, &[(3, Some(4)), (2, Some(7_001))]), (Some(15), Some(15)), "a new proxy");
+        assert_eq!(sample(2, &[(3, Some(6)), (2, None)]), (Some(2), Some(17)));
+        assert_eq!(sample(9, &[(3, None), (2, Some(7_501))]), (None, Some(517)), "after a long silence");
+    }
+}
