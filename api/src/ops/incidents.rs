@@ -7,7 +7,9 @@ use capstan_model::{
     ids::NodeId,
     ingress::is_proxy,
     machine::{state::State, versions},
-    requests::triggers::{CLUSTER_PROBLEMS, IncidentReason, LOGS_PROBLEM, Problems, occasions},
+    requests::triggers::{
+        CLUSTER_PROBLEMS, IncidentReason, LOGS_PROBLEM, LOST_LOGS_PROBLEM, Problems, occasions,
+    },
     time::Timestamp,
 };
 use capstan_types::{
@@ -19,6 +21,7 @@ use capstan_types::{
 use super::{
     machines, nodes,
     problems::{blocking_node, incident_name, is_away, outage, suspects},
+    volumes,
 };
 use crate::context::Context;
 
@@ -130,11 +133,20 @@ fn of_node(state: &State, node: NodeId, consequences: &[&mut Candidate]) -> Inci
             consequences.len() - CONSEQUENCES_NAMED
         ));
     }
+    // These count as running until the node is declared lost, and must not fire again then.
+    let mut pinned = volumes::pinned_to(state, node);
+    pinned.retain(|guid| consequences.iter().all(|it| it.name.strip_prefix("lrp/") != Some(guid)));
+    if !pinned.is_empty() {
+        lines.push(format!("it has instances of {} that cannot move", pinned.join(", ")));
+    }
     let mut reason = IncidentReason::new(&summary, &lines.join("\n"));
     reason.nodes = vec![node];
     reason.add_fact(EXISTS);
     for consequence in consequences {
         reason.add_fact(&consequence.name);
+    }
+    for guid in pinned {
+        reason.add_fact(&format!("lrp/{guid}"));
     }
     reason
 }
@@ -147,13 +159,14 @@ fn of_cluster(
 ) -> Vec<Candidate> {
     let statuses: Vec<_> = views.iter().filter_map(|view| view.status.as_ref()).collect();
     let findings = doctor::findings(&statuses, UtcTime::from_unix_nanos(wall.0));
-    let of_logs = doctor::log_findings(&statuses);
+    let (log_outage, log_losses) = doctor::log_findings(&statuses);
     let is_all_held = |finding: &Finding| {
         !finding.nodes.is_empty() && finding.nodes.iter().all(|name| state.named(name).is_some_and(&is_held))
     };
     let candidates = CLUSTER_PROBLEMS.into_iter().filter_map(|(name, codes)| {
         let mut own: Vec<&Finding> = match name {
-            LOGS_PROBLEM => of_logs.iter().collect(),
+            LOGS_PROBLEM => log_outage.iter().collect(),
+            LOST_LOGS_PROBLEM => log_losses.iter().collect(),
             _ => findings.iter().filter(|it| codes.contains(&it.code)).collect(),
         };
         own.retain(|finding| is_open(state, name) || !is_all_held(finding));

@@ -131,7 +131,10 @@ pub(crate) fn blocked(state: &State) -> BTreeMap<String, String> {
     let mut blocked = BTreeMap::new();
     for desired in suspects(state).take(BLOCKED_MAX) {
         if let Some(node) = blocking_node(state, desired) {
-            blocked.insert(incident_name(desired), state.name(node).to_string());
+            blocked.insert(
+                incident_name(desired),
+                state.names().shown(node).unwrap_or_else(|| state.name(node).to_string()),
+            );
         }
     }
     let has_away_node = || state.records().any(|record| is_away(state, record.incarnation.node));

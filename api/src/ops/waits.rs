@@ -1,9 +1,11 @@
 //! The operations of the cluster that have begun, and wait for something.
 
+use std::time::Duration;
+
 use capstan_model::{ids::NodeId, machine::state::State, time::Timestamp};
 use capstan_types::{
     cluster::{ClusterWait, ReleaseStage},
-    words::count,
+    words::{count, duration},
 };
 
 use super::{lrps::shapes::placement_error, machines, problems::is_away};
@@ -16,6 +18,7 @@ pub(crate) fn all(state: &State, now: Timestamp) -> Vec<ClusterWait> {
     let unavailable = state.lrps.closed_cells().map(|cell| cell.node).filter(|node| state.is_worker(*node));
     let nodes = state.members.present().map(|(node, _)| node).chain(unavailable);
     let mut waits = Vec::from_iter(nodes.filter_map(|node| of_node(state, node)).take(LISTED_MAX));
+    waits.extend(of_holds(state, now).take(LISTED_MAX));
     waits.extend(of_releases(state).take(LISTED_MAX));
     waits.extend(of_backup_jobs(state, now).take(LISTED_MAX));
     waits.extend(of_volumes(state).take(LISTED_MAX));
@@ -52,7 +55,7 @@ fn of_replacement(state: &State, node: NodeId) -> Option<ClusterWait> {
     // The data of a machine that is gone comes back from a backup.
     let next = match is_away(state, node) {
         true => format!("capstan node remove {name} --lost"),
-        false => format!("capstan volume move {first} --cell {heir_name}"),
+        false => format!("capstan volume move {first} --cell {heir_name} --copy"),
     };
     let reason = format!("{name} still has {}: {}", count(volumes.len() as u64, "volume"), named(&volumes));
     let mut replacement = wait(operation, reason, next);
@@ -94,6 +97,20 @@ fn remaining_work(state: &State, node: NodeId) -> Option<String> {
     (!parts.is_empty()).then(|| parts.join("; "))
 }
 
+fn of_holds(state: &State, now: Timestamp) -> impl Iterator<Item = ClusterWait> {
+    let now = state.log_time().max(now);
+    state.triggers.held_nodes(now).filter(|(node, _)| state.is_known(*node)).map(move |(node, until)| {
+        let name = state.name(node);
+        let left = duration(Duration::from_secs(until.since(now).as_secs()));
+        let reason = format!("its drain holds them back for another {left}");
+        wait(
+            format!("the sending of alerts about node {name}"),
+            reason,
+            format!("capstan node undrain {name}"),
+        )
+    })
+}
+
 fn of_releases(state: &State) -> impl Iterator<Item = ClusterWait> {
     state.compose.iter().filter_map(|(stack, stored)| {
         let run = stored.run()?;
@@ -117,7 +134,7 @@ fn of_releases(state: &State) -> impl Iterator<Item = ClusterWait> {
 fn of_backup_jobs(state: &State, now: Timestamp) -> impl Iterator<Item = ClusterWait> {
     state.backups.open_jobs().filter_map(move |job| {
         let operation = format!("the {} of {}", job.kind.name(), job.subject.described());
-        Some(wait(operation, job.obstacle(state, now)?, "capstan backup jobs".to_owned()))
+        Some(wait(operation, job.obstacle(state, now)?, "capstan backup ls".to_owned()))
     })
 }
 

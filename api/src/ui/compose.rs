@@ -24,7 +24,7 @@ use futures::future::{join, join_all};
 use super::{PageInput, named, tasks};
 use crate::{
     context::ports::{OutputFrom, ReadOutput},
-    http::{error::ApiError, query},
+    http::error::ApiError,
     ops::{self, instance_output::first_page},
 };
 
@@ -74,9 +74,10 @@ pub(super) async fn one(reading: &PageInput, name: &str) -> Result<Page, ApiErro
     let refused = reading.missing_role(Operation::WriteLrps, None, reading.owner(ObjectKind::Domain, name));
     let backups = backups(state, name, reading.api.parts.clock.wall());
     let health = activity::health(reading, &project, !urls.is_empty());
-    let focus = query::non_empty(&reading.query, "at").map(|text| query::time("at", &text)).transpose()?;
+    let focus = activity::focus(&reading.query)?;
     let (history, output) =
-        join(activity::history(reading, &project, focus), activity::output(reading, &project, focus)).await;
+        join(activity::history(reading, &project, focus.clone()), activity::output(reading, &project, focus))
+            .await;
     Ok(ui::page(&ComposeDetail {
         project,
         urls,

@@ -44,6 +44,7 @@ pub mod machines;
 mod manifest;
 mod node;
 mod options;
+mod period;
 pub mod ports;
 mod project;
 mod proxy;

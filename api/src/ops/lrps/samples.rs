@@ -26,7 +26,7 @@ pub struct LrpSample {
     pub summary: LrpSummary,
     /// Its name in its stack, which is its domain.
     pub service: Option<String>,
-    /// Why it has no healthy instance, if it should have one.
+    /// Why it has no healthy instance, if it should have one; empty while its instances only start.
     pub outage: Option<String>,
     /// Whether it lacks an instance because a node is down.
     pub waits_for_node: bool,
@@ -76,7 +76,9 @@ fn without_instances(api: &Context, state: &State, lrp: &DesiredRecord) -> LrpSa
     let wall = api.parts.clock.wall();
     let summary = summary::to_wire(state, lrp, &state.lrps.summary(lrp, state.log_time().max(wall)));
     let outage = (summary.running == 0).then(|| problems::outage(state, lrp, |_| false, wall)).flatten();
-    let outage = outage.map(|outage| occasions::mention(&outage.reason, outage.during));
+    let outage = outage.map(|outage| {
+        occasions::mention(&outage.reason, outage.during.filter(|_| !outage.reason.is_empty()))
+    });
     let waits_for_node = summary.running < summary.wanted
         && problems::blocking_node(state, lrp).is_some_and(|node| problems::is_away(state, node));
     LrpSample { waits_for_node, summary, service: service_of(lrp), outage, instances: BTreeMap::new() }

@@ -1,7 +1,7 @@
-//! What a stack does and did: its problems, its history and its output. The parameters `last` and `at` select the time,
+//! What a stack does and did: its problems, its history and its output. The parameter `last`, or `at` with `minutes`, selects the time,
 //! and `service` the output.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::Range, time::Duration};
 
 use capstan_model::{
     auth::projects::ObjectKind,
@@ -33,8 +33,18 @@ use crate::{
 /// The most sites with graphs, and the most services with graphs or merged output.
 const SHOWN_MAX: usize = 12;
 const LINES_MAX: usize = 200;
-/// The minutes that the graphs show before and after a chosen time.
-const AROUND_MINUTES: u32 = 30;
+/// The least minutes that the graphs show before and after a chosen period.
+const AROUND_MINUTES_MIN: u32 = 5;
+const DEFAULT_MINUTES: u32 = 30;
+
+/// The period that the reader has chosen.
+pub(super) fn focus(query: &str) -> Result<Option<Range<Timestamp>>, InputError> {
+    let Some(at) = query::non_empty(query, "at") else { return Ok(None) };
+    let begin = query::time("at", &at)?;
+    let minutes: Option<u32> = query::parsed(query, "minutes", "is not a number of minutes")?;
+    let minutes = minutes.unwrap_or(DEFAULT_MINUTES).clamp(1, TREND_MINUTES);
+    Ok(Some(begin..begin.after(Duration::from_secs(60) * minutes)))
+}
 
 fn services<'a>(
     reading: &'a PageInput,
@@ -64,7 +74,7 @@ pub(super) fn health(reading: &PageInput, project: &ComposeProject, has_sites: b
 pub(super) async fn history(
     reading: &PageInput,
     project: &ComposeProject,
-    focus: Option<Timestamp>,
+    focus: Option<Range<Timestamp>>,
 ) -> Result<StackHistory, InputError> {
     let state = reading.view.state();
     let routes = services(reading, project).flat_map(|(_, lrp)| routes::of(&state.lrps, lrp).flatten());
@@ -79,13 +89,24 @@ pub(super) async fn history(
     let mut trends = reading.api.parts.instance_usage.trends(query).await;
 
     let end = minute_of(timestamp(reading.now)) + 1;
-    let focus = focus.map(minute_of);
-    let minutes = match focus {
-        Some(minute) => minute.saturating_sub(AROUND_MINUTES)..minute.saturating_add(AROUND_MINUTES),
+    let minutes = match &focus {
+        Some(period) => {
+            let first = minute_of(period.start);
+            let last = minute_of(period.end);
+            let around = ((last - first) / 2).max(AROUND_MINUTES_MIN);
+            first.saturating_sub(around)..last.saturating_add(around).min(end.max(first + 1))
+        }
         None => end.saturating_sub(span(&reading.query, &trends, end)?)..end,
     };
     let is_unmeasured = !sites.is_empty() && !metrics::are_measured(state);
-    let mut history = StackHistory { minutes, focus, is_unmeasured, omitted, ..StackHistory::default() };
+    let mut history = StackHistory {
+        minutes,
+        now: end - 1,
+        focus: focus.map(|period| minute_of(period.start)),
+        is_unmeasured,
+        omitted,
+        ..StackHistory::default()
+    };
     for (name, lrp) in shown {
         let usage = trends.services.remove(lrp.guid.as_str()).unwrap_or_default();
         let usage = usage.into_iter().map(|(minute, it)| (minute, (it.cpu_millicores, it.memory_mib)));
@@ -129,8 +150,9 @@ fn span(query: &str, trends: &Trends, end: Minute) -> Result<u32, InputError> {
 pub(super) async fn output(
     reading: &PageInput,
     project: &ComposeProject,
-    from: Option<Timestamp>,
+    focus: Option<Range<Timestamp>>,
 ) -> Result<StackOutput, InputError> {
+    let from = focus.as_ref().map(|period| period.start);
     let service = query::non_empty(&reading.query, "service").map(String::from);
     if let Some(unknown) = service.as_ref().filter(|name| !project.running.contains_key(*name)) {
         return Err(query::refused("service", unknown, "is not a service of this stack"));
@@ -143,7 +165,11 @@ pub(super) async fn output(
         reads.push(lines_of(reading, lrp, from));
     }
 
-    let mut shown = StackOutput { service, from: from.map(utc), ..StackOutput::default() };
+    let mut shown = StackOutput {
+        service,
+        period: focus.clone().map(|it| utc(it.start)..utc(it.end)),
+        ..StackOutput::default()
+    };
     for ((name, lrp), (lines, problems)) in wanted.iter().zip(join_all(reads).await) {
         let label = |index| {
             if lrp.instances() == 1 && index == 0 { (*name).clone() } else { format!("{name}/{index}") }
@@ -157,7 +183,8 @@ pub(super) async fn output(
         ));
     }
     shown.lines.sort_by_key(|(_, line)| line.at);
-    if from.is_some() {
+    if let Some(period) = focus {
+        shown.lines.retain(|(_, line)| line.at < utc(period.end));
         shown.lines.truncate(LINES_MAX);
     } else {
         shown.lines.drain(..shown.lines.len().saturating_sub(LINES_MAX));

@@ -23,6 +23,7 @@ use crate::{
         shown_text,
     },
     options::{CallOptions, Output},
+    period,
     text::{
         escape,
         when::{self, When},
@@ -103,7 +104,7 @@ pub(super) async fn run(
     let client = options.client()?;
     console.terminal.out_colour &= !logs.no_color;
     let since = logs.since.map(|since| since.from((console.now)()));
-    let until = logs.until.map(|until| until.from((console.now)()));
+    let until = period::end(logs.since, logs.until, (console.now)())?;
     let mut window = LineWindow::new(until, logs.tail.flatten());
     let writers = writers(&client, project, &logs.services, since).await?;
     let mut width = writers.iter().map(|writer| writer.label(Some(0)).len()).max().unwrap_or(0);

@@ -13,6 +13,7 @@ use crate::{
     failure::Failure,
     machines::NamedNode,
     options::{CallOptions, Output},
+    period,
     text::{
         table::{Cell, Table},
         time,
@@ -63,12 +64,12 @@ pub(super) async fn run(ls: Ls, options: &CallOptions, console: &mut Console) ->
     let now = (console.now)();
     let client = options.client()?;
     let Ls { since, until, around, kind: kinds, request, process, node, before, limit } = ls;
+    let until = period::end(since, until, now)?;
     let node = match node {
         Some(node) => Some(NamedNode::resolve(&client, &node).await?.id),
         None => None,
     };
     let (since, at) = (since.map(|when| when.from(now)), around.map(|when| when.from(now)));
-    let until = until.map(|when| when.from(now));
     let before = match until.filter(|_| before.is_none()) {
         Some(until) => first_event_from(&client, until).await?,
         None => before,

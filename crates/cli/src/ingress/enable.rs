@@ -14,6 +14,7 @@ use capstan_model::{
     processes::lrp::egress::parse_ports,
 };
 
+use super::set::ReadIngress;
 use super::traefik::{ProxyOptions, TOKEN_VARIABLE, host_name, read_pem};
 use crate::{
     confirm::{self, Consent},
@@ -83,7 +84,13 @@ pub struct Disable {
 }
 
 impl Enable {
-    pub(super) async fn run(self, client: &Client, console: &mut Console) -> Result<(), Failure> {
+    /// With `based_on`, it changes nothing if another command has changed the ingress since that was read.
+    pub(super) async fn run(
+        self,
+        based_on: Option<&ReadIngress>,
+        client: &Client,
+        console: &mut Console,
+    ) -> Result<(), Failure> {
         if self.http_port == self.https_port {
             return Err(Failure::new(Exit::Usage, "--http-port equals --https-port", "choose two ports"));
         }
@@ -108,12 +115,22 @@ impl Enable {
             console.note("warning: IPv6 visitors will appear with a private address; repeat this command after the upgrade of all machines")?;
         }
 
-        client.set_ingress_config(&config).await?;
+        if based_on.is_none() {
+            client.set_ingress_config(&config).await?;
+        }
+        let mut has_set_config = based_on.is_none();
         let started = async {
             let present = plan.before.and_then(|mut before| before.lrp.secrets.remove(TOKEN_VARIABLE));
             let secret = ensure_token(client, present).await?;
             manifest.lrp.secrets.insert(TOKEN_VARIABLE.to_owned(), secret.clone());
-            let (applied, _) = client.apply_extended_lrp(&manifest, None, None).await?;
+            let applied = match based_on {
+                None => client.apply_extended_lrp(&manifest, None, None).await?.0,
+                Some(read) => {
+                    let applied = read.replace(&manifest, &config, client).await?;
+                    has_set_config = true;
+                    applied
+                }
+            };
             let wait = Wait { no_wait: false, wait_max: self.wait_max };
             settle::until_settled(client, &applied, wait, console).await?;
 
@@ -121,7 +138,7 @@ impl Enable {
         };
         match started.await {
             Ok(secret) => remove_tokens(client, Some(&secret)).await,
-            Err(Failure::Message(message)) if message.exit != Exit::Unknown => {
+            Err(Failure::Message(message)) if message.exit != Exit::Unknown && has_set_config => {
                 // The proxies return to their earlier version, and URLs must have its ports.
                 if let Some(before) = before {
                     client.set_ingress_config(&before).await?;

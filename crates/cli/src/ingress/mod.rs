@@ -39,7 +39,7 @@ pub(crate) async fn run(
     let client = options.client()?;
     let (json, text) = match command {
         IngressCommand::Enable(enable) => {
-            enable.run(&client, console).await?;
+            enable.run(None, &client, console).await?;
             return ls::run(&client, options.output, console).await;
         }
         IngressCommand::Set(set) => {

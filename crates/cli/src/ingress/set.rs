@@ -2,7 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use capstan_client::{Client, Image, cluster::IngressConfig, receptor::DesiredLrpCreate};
+use capstan_client::{
+    Client, Extended, Image,
+    cluster::{IngressConfig, LrpApplied, LrpManifest},
+    receptor::DesiredLrpCreate,
+};
 use capstan_model::ingress::PROXY;
 use clap::{
     Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches,
@@ -25,6 +29,40 @@ pub struct Set {
     options: Enable,
     /// The long names of the options that are given or unset.
     changed: BTreeSet<String>,
+}
+
+/// The ingress as `set` has read it.
+pub(super) struct ReadIngress {
+    /// That of the proxies.
+    version: u32,
+    config: IngressConfig,
+}
+
+impl ReadIngress {
+    /// Writes the proxies first, because only that write has a condition.
+    pub(super) async fn replace(
+        &self,
+        manifest: &Extended<LrpManifest>,
+        config: &IngressConfig,
+        client: &Client,
+    ) -> Result<LrpApplied, Failure> {
+        let changed = || {
+            Failure::new(
+                Exit::Refused,
+                "another command has changed the ingress meanwhile, so this one has changed nothing",
+                "run this command again",
+            )
+        };
+        if client.ingress_config().await?.as_ref() != Some(&self.config) {
+            return Err(changed());
+        }
+        let (applied, _) = match client.apply_extended_lrp(manifest, Some(self.version), None).await {
+            Err(error) if error.status() == Some(412) => return Err(changed()),
+            applied => applied?,
+        };
+        client.set_ingress_config(config).await?;
+        Ok(applied)
+    }
 }
 
 /// The options of `enable` that describe the ingress, as their ids and long names.
@@ -81,11 +119,14 @@ impl Set {
     pub(super) async fn run(mut self, client: &Client, console: &mut Console) -> Result<(), Failure> {
         let not_enabled =
             || Failure::new(Exit::Refused, "the ingress is not enabled", "capstan ingress enable --help");
-        let config = client.ingress_config().await?.ok_or_else(not_enabled)?;
-        let proxy = match client.desired_lrp(PROXY).await {
+        // The version comes first, so that the options are at least as new as it is.
+        let version = match client.lrp_versions(PROXY, Some(1)).await {
             Err(error) if error.is_not_found() => return Err(not_enabled()),
-            proxy => proxy?.manifest,
+            versions => versions?.update.version,
         };
+        let config = client.ingress_config().await?.ok_or_else(not_enabled)?;
+        let proxy = client.desired_lrp(PROXY).await?.manifest;
+        let read = ReadIngress { version, config: config.clone() };
         // The CA of the cluster may have changed since, so only that of an operator is kept.
         let has_own_certificate =
             client.cluster_status().await?.diagnosis.is_some_and(|facts| facts.certificate.is_some());
@@ -108,7 +149,7 @@ impl Set {
                 "give both, or unset both",
             ));
         }
-        self.options.run(client, console).await
+        self.options.run(Some(&read), client, console).await
     }
 
     fn keep_config(&mut self, present: IngressConfig) {

@@ -17,6 +17,7 @@ use crate::{
     console::Console,
     failure::Failure,
     options::{CallOptions, Output},
+    period,
     text::{
         escape,
         when::{self, When},
@@ -70,7 +71,7 @@ enum StreamArg {
 }
 
 pub(super) async fn run(logs: &Logs, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
-    let until = logs.until.map(|until| until.from((console.now)()));
+    let until = period::end(logs.since, logs.until, (console.now)())?;
     let query = LogQuery {
         follow: logs.follow,
         since: logs.since.map(|since| since.from((console.now)())),
@@ -118,7 +119,12 @@ pub(super) async fn run(logs: &Logs, options: &CallOptions, console: &mut Consol
         }
     }
     for line in window.finish() {
-        show_line(line, options.output, console)?;
+        last = show_line(line, options.output, console)?;
+    }
+    if until.is_some() && last.is_none() {
+        console.note(&format!(
+            "the present node of {guid}/{index} has no such lines; --all also reads its earlier nodes"
+        ))?;
     }
     if logs.follow {
         let next = last.map_or_else(|| format!("capstan lrp show {guid}"), |last| resume(logs, index, last));

@@ -89,6 +89,9 @@ impl CallError {
     pub fn next_step(&self) -> &'static str {
         match self {
             Self::Unreachable { .. } => "check the addresses, and that the nodes run",
+            Self::Refused { .. } if self.code() == Some("node_removed") => {
+                "to keep output beyond its machine, forward it with the setting log_collector"
+            }
             Self::Refused { status, .. } => after_refusal(*status),
             Self::Timeout { .. } => "try again with a longer timeout, or look at the status of the cluster",
             Self::UnknownOutcome { location: Some(_), .. } => {

@@ -8,8 +8,8 @@ pub const PATH: &str = "/metrics";
 /// A proxy with this variable serves them.
 pub const VARIABLE: &str = "TRAEFIK_METRICS_PROMETHEUS_ADDROUTERSLABELS";
 /// The upper bounds of the buckets of latency. They include Traefik's own four, which dashboards may name.
-pub const LATENCY_BOUNDS_MS: [u32; 15] =
-    [5, 10, 25, 50, 100, 200, 300, 500, 800, 1_200, 2_000, 3_000, 5_000, 10_000, 30_000];
+pub const LATENCY_BOUNDS_MS: [u32; 17] =
+    [5, 10, 25, 50, 100, 200, 300, 500, 800, 1_000, 1_200, 1_500, 2_000, 3_000, 5_000, 10_000, 30_000];
 
 /// Whether the proxies count the requests of each site. Those that 0.5.0 has started do not.
 pub fn are_measured(state: &State) -> bool {

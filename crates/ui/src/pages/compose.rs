@@ -3,7 +3,10 @@
 mod graph;
 pub mod history;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use capstan_types::{
     Image,
@@ -84,8 +87,8 @@ pub struct StackHealth {
 pub struct StackOutput {
     /// `None` for all of them.
     pub service: Option<String>,
-    /// The time from which they are shown; `None` for the newest ones.
-    pub from: Option<UtcTime>,
+    /// The time whose first lines are shown; `None` for the newest lines.
+    pub period: Option<Range<UtcTime>>,
     /// The oldest first, each with its service and index.
     pub lines: Vec<(String, receptor::OutputLine)>,
     /// Why some are missing.
@@ -210,7 +213,11 @@ impl StackHealth {
 }
 
 fn output_title(ComposeDetail { project, output, .. }: &ComposeDetail) -> Markup {
-    let time = output.from.map(|from| format!("at={from}&")).unwrap_or_default();
+    let parameters = |period: &Range<UtcTime>| {
+        let minutes = words::between(period.start, period.end).unwrap_or_default().as_secs() / 60;
+        format!("at={}&minutes={minutes}&", period.start)
+    };
+    let time = output.period.as_ref().map(parameters).unwrap_or_default();
     let tab = |name, service: Option<&String>| Tab {
         name,
         address: format!(
@@ -222,7 +229,7 @@ fn output_title(ComposeDetail { project, output, .. }: &ComposeDetail) -> Markup
     };
     let of_services = project.running.keys().map(|service| tab(service, Some(service)));
     html! {
-        h2 { "Output" @if let Some(from) = output.from { " from " (at(from)) " on" } }
+        h2 { "Output" @if let Some(period) = &output.period { " from " (at(period.start)) " to " (at(period.end)) } }
         (tabs(&Vec::from_iter([tab("All", None)].into_iter().chain(of_services))))
     }
 }

@@ -1,6 +1,6 @@
 //! One cause is one finding: the problems that follow from the loss of a node stand below that node's finding.
 
-use super::{Finding, Problem, seen::Observations};
+use super::{Finding, NextStep, Problem, seen::Observations};
 use crate::cluster::Waiting;
 
 impl<'a> Observations<'a> {
@@ -42,6 +42,20 @@ pub(super) fn note_blocked_lrps(seen: &Observations<'_>, findings: &mut [Finding
     for finding in findings.iter_mut().filter(|finding| finding.is_loss_of_node()) {
         let blocked = finding.nodes.iter().flat_map(|node| seen.blocked_lrps(node));
         finding.blocked_lrps = blocked.map(str::to_owned).collect();
+    }
+}
+
+/// An LRP that is down because its node is drained needs nothing but the undrain.
+pub(super) fn advise_undrain(seen: &Observations<'_>, findings: &mut [Finding]) {
+    let drained = seen.best.diagnosis.iter().flat_map(|facts| &facts.drained);
+    for name in drained.map(|node| seen.best.name_of(node.id)) {
+        for finding in
+            findings.iter_mut().filter(|it| it.outage_of.is_some() && it.caused_by.as_ref() == Some(&name))
+        {
+            finding.next_step =
+                NextStep::run(format!("capstan node undrain {name}")).after("once its machine is ready");
+            finding.next = finding.next_step.to_string();
+        }
     }
 }
 

@@ -10,8 +10,9 @@ use crate::{
 
 const NODES_NAMED: usize = 5;
 
-/// The findings about the setting `log_collector`, which are among the [`findings`](super::findings).
-pub fn log_findings(statuses: &[&ClusterStatus]) -> Vec<Finding> {
+/// The findings about the setting `log_collector`, which are among the [`findings`](super::findings): that nodes cannot
+/// send now, and the lines that the last hour has lost.
+pub fn log_findings(statuses: &[&ClusterStatus]) -> (Option<Finding>, Vec<Finding>) {
     let facts = statuses.iter().filter_map(|status| status.diagnosis.as_ref());
     let by_node: BTreeMap<&String, &ForwardingHealth> = facts.flat_map(|facts| &facts.forwarding).collect();
     let nodes_where = |holds: fn(&ForwardingHealth) -> bool| {
@@ -22,13 +23,14 @@ pub fn log_findings(statuses: &[&ClusterStatus]) -> Vec<Finding> {
         by_node.values().fold(0_u64, |sum, health| sum.saturating_add(amount(health)))
     };
 
-    let mut found = Vec::new();
-    if let Some(failure) = by_node.values().find_map(|health| health.failure.as_ref()) {
+    let outage = by_node.values().find_map(|health| health.failure.as_ref()).map(|failure| {
         let evidence = format!("{} cannot send: {failure}", nodes_where(|it| it.failure.is_some()));
-        let next = NextStep::run("capstan settings ls")
-            .after("repair the collector, and the nodes continue where they stopped; for its address");
-        found.push(Finding::new(Problem::Alarm, "the log collector gets no logs", evidence, next));
-    }
+        let next = NextStep::run("capstan settings ls").after(
+            "repair the collector or its secret, and the nodes continue where they stopped; for its address",
+        );
+        Finding::new(Problem::Alarm, "the log collector gets no logs", evidence, next)
+    });
+    let mut found = Vec::new();
     let missing = [(total(|it| it.dropped_lines), "line"), (total(|it| it.gaps), "part")];
     if missing.iter().any(|(amount, _)| *amount > 0) {
         let [lines, parts] = missing.map(|(amount, noun)| (amount > 0).then(|| count(amount, noun)));
@@ -51,7 +53,7 @@ pub fn log_findings(statuses: &[&ClusterStatus]) -> Vec<Finding> {
             "change the limits of the collector; this finding ends an hour after the last refusal",
         ));
     }
-    found
+    (outage, found)
 }
 
 fn named(nodes: &[&String]) -> String {

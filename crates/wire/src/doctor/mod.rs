@@ -281,12 +281,14 @@ pub fn findings(statuses: &[&ClusterStatus], now: UtcTime) -> Vec<Finding> {
     found.extend(blobs::find(&seen));
     found.extend(machines::find_others(&seen));
     found.extend(work::waits_for_operator(&seen));
-    found.extend(log_findings(statuses));
+    let (log_outage, log_losses) = log_findings(statuses);
+    found.extend(log_outage.into_iter().chain(log_losses));
     // Without a leader, the facts about instances are old, and nothing else can be repaired.
     let outages = seen.best.diagnosis.iter().filter(|_| seen.has_leader()).flat_map(|facts| &facts.outages);
     let outages = outages.map(|outage| outage.finding().caused_by(seen.blocker_of_lrp(&outage.process_guid)));
     let mut found: Vec<Finding> = outages.chain(found).collect();
     causes::note_blocked_lrps(&seen, &mut found);
+    causes::advise_undrain(&seen, &mut found);
     found
 }
 

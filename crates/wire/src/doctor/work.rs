@@ -118,7 +118,12 @@ pub(super) fn waits_for_operator(seen: &Observations<'_>) -> impl Iterator<Item 
     let waits = seen.best.diagnosis.iter().flat_map(|facts| &facts.waits);
     waits.filter(|wait| wait.needs_operator).map(|wait| {
         let next = NextStep::run(&wait.next);
-        Finding::new(Problem::Alarm, wait.sentence(), "it continues only after an operator has acted", next)
+        Finding::new(
+            Problem::Alarm,
+            wait.sentence(),
+            "only an operator moves data, after stopping the work that uses it",
+            next,
+        )
     })
 }
 

@@ -53,6 +53,8 @@ use crate::{
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The least time between two checks of the setting, which each write of the cluster may have changed.
 const SETTING_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// Forwarding goes on for this time after it is turned off, so that the collector gets the audit record of that.
+const LAST_LINES_WAIT: Duration = Duration::from_secs(3);
 /// The pause after a failure of this machine's disk.
 const DISK_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -83,6 +85,9 @@ pub(crate) async fn run(link: Arc<dyn ForwardingLink>, files: ForwardedFiles) {
             while link.setting() == setting {
                 sleep(SETTING_CHECK_INTERVAL).await;
                 changes.changed().await.ok()?;
+            }
+            if matches!(setting, Forwarding::To(_)) && link.setting() == Forwarding::Off {
+                sleep(LAST_LINES_WAIT).await;
             }
             Some(())
         };

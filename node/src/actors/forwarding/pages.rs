@@ -59,9 +59,11 @@ pub(super) fn of_lines(
     };
     // During an update, two versions write to the same files.
     let mut by_version: Vec<(Option<u32>, Vec<LogRecord>)> = Vec::new();
-    for OutputRecord { at, stream, version, source, text, .. } in read.records {
+    for OutputRecord { at, stream, version, source, text, event } in read.records {
         let mut record = LogRecord::of_stream(at, stream, text);
-        if source != LOG_SOURCE && group != access::GROUP {
+        if event.is_some() {
+            record = record.with("capstan.source", "node");
+        } else if source != LOG_SOURCE && group != access::GROUP {
             record = record.with("capstan.source", source);
         }
         match by_version.iter_mut().find(|(known, _)| *known == version) {

@@ -160,7 +160,7 @@ mod tests {
             sites,
             [(
                 "a.example/x,y".to_owned(),
-                SiteMinute { requests: 150, errors: 10, median_ms: 8, p95_ms: 1_600 }
+                SiteMinute { requests: 150, errors: 10, median_ms: 8, p95_ms: 1_750 }
             )]
         );
     }

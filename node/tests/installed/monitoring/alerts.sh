@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The stage of `run` for findings and alerts.
+# The stages of `run` for findings and alerts.
 
 # Prints the messages of the trigger, except those about backups, which this cluster lacks.
 messages() {
@@ -34,6 +34,16 @@ END
 
   prints 'held back for 10m' capstan node drain w1 --hold-alerts 10m
   prints 'held back for another' capstan node show w1
+  prints 'alerts about node w1 waits' doctor
   capstan node undrain w1
   omits 'held back' capstan node show w1
+}
+
+remove_node() {
+  capstan task create - <<<'{task_guid: last, domain: d, cell: w1, action: {run: {path: echo, args: [done], user: nobody}}}'
+  await prints '^done' capstan task logs last
+  on w1 systemctl stop capstan
+  await capstan node remove w1 --lost --lose-volumes --yes
+  await fails 'its node w1 was removed' capstan task logs last
+  prints 'shop-data .*w1 \(removed\)' capstan volume ls
 }

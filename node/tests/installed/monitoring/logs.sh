@@ -54,6 +54,7 @@ start_forwarding() {
 name_each_line() {
   await prints 'capstan.project=shop capstan.release=1 capstan.stack=shop host.name=w1 log.iostream=stdout service.instance.id=shop-web/0 service.name=web service.namespace=shop service.version=1 \| the password is \*\*\*' \
     received 'the password is'
+  await prints 'capstan.source=node .*service.name=web ' received 'Container became healthy'
   await prints 'capstan.log=task .*capstan.release=1 .*service.name=migrate ' received 'has migrated'
   cat >steps.yaml <<'END'
 steps:
@@ -112,6 +113,7 @@ END
 end_forwarding() {
   local machine
   capstan settings set log_collector off
+  await prints capstan.log=audit received 'set log_collector to off'
   for machine in s1 s2 s3 w1; do
     await on "$machine" test ! -e /var/lib/capstan/forwarding
   done

@@ -53,6 +53,22 @@ start_prometheus() {
   prometheus --config.file prometheus.yaml --web.listen-address 127.0.0.1:9090 &>prometheus.log 3>&- &
 }
 
+# Each command either has its effect, or fails.
+set_two_options_at_once() {
+  local first second
+  capstan ingress set --tcp-port 7000-7001 &>first.log &
+  first=$!
+  capstan ingress set --trusted-proxy 10.0.0.99 &>second.log &
+  second=$!
+  wait "$first" || prints 'another command' cat first.log
+  wait "$second" || prints 'another command' cat second.log
+  not grep -q 'another command' first.log || capstan ingress set --tcp-port 7000-7001
+  not grep -q 'another command' second.log || capstan ingress set --trusted-proxy 10.0.0.99
+  prints '7001.*10.0.0.99|10.0.0.99.*7001' api /cluster/v1/ingress/config
+  prints TCP7001 capstan lrp show capstan-ingress -o yaml
+  capstan ingress set --tcp-port 7000 --unset trusted-proxy
+}
+
 measure_sites() {
   local expression slow_from
   start_prometheus
@@ -61,6 +77,7 @@ measure_sites() {
   capstan lrp show capstan-ingress -o yaml >proxy.yaml
   capstan ingress set
   capstan lrp show capstan-ingress -o yaml | diff proxy.yaml -
+  set_two_options_at_once
   fails 'needs --trusted-proxy' capstan ingress set --proxy-protocol
   prints '"tcp_ports":\[7000\]' api /cluster/v1/ingress/config
   prints traefik_config_reloads_total ip netns exec s1 curl --silent http://127.0.0.1:9180/metrics

@@ -96,7 +96,7 @@ impl Auction {
             Pin::Nowhere(reason) => return Err(self.no_cell(Other, &[], reason)),
             Pin::To(node) => {
                 let pinned = |obstacle| {
-                    let cell = self.state.names_to_store().cell(*node);
+                    let cell = self.state.names_to_store().bare(*node);
                     Err(self.no_cell(Other, &[], &format!("pinned to {cell}, which {obstacle}")))
                 };
                 return self.obstacle_on(*node, work).map_or(Ok(*node), pinned);

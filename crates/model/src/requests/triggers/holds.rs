@@ -31,6 +31,11 @@ impl Triggers {
         let hold = self.head.holds.get(&node)?;
         (hold.since..hold.until).contains(&at).then_some(hold.until)
     }
+
+    /// The nodes whose alerts are held back at this moment, with the ends of their holds.
+    pub fn held_nodes(&self, at: Timestamp) -> impl Iterator<Item = (NodeId, Timestamp)> {
+        self.head.holds.keys().filter_map(move |node| Some((*node, self.alerts_held_until(*node, at)?)))
+    }
 }
 
 /// Begins a hold, or gives the present one another end.

@@ -28,7 +28,7 @@ const REASON_BYTES_MAX: usize = 1_024;
 const FACTS_MAX: usize = 64;
 
 /// The findings of the doctor that lead to an outage or to a loss of data if nobody acts, with their names for triggers.
-pub const CLUSTER_PROBLEMS: [(&str, &[Problem]); 7] = [
+pub const CLUSTER_PROBLEMS: [(&str, &[Problem]); 8] = [
     ("cluster/disk", &[Problem::DiskFills]),
     ("cluster/certificate", &[Problem::CertificateExpires]),
     ("cluster/backup", &[Problem::NoBackups, Problem::OldBackup]),
@@ -36,9 +36,12 @@ pub const CLUSTER_PROBLEMS: [(&str, &[Problem]); 7] = [
     ("cluster/state", &[Problem::StateNearlyFull, Problem::StateDiffers]),
     ("cluster/worker", &[Problem::WorkerAlarm, Problem::WorkerBrake]),
     (LOGS_PROBLEM, &[]),
+    (LOST_LOGS_PROBLEM, &[]),
 ];
 /// Logs do not reach the collector. These findings have no code of their own.
 pub const LOGS_PROBLEM: &str = "cluster/logs";
+/// A loss stays a finding for an hour, and must not hide the next outage of the collector.
+pub const LOST_LOGS_PROBLEM: &str = "cluster/lost-logs";
 
 /// The problems of a cluster, by name: `lrp/GUID`, `node/NAME` or `cluster/CODE`.
 pub type Problems = BTreeMap<Arc<str>, IncidentReason>;

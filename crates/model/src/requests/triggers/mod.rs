@@ -29,7 +29,10 @@ use serde::{Deserialize, Serialize};
 
 pub use self::{
     command::{Cause, DeclaredTrigger, Fire, TriggerCommand, TriggerEvent},
-    incidents::{CLUSTER_PROBLEMS, INCIDENTS_MAX, IncidentReason, IncidentWatch, LOGS_PROBLEM, Problems},
+    incidents::{
+        CLUSTER_PROBLEMS, INCIDENTS_MAX, IncidentReason, IncidentWatch, LOGS_PROBLEM, LOST_LOGS_PROBLEM,
+        Problems,
+    },
     pauses::RetainedPause,
     schedule::{Schedule, ScheduleError, rfc3339},
     webhook::Delivery,

@@ -21,7 +21,8 @@ pub fn of_lrp(state: &State, lrp: &DesiredRecord, node: Option<NodeId>) -> Optio
 }
 
 pub fn of_node(state: &State, node: NodeId) -> Option<String> {
-    state.record(node)?.draining.then(|| format!("a drain of node {}", state.name(node)))
+    let is_drained = state.record(node)?.draining && state.is_known(node) && !state.is_leaving(node);
+    is_drained.then(|| format!("a drain of node {}", state.name(node)))
 }
 
 /// For a problem of the cluster that concerns these nodes.

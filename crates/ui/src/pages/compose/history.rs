@@ -1,17 +1,18 @@
 //! The last two days of a stack: graphs of its sites and services, and a list of what happened.
 
-use std::{cmp::Reverse, collections::BTreeMap, ops::Range};
+use std::{cmp::Reverse, collections::BTreeMap, ops::Range, time::Duration};
 
 use capstan_types::{
     cluster::{ComposeProject, ComposeRelease, ReleaseResult},
     spin_cycle::UtcTime,
+    words,
 };
 use maud::{Markup, html};
 
 use super::graph::{Backdrop, Graph};
 use crate::{
     pages::{amounts::size, usage::percent},
-    parts::{StatusStyle, Tab, at, badge, duration, tabs},
+    parts::{StatusStyle, Tab, at, badge, tabs},
 };
 
 /// Minutes since 1970.
@@ -33,6 +34,7 @@ const ROWS_MAX: usize = 30;
 pub struct StackHistory {
     /// The minutes that the graphs show.
     pub minutes: Range<Minute>,
+    pub now: Minute,
     /// The minute that the reader has chosen.
     pub focus: Option<Minute>,
     /// All two days, by site.
@@ -53,6 +55,12 @@ pub struct Traffic {
     pub errors: u32,
     pub median_ms: u32,
     pub p95_ms: u32,
+}
+
+impl Traffic {
+    fn has_errors(&self) -> bool {
+        self.errors > 0 && u64::from(self.errors) * 100 >= u64::from(self.requests) * ERRORS_PERCENT_MIN
+    }
 }
 
 /// A time in which a service lacked instances, or crashed.
@@ -99,7 +107,7 @@ pub(super) fn graphs(project: &ComposeProject, history: &StackHistory) -> Markup
     html! {
         h2 { "History" @if let Some(minute) = history.focus { " around " (at(time_of(minute))) } }
         (tabs(&spans))
-        p.dim { "Numbered lines are releases. Red marks an outage of a service, and amber a crash or a missing instance." }
+        p.dim { "Numbered lines are releases. Red marks an outage of a service, and amber a slow site, a crash or a missing instance." }
         @if history.is_unmeasured {
             p.dim { "The proxies do not measure the sites yet. " code { "capstan ingress set" } " starts that." }
         }
@@ -128,9 +136,16 @@ fn backdrop(project: &ComposeProject, history: &StackHistory) -> Backdrop {
         .incidents
         .iter()
         .filter(|it| it.minutes.start < minutes.end && minutes.start < it.minutes.end);
+    let mut bands: Vec<_> = incidents.map(|it| (it.minutes.clone(), it.is_outage)).collect();
+    for slow in history.sites.iter().flat_map(|(site, traffic)| slow_periods(site, traffic)) {
+        let first = minute_of(slow.begin);
+        if first < minutes.end && minutes.start < first + slow.minutes {
+            bands.push((first..first + slow.minutes, false));
+        }
+    }
     Backdrop {
         releases: releases.filter(|(minute, _)| minutes.contains(minute)).collect(),
-        incidents: incidents.map(|it| (it.minutes.clone(), it.is_outage)).collect(),
+        incidents: bands,
         minutes,
     }
 }
@@ -189,21 +204,22 @@ pub(super) fn timeline(project: &ComposeProject, history: &StackHistory) -> Mark
             h2 { "Incidents of the last two days" }
             table.named {
                 thead { tr { th { "From" } th { "What" } th { "Release" } th { "Output" } } }
-                tbody { @for happening in &all { (row(project, happening)) } }
+                tbody { @for happening in &all { (row(project, happening, history.now)) } }
             }
             @if older > 0 { p.dim { "The graphs show " (older) " older ones." } }
         }
     }
 }
 
-fn row(project: &ComposeProject, happening: &Happening) -> Markup {
+fn row(project: &ComposeProject, happening: &Happening, now: Minute) -> Markup {
     let Happening { begin, minutes, style, word, text } = happening;
+    let may_last = minute_of(*begin) + minutes > now;
     html! {
         tr {
-            td { (at(*begin)) div.dim { "for " (duration(u64::from(*minutes) * 60_000)) } }
+            td { (at(*begin)) div.dim { "for " (words::duration(Duration::from_secs(60) * *minutes)) @if may_last { ", up to this minute" } } }
             td { (badge(*style, word)) " " (text) }
             td { (releases_during(project, *begin, *minutes)) }
-            td { a.go href={ "?at=" (begin) "#history" } { "Show" } }
+            td { a.go href={ "?at=" (begin) "&minutes=" (minutes) "#history" } { "Show" } }
         }
     }
 }
@@ -218,9 +234,9 @@ fn releases_during(project: &ComposeProject, begin: UtcTime, minutes: u32) -> Ma
     let running = releases.iter().filter(began_before(first)).rfind(had_succeeded);
     let begun = releases.iter().filter(began_before(first + minutes)).filter(|it| !began_before(first)(it));
     html! {
-        @if let Some(release) = running { (release.number) " " span.dim { "was running" } }
+        @if let Some(release) = running { "release " (release.number) " " span.dim { "was running" } }
         @for release in begun {
-            div { (release.number) " " span.dim { "began " @if let Some(time) = release.at { (at(time)) } } }
+            div { "release " (release.number) " " span.dim { "began " @if let Some(time) = release.at { (at(time)) } } }
         }
     }
 }
@@ -237,10 +253,11 @@ fn of_incident(Incident { service, minutes, is_outage, reason }: &Incident) -> H
 }
 
 fn slow_periods(site: &str, minutes: &BTreeMap<Minute, Traffic>) -> Vec<Happening> {
-    let mut latencies: Vec<u32> = minutes.values().map(|it| it.p95_ms).filter(|ms| *ms > 0).collect();
+    let healthy = minutes.values().filter(|it| !it.has_errors() && it.p95_ms > 0);
+    let mut latencies: Vec<u32> = healthy.map(|it| it.p95_ms).collect();
     latencies.sort_unstable();
-    // The lower quartile, so that a site that was slow for most of the time still has a usual latency.
-    let usual_ms = latencies.get(latencies.len() / 4).copied().unwrap_or(0);
+    // The lowest decile, so that a site that was slow for most of the time still has a usual latency.
+    let usual_ms = latencies.get(latencies.len() / 10).copied().unwrap_or(0);
     let slow_from = SLOW_MS_MIN.max(usual_ms.saturating_mul(SLOW_FACTOR));
     let describe = |period: Range<Minute>| {
         let peak = |value: fn(&Traffic) -> u32| {
@@ -265,9 +282,6 @@ fn slow_periods(site: &str, minutes: &BTreeMap<Minute, Traffic>) -> Vec<Happenin
 }
 
 fn error_periods(site: &str, minutes: &BTreeMap<Minute, Traffic>) -> Vec<Happening> {
-    let has_errors = |it: &Traffic| {
-        it.errors > 0 && u64::from(it.errors) * 100 >= u64::from(it.requests) * ERRORS_PERCENT_MIN
-    };
     let describe = |period: Range<Minute>| {
         let sum = |value: fn(&Traffic) -> u32| {
             minutes.range(period.clone()).map(|(_, it)| u64::from(value(it))).sum::<u64>()
@@ -281,7 +295,7 @@ fn error_periods(site: &str, minutes: &BTreeMap<Minute, Traffic>) -> Vec<Happeni
             text,
         }
     };
-    periods(minutes, has_errors).into_iter().map(describe).collect()
+    periods(minutes, Traffic::has_errors).into_iter().map(describe).collect()
 }
 
 fn periods(minutes: &BTreeMap<Minute, Traffic>, is_bad: impl Fn(&Traffic) -> bool) -> Vec<Range<Minute>> {
@@ -304,6 +318,16 @@ mod tests {
     const NOW: Minute = 30_000_000;
 
     #[test]
+    fn later_trouble_does_not_make_a_slow_period_usual() {
+        let traffic = |errors, p95_ms| Traffic { requests: 100, errors, median_ms: 1, p95_ms };
+        let young_site = [(2, traffic(0, 45)), (4, traffic(0, 1_200)), (30, traffic(100, 1_000))];
+        let minutes = (0..)
+            .zip(young_site.into_iter().flat_map(|(count, it)| std::iter::repeat_n(it, count)))
+            .collect();
+        assert_eq!(slow_periods("shop", &minutes)[0].begin, time_of(2));
+    }
+
+    #[test]
     fn the_timeline_says_when_a_site_was_slow_and_which_release_was_running() {
         let release = |number: u32, age: u32, result: &str| json!({ "number": number, "at": time_of(NOW - age), "result": result });
         let releases =
@@ -322,7 +346,7 @@ mod tests {
         assert_eq!(html.matches("<tr>").count(), 2, "one period, and too few errors: {html}");
         for wanted in [
             "&lt;shop&gt;: 95th percentile up to 2.4 s, usually 40 ms",
-            "for 20m",
+            "for 20 min",
             "1 <span class=\"dim\">was running",
             "3 <span class=\"dim\">began",
             &format!("?at={}", time_of(NOW - 600)),
