@@ -44,7 +44,7 @@ END
 
 start_prometheus() {
   capstan cluster ca >ca.pem
-  capstan token create --name prometheus --role metrics -o json | jq --join-output .token >token
+  capstan token create --name prometheus --role metrics -o json | jq --join-output .token >./token
   cp "$MONITORING/alerts.yaml" .
   {
     echo 'global: {scrape_interval: 5s, evaluation_interval: 5s}'
