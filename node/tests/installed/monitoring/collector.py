@@ -7,7 +7,7 @@ import sys
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-from google.protobuf.json_format import MessageToJson  # type: ignore[import-untyped, unused-ignore]
+from google.protobuf.json_format import MessageToJson  # type: ignore[import]
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsServiceRequest
 
 OUTPUT = threading.Lock()

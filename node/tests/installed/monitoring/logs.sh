@@ -54,7 +54,7 @@ start_forwarding() {
 name_each_line() {
   await prints 'capstan.project=shop capstan.release=1 capstan.stack=shop host.name=w1 log.iostream=stdout service.instance.id=shop-web/0 service.name=web service.namespace=shop service.version=1 \| the password is \*\*\*' \
     received 'the password is'
-  await prints 'capstan.source=node .*service.name=web ' received 'Container became healthy'
+  await prints 'capstan.source=node .*service.name=web ' received 'Creating container'
   await prints 'capstan.log=task .*capstan.release=1 .*service.name=migrate ' received 'has migrated'
   cat >steps.yaml <<'END'
 steps:
