@@ -117,5 +117,5 @@ measure_sites() {
   await prints 'Latency, 95th percentile peak [12]\.[0-9] s' page 12
   prints 'errors shop.internal: 7 of' page 12
   prints 'down web: .*crashed' page 12
-  prints 'no index on orders.customer' page 13 "?at=$slow_from"
+  await prints 'no index on orders.customer' page 13 "?at=$slow_from"
 }
