@@ -16,6 +16,9 @@ use crate::{
     work::trends::proxy::{MEASURED_SITES_MAX, ProxyCounters, SiteCounters},
 };
 
+/// A proxy on an unreachable machine may return with its counters for this time.
+const GONE_MINUTES_MAX: u32 = 60;
+
 /// The counters of each running proxy, by the guid of its instance; `None` if it has not responded.
 pub(super) type ProxyReadings = BTreeMap<u128, Option<ProxyCounters>>;
 
@@ -85,7 +88,12 @@ impl Sites {
             latest.insert(proxy, reading.map(|now| (minute, now)).or(before));
         }
         // A server that has just started may not know the proxies yet.
-        self.proxies = Some(latest).filter(|latest| !latest.is_empty());
+        let knows_proxies = earlier.is_some() || !latest.is_empty();
+        let may_return = |reading: &LastReading| {
+            reading.as_ref().is_some_and(|(read_in, _)| minute.saturating_sub(*read_in) < GONE_MINUTES_MAX)
+        };
+        latest.extend(earlier.into_iter().flatten().filter(|(_, reading)| may_return(reading)));
+        self.proxies = knows_proxies.then_some(latest);
         self.of_minute.iter().map(|(site, counters)| (site.clone(), counters.to_minute())).collect()
     }
 
@@ -135,5 +143,7 @@ mod tests {
         assert_eq!(sample(1, &[(3, Some(4)), (2, Some(7_001))]), (Some(15), Some(15)), "a new proxy");
         assert_eq!(sample(2, &[(3, Some(6)), (2, None)]), (Some(2), Some(17)));
         assert_eq!(sample(9, &[(3, None), (2, Some(7_501))]), (None, Some(517)), "after a long silence");
+        assert_eq!(sample(9, &[]), (None, Some(517)), "no proxy runs");
+        assert_eq!(sample(9, &[(4, Some(3)), (2, Some(7_502))]), (Some(4), Some(521)), "both count");
     }
 }

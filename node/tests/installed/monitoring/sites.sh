@@ -115,7 +115,7 @@ measure_sites() {
   # The history outlasts the restart of every server.
   for machine in s1 s2 s3; do on "$machine" systemctl restart capstan; done
   await prints 'Latency, 95th percentile peak [12]\.[0-9] s' page 12
-  prints 'errors shop.internal: 7 of' page 12
+  prints 'errors shop.internal: [0-9]+ of [0-9]+ requests failed' page 12
   prints 'down web: .*crashed' page 12
   await prints 'no index on orders.customer' page 13 "?at=$slow_from"
 }
