@@ -86,7 +86,7 @@ miss_no_line() {
 services:
   count:
     image: python:3.13-slim
-    command: python3 /run/shared/app.py count $NUMBERED $((NUMBERED / (OUTAGE + 20)))
+    command: python3 /run/shared/programs.py count $NUMBERED $((NUMBERED / (OUTAGE + 20)))
     volumes: [/run/shared:/run/shared]
     stop_signal: KILL
     deploy: {mode: global}

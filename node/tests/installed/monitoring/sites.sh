@@ -28,7 +28,7 @@ services:
   db: {image: busybox, command: sleep 100000, stop_signal: KILL, volumes: [data:/data], x-capstan: {cell: w1}}
   web:
     image: python:3.13-slim
-    command: python3 /run/shared/app.py serve
+    command: python3 /run/shared/programs.py serve
     volumes: [/run/shared:/run/shared]
     stop_signal: KILL
     restart: always

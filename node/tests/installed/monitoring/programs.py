@@ -1,7 +1,7 @@
 """The programs of the monitoring tests.
 
-    app.py serve            a site, which is slow while /run/shared/slow exists, and ends when /run/shared/crash does
-    app.py count LINES RATE prints numbered lines, so many a second, once /run/shared/go exists
+    programs.py serve             a site, which is slow while /run/shared/slow exists, and ends when /run/shared/crash does
+    programs.py count LINES RATE  prints numbered lines, so many a second, once /run/shared/go exists
 """
 
 import os
