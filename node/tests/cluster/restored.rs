@@ -309,8 +309,9 @@ fn reason(old: &Old, Difference { at, was, now }: &Difference) -> Option<&'stati
     if at.starts_with("/cluster/v1/volumes") && member == "state" && now == "lost" {
         return Some("volumes belong to removed nodes");
     }
-    if ["node_name", "cell_name"].contains(&member) && now.is_null() {
-        return Some("the names of removed servers are free");
+    let is_called_removed = was.as_str().is_some_and(|name| *now == format!("{name} (removed)"));
+    if ["node_name", "cell_name"].contains(&member) && is_called_removed {
+        return Some("the old servers are called removed");
     }
     if at.contains(RUNNING_TASK) && of_task.contains(&member) {
         return Some("a task that ran has failed");
