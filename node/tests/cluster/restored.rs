@@ -310,8 +310,8 @@ fn reason(old: &Old, Difference { at, was, now }: &Difference) -> Option<&'stati
         return Some("volumes belong to removed nodes");
     }
     let is_called_removed = was.as_str().is_some_and(|name| *now == format!("{name} (removed)"));
-    if ["node_name", "cell_name"].contains(&member) && is_called_removed {
-        return Some("the old servers are called removed");
+    if ["node_name", "cell_name"].contains(&member) && (now.is_null() || is_called_removed) {
+        return Some("the names of removed servers are free, or say that they were removed");
     }
     if at.contains(RUNNING_TASK) && of_task.contains(&member) {
         return Some("a task that ran has failed");
