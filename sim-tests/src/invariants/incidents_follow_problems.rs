@@ -214,7 +214,9 @@ fn problems(state: &State) -> BTreeMap<String, Evidence> {
     let is_held = |node| state.triggers.alerts_held_until(node, state.log_time()).is_some();
     if state.records().any(|record| is_held(record.incarnation.node)) {
         // The scenarios check which problems a drain holds back.
-        found.values_mut().for_each(|evidence| *evidence = Evidence::Possible);
+        for evidence in found.values_mut() {
+            *evidence = Evidence::Possible;
+        }
     }
     found
 }
