@@ -19,13 +19,16 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
         Finding::new(Problem::Alarm, "the ingress does not follow its routes", evidence, next)
             .caused_by(seen.blocker_of_lrp("capstan-ingress"))
     });
-    let dead = dead_proxies(facts).map(|evidence| {
+    let dead = dead_proxies(facts).map(|dead| {
+        // Below a lost node only the problem is shown, so it names the addresses.
+        let problem = format!("{dead}, where DNS may still send visitors");
+        let evidence = "these visitors get no response";
         let next = NextStep::run("capstan lrp explain capstan-ingress").after(
             "take these addresses out of the DNS records of your sites until their proxies run; \
              for the cause",
         );
         let only_node = facts.dead_proxies.keys().next().filter(|_| facts.dead_proxies.len() == 1);
-        Finding::new(Problem::Alarm, "visitors may reach an address without a proxy", evidence, next)
+        Finding::new(Problem::Alarm, problem, evidence, next)
             .caused_by(only_node.map(String::as_str))
     });
     let relayed = facts.proxies_are_relayed.then(|| {
