@@ -66,7 +66,8 @@ async fn a_launcher_has_the_rights_of_work_and_is_closed_to_it() {
     if !capstan_testing::require(Right::SwitchUsers) {
         return;
     }
-    let (mut world, work) = (World::unbegun(), capstan_testing::shared_tempdir());
+    let mut world = World::unbegun();
+    let work = capstan_testing::shared_tempdir();
     world.executor.isolate("nobody".into(), Some(work.path().join("work"))).await.unwrap().unwrap();
     world.executor.begin(FIRST_INCARNATION).await.unwrap();
     let rights = |of| format!("grep -E '^(Uid|Gid|Groups|Cap|NoNewPrivs)' /proc/{of}/status >/dev/stdout");

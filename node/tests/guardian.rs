@@ -171,7 +171,8 @@ async fn the_environment_is_small_and_identifies_the_try() {
     names.sort_unstable();
     let data = world.directory.path().canonicalize().unwrap();
     let directory = data.join("jobs").join(format!("{}-jobA-4-3", key(4).request));
-    let (result, status) = (directory.join("result"), directory.join("status"));
+    let result = directory.join("result");
+    let status = directory.join("status");
     let value = |name| names.iter().find(|(found, _)| *found == name).map(|(_, value)| *value);
     let expected = [
         ("CAPSTAN_REQUEST_ID", &*key(4).request.to_string()),
@@ -260,7 +261,8 @@ async fn a_job_that_ignores_sigterm_is_killed_after_its_grace_and_fails() {
     let text = "trap '' TERM; setsid sh -c 'echo $$ > ../../child; exec sleep 100' & \
                 echo $$ > ../../pid; while :; do sleep 100; done";
     world.start(script(1, text)).await;
-    let (pid, child) = (world.pid_in("pid").await, world.pid_in("child").await);
+    let pid = world.pid_in("pid").await;
+    let child = world.pid_in("child").await;
     world.executor.stop(key(1).into(), GRACE);
     // A second, shorter grace counts; a longer one would not.
     world.executor.stop(key(1).into(), Duration::from_millis(50));
@@ -342,7 +344,7 @@ async fn a_key_is_started_once() {
     assert!(matches!(again, StartOutcome::Before(ProcessStatus::Running)), "{again:?}");
     let listed = world.executor.register().await.unwrap();
     assert!(
-        matches!(&*listed, [one] if one.key == key(1).into() && matches!(one.standing, ProcessStatus::Running))
+        matches!(&*listed, [one] if one.key == key(1).into() && matches!(one.status, ProcessStatus::Running))
     );
 
     // Running processes are not forgotten.
@@ -353,7 +355,7 @@ async fn a_key_is_started_once() {
     let StartOutcome::Before(ProcessStatus::Ended(known)) = again else { panic!("{again:?}") };
     assert!(Arc::ptr_eq(&known, &outcome));
     let listed = world.executor.register().await.unwrap();
-    assert!(matches!(&listed[0].standing, ProcessStatus::Ended(known) if Arc::ptr_eq(known, &outcome)));
+    assert!(matches!(&listed[0].status, ProcessStatus::Ended(known) if Arc::ptr_eq(known, &outcome)));
 
     let directory = world.file("jobs").join(ProcessKey::from(key(1)).to_string());
     assert!(directory.is_dir());

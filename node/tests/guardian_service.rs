@@ -163,7 +163,8 @@ async fn a_node_can_stop_an_instance_that_it_never_started() {
     assert_eq!(["ended", "relay-ended"].map(|name| service.file(name).exists()), [true, false]);
     assert_eq!(node.instances.kept().await.unwrap(), []);
 
-    let (grace, other) = (Duration::from_millis(100), InstanceId(8));
+    let grace = Duration::from_millis(100);
+    let other = InstanceId(8);
     let mut deaf = waits(3, "");
     deaf.process.instance = other;
     node.start(deaf).await;
@@ -203,7 +204,8 @@ async fn a_node_that_dies_in_the_middle_of_a_message_harms_nothing() {
     node.start(service.script(1, step(1), "echo $$ > ../../pid; sleep 1000")).await;
     let pid = pid_in(&service.file("pid")).await;
     node.leave().await;
-    let (program, data) = (service.program.clone(), service.data());
+    let program = service.program.clone();
+    let data = service.data();
     let reached = spawn_blocking(move || Guardian::reach_as(&program, &data)).await.unwrap();
     let mut socket = reached.unwrap().unwrap().socket;
     let mut messages = Vec::new();
@@ -360,7 +362,8 @@ async fn instances_end_if_the_new_program_cannot_continue_them() {
     let pid = pid_in(&service.file("pid")).await;
     node.leave().await;
     service.replace_program(Path::new("/bin/false"));
-    let (program, data) = (service.program.clone(), service.data());
+    let program = service.program.clone();
+    let data = service.data();
     // This call waits for a response of the guardian, which never comes.
     thread::spawn(move || drop(Guardian::reach_as(&program, &data)));
     until("the guardian to end", || service.guardian.try_wait().unwrap().is_some()).await;

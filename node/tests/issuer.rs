@@ -76,7 +76,8 @@ async fn pebble_issues_for_the_hosts_that_respond() {
     if !capstan_testing::require_programs(&["pebble", "pebble-challtestsrv"]) {
         return;
     }
-    let (issuer, directory) = (RealIssuer::default(), tempfile::tempdir().unwrap());
+    let issuer = RealIssuer::default();
+    let directory = tempfile::tempdir().unwrap();
     let (public, keys) = issuer.generate_keys(SystemClock.wall());
     let [acme, dns, management] = [(); 3].map(|()| free_address());
     let tls = generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
@@ -135,7 +136,9 @@ fn an_own_certificate_must_fit_its_host_its_key_and_the_time() {
         params.not_after = date_time_ymd(year, 1, 1);
         params.self_signed(&key).unwrap().pem()
     };
-    let (exact, wildcard, private) = (signed("a.b.com", 2100), signed("*.b.com", 2100), key.serialize_pem());
+    let exact = signed("a.b.com", 2100);
+    let wildcard = signed("*.b.com", 2100);
+    let private = key.serialize_pem();
     let checked = |host: &str, pem: String| {
         let checked = check("it", host, pem.as_bytes(), SystemClock.wall());
         checked.map(|it| it.pem).map_err(|error| error.to_string())
@@ -176,9 +179,12 @@ fn an_own_certificate_that_visitors_would_refuse_replaces_none() {
         change(&mut params);
         params.signed_by(&key, &ca).unwrap().pem()
     };
-    let (good, ca, other) = (leaf(|_| {}), ca.pem(), other.pem());
+    let good = leaf(|_| {});
+    let ca = ca.pem();
+    let other = other.pem();
     let checked = |chain: &str, replaced: &str| {
-        let (name, pem) = ("ingress/own/a.test".parse().unwrap(), format!("{chain}{}", key.serialize_pem()));
+        let name = "ingress/own/a.test".parse().unwrap();
+        let pem = format!("{chain}{}", key.serialize_pem());
         check_own(&name, "a.test", pem.as_bytes(), replaced.as_bytes(), SystemClock.wall()).map(drop)
     };
     let full = format!("{good}{ca}");
@@ -208,8 +214,8 @@ fn serve_busy_ca() -> (String, String, Calls) {
     let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     let config = Arc::new(config.with_single_cert(vec![tls.cert.der().clone()], key).unwrap());
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (base, calls) =
-        (format!("https://{}", listener.local_addr().unwrap()), Arc::<Mutex<Vec<_>>>::default());
+    let base = format!("https://{}", listener.local_addr().unwrap());
+    let calls = Arc::<Mutex<Vec<_>>>::default();
     let served = (format!("{base}/dir"), tls.cert.pem(), Arc::clone(&calls));
     thread::spawn(move || {
         let mut replaces = Value::Null;
@@ -267,13 +273,15 @@ fn serve_busy_ca() -> (String, String, Calls) {
 
 #[tokio::test]
 async fn a_busy_ca_gets_its_wait_the_contact_and_one_order() {
-    let (issuer, (directory, ca, calls)) = (RealIssuer::default(), serve_busy_ca());
+    let issuer = RealIssuer::default();
+    let (directory, ca, calls) = serve_busy_ca();
     let (_, keys) = issuer.generate_keys(SystemClock.wall());
     let mut params = authority("ca");
     params.key_identifier_method = KeyIdMethod::PreSpecified(vec![1, 2, 3]);
     let signer = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
     let mut old = CertificateParams::new(["a.example.com".to_owned()]).unwrap();
-    (old.serial_number, old.use_authority_key_identifier_extension) = (Some(0x87.into()), true);
+    old.serial_number = Some(0x87.into());
+    old.use_authority_key_identifier_extension = true;
     let old = old.signed_by(&KeyPair::generate().unwrap(), &signer).unwrap().pem().into_bytes();
     let renewal =
         || CertificateOrder { replaces: old.clone(), ..order("a.example.com", &directory, &ca, &keys) };

@@ -39,7 +39,8 @@ fn the_reference_has_every_bound_of_the_rules() {
                 directories.extend((!path.ends_with("invariant")).then_some(path));
                 continue;
             }
-            let (source, file) = (fs::read_to_string(&path).unwrap(), path.strip_prefix(ROOT).unwrap());
+            let source = fs::read_to_string(&path).unwrap();
+            let file = path.strip_prefix(ROOT).unwrap();
             let bounds = constants(&source).filter(|(name, _)| name.ends_with("_MAX"));
             let named = bounds.map(|(name, _)| format!("{{{} {name}}}", file.display()));
             missing.extend(named.filter(|named| !TEMPLATE.contains(named)));

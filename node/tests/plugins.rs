@@ -152,9 +152,12 @@ async fn a_plugin_must_set_the_args_that_it_declares() {
 #[tokio::test]
 async fn a_description_is_kept_although_its_caller_gave_up() {
     let world = World::new().await;
-    let (jobs, asked, gate) = (world.file("jobs-dir"), world.file("asked"), world.file("gate"));
+    let jobs = world.file("jobs-dir");
+    let asked = world.file("asked");
+    let gate = world.file("gate");
     nix::unistd::mkfifo(&gate, nix::sys::stat::Mode::S_IRWXU).unwrap();
-    let (told, gate_path) = (asked.display(), gate.display());
+    let told = asked.display();
+    let gate_path = gate.display();
     put(
         &jobs.join("slow"),
         &format!("#!/bin/sh\necho asked >>{told}\ncat {gate_path} >/dev/null\necho '{{}}'\n"),

@@ -70,7 +70,8 @@ impl Node {
 
     /// The cluster's specs, once there are any.
     async fn seeded(&self) -> SpecsContent {
-        let (client, start) = (self.client(), Instant::now());
+        let client = self.client();
+        let start = Instant::now();
         loop {
             match client.specs_version("current", ReadOptions::default()).await {
                 Ok(content) => return content,
@@ -115,7 +116,8 @@ fn server(id: u64, data: &Path, more: &[&str]) -> (Command, SocketAddr) {
 
 /// As [`server`], with this binary.
 fn server_at(program: &Path, id: u64, data: &Path, more: &[&str]) -> (Command, SocketAddr) {
-    let (http, peer) = (free_address(), free_address());
+    let http = free_address();
+    let peer = free_address();
     let mut command = Command::new(program);
     command
         .args(["server", "--node-id", &id.to_string(), "--voter", &format!("{id}={peer},{http}")])
@@ -207,7 +209,8 @@ async fn the_owner_of_the_data_directory_can_get_a_new_token() {
 
     // The token is lost.
     drop(root);
-    let (wanted, told) = (data.path().join("admin-token.wanted"), data.path().join("admin-token"));
+    let wanted = data.path().join("admin-token.wanted");
+    let told = data.path().join("admin-token");
     std::fs::write(&wanted, "").unwrap();
     let mut node = Node::start(1, data.path(), &[]);
     node.ready().await;
@@ -238,7 +241,8 @@ async fn the_owner_of_the_data_directory_can_get_a_new_token() {
 #[tokio::test]
 async fn a_cluster_is_founded_with_one_flag_and_requires_tokens() {
     let data = DataDirectory::new();
-    let (http, peer) = (free_address(), free_address());
+    let http = free_address();
+    let peer = free_address();
     let start = |more: &[&str]| {
         let mut command = harness::capstan();
         command.args(["server", "--http-listen", &http.to_string(), "--peer-listen", &peer.to_string()]);
@@ -307,7 +311,9 @@ async fn systemd_learns_that_a_node_serves_and_makes_progress() {
     wait_for("READY=1");
     node.client().health().await.expect("a ready node answers");
     // The parts of the node have responded at least once between these.
-    (0..3).for_each(|_| wait_for("WATCHDOG=1"));
+    for _ in 0..3 {
+        wait_for("WATCHDOG=1");
+    }
     drop(systemd);
     node.signal(Signal::SIGTERM);
     assert!(node.ended().await.success());
@@ -496,7 +502,8 @@ const SPEC: &str = "sequences:\n  NAME:\n    request: true\n    args: {}\n    no
 
 #[tokio::test]
 async fn the_first_specs_are_those_of_the_directory_and_later_ones_are_pushed() {
-    let (data, specs) = (DataDirectory::new(), tempfile::tempdir().unwrap());
+    let data = DataDirectory::new();
+    let specs = tempfile::tempdir().unwrap();
     let put = |name: &str, text: &str| std::fs::write(specs.path().join(name), text).unwrap();
     put("a.yaml", &SPEC.replace("NAME", "first"));
     let flags = ["--specs", specs.path().to_str().unwrap()];
@@ -571,7 +578,9 @@ impl Machine {
 
 #[tokio::test]
 async fn a_join_token_may_stay_but_one_of_another_cluster_ends_the_node() {
-    let (first, member, image) = (Machine::new(), Machine::new(), Machine::new());
+    let first = Machine::new();
+    let member = Machine::new();
+    let image = Machine::new();
     let mut founder = first.start(&["--found"]);
     founder.ready().await;
     let invite = async || first.admin(&founder).invite(&InvitationCreate::default()).await.unwrap().token;
@@ -597,7 +606,9 @@ async fn a_join_token_may_stay_but_one_of_another_cluster_ends_the_node() {
 
 #[tokio::test]
 async fn a_restore_reads_a_pipe_and_says_what_it_has_not_done() {
-    let (old, piped, late) = (Machine::new(), Machine::new(), Machine::new());
+    let old = Machine::new();
+    let piped = Machine::new();
+    let late = Machine::new();
     let backups = old.path("backups");
     std::fs::create_dir(&backups).unwrap();
     let directory = backups.to_str().unwrap();

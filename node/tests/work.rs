@@ -177,7 +177,8 @@ impl Machine {
     /// The line that the probe prints as a job.
     fn probe_job(&self) -> String {
         let id = self.start_job("probe");
-        let (ended, log) = (self.run(&["request", "wait", &id]), self.run(&["request", "log", &id]).unwrap());
+        let ended = self.run(&["request", "wait", &id]);
+        let log = self.run(&["request", "log", &id]).unwrap();
         assert!(ended.is_ok(), "{log}");
         log.lines().find_map(|line| Some(line[line.find("uid=")?..].to_owned())).expect(&log)
     }

@@ -300,7 +300,8 @@ fn start_tasks(
         last_supporters: Mutex::default(),
     };
     tasks.spawn("reads", Arc::clone(&shared.reads).run(rounds));
-    let (describing, acknowledging) = (Arc::clone(shared), Arc::clone(shared));
+    let describing = Arc::clone(shared);
+    let acknowledging = Arc::clone(shared);
     let facts = options.facts.clone();
     let reporter = Reporter {
         heartbeats: Arc::clone(&shared.heartbeats),

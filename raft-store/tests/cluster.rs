@@ -117,7 +117,8 @@ async fn a_voter_with_data_keeps_the_founder_from_founding() {
 #[tokio::test]
 async fn a_peer_is_known_by_cluster_disk_and_incarnation() {
     let cluster = Cluster::start().await;
-    let (one, introduction) = (cluster.service(1), cluster.introduction(2));
+    let one = cluster.service(1);
+    let introduction = cluster.introduction(2);
     let admit = |identity| one.admit(&Introduction { identity, ..introduction.clone() });
     let identity = introduction.identity.clone();
     assert_eq!(admit(identity.clone()), Ok(()));

@@ -15,7 +15,8 @@ async fn applied_entries_make_the_same_state_elsewhere() {
     }
     let node = cluster.node(1);
     let beginning = FileHeader { cluster: node.cluster_id().unwrap(), after: 0 };
-    let (mut file, mut last) = (beginning.encode(), 0);
+    let mut file = beginning.encode();
+    let mut last = 0;
     let view = loop {
         let entries = node.applied_entries(last).await.unwrap();
         assert_eq!(entries.first, last + 1, "nothing was purged");

@@ -58,7 +58,8 @@ async fn a_node_replaces_its_damaged_state_by_the_snapshot_of_another() {
     let node = cluster.node(damaged).clone();
     until("it is ready", || node.readiness().is_ready()).await;
     purge(&node).await;
-    let (written, before) = (put(&node, "a", 10).await.unwrap(), node.incarnation());
+    let written = put(&node, "a", 10).await.unwrap();
+    let before = node.incarnation();
     drop(node);
     cluster.stop(damaged).await;
     damage_state(cluster.directory(damaged));

@@ -61,7 +61,8 @@ fn nodes(ids: impl IntoIterator<Item = u64>) -> BTreeSet<NodeId> {
 async fn a_member_joins_votes_and_leads_and_another_leaves() {
     let (mut cluster, leader) = with_members().await;
     let followers: Vec<u64> = [1, 2, 3].into_iter().filter(|node| *node != leader).collect();
-    let (stays, leaves) = (followers[0], followers[1]);
+    let stays = followers[0];
+    let leaves = followers[1];
     let refused = cluster.join(stays, INVITATION, SECRET).await;
     assert!(refused.is_err(), "nobody was invited: {refused:?}");
 
@@ -139,7 +140,9 @@ async fn a_machine_learns_whether_it_can_join_later() {
     until("it has no leader", || matches!(service.invitation(INVITATION), Err(JoinRefusal::Passing(_))))
         .await;
     let join = |newest| {
-        let (invitation, hash, key) = (INVITATION, SECRET, KeyHash([77; 32]));
+        let invitation = INVITATION;
+        let hash = SECRET;
+        let key = KeyHash([77; 32]);
         service.join(JoinRequest { invitation, hash, key, address: "n4:1".into(), newest })
     };
     let refused = join(NEWEST).await;
@@ -152,7 +155,8 @@ async fn a_machine_learns_whether_it_can_join_later() {
 async fn only_members_with_their_keys_are_admitted() {
     let (cluster, leader) = with_members().await;
     let other = if leader == 1 { 2 } else { 1 };
-    let (service, peer) = (cluster.service(leader), cluster.introduction(other));
+    let service = cluster.service(leader);
+    let peer = cluster.introduction(other);
     assert_eq!(service.admit(&peer), Ok(()));
     let another_key = Introduction { key: Some(KeyHash([77; 32])), ..peer.clone() };
     assert!(service.admit(&another_key).unwrap_err().to_string().contains("has the key sha256:4d4d"));
@@ -170,7 +174,8 @@ async fn only_members_with_their_keys_are_admitted() {
 #[tokio::test]
 async fn only_a_member_can_tell_a_node_of_its_removal() {
     let (cluster, _) = with_members().await;
-    let (node, service) = (cluster.node(1), cluster.service(1));
+    let node = cluster.node(1);
+    let service = cluster.service(1);
     service.report_removal(KeyHash([77; 32]), "a stranger says so");
     assert_eq!(node.refused_as_removed().now_or_never(), None);
     let key = cluster.introduction(2).key.expect("the cluster has keys");
@@ -221,8 +226,10 @@ async fn a_node_that_is_lost_for_good_does_not_become_a_member() {
     let mut cluster = Cluster::start().await;
     let leader = cluster.leader().await;
     let followers: Vec<u64> = [1, 2, 3].into_iter().filter(|node| *node != leader).collect();
-    let (stays, lost) = (followers[0], followers[1]);
-    let (leading, following) = (cluster.node(leader).clone(), cluster.node(stays).clone());
+    let stays = followers[0];
+    let lost = followers[1];
+    let leading = cluster.node(leader).clone();
+    let following = cluster.node(stays).clone();
     let hello = cluster.introduction(lost);
     cluster.stop(lost).await;
     let term = leading.leadership().borrow().expect("it leads");
@@ -249,7 +256,8 @@ async fn a_node_that_is_lost_for_good_does_not_become_a_member() {
     for expected in
         [MembershipChange::SetVoters(nodes([leader, stays])), MembershipChange::Drop(nodes([lost]))]
     {
-        let (view, raft) = (leading.view(), leading.raft_members());
+        let view = leading.view();
+        let raft = leading.raft_members();
         let planned = plan(view.state(), leading.node_id(), &raft, &leading.seen_members());
         assert_eq!(planned, Ok(Some(expected.clone())));
         step(&leading, expected).await;
@@ -275,7 +283,8 @@ async fn the_voters_stay_if_no_majority_of_the_next_ones_responds() {
 async fn the_version_rises_when_all_nodes_are_ready_and_nobody_holds_it() {
     let cluster = Cluster::start().await;
     let leader = cluster.leader().await;
-    let (leading, following) = (cluster.node(leader), cluster.node(if leader == 1 { 2 } else { 1 }));
+    let leading = cluster.node(leader);
+    let following = cluster.node(if leader == 1 { 2 } else { 1 });
     let withdraw = Command::Members(MembersCommand::Withdraw { id: INVITATION });
     let early = following.propose(withdraw, ProposeOptions::client()).await;
     assert_eq!(early, Err(ProposeError::NotYet { since: MEMBERS, version: FIRST }));
@@ -309,7 +318,9 @@ async fn the_version_rises_when_all_nodes_are_ready_and_nobody_holds_it() {
 async fn the_address_of_a_member_is_free_only_if_it_does_not_respond() {
     let (cluster, leader) = with_members().await;
     let other = if leader == 1 { 2 } else { 1 };
-    let (invitation, hash, key) = (INVITATION, SECRET, KeyHash([77; 32]));
+    let invitation = INVITATION;
+    let hash = SECRET;
+    let key = KeyHash([77; 32]);
     let invite =
         Invite { id: invitation, hash, lifetime_secs: 3_600, uses: 1, learner: false, replaces: None };
     command(cluster.node(leader), MembersCommand::Invite(invite)).await;

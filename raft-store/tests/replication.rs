@@ -29,7 +29,8 @@ fn is_unreachable(leader: &ClusterHandle, node: u64) -> bool {
 #[ignore = "slow"]
 async fn a_follower_that_gets_only_small_messages_is_not_ready_not_fresh_and_not_admitted() {
     let (mut cluster, leader, follower) = start().await;
-    let (leading, following) = (cluster.node(leader).clone(), cluster.node(follower).clone());
+    let leading = cluster.node(leader).clone();
+    let following = cluster.node(follower).clone();
     // At the first version a leader does not tell its commit index, and only the end of the lease shows it.
     raise(&leading, None).await;
     until("it has the version", || following.view().state().version() == NEWEST).await;
@@ -71,7 +72,9 @@ async fn a_follower_behind_a_closed_port_is_unreachable_even_in_an_idle_cluster(
 async fn a_leader_that_can_send_only_small_messages_steps_down() {
     let (cluster, leader, follower) = start().await;
     let leading = cluster.node(leader);
-    (1..=3).for_each(|to| cluster.net.limit_calls(leader, to, MTU));
+    for to in 1..=3 {
+        cluster.net.limit_calls(leader, to, MTU);
+    }
     put(leading, "a", 2 * MTU).await.unwrap_err();
     let leads = |node: u64| node != leader && cluster.node(node).leadership().borrow().is_some();
     until("another node leads", || (1..=3).any(leads)).await;

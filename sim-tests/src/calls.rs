@@ -407,7 +407,8 @@ mod tests {
 
     #[test]
     fn a_write_is_stored_as_that_of_who_asked_for_it() {
-        let (id, other) = (TokenId([1; 8]), TokenId([2; 8]));
+        let id = TokenId([1; 8]);
+        let other = TokenId([2; 8]);
         let bearer = Bearer::Token { id, text: String::new() };
         assert!(bearer.is(Some(Credential::Token(id))) && !bearer.is(Some(Credential::Token(other))));
         assert!(!bearer.is(None) && !Bearer::Everybody.is(None), "the cluster itself asked for nothing");

@@ -132,7 +132,8 @@ pub(crate) async fn operate(mut client: PipelineClient, has_faults: bool, has_pr
             }
             25..33 if has_proxies && state.lrps.rollout(PROXY).is_some_and(|it| it.good.is_some()) => {
                 let mut faulty = manifest(&HOSTS[client.rng.random_range(1..3)..], true);
-                (faulty["action"]["run"]["path"], faulty["log_guid"]) = ("missing".into(), FAULTY.into());
+                faulty["action"]["run"]["path"] = "missing".into();
+                faulty["log_guid"] = FAULTY.into();
                 apply(&faulty)
             }
             _ => continue,

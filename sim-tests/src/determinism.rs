@@ -29,7 +29,8 @@ pub struct Difference {
 /// Runs a plan twice. The error has the first event that differs.
 pub fn twice(plan: &Plan) -> Result<TraceSummary, Box<Difference>> {
     let options = Options { keeps_events: true, ..Options::default() };
-    let (first, second) = (run_as(plan, &options), run_as(plan, &options));
+    let first = run_as(plan, &options);
+    let second = run_as(plan, &options);
     if first.trace == second.trace {
         return Ok(first.trace);
     }

@@ -291,7 +291,8 @@ impl Guardian {
                 if !beginning.keeps {
                     self.units.kill_all(&mut self.rng);
                 }
-                (self.owner, self.alone_since) = (None, None);
+                self.owner = None;
+                self.alone_since = None;
                 self.begins = Some(beginning);
             }
             Message::Start(spec, response) => {
@@ -349,7 +350,8 @@ impl Guardian {
                         false => self.units.kill_all(&mut self.rng),
                     }
                 }
-                (self.owner, self.begins) = (None, None);
+                self.owner = None;
+                self.begins = None;
                 // A node that dies at a failpoint runs on until its next wait, but must have no effect.
                 self.incarnation_no = 0;
             }
@@ -391,7 +393,8 @@ impl Guardian {
                 reports.inherit(self.kept.begin(incarnation), &self.reports);
             }
             self.register.keep_only(|key| self.kept.contains(key));
-            (self.lease, self.reports) = (Lease::default(), reports);
+            self.lease = Lease::default();
+            self.reports = reports;
             self.report_lease();
             // The caller may be gone.
             let _ = begun.send(());

@@ -142,10 +142,12 @@ impl Instances {
         let process = {
             let mut running = self.lock();
             let Some(process) = running.get_mut(&number) else { return };
-            (process.unit, process.owner) = (unit.clone(), owner);
+            process.unit = unit.clone();
+            process.owner = owner;
             process.clone()
         };
-        let (ids, shown) = ([owner.incarnation_no, number], unit.to_string());
+        let ids = [owner.incarnation_no, number];
+        let shown = unit.to_string();
         self.trace.event(process.node, "unit process continued", &ids, shown.as_bytes());
         self.oracle.observe(&Observation::UnitContinued { process: &process });
     }

@@ -270,14 +270,18 @@ impl LrpClient {
     }
 
     async fn desire(&self) {
-        let (guid, mark, instances) = (self.name(), self.mark(), self.instances());
+        let guid = self.name();
+        let mark = self.mark();
+        let instances = self.instances();
         let body = bodies::lrp(&mut self.rng.borrow_mut(), &guid, &mark, instances, &self.load);
         let call = Call::new(Method::POST, "/v1/desired_lrps".to_owned()).with_body(body);
         self.write(Asked::Desire(mark), call).await;
     }
 
     async fn scale(&self) {
-        let (guid, mark, instances) = (self.name(), self.mark(), self.instances());
+        let guid = self.name();
+        let mark = self.mark();
+        let instances = self.instances();
         let path = format!("/v1/desired_lrps/{guid}");
         let mut call = Call::new(Method::PUT, path.clone()).with_body(bodies::update(&mark, instances));
         let has_condition = self.rng.borrow_mut().random_bool(IF_MATCH_ODDS);
@@ -290,7 +294,8 @@ impl LrpClient {
     }
 
     async fn kill(&self) {
-        let (guid, index) = (self.name(), self.rng.borrow_mut().random_range(0..KILLED_MAX));
+        let guid = self.name();
+        let index = self.rng.borrow_mut().random_range(0..KILLED_MAX);
         let call = Call::new(Method::DELETE, format!("/v1/actual_lrps/{guid}/index/{index}"));
         self.write(Asked::Kill(guid, index), call).await;
     }

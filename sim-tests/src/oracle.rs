@@ -355,7 +355,8 @@ impl Oracle {
 
     /// Takes a new assignment of a worker.
     pub(crate) fn assigned(&self, worker: Incarnation, assignment: &Assignment) {
-        let (index, state) = (assignment.index, self.state_at(assignment.index));
+        let index = assignment.index;
+        let state = self.state_at(assignment.index);
         self.trace.event(worker.node.0, "assigned", &[index], &[]);
         self.observe(&Observation::Assigned { worker, assignment, state: state.as_ref() });
         self.observe(&Observation::Applied { node: worker.node.0, index, at_us: self.trace.now_us() });

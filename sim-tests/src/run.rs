@@ -206,7 +206,8 @@ where
         stand_ins: options.trial.as_ref().map(|trial| Arc::clone(&trial.stand_ins)),
     };
     let world = World::new(rng.random(), ground, Arc::clone(&trace));
-    let (net, oracle) = (Arc::clone(&world.machines.net), Arc::clone(&world.machines.oracle));
+    let net = Arc::clone(&world.machines.net);
+    let oracle = Arc::clone(&world.machines.oracle);
     if plan.scenario.is_none() {
         oracle.expect_loads();
     }

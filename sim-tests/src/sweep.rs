@@ -138,7 +138,9 @@ pub fn sweep(sweep: &Sweep, mut tell: impl FnMut(&Report)) -> Summary {
     let running: Arc<Mutex<BTreeMap<u64, Instant>>> = Arc::default();
     let (reports, finished) = mpsc::channel();
     for _ in 0..sweep.jobs.max(1) {
-        let (seeds, running, reports) = (Arc::clone(&seeds), Arc::clone(&running), reports.clone());
+        let seeds = Arc::clone(&seeds);
+        let running = Arc::clone(&running);
+        let reports = reports.clone();
         let budget = sweep.budget;
         thread::spawn(move || {
             while budget.is_none_or(|budget| start.elapsed() < budget) {

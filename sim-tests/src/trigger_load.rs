@@ -158,7 +158,8 @@ async fn deliver(client: &mut PipelineClient) {
 
 /// Waits until a healed cluster has served all due times. Then pauses the schedules, so that the log can rest.
 pub(crate) async fn settle(client: &mut PipelineClient) {
-    let (start, healed_at) = (Instant::now(), client.state().log_time());
+    let start = Instant::now();
+    let healed_at = client.state().log_time();
     loop {
         let state = client.state();
         let mut active = state.triggers.iter().filter(|(_, it)| it.next.is_some() && it.paused.is_none());

@@ -182,7 +182,8 @@ impl World {
         at: Position,
         founding: &command::Entry,
     ) -> Result<Self, Broken> {
-        let (trace, last) = (&self.machines.trace, usize::try_from(last).expect("the log is in memory"));
+        let trace = &self.machines.trace;
+        let last = usize::try_from(last).expect("the log is in memory");
         let oracle = self
             .machines
             .oracle

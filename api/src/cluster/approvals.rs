@@ -18,7 +18,8 @@ use crate::{
 const PAGE_MAX: usize = 1_000;
 
 pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
-    let (after, limit) = (query::first(head.query, "after"), query::limit(head.query, PAGE_MAX)?);
+    let after = query::first(head.query, "after");
+    let limit = query::limit(head.query, PAGE_MAX)?;
     if let Some(after) = after.as_deref().filter(|after| after.parse::<ApprovalPlace>().is_err()) {
         return Err(query::refused("after", after, "is not `next` of a page of approvals").into());
     }

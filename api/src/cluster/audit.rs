@@ -19,7 +19,8 @@ use crate::{
 const PAGE_MAX: usize = 1_000;
 
 pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
-    let (wanted, limit) = (wanted(head.query)?, query::limit(head.query, PAGE_MAX)?);
+    let wanted = wanted(head.query)?;
+    let limit = query::limit(head.query, PAGE_MAX)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let index = view.index();
     let page = archive::read(view, move |view| audit::page(view, &wanted, limit)).await?;

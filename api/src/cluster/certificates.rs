@@ -62,11 +62,14 @@ pub(crate) async fn disable(api: &Context, head: &RequestHead<'_>) -> Result<Res
 
 pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
-    let (visible, mut list) = (VisibleObjects::objects(&view, head), host_certificates(view.state()));
+    let visible = VisibleObjects::objects(&view, head);
+    let mut list = host_certificates(view.state());
     list.retain(|certificate| visible.has(ObjectKind::HostName, &certificate.host));
     // Without its key, this server still knows the stored facts.
     if let Ok(served) = ServedCertificates::read(api, view.state()).await {
-        list.iter_mut().for_each(|certificate| served.describe(certificate));
+        for certificate in &mut list {
+            served.describe(certificate);
+        }
     }
     for certificate in &mut list {
         certificate.shared_with.take_if(|other| !visible.has(ObjectKind::HostName, other));
@@ -133,12 +136,14 @@ fn check_ui_host(state: &State, host: &str) -> Result<(), InputError> {
 fn read_config(body: &[u8]) -> Result<Config, InputError> {
     let refused = |reason: String| InputError::Body { reason };
     // The type ignores unknown fields, because clients read it too.
-    let (fields, known) = (json_body::read::<Map<String, Value>>(body)?, member_names::<IngressConfig>());
+    let fields = json_body::read::<Map<String, Value>>(body)?;
+    let known = member_names::<IngressConfig>();
     if let Some(field) = fields.keys().find(|field| !known.contains(&field.as_str())) {
         return Err(refused(format!("unknown field {}: use {}", quoted(field), known.join(", "))));
     }
     let given: IngressConfig = json_body::read(body)?;
-    let (url, ca) = (&given.acme_directory, &given.acme_ca);
+    let url = &given.acme_directory;
+    let ca = &given.acme_ca;
     if url.len() > 1_024 || !url.parse::<Uri>().is_ok_and(|uri| uri.scheme_str() == Some("https")) {
         return Err(refused(format!("acme_directory: {} is not a URL with https://", quoted(url))));
     }

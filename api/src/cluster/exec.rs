@@ -45,7 +45,8 @@ pub(crate) async fn start(
         return Err(requests::RequestRefusal::NeedsVersion { what: "exec".to_owned(), version: V4 }.into());
     }
     let (key, instance) = choose(view.state(), &decode_segment(guid)?, start.index)?;
-    let (node, index) = (instance.cell.node, key.index);
+    let node = instance.cell.node;
+    let index = key.index;
     let command = start.command.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" ");
     let record = RecordExec { key, user: start.user.as_deref().map(quoted), command };
     let record = Command::Auth(AuthCommand::RecordExec(Box::new(record)));

@@ -15,7 +15,8 @@ use crate::{
 };
 
 pub(crate) async fn explain(api: &Context, head: &RequestHead<'_>, guid: &str) -> Result<Response, ApiError> {
-    let (guid, only) = (decode_segment(guid)?, query::index(head.query)?);
+    let guid = decode_segment(guid)?;
+    let only = query::index(head.query)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let found = guid.parse().ok().and_then(|guid| explained(view.state(), &guid));
     let no_such_lrp = || InputError::from(LrpRefusal::NoSuchLrp { guid: guid.into_owned() });

@@ -72,7 +72,8 @@ pub(crate) async fn call(
     let TriggerSource::Webhook { secret } = &trigger.when else { return Err(InputError::HookRefused.into()) };
     let flaw = match api.parts.secret_keys.reveal(state, secret).await {
         Ok(value) => {
-            let (headers, body) = (head.headers.clone(), body.clone());
+            let headers = head.headers.clone();
+            let body = body.clone();
             let checked = runtime::spawn_blocking(move || check_proof(&headers, &body, &value));
             checked.await.map_err(ArchiveError::Task)?.err().map(|flaw| format!("{flaw} secret {secret}"))
         }
@@ -167,7 +168,8 @@ fn read(spec: &TriggerSpec, body: &[u8], event: &str) -> Result<Result<Scope, St
 
 /// Records a call that has started no request. The response does not depend on that.
 async fn note(api: &Context, trigger: &Arc<str>, status: StatusCode, reason: &str) {
-    let (cluster, status) = (&api.parts.cluster, status.as_u16());
+    let cluster = &api.parts.cluster;
+    let status = status.as_u16();
     tracing::info!(trigger = &**trigger, status, reason, "a webhook started no request");
     if cluster.view().state().allows(versions::V5) {
         let reason = reason[..reason.floor_char_boundary(1024)].into();

@@ -31,8 +31,10 @@ pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Respon
     let view = read::view(&api.parts.cluster, head).await?;
     let visible = VisibleObjects::objects(&view, head);
     let listed = api.build(head, bytes_to_show(view.state(), StatePart::Other), move || {
-        let (state, mut list) = (view.state(), ImageList::default());
-        let (mut users, mut images) = (image_users::all(state), Vec::from_iter(state.blobs.images()));
+        let state = view.state();
+        let mut list = ImageList::default();
+        let mut users = image_users::all(state);
+        let mut images = Vec::from_iter(state.blobs.images());
         images.retain(|(id, _)| visible.has(ObjectKind::Image, &id.name));
         images.sort_by_key(|&(id, image)| (&id.name, Reverse(image.pushed_at)));
         for (id, image) in images {
@@ -52,8 +54,8 @@ pub(crate) async fn declare(
 ) -> Result<Response, ApiError> {
     let push: ImagePush = json_body::read(body)?;
     let new = Arc::new(NewImage::of(&push).map_err(Rejection::from)?);
-    let (cluster, command) =
-        (&api.parts.cluster, Command::Blobs(BlobCommand::DeclareImage(Arc::clone(&new))));
+    let cluster = &api.parts.cluster;
+    let command = Command::Blobs(BlobCommand::DeclareImage(Arc::clone(&new)));
     auth::commands::check(api, head, &command, None).await?;
     let CommittedReply { reply, index } = cluster.propose(command, auth::options(head, body)?).await?;
     if let Err(rejection) = reply {

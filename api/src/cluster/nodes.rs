@@ -56,7 +56,8 @@ fn hold_alerts_secs(query: &str) -> Result<Option<u32>, InputError> {
 
 /// Asks the leader to hand leadership to a node. The node leads after the response.
 pub(crate) async fn lead(api: &Context, id: &str) -> Result<Response, ApiError> {
-    let (cluster, node) = (&api.parts.cluster, resolve(api, id).await?);
+    let cluster = &api.parts.cluster;
+    let node = resolve(api, id).await?;
     let view = cluster.read(Consistency::Linearizable).await?;
     let name = view.state().names().node(node);
     if view.state().is_worker(node) {

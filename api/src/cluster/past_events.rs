@@ -24,7 +24,8 @@ pub(super) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Respon
     let place = place(head.query)?;
     let limit = query::limit(head.query, PAGE_MAX)?;
     let view = read::view(&api.parts.cluster, head).await?;
-    let (filter, index) = (EventFilter::of(view.state(), head.query)?, view.index());
+    let filter = EventFilter::of(view.state(), head.query)?;
+    let index = view.index();
     let visible = VisibleObjects::objects(&view, head);
     let page = archive::read(view, move |view| {
         select(view, &filter, place, limit, |event| is_visible(view, &visible, event))

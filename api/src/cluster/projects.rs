@@ -32,11 +32,14 @@ use crate::{
 
 pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
-    let (policy, caller, mut list) = (view.state().auth.policy(), head.caller(), ProjectList::default());
+    let policy = view.state().auth.policy();
+    let caller = head.caller();
+    let mut list = ProjectList::default();
     for (name, project) in policy.projects.iter() {
         if authorise_on(policy, &caller, Operation::Read, None, &ObjectKind::Domain.named(&**name)).is_ok() {
             let mut entry = ProjectEntry::default();
-            (entry.name, entry.allow_host) = (name.to_string(), project.allow_host);
+            entry.name = name.to_string();
+            entry.allow_host = project.allow_host;
             entry.hosts = project.hosts.iter().map(ToString::to_string).collect();
             entry.sources = project.sources.iter().map(ToString::to_string).collect();
             entry.allow_volume_removal = project.allow_volume_removal;
@@ -98,7 +101,8 @@ async fn change(
 ) -> Result<Response, ApiError> {
     let is_plan = query::bare_flag(head.query, "plan")?;
     let view = api.parts.cluster.read(Consistency::Linearizable).await?;
-    let (version, index) = (view.state().version(), view.index());
+    let version = view.state().version();
+    let index = view.index();
     if version < V5 {
         return Err(ProposeError::NotYet { since: V5, version }.into());
     }
@@ -134,14 +138,18 @@ fn check_specs(specs: &Specs, after: &Projects, name: &str) -> Result<(), Reject
 }
 
 fn effect(state: &State, change: &ProjectChange) -> Result<ProjectEffect, Rejection> {
-    let (before, after, mut effect) =
-        (&state.auth.policy().projects, change.of(state)?, ProjectEffect::default());
+    let before = &state.auth.policy().projects;
+    let after = change.of(state)?;
+    let mut effect = ProjectEffect::default();
     for object in existing_objects(state) {
-        let (from, to) = (before.owner(&object), after.owner(&object));
+        let from = before.owner(&object);
+        let to = after.owner(&object);
         if from != to {
             let mut handover = ProjectHandover::default();
-            (handover.kind, handover.name) = (object.kind.noun().to_owned(), object.name.into_owned());
-            (handover.from, handover.to) = (from.map(str::to_owned), to.map(str::to_owned));
+            handover.kind = object.kind.noun().to_owned();
+            handover.name = object.name.into_owned();
+            handover.from = from.map(str::to_owned);
+            handover.to = to.map(str::to_owned);
             effect.objects.push(handover);
         }
     }

@@ -112,13 +112,15 @@ pub(crate) async fn rotate(api: &Context, head: &RequestHead<'_>) -> Result<Resp
         Some(current) => api.parts.secret_keys.get(current).await.map_err(SecretError::from)?,
         None => use_new_key(api, head, state).await?,
     };
-    let (all, mut resealed) = (behind(key.id()).collect::<Vec<_>>(), 0);
+    let all = behind(key.id()).collect::<Vec<_>>();
+    let mut resealed = 0;
     for batch in all.chunks(RESEALED_AT_ONCE) {
         let key = &key;
         try_join_all(batch.iter().map(|(name, secret)| async move {
             let sealed =
                 seal(api, key, (name, secret.revision), &api.parts.secret_keys.decrypt(state, name).await?);
-            let (name, before) = ((*name).clone(), secret.sealed.clone());
+            let name = (*name).clone();
+            let before = secret.sealed.clone();
             commit(api, head, SecretsCommand::Reseal { name, before, key: key.id(), sealed }, None).await
         }))
         .await?;
@@ -162,7 +164,8 @@ async fn use_new_key(api: &Context, head: &RequestHead<'_>, state: &State) -> Re
     let key = api.parts.secret_keys.create().await.map_err(SecretError::from)?;
     let mut options = auth::options_for(head, None, None);
     // The first secret may come from a scoped caller. Then the cluster itself adds the key.
-    let (policy, caller) = (state.auth.policy(), head.caller());
+    let policy = state.auth.policy();
+    let caller = head.caller();
     if policy.has_scoped_role(&caller) && authorise(policy, &caller, Operation::WriteSecrets, None).is_err() {
         options.author = None;
     }

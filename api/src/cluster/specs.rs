@@ -143,7 +143,8 @@ async fn replace(
     options: ProposeOptions,
 ) -> Result<Response, ApiError> {
     check_needs(api, specs).await?;
-    (push.by, push.project) = (head.caller().name, head.project().map(Arc::from));
+    push.by = head.caller().name;
+    push.project = head.project().map(Arc::from);
     let mut rechecks = 0..RECHECKS;
     loop {
         let view = api.parts.cluster.view();

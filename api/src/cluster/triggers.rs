@@ -99,20 +99,22 @@ pub(super) async fn fire(
 ) -> Result<CommittedReply, ApiError> {
     create::check_open(api).map_err(InputError::from)?;
     let id = create::generate_request_id(&*api.parts.clock, &*api.parts.entropy);
-    let (started, mut rebuilds) = (Instant::now(), Rebuilds::default());
+    let started = Instant::now();
+    let mut rebuilds = Rebuilds::default();
     loop {
         let in_use = api.specs_in_use(api.parts.cluster.view().state()).await?;
         let spec = in_use
             .specs
             .trigger(trigger)
             .ok_or_else(|| Rejection::NoSuchTrigger { name: trigger.clone() })?;
-        let (args, scope) = (spec.args.clone(), scope.clone());
+        let args = spec.args.clone();
+        let scope = scope.clone();
         let args = runtime::compute(move || args.render_fields(&scope)).await.map_err(|reason| {
             InputError::from(BuildError::Invalid(format!("trigger {trigger}: {reason}")))
         })?;
         let built =
             create::build_in_time(&api.parts, in_use, (request_type(trigger), &args), started).await?;
-        let fire = Fire { trigger: trigger.clone(), cause, request: Ok(built.with_terms(id, user.clone())) };
+        let fire = Fire { trigger: trigger.clone(), cause, request: Ok(built.with_policy(id, user.clone())) };
         let command = Command::Trigger(TriggerCommand::Fire(Box::new(fire)));
         let committed = api.parts.cluster.propose(command, options.clone()).await;
         let committed =

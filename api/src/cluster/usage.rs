@@ -34,7 +34,8 @@ pub(crate) async fn of_instance(
     head: &RequestHead<'_>,
     guid: &str,
 ) -> Result<Response, ApiError> {
-    let (guid, index) = (decode_segment(guid)?, query::index(head.query)?.unwrap_or(0));
+    let guid = decode_segment(guid)?;
+    let index = query::index(head.query)?.unwrap_or(0);
     let view = read::view(&api.parts.cluster, head).await?;
     let no_such_index =
         || InputError::from(LrpRefusal::NoSuchIndex { guid: excerpt(&guid), index: index.into() });

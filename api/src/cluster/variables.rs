@@ -31,7 +31,8 @@ pub(crate) async fn put(
     name: &str,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let (name, condition) = (variable_name(name)?, headers::condition(head.headers)?);
+    let name = variable_name(name)?;
+    let condition = headers::condition(head.headers)?;
     let options = auth::options(head, &body)?;
     let command = Command::PutVariable { name: name.clone(), value: body, condition };
     let CommittedReply { reply, index } = api.parts.cluster.propose(command, options).await?;
@@ -59,7 +60,8 @@ pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, name: &str) -> Re
 }
 
 pub(crate) async fn delete(api: &Context, head: &RequestHead<'_>, name: &str) -> Result<Response, ApiError> {
-    let (name, condition) = (variable_name(name)?, headers::condition(head.headers)?);
+    let name = variable_name(name)?;
+    let condition = headers::condition(head.headers)?;
     let options = auth::options(head, b"")?;
     let command = Command::DeleteVariable { name, condition };
     let CommittedReply { reply, index } = api.parts.cluster.propose(command, options).await?;

@@ -75,7 +75,8 @@ pub(crate) async fn transfer(
     name: &str,
     body: &[u8],
 ) -> Result<Response, ApiError> {
-    let (name, cluster) = (volume_name(name)?, &api.parts.cluster);
+    let name = volume_name(name)?;
+    let cluster = &api.parts.cluster;
     let VolumeTransferStart { kind, cell, ticket, for_host, .. } = json_body::read(body)?;
     let kind = match (kind, cell, for_host) {
         (VolumeTransferKind::Export, None, false) => TransferKind::Export,
@@ -107,8 +108,9 @@ pub(crate) async fn transfer(
     };
     let session = |node| session_id(node, transfer.number());
     let mut started = VolumeTransferStarted::default();
-    (started.revision, started.sender, started.receiver) =
-        (transfer.revision, transfer.sender().map(session), transfer.receiver().map(session));
+    started.revision = transfer.revision;
+    started.sender = transfer.sender().map(session);
+    started.receiver = transfer.receiver().map(session);
     Ok(at_index(response::json(StatusCode::CREATED, &started), index))
 }
 
@@ -123,7 +125,8 @@ async fn propose(
     body: &[u8],
     command: VolumeCommand,
 ) -> Result<Response, ApiError> {
-    let (name, is_removal) = (command.name().clone(), matches!(command, VolumeCommand::Remove { .. }));
+    let name = command.name().clone();
+    let is_removal = matches!(command, VolumeCommand::Remove { .. });
     let cluster = &api.parts.cluster;
     let CommittedReply { reply, index } =
         cluster.propose(Command::Volume(command), auth::options(head, body)?).await?;

@@ -79,7 +79,8 @@ async fn follow(
     if !has_caught_up(&cluster).await {
         return;
     }
-    let (mut applied, mut endpoints) = (cluster.watch(), Endpoints::default());
+    let mut applied = cluster.watch();
+    let mut endpoints = Endpoints::default();
     loop {
         // Marks earlier changes as seen before it reads the state, so that any later change wakes this task.
         applied.borrow_and_update();

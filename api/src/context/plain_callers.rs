@@ -38,7 +38,8 @@ impl PlainCallers {
 
     pub(crate) fn note(&self, caller: IpAddr) {
         self.calls.increment(1);
-        let (caller, mut last) = (caller.to_canonical(), self.last());
+        let caller = caller.to_canonical();
+        let mut last = self.last();
         if last.len() < CALLERS_MAX || last.contains_key(&caller) {
             last.insert(caller, Instant::now());
         }

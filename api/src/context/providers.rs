@@ -84,7 +84,8 @@ impl Context {
         if refetches {
             cached.refetched_at = Some(Instant::now());
         }
-        let (calls, own) = (Arc::clone(&self.parts.providers), issuer.clone());
+        let calls = Arc::clone(&self.parts.providers);
+        let own = issuer.clone();
         // The task keeps the lock and the result, even if the caller hangs up.
         let fetching = tokio::spawn(async move {
             let fetched = fetch(&*calls, &own).await.map(Arc::new);

@@ -91,7 +91,8 @@ pub(crate) fn check<'n>(
     if matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS) {
         return Ok(());
     }
-    let (site, origin) = (text(&SEC_FETCH_SITE), text(&ORIGIN));
+    let site = text(&SEC_FETCH_SITE);
+    let origin = text(&ORIGIN);
     let is_of_other_site = site.is_some_and(|site| !matches!(&*site, "same-origin" | "none"));
     let is_of_other_origin = origin.as_ref().is_some_and(|origin| !is_origin_of(origin, &host));
     if is_of_other_site || is_of_other_origin {
@@ -223,7 +224,8 @@ mod tests {
     #[test]
     fn a_page_of_another_site_asks_for_nothing() {
         let site = |site| ("sec-fetch-site", site);
-        let (opens, language) = (("sec-fetch-mode", "navigate"), ("accept-language", "en"));
+        let opens = ("sec-fetch-mode", "navigate");
+        let language = ("accept-language", "en");
         let cases: [(&[(&'static str, &str)], bool); 9] = [
             (&[("user-agent", "curl/8.5.0")], true),
             (&[language, site("none"), opens], true),

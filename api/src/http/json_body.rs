@@ -53,7 +53,8 @@ pub(crate) fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, InputError> {
     let wrong = |error| refused(format!("the body, {}", json_error::describe(text, &error)));
     let value = T::deserialize(&mut deserializer).map_err(wrong)?;
     deserializer.end().map_err(|error| {
-        let (line, column) = (error.line(), error.column());
+        let line = error.line();
+        let column = error.column();
         refused(format!("the body, line {line} column {column}: nothing may follow the JSON object"))
     })?;
     Ok(value)

@@ -208,7 +208,8 @@ mod tests {
     #[test]
     fn places_are_released() {
         let in_flight = InFlight::new(2);
-        let (first, _second) = (in_flight.admit().unwrap(), in_flight.admit().unwrap());
+        let first = in_flight.admit().unwrap();
+        let _second = in_flight.admit().unwrap();
         assert!(in_flight.admit().is_err());
         drop(first);
         assert!(in_flight.admit().is_ok());

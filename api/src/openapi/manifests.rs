@@ -24,7 +24,8 @@ Schema for editors.
 
 #[test]
 fn the_reference_of_manifests_is_current() {
-    let (lrp, mut task) = (manifest_schema(), with_short_forms::<Extended<TaskCreate>>());
+    let lrp = manifest_schema();
+    let mut task = with_short_forms::<Extended<TaskCreate>>();
     let mut types = lrp["$defs"].as_object().unwrap().clone();
     types.extend(task["$defs"].as_object().unwrap().clone());
     let mut shared = Vec::new();

@@ -275,9 +275,15 @@ mod tests {
                         let pointer = reference.strip_prefix('#').unwrap();
                         assert!(document.pointer(pointer).is_some(), "{reference}");
                     }
-                    members.values().for_each(|member| check(document, member));
+                    for member in members.values() {
+                        check(document, member);
+                    }
                 }
-                Value::Array(items) => items.iter().for_each(|item| check(document, item)),
+                Value::Array(items) => {
+                    for item in items {
+                        check(document, item);
+                    }
+                }
                 _ => {}
             }
         }

@@ -129,9 +129,15 @@ fn each_object(value: &mut Value, change: &impl Fn(&mut Map<String, Value>)) {
     match value {
         Value::Object(object) => {
             change(object);
-            object.values_mut().for_each(|member| each_object(member, change));
+            for member in object.values_mut() {
+                each_object(member, change);
+            }
         }
-        Value::Array(items) => items.iter_mut().for_each(|item| each_object(item, change)),
+        Value::Array(items) => {
+            for item in items.iter_mut() {
+                each_object(item, change);
+            }
+        }
         _ => {}
     }
 }

@@ -48,7 +48,9 @@ pub(crate) struct ServedCertificates {
 impl ServedCertificates {
     /// Needs no quorum.
     pub(crate) async fn read(api: &Context, state: &State) -> Result<Self, SecretError> {
-        let (hosts, mut all, mut candidates) = (plan::hosts(state), Vec::new(), Vec::new());
+        let hosts = plan::hosts(state);
+        let mut all = Vec::new();
+        let mut candidates = Vec::new();
         for host in &hosts {
             let Some(&IssuedCertificate { ref source, expires_at, .. }) = state.certificates.issued(host)
             else {
@@ -57,7 +59,8 @@ impl ServedCertificates {
             let pem = api.parts.secret_keys.decrypt(state, &host_secret(host)).await?;
             let pem = String::from_utf8_lossy(&pem);
             let Some((chain, key)) = pem.rsplit_once(END_OF_CERTIFICATE) else { continue };
-            let (chain, is_own) = (format!("{chain}{END_OF_CERTIFICATE}"), source.is_own());
+            let chain = format!("{chain}{END_OF_CERTIFICATE}");
+            let is_own = source.is_own();
             let names = is_own.then(|| names_in(&chain)).flatten().unwrap_or_else(|| [host.clone()].into());
             candidates.push(Candidate { host: host.clone(), names, expires_at, is_own });
             all.push(ProxyCertificate { host: host.clone(), expires_at, chain, key: key.to_owned() });
@@ -78,8 +81,8 @@ impl ServedCertificates {
         let Some(first) = served.first() else { return };
         let own = self.all.binary_search_by_key(&&status.host, |it| &it.host).ok();
         let is_other = own.is_none_or(|own| self.all[own].chain != first.chain);
-        (status.expires_at, status.shared_with) =
-            (Some(utc(first.expires_at)), is_other.then(|| first.host.clone()));
+        status.expires_at = Some(utc(first.expires_at));
+        status.shared_with = is_other.then(|| first.host.clone());
         status.fingerprints = served.iter().filter_map(|it| fingerprint(&it.chain)).collect();
     }
 }
@@ -96,7 +99,8 @@ fn fingerprint(chain: &str) -> Option<String> {
 
 /// `None` while the ingress is disabled.
 pub(crate) fn status(state: &State, host: &str) -> Option<HostCertificate> {
-    let (all, source) = (&state.certificates, plan::source(state, host)?);
+    let all = &state.certificates;
+    let source = plan::source(state, host)?;
     let mut status = HostCertificate::default();
     status.host = host.to_owned();
     status.issuer = match source {

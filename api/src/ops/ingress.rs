@@ -70,7 +70,8 @@ pub(crate) fn to_wire(
         }
         (Ok(route), Some(config)) => {
             let Site { host, path } = &route.site;
-            (shown.host, shown.url) = (Some(host.to_string()), Some(config.origin(host) + path));
+            shown.host = Some(host.to_string());
+            shown.url = Some(config.origin(host) + path);
             shown.redirect = route.redirect.as_deref().map(str::to_owned);
             shown.allow = route.allow.iter().map(ToString::to_string).collect();
             count_instances(state, desired, route.port, &mut shown);

@@ -75,7 +75,8 @@ pub(crate) async fn last_matches(
     lines_max: usize,
     grep: Option<String>,
 ) -> Result<(NodeId, Vec<wire::OutputLine>), ApiError> {
-    let (output, tail) = (&*api.parts.output, lines_max as u64);
+    let output = &*api.parts.output;
+    let tail = lines_max as u64;
     let from = OutputFrom::Lines { since: None, tail: Some(tail) };
     let mut selection = ReadOutput { key: key.clone(), from, stream: None, grep, version };
     let (node, mut page) = match version {
@@ -92,7 +93,8 @@ pub(crate) async fn last_matches(
             (run.node, output.read(run.node, selection.clone()).await?)
         }
     };
-    let (mut lines, mut end) = (Vec::new(), OutputEnd::After(tail));
+    let mut lines = Vec::new();
+    let mut end = OutputEnd::After(tail);
     loop {
         let is_end = end.cut(&mut page.lines, page.next);
         lines.extend(page.lines.iter().map(to_wire));

@@ -25,8 +25,10 @@ use crate::{
 /// second at most. Before version 2, other nodes may run a program that cannot respond, so only this node
 /// reports its status.
 pub(crate) async fn views(api: &Context) -> Vec<NodeView> {
-    let (me, view) = (api.parts.cluster.node_id(), api.parts.cluster.view());
-    let (mut nodes, version) = (servers(view.state()), view.state().version());
+    let me = api.parts.cluster.node_id();
+    let view = api.parts.cluster.view();
+    let mut nodes = servers(view.state());
+    let version = view.state().version();
     nodes.insert(me);
     drop(view);
     let ask = |node: NodeId| async move {

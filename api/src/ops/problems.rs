@@ -79,14 +79,16 @@ pub(crate) fn outage(
     if counted.running > exited || counted.wanted == 0 && !is_proxy(state, &desired.guid) {
         return None;
     }
-    let (rollout, name) = (state.lrps.rollout(desired.guid.as_str()), incident_name(desired));
+    let rollout = state.lrps.rollout(desired.guid.as_str());
+    let name = incident_name(desired);
     let is_starting =
         counted.problem.is_empty() && exited == 0 && rollout.is_none_or(|rollout| rollout.good.is_none());
     if is_starting && state.triggers.incidents().all(|(open, _)| **open != *name) {
         return None;
     }
     let mut outage = Outage::default();
-    (outage.process_guid, outage.reason) = (counted.process_guid, counted.problem);
+    outage.process_guid = counted.process_guid;
+    outage.reason = counted.problem;
     if counted.wanted == 0 {
         outage.reason = why_no_proxy(state);
     } else if exited == counted.wanted {

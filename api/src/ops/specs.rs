@@ -27,7 +27,8 @@ pub(crate) fn versions(store: &SpecStore) -> SpecsList {
 
 /// The kept versions that changed the files of a project, the newest first.
 pub(crate) fn versions_of(store: &SpecStore, project: &str) -> SpecsList {
-    let (mut versions, mut before) = (Vec::new(), None);
+    let mut versions = Vec::new();
+    let mut before = None;
     for version in store.versions() {
         if !version.agrees_with(before.replace(&**version), Some(project)) {
             versions.insert(0, part_to_wire(store, version, Some(project)));

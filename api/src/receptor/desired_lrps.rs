@@ -80,7 +80,8 @@ fn page(
     let mut of_domain = all.filter(|desired| wanted.includes(&desired.definition.domain)).peekable();
     // With an empty list, `compose down` would report success for the services of another project.
     if let Some(domain) = wanted.domain().filter(|_| of_domain.peek().is_none()) {
-        let (policy, domain) = (view.state().auth.policy(), ObjectKind::Domain.named(domain));
+        let policy = view.state().auth.policy();
+        let domain = ObjectKind::Domain.named(domain);
         authorise_on(policy, caller, Operation::Read, None, &domain).map_err(InputError::from)?;
     }
     let page = wanted.response(of_domain.map(|desired| (desired.guid.to_string(), shapes::desired(desired))));
@@ -123,7 +124,8 @@ pub(crate) async fn remove(
     guid: &str,
     body: &[u8],
 ) -> Result<Response, ApiError> {
-    let (guid, if_tag) = (process_guid(guid)?, tag::wanted(head.headers)?);
+    let guid = process_guid(guid)?;
+    let if_tag = tag::wanted(head.headers)?;
     let command = Command::Lrp(LrpCommand::Remove { guid, if_tag });
     propose(api, head, body, command, empty(StatusCode::NO_CONTENT)).await
 }

@@ -39,7 +39,9 @@ pub(super) fn from_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, InvalidJs
 
 /// Refuses a first value that is nested too deeply, and a second object after it.
 fn check_shape(text: &str) -> Result<(), InvalidJson> {
-    let (mut depth, mut in_string, mut escaped) = (0_usize, false, false);
+    let mut depth = 0_usize;
+    let mut in_string = false;
+    let mut escaped = false;
     for (at, b) in text.bytes().enumerate() {
         match b {
             _ if escaped => escaped = false,

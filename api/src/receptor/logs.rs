@@ -92,7 +92,8 @@ async fn of_instance(
 /// Responds with the selected lines of a task, also after the cluster has removed the task. With `follow` the
 /// response continues until the task ends.
 pub(crate) async fn of_task(api: &Context, head: &RequestHead<'_>, guid: &str) -> Result<Response, ApiError> {
-    let (guid, wanted) = (task_guid(guid)?, LogQuery::of(head.query)?);
+    let guid = task_guid(guid)?;
+    let wanted = LogQuery::of(head.query)?;
     let open = api.open_stream(head)?;
     if wanted.follow {
         open.may_begin()?;
@@ -101,7 +102,8 @@ pub(crate) async fn of_task(api: &Context, head: &RequestHead<'_>, guid: &str) -
     let key = ActualKey::new(&guid, ReadOutput::TASK_INDEX);
     let mut selection =
         ReadOutput { key, from: wanted.from, stream: wanted.stream, grep: None, version: None };
-    let (output, at) = (api.parts.output.clone(), view.index());
+    let output = api.parts.output.clone();
+    let at = view.index();
     let (node, page) = match view.state().tasks.get(guid.as_str()) {
         Some(task) => {
             // An earlier task with this guid may have written to the same files.
@@ -209,7 +211,8 @@ impl Reader {
     fn may_write_more(&self) -> Result<bool, StreamError> {
         let view = self.open.cluster().view();
         self.open.may_continue(&view)?;
-        let (state, key) = (view.state(), &self.selection.key);
+        let state = view.state();
+        let key = &self.selection.key;
         if let Some(guid) = self.selection.task() {
             return Ok(state.tasks.get(guid.as_str()).is_some_and(|task| task.completed().is_none()));
         }

@@ -46,7 +46,9 @@ fn the_reference_of_routes_is_current() {
             "\n## {title}\n\n| call | purpose | needs | scoped roles | largest body | counted as |\n|---|---|---|---|---|---|\n"
         )
         .unwrap();
-        routes.iter().for_each(|route| page.push_str(&row(route)));
+        for route in routes {
+            page.push_str(&row(route));
+        }
     }
     let mut files = Mint::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference"));
     files.new_goldenfile("routes.md").unwrap().write_all(page.as_bytes()).unwrap();

@@ -93,7 +93,9 @@ async fn accept_all(listener: TcpListener, api: Api, options: Options, mut stop:
         match accepted {
             Ok((stream, client)) => match Arc::clone(&places).try_acquire_owned() {
                 Ok(place) => {
-                    let (api, tls, stop) = (api.clone(), options.tls.clone(), stop.clone());
+                    let api = api.clone();
+                    let tls = options.tls.clone();
+                    let stop = stop.clone();
                     tokio::spawn(connection(stream, client, api, tls, stop, place));
                 }
                 Err(_) => refuse(stream),

@@ -141,7 +141,8 @@ impl Api {
             *request.uri_mut() = Uri::from_static("*");
         }
         let id = self.request_ids.of(request.headers());
-        let (method, uri) = (request.method().clone(), request.uri().clone());
+        let method = request.method().clone();
+        let uri = request.uri().clone();
         let served = async {
             let started = is_access_logged().then(Instant::now);
             // A read logs only its refusal or failure, and those lines name the span themselves.
@@ -169,8 +170,10 @@ fn is_access_logged() -> bool {
 
 fn log_access(response: &warp::reply::Response, client: Option<SocketAddr>, started: Instant) {
     let caller = response.extensions().get().map(|CallerName(name)| &**name).filter(|name| !name.is_empty());
-    let (status, ms) = (response.status().as_u16(), started.elapsed().as_micros() as f64 / 1e3);
-    let (span, client) = (request_id::span(), client.map(tracing::field::display));
+    let status = response.status().as_u16();
+    let ms = started.elapsed().as_micros() as f64 / 1e3;
+    let span = request_id::span();
+    let client = client.map(tracing::field::display);
     tracing::info!(target: ACCESS_LOG, parent: &span, status, ms, client, caller, "served");
 }
 

@@ -52,7 +52,8 @@ pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Respon
 
 /// Reads a page in steps, so that the work ends soon after the caller is gone.
 async fn find(view: &View, filter: &Filter, page: Page) -> Result<Vec<RequestSummary>, ArchiveError> {
-    let (mut requests, mut rest) = (Vec::new(), Some(page));
+    let mut requests = Vec::new();
+    let mut rest = Some(page);
     while let Some(page) = rest {
         let filter = filter.clone();
         let find = move |view: &View| model::find(view.state(), view, &filter, page, model::FIND_ROWS_MAX);

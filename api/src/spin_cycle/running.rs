@@ -53,7 +53,7 @@ pub(crate) async fn running(api: &Context, head: &RequestHead<'_>) -> Result<Res
     let wanted: Vec<&LiveRequest> = state
         .requests
         .in_state(RequestState::Running)
-        .filter(|live| visible.has_project(live.terms.project.as_deref()))
+        .filter(|live| visible.has_project(live.policy.project.as_deref()))
         .filter(|live| only.as_ref().is_none_or(|only| live.root().to_string() == **only))
         .collect();
     let statuses = statuses(api, &wanted, only.is_some() && wanted.len() == 1).await;
@@ -102,7 +102,7 @@ fn job_status(
         JobPhase::Awaiting { since } => (since, "(waiting for approval)"),
         _ if live.control.paused.is_some() => (begun, "(paused)"),
         JobPhase::RetryWait { .. } => (begun, "(retry sleep) "),
-        _ if live.terms.lock(place).is_some() => (begun, "(waiting for a lock)"),
+        _ if live.policy.lock(place).is_some() => (begun, "(waiting for a lock)"),
         _ => (begun, "(waiting for a slot)"),
     };
     JobStatus {

@@ -28,7 +28,8 @@ const STOP_WAIT_MAX: Duration = Duration::from_secs(3);
 /// Stops a request. A finished one stays as it is.
 pub(crate) async fn stop(api: &Context, head: &RequestHead<'_>, id: &str) -> Result<Response, ApiError> {
     let respond_by = Instant::now() + STOP_WAIT_MAX;
-    let (cluster, request) = (&api.parts.cluster, request_id(id)?);
+    let cluster = &api.parts.cluster;
+    let request = request_id(id)?;
     let acl = auth::requests::may_change(api, head, Operation::Stop, request).await?;
     let options = auth::options_for(head, headers::idempotency(head, b"")?, acl);
     let CommittedReply { mut reply, index } =

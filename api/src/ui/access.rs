@@ -70,7 +70,8 @@ fn tokens(reading: &PageInput) -> Result<Tokens, InputError> {
 }
 
 async fn audit(reading: &PageInput) -> Result<Audit, ApiError> {
-    let (caller, operation) = (text(reading, "caller"), text(reading, "operation"));
+    let caller = text(reading, "caller");
+    let operation = text(reading, "operation");
     let found = match wanted(&reading.query) {
         Ok((wanted, first)) => {
             Ok(archive::read(reading.view.clone(), move |view| records(view, &wanted, first)).await?)

@@ -137,7 +137,8 @@ pub(super) fn others(reading: &PageInput, state: &State) -> Vec<(u64, String)> {
 /// When the lease of the last leader ended, by the wall clock. For a node that never had a leader, it is the
 /// present time.
 fn lease_end(api: &Context) -> UtcTime {
-    let (clock, end) = (&api.parts.clock, *api.parts.cluster.lease().borrow());
+    let clock = &api.parts.clock;
+    let end = *api.parts.cluster.lease().borrow();
     let ago = end.map_or(Duration::ZERO, |end| clock.monotonic().saturating_sub(end));
     utc(clock.wall().before(ago))
 }

@@ -41,7 +41,8 @@ pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
     let state = reading.view.state();
     let planned = query::non_empty(&reading.query, "drain");
     let planned = planned.map(|id| nodes::find(state, &id)).transpose()?;
-    let (servers, machines) = (nodes::servers(state), selected(state, &reading.query));
+    let servers = nodes::servers(state);
+    let machines = selected(state, &reading.query);
     let listed = machines.list.machines.iter().map(|machine| NodeId(machine.id));
     let named: BTreeSet<NodeId> = servers.iter().copied().chain(listed).collect();
     let hosts = reading.ui.hosts.of(&reading.api, state, named.clone());
@@ -86,7 +87,8 @@ fn drain(state: &State, node: NodeId, record: &NodeRecord) -> Drain {
     let cell = record.incarnation;
     let is_on = record.draining;
     let places = if is_on { present_places(state, record) } else { planned_places(state, record) };
-    let (mut moves, mut staying) = (BTreeMap::<String, u64>::new(), Vec::new());
+    let mut moves = BTreeMap::<String, u64>::new();
+    let mut staying = Vec::new();
     for (key, place) in places {
         match place {
             Ok(cell) => *moves.entry(cell).or_default() += 1,

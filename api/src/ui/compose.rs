@@ -110,10 +110,8 @@ async fn output(reading: &PageInput, project: &str, service: &str, task: &Compos
         else {
             return Ok(Vec::new());
         };
-        let (key, from) = (
-            ActualKey::new(&parsed, ReadOutput::TASK_INDEX),
-            OutputFrom::Lines { since: None, tail: Some(1) },
-        );
+        let key = ActualKey::new(&parsed, ReadOutput::TASK_INDEX);
+        let from = OutputFrom::Lines { since: None, tail: Some(1) };
         let last = ReadOutput { key: key.clone(), from, stream: None, grep: None, version: None };
         let state = reading.view.state();
         // A short task ends before its client has seen its cell.

@@ -51,7 +51,8 @@ pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
     };
     let found = match EventsQuery::read(reading.view.state(), query, reading.now) {
         Ok(wanted) => {
-            let (ui, visible) = (Arc::clone(&reading.ui), reading.objects.clone());
+            let ui = Arc::clone(&reading.ui);
+            let visible = reading.objects.clone();
             Ok(archive::read(reading.view.clone(), move |view| wanted.find(&ui.listed, view, &visible))
                 .await?)
         }
@@ -110,7 +111,8 @@ impl EventsQuery {
             Start::After(id) => (PagePosition::After(id.to_string()), find(EventPlace::After(id), ROWS_MAX)?),
         };
         steps.name_elements(&mut page.events);
-        let (types, args) = (types(view, &page.events)?, args(remembered, view, &page.events)?);
+        let types = types(view, &page.events)?;
+        let args = args(remembered, view, &page.events)?;
         Ok(EventResults { place, page, types, args })
     }
 }

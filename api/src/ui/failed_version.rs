@@ -37,12 +37,15 @@ struct LastLines {
 pub(super) async fn last_lines(reading: &PageInput, desired: &DesiredRecord, update: &LrpUpdate) -> String {
     let Some(failed) = &update.failed else { return String::new() };
     let Some(index) = failed.index(desired.guid.as_str()) else { return String::new() };
-    let (now, failed_at) = (timestamp(reading.now), timestamp(failed.at));
-    let (remembered, failure) = (&reading.ui.failed_versions.0, (desired.tag.epoch, failed_at));
+    let now = timestamp(reading.now);
+    let failed_at = timestamp(failed.at);
+    let remembered = &reading.ui.failed_versions.0;
+    let failure = (desired.tag.epoch, failed_at);
     if let Some(known) = remembered.get(failure).filter(|known| known.stale_at.is_none_or(|at| now < at)) {
         return known.text.clone();
     }
-    let (key, version) = (ActualKey::new(&desired.guid, index), Some(failed.version));
+    let key = ActualKey::new(&desired.guid, index);
+    let version = Some(failed.version);
     let read = instance_output::last_lines(&reading.api, &reading.view, &key, version, SEARCHED_LINES);
     let lines = timeout(READ_WITHIN, read).await.ok().and_then(Result::ok);
     let is_final = lines.is_some() && now.since(failed_at) > SETTLED_AFTER;

@@ -93,7 +93,8 @@ impl RequestCache {
     }
 
     fn listed(&self, view: &View, summary: &RequestSummary) -> Result<ListedRequest, LoadError> {
-        let (id, request) = (summary.id, shapes::summary(summary, &view.state().nodes));
+        let id = summary.id;
+        let request = shapes::summary(summary, &view.state().nodes);
         if let Some(live) = view.state().requests.get(&id) {
             let written = self.written.get(id).unwrap_or_else(|| {
                 let chain = live.chain();
@@ -101,7 +102,7 @@ impl RequestCache {
             });
             return Ok(ListedRequest {
                 request,
-                args: about(live.terms.title.as_deref(), &live.created.args),
+                args: about(live.policy.title.as_deref(), &live.created.args),
                 jobs: match steps(view, id)? {
                     Some(steps) => count_steps(&steps),
                     None => count(&written, live.jobs().map(|(_, job)| job.state())),
@@ -149,7 +150,7 @@ fn read_ended(view: &View, id: RequestId) -> Result<Option<FinishedFacts>, LoadE
 
 /// The outline of a request in the steps format, whose own chain lacks the steps of its children.
 fn steps(view: &View, id: RequestId) -> Result<Option<RequestOutline>, LoadError> {
-    if archive::terms(view.state(), view, id)?.frame.is_some() { outline(view, id) } else { Ok(None) }
+    if archive::policy(view.state(), view, id)?.frame.is_some() { outline(view, id) } else { Ok(None) }
 }
 
 fn count_steps(steps: &RequestOutline) -> JobCounts {
@@ -203,7 +204,8 @@ fn failure(
     outline: &Outline,
     steps: Option<&RequestOutline>,
 ) -> Result<RequestFailure, LoadError> {
-    let (id, chain) = (detail.summary.id, &detail.created.chain);
+    let id = detail.summary.id;
+    let chain = &detail.created.chain;
     // Jobs of the author come first. One that Capstan added fails only if it would pass on too much data.
     let first_in = |state: JobState| {
         let written = outline.steps.iter().filter(|step| step.kind == StepKind::Job).map(|step| step.first);
@@ -219,7 +221,7 @@ fn failure(
         None => None,
     };
     let extras = archive::extras(view.state(), view, id)?;
-    let reason = match (&log, &extras.terms.timeout) {
+    let reason = match (&log, &extras.policy.timeout) {
         (_, Some(timeout)) if failed.is_none() && extras.control.timed_out_at.is_some() => {
             format!("the request timed out after {timeout}")
         }

@@ -98,7 +98,8 @@ pub(crate) struct Ui {
 
 impl Ui {
     pub(crate) fn new(api: Arc<Context>) -> Self {
-        let (open_pages, watch) = (OpenPages::new(), Watch::new());
+        let open_pages = OpenPages::new();
+        let watch = Watch::new();
         Self {
             api,
             open_pages,

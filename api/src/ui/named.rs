@@ -57,6 +57,7 @@ pub(super) fn select<T>(
 ) -> NameMatches<T> {
     let name = query::first(&reading.query, "name").unwrap_or_default().trim().to_owned();
     let mut found = all.filter(|object| name_of(object).contains(&name)).fuse();
-    let (first, more) = (found.by_ref().take(ROWS_MAX).collect(), found.count());
+    let first = found.by_ref().take(ROWS_MAX).collect();
+    let more = found.count();
     NameMatches { name, first, more }
 }

@@ -95,7 +95,8 @@ impl Work {
         node: NodeId,
         incarnation: Option<Incarnation>,
     ) -> Result<Self, LoadError> {
-        let (state, requests) = (view.state(), &view.state().requests);
+        let state = view.state();
+        let requests = &view.state().requests;
         let owned = incarnation.into_iter().flat_map(|owner| requests.owned_by(owner)).take(ROWS_MAX);
         let placed = incarnation.into_iter().flat_map(|host| state.placed_under(host));
         let hosted = placed.filter_map(|running| requests.get(&requests.get(&running.id.request)?.root()));

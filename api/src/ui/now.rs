@@ -12,9 +12,9 @@ use capstan_model::{
     processes::lrp::version,
     requests::{
         archive::{self as model, Filter},
+        policy::RequestPolicy,
         request::{LiveRequest, RequestState},
         spec::Specs,
-        terms::RequestPolicy,
         view::RequestSummary,
     },
     time::Timestamp,
@@ -66,7 +66,7 @@ const OUTPUTS_MAX: usize = 10;
 struct OfRequests {
     failed: CountedList<ListedRequest>,
     /// Of the failed requests on the page, in their order.
-    terms: Vec<Arc<RequestPolicy>>,
+    policy: Vec<Arc<RequestPolicy>>,
     running: CountedList<ListedRequest>,
     day: Day,
 }
@@ -77,16 +77,18 @@ pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
         Ok(when) => timestamp(when.from(reading.now)),
         Err(fault) => return Err(query::refused("since", &since, &format!("is {fault}")).into()),
     };
-    let (ui, visible, now) = (Arc::clone(&reading.ui), reading.requests.clone(), timestamp(reading.now));
+    let ui = Arc::clone(&reading.ui);
+    let visible = reading.requests.clone();
+    let now = timestamp(reading.now);
     let read = move |view: &View| of_requests(&ui.listed, view, &visible, failed_since, now);
     let (requests, findings) = join(archive::read(reading.view.clone(), read), findings(reading)).await;
-    let OfRequests { failed, terms, running, day } = requests?;
+    let OfRequests { failed, policy, running, day } = requests?;
     // Without specs, only callers with an admin role may decide or retry.
     let specs = reading.api.specs_in_use(reading.view.state()).await.ok().map(|in_use| in_use.specs);
     let specs = specs.as_deref();
-    let denied = failed.first.iter().zip(terms).filter(|(listed, terms)| {
-        let acl = acl(reading, specs, &listed.request.kind, format_of(terms));
-        !reading.may(Operation::Start, acl.as_ref(), terms.project.as_deref())
+    let denied = failed.first.iter().zip(policy).filter(|(listed, policy)| {
+        let acl = acl(reading, specs, &listed.request.kind, format_of(policy));
+        !reading.may(Operation::Start, acl.as_ref(), policy.project.as_deref())
     });
     let denied_retries = denied.map(|(listed, _)| listed.request.id.clone()).collect();
     let (approvals, approvals_next) = approvals(reading, specs);
@@ -181,15 +183,15 @@ fn approvals(reading: &PageInput, specs: Option<&Specs>) -> (CountedList<Approva
     let rest = rest.unwrap_or_default();
     let first = page.approvals.into_iter().map(|awaited| {
         let live = awaited.request_id.parse::<RequestId>().ok().and_then(|id| state.requests.get(&id));
-        let acl = live.and_then(|live| acl(reading, specs, &awaited.request_type, format_of(&live.terms)));
+        let acl = live.and_then(|live| acl(reading, specs, &awaited.request_type, format_of(&live.policy)));
         Approval {
             refused: reading.refusal(
                 Operation::Start,
                 acl.as_ref(),
-                live.and_then(|live| live.terms.project.as_deref()),
+                live.and_then(|live| live.policy.project.as_deref()),
             ),
             args: live
-                .map(|live| listed::about(live.terms.title.as_deref(), &live.created.args))
+                .map(|live| listed::about(live.policy.title.as_deref(), &live.created.args))
                 .unwrap_or_default(),
             awaited,
             passed_by: None,
@@ -240,13 +242,13 @@ fn of_requests(
     let live = &view.state().requests;
     let roots = || {
         live.iter().filter(|request| {
-            request.terms.parent.is_none() && visible.has_project(request.terms.project.as_deref())
+            request.policy.parent.is_none() && visible.has_project(request.policy.project.as_deref())
         })
     };
     let oldest: Vec<RequestSummary> = roots().take(SHOWN_MAX).map(LiveRequest::summary).collect();
-    let terms = open.iter().take(SHOWN_MAX).map(|request| model::terms(view.state(), view, request.id));
+    let policy = open.iter().take(SHOWN_MAX).map(|request| model::policy(view.state(), view, request.id));
     Ok(OfRequests {
-        terms: terms.collect::<Result<_, _>>()?,
+        policy: policy.collect::<Result<_, _>>()?,
         failed: CountedList {
             first: remembered.list(view, &open[..open.len().min(SHOWN_MAX)])?,
             count: open.len(),
@@ -281,7 +283,8 @@ fn day(
 ) -> Result<Day, LoadError> {
     let archive = view.state().archive;
     let mut hours = Vec::with_capacity(HOURS);
-    let (mut first, mut start) = (archive.first_ended_from(view, from)?, from);
+    let mut first = archive.first_ended_from(view, from)?;
+    let mut start = from;
     while hours.len() < HOURS {
         start = start.after(HOUR);
         // The last hour has all that ended since its start, whatever the clock of this node says.
@@ -299,9 +302,15 @@ fn day(
         let own =
             find(view, &visible.narrow(Filter { since: Some(from), ..Filter::default() }), None, usize::MAX)?;
         hours.fill(Hour::default());
-        own.requests.iter().filter_map(hour_of).for_each(|hour| hours[hour].ended += 1);
+        for hour in own.requests.iter().filter_map(hour_of) {
+            hours[hour].ended += 1;
+        }
     }
-    failed.requests.iter().filter_map(hour_of).for_each(|hour| hours[hour].failed += 1);
-    stopped.requests.iter().filter_map(hour_of).for_each(|hour| hours[hour].stopped += 1);
+    for hour in failed.requests.iter().filter_map(hour_of) {
+        hours[hour].failed += 1;
+    }
+    for hour in stopped.requests.iter().filter_map(hour_of) {
+        hours[hour].stopped += 1;
+    }
     Ok(Day { from: utc(from), hours, has_more: is_cut(failed) || is_cut(stopped) })
 }

@@ -222,7 +222,8 @@ impl OpenPage {
 
     fn reading(&self, ui: &Arc<Ui>) -> PageInput {
         let Address { query, is_asked, .. } = &self.address;
-        let (view, caller) = (ui.api.parts.cluster.view(), self.caller.clone());
+        let view = ui.api.parts.cluster.view();
+        let caller = self.caller.clone();
         PageInput::new(Arc::clone(ui), view, caller, query.clone(), *is_asked)
     }
 }

@@ -42,7 +42,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_costly_page_delays_the_next_one() {
-        let (pace, started) = (RenderThrottle::new(), Instant::now());
+        let pace = RenderThrottle::new();
+        let started = Instant::now();
         pace.turn(Duration::from_millis(5), 2).await;
         assert_eq!(started.elapsed(), Duration::ZERO, "nothing was rendered before");
         pace.turn(Duration::ZERO, 2).await;
@@ -52,7 +53,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn every_page_gets_a_turn_in_time() {
         const OPEN: usize = 100;
-        let (pace, started) = (RenderThrottle::new(), Instant::now());
+        let pace = RenderThrottle::new();
+        let started = Instant::now();
         join_all((0..OPEN).map(|_| pace.turn(Duration::from_secs(1), OPEN))).await;
         assert!(started.elapsed() <= TURN_WITHIN, "{:?}", started.elapsed());
     }

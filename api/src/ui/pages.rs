@@ -138,7 +138,8 @@ impl Screen {
 
     /// Checks the roles of the reader. The pages that accept scoped roles filter their lists.
     pub(super) fn admit(&self, reading: &PageInput) -> Result<(), Denial> {
-        let (policy, caller) = (reading.policy(), &reading.caller);
+        let policy = reading.policy();
+        let caller = &reading.caller;
         match self {
             Self::Cluster | Self::Node(_) | Self::Specs => authorise(policy, caller, self.needs(), None),
             // The first page after a sign-in, also with a role such as `deploy@shop`.

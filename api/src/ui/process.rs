@@ -120,7 +120,8 @@ async fn versions(reading: &PageInput, guid: &ProcessGuid) -> Result<Vec<Version
     if reading.view.state().lrps.rollout(guid.as_str()).is_none() {
         return Ok(Vec::new());
     }
-    let (view, guid) = (reading.view.clone(), guid.clone());
+    let view = reading.view.clone();
+    let guid = guid.clone();
     let compared = busy::run_blocking(move || {
         let found = versions::versions(view.state(), &guid, VERSIONS_MAX + 1);
         found.map(|found| Version::compared(&found)).unwrap_or_default()

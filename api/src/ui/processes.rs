@@ -88,8 +88,10 @@ pub(super) fn filter(query: &str) -> Result<Filter, ApiError> {
 
 /// The first processes that a filter selects, and the guid after which the others begin.
 fn find(reading: &PageInput, filter: &Filter, limit: usize) -> (Vec<LrpSummary>, Option<String>) {
-    let (state, now) = (reading.view.state(), timestamp(reading.now));
-    let (mut found, mut after) = (Vec::new(), filter.after.clone());
+    let state = reading.view.state();
+    let now = timestamp(reading.now);
+    let mut found = Vec::new();
+    let mut after = filter.after.clone();
     for _ in 0..STEPS_MAX {
         let step = summaries(state, &reading.objects, now, filter.only_problems, after.as_deref(), STEP);
         let is_last = step.len() < STEP;

@@ -10,7 +10,7 @@ use capstan_model::{
     history::EventPlace,
     ids::{JobId, RequestId, TryNo},
     machine::rows::LoadError,
-    requests::{archive as model, request::LiveRequest, spec::Specs, terms::RequestPolicy},
+    requests::{archive as model, policy::RequestPolicy, request::LiveRequest, spec::Specs},
 };
 use capstan_raft_store::handle::View;
 use capstan_types::{
@@ -52,7 +52,8 @@ const STOPS_MAX: usize = 1_000;
 /// Failed reads. A request that does not exist has a page of its own.
 pub(super) async fn page(reading: &PageInput, id: &str) -> Result<Page, ApiError> {
     let Ok(request) = id.parse::<RequestId>() else {
-        let (created_at, request_type) = (None, None);
+        let created_at = None;
+        let request_type = None;
         let gone =
             RemovedRequest { id: id.to_owned(), created_at, kept_days: 0, is_old: false, request_type };
         return Ok(ui::gone(&gone));
@@ -92,8 +93,8 @@ pub(super) async fn page(reading: &PageInput, id: &str) -> Result<Page, ApiError
     Ok(ui::page(&shown, &address))
 }
 
-pub(super) fn format_of(terms: &RequestPolicy) -> SpecFormat {
-    match &terms.frame {
+pub(super) fn format_of(policy: &RequestPolicy) -> SpecFormat {
+    match &policy.frame {
         None => SpecFormat::Sequences,
         Some(frame) if frame.is_ad_hoc => SpecFormat::AdHoc,
         Some(_) => SpecFormat::Steps,
@@ -133,7 +134,8 @@ impl Rows {
         let (Some(outline), Some(tries)) = (outline(view, request)?, tries(view, request)?) else {
             return Ok(None);
         };
-        let (mut args, mut job_args) = (Vec::new(), Map::new());
+        let mut args = Vec::new();
+        let mut job_args = Map::new();
         let job = address.shown_job().and_then(|job| job.parse::<JobId>().ok());
         if job.is_some() || address.view == Screen::Spec {
             let holder = match job.filter(|_| address.view != Screen::Spec) {
@@ -160,12 +162,12 @@ impl Rows {
         };
         let retry_refused = if address.view == Screen::Retry { refused_retry(view, request)? } else { None };
         let stopped_by = if detail.state == "STOPPED" { stopped_by(view, request)? } else { None };
-        let terms = model::terms(view.state(), view, request)?;
+        let policy = model::policy(view.state(), view, request)?;
         let artifacts = artifacts(view, request)?.unwrap_or_default();
         Ok(Some(Self {
             detail,
-            format: format_of(&terms),
-            project: terms.project.clone(),
+            format: format_of(&policy),
+            project: policy.project.clone(),
             outline,
             tries,
             artifacts,
@@ -193,7 +195,8 @@ fn refused_retry(view: &View, request: RequestId) -> Result<Option<String>, Load
 /// The caller of the last change that stopped, paused or resumed a request. A stop is always the last one.
 fn stopped_by(view: &View, request: RequestId) -> Result<Option<String>, LoadError> {
     let wanted = AuditFilter { operation: Some(Operation::Stop), ..AuditFilter::default() };
-    let (page, request) = (audit::page(view, &wanted, STOPS_MAX)?, request.to_string());
+    let page = audit::page(view, &wanted, STOPS_MAX)?;
+    let request = request.to_string();
     let stop = page.records.iter().find(|record| record.what.contains(&request));
     Ok(stop.map(|stop| stop.caller.to_string()))
 }

@@ -70,7 +70,8 @@ pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
     let part = Part { first: place(&reading.query, "first")?, after: place(&reading.query, "after")? };
     let list = match RequestSearch::read(&find, reading.now) {
         Ok(wanted) => {
-            let (ui, visible) = (Arc::clone(&reading.ui), reading.requests.clone());
+            let ui = Arc::clone(&reading.ui);
+            let visible = reading.requests.clone();
             let read = move |view: &View| list(&ui.listed, view, &visible, wanted, part);
             Ok(archive::read(reading.view.clone(), read).await?)
         }

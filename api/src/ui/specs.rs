@@ -44,7 +44,8 @@ pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
     let text = store.files(record).find(|(known, _)| ***known == *path).map(|(_, text)| text.to_string());
     let text = text.ok_or_else(|| query::refused("file", &path, "is not a file of this version"))?;
     let from = given("line").and_then(|line| line.parse().ok()).unwrap_or(1);
-    let (version, path) = (kept(store, record), path.into_owned());
+    let version = kept(store, record);
+    let path = path.into_owned();
     Ok(ui::file_page(&SpecFile { version, path, text, from }))
 }
 
@@ -68,7 +69,8 @@ async fn all(reading: &PageInput) -> Specs {
 }
 
 fn one(reading: &PageInput, record: &VersionRecord, find: String) -> Version {
-    let (store, wanted) = (&reading.view.state().specs, find.to_lowercase());
+    let store = &reading.view.state().specs;
+    let wanted = find.to_lowercase();
     let files = record.files.iter().filter(|file| file.path.to_lowercase().contains(&wanted));
     Version {
         version: kept(store, record),
@@ -96,8 +98,8 @@ fn difference(reading: &PageInput, from: &VersionRecord, to: &VersionRecord) -> 
 }
 
 fn changed(store: &SpecStore, from: &VersionRecord, to: &VersionRecord) -> Vec<ChangedFile> {
-    let (old, new): (BTreeMap<_, _>, BTreeMap<_, _>) =
-        (store.files(from).collect(), store.files(to).collect());
+    let old: BTreeMap<_, _> = store.files(from).collect();
+    let new: BTreeMap<_, _> = store.files(to).collect();
     let paths: BTreeSet<&Arc<str>> = old.keys().chain(new.keys()).copied().collect();
     let changed = paths.into_iter().filter(|path| old.get(path) != new.get(path));
     changed

@@ -37,7 +37,8 @@ use crate::{
 const LINES_MAX: usize = 200;
 
 pub(super) fn list(reading: &PageInput) -> Result<Page, ApiError> {
-    let (state, filter) = (reading.view.state(), filter(&reading.query)?);
+    let state = reading.view.state();
+    let filter = filter(&reading.query)?;
     let is_wanted = |task: &Task| {
         let has_problem =
             task.phase == TaskPhase::Pending || task.completed().is_some_and(|end| end.outcome.failed);
@@ -57,7 +58,8 @@ pub(super) async fn one(reading: &PageInput, guid: &str) -> Result<Page, ApiErro
     let state = reading.view.state();
     let no_such_task = || LrpRefusal::NoSuchTask { guid: guid.to_owned() };
     let parsed: Guid = guid.parse().map_err(|_| no_such_task())?;
-    let (task, key) = (state.tasks.get(guid), ActualKey::new(&parsed, ReadOutput::TASK_INDEX));
+    let task = state.tasks.get(guid);
+    let key = ActualKey::new(&parsed, ReadOutput::TASK_INDEX);
     let output = match task.map(|task| (task, task.cell())) {
         Some((_, None)) => Ok(Vec::new()),
         Some((task, Some(cell))) => newest(&reading.api, task.created_at, cell.node, key)
@@ -90,8 +92,8 @@ pub(super) async fn newest(
     let last = OutputFrom::Lines { since: None, tail: Some(LINES_MAX as u64) };
     // An earlier task with this guid may have written to the same files.
     let from = of_version::not_before(Some(since), last);
-    let (mut selection, mut lines) =
-        (ReadOutput { key, from, stream: None, grep: None, version: None }, Vec::new());
+    let mut selection = ReadOutput { key, from, stream: None, grep: None, version: None };
+    let mut lines = Vec::new();
     loop {
         let page = api.parts.output.read(node, selection.clone()).await?;
         lines.extend(page.lines.iter().take(LINES_MAX - lines.len()).map(instance_output::to_wire));

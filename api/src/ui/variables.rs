@@ -49,7 +49,8 @@ pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
         };
         return Ok(ui::variable_page(&Variable { name, entry, changes, refused }));
     }
-    let (prefix, after) = (text("prefix"), text("after"));
+    let prefix = text("prefix");
+    let after = text("after");
     let refused = refused.filter(|_| {
         authorise_somewhere(reading.policy(), &reading.caller, Operation::WriteVariables).is_err()
     });

@@ -204,7 +204,9 @@ async fn every_role_may_make_the_calls_of_its_operations() {
     for (role, granted) in ROLES {
         let bearer = guarded.token("ann", role).await.bearer();
         for route in routes() {
-            let (method, path, permission) = (route.method, &route.example_path(), route.permission);
+            let method = route.method;
+            let path = &route.example_path();
+            let permission = route.permission;
             if is_webhook(path) {
                 let response = guarded.call(method, path, Some(&bearer), "").await;
                 assert_eq!(response.status(), StatusCode::UNAUTHORIZED, "{role}: {response:?}");
@@ -247,7 +249,9 @@ async fn unknown_callers_may_only_make_open_calls() {
         Some(String::new()),
     ];
     for route in routes() {
-        let (method, path, permission) = (route.method, &route.example_path(), route.permission);
+        let method = route.method;
+        let path = &route.example_path();
+        let permission = route.permission;
         for authorization in &brought {
             let response = guarded.call(method, path, authorization.as_deref(), &body_for(route)).await;
             if is_webhook(path) {

@@ -36,7 +36,8 @@ type Done = Result<(), Box<dyn Error>>;
 /// * `done GUID RESULT`, `failed GUID REASON`: the cell reports the end of the task.
 pub(crate) async fn act(cluster: &ClusterHandle, command: &Command) -> Done {
     let mut args = command.consume_args();
-    let (what, text) = (args.next_pos(), args.next_pos().unwrap_or_default());
+    let what = args.next_pos();
+    let text = args.next_pos().unwrap_or_default();
     args.reject_next()?;
     step(cluster, &command.name, what, text).await
 }

@@ -227,7 +227,8 @@ async fn connections_above_the_limit_get_503() {
 #[tokio::test]
 async fn a_stopping_listener_answers_running_calls() {
     let node = Listening::start(Options::default()).await;
-    let (mut idle, mut sending) = (node.connect().await, node.connect().await);
+    let mut idle = node.connect().await;
+    let mut sending = node.connect().await;
     idle.write_all(b"GET /health HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
     read_until(&mut idle, "}\n").await;
     let head = "PUT /cluster/v1/variables/a HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\nExpect: 100-continue\r\n\r\n";
@@ -304,7 +305,9 @@ async fn a_connection_can_be_used_again_after_a_stream_that_has_ended() {
     stream.write_all(desire.as_bytes()).await.unwrap();
     assert!(read_until(&mut stream, "\r\n\r\n").await.starts_with("HTTP/1.1 201 "));
     let key = ActualKey::new(&"p".parse().unwrap(), 0);
-    (0..3).for_each(|_| node.node.output.write(1, key.clone(), OutputStream::Stdout, "line"));
+    for _ in 0..3 {
+        node.node.output.write(1, key.clone(), OutputStream::Stdout, "line");
+    }
     for _ in 0..2 {
         stream.write_all(b"GET /v1/actual_lrps/p/index/0/logs HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
         let response = read_until(&mut stream, "\r\n0\r\n\r\n").await;

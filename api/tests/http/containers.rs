@@ -70,7 +70,8 @@ impl Cluster {
         let node = TestNode::start().await;
         node.raise_to(V4).await;
         let registry = Arc::new(Registry(Mutex::new(Ok(digest("a")))));
-        let (image_tags, other_nodes) = (Arc::clone(&registry) as _, Arc::new(Pulling));
+        let image_tags = Arc::clone(&registry) as _;
+        let other_nodes = Arc::new(Pulling);
         let api = Api::new(ApiParts { image_tags, other_nodes, ..parts(&node.cluster) });
         Self { node, api, registry }
     }
@@ -79,7 +80,8 @@ impl Cluster {
     async fn with_database() -> Self {
         let this = Self::start().await;
         this.node.admit("10.0.0.2:8741").await;
-        let (peer_address, http_address) = ("10.0.0.2:8741".into(), "10.0.0.2:8641".into());
+        let peer_address = "10.0.0.2:8741".into();
+        let http_address = "10.0.0.2:8641".into();
         let joined = NodeJoined {
             incarnation: SECOND,
             disk: DiskId(2),
@@ -323,7 +325,8 @@ async fn an_image_without_a_cell_for_it_is_a_problem_of_its_own() {
 async fn a_revived_instance_is_explained_with_the_time_of_the_server() {
     let cluster = Cluster::start().await;
     cluster.node.raise_to(V6).await;
-    let (handle, db) = (&cluster.node.cluster, json!({ "image": "postgres:16" }));
+    let handle = &cluster.node.cluster;
+    let db = json!({ "image": "postgres:16" });
     step(handle, "announce", None, "").await.unwrap();
     cluster.call("PUT", DB, db.clone(), 202).await;
     for action in ["place", "crash"].repeat(3) {

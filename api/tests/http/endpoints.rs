@@ -55,7 +55,8 @@ async fn serving() -> TestNode {
 
 /// Begins a call that waits for the version after `list`.
 fn next(node: &TestNode, list: &Value) -> JoinHandle<(StatusCode, Value)> {
-    let (api, path) = (node.api.clone(), format!("{WEB}?after={}&wait=5m", list["index"]));
+    let api = node.api.clone();
+    let path = format!("{WEB}?after={}&wait=5m", list["index"]);
     tokio::spawn(async move { call(&api, "GET", &path, "").await })
 }
 

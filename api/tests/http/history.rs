@@ -61,7 +61,8 @@ async fn a_long_list_is_the_same_whole_in_pieces_by_pages_and_as_an_export() {
     assert_eq!(listed(&node, "limit=2150&offset=100").await, all[100..2_250]);
     assert_eq!(listed(&node, "state=FAIL").await, Vec::<Value>::new());
 
-    let (mut paged, mut after) = (Vec::new(), String::new());
+    let mut paged = Vec::new();
+    let mut after = String::new();
     loop {
         let page = get(&node, &format!("/api/v1/requests?limit=575{after}")).await;
         paged.extend(serde_json::from_slice::<Vec<Value>>(page.body()).unwrap());

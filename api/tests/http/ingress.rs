@@ -124,7 +124,8 @@ async fn a_route_to_an_unreachable_node_says_so_and_counts_no_healthy_instance()
     }
     assert_eq!(route().await, json!([1, null]));
 
-    let (incarnation, term) = (node.cluster.incarnation(), node.cluster.view().state().term());
+    let incarnation = node.cluster.incarnation();
+    let term = node.cluster.view().state().term();
     let silent = Command::Lrp(LrpCommand::CellSilent { incarnation, term });
     node.cluster.propose(silent, ProposeOptions::progress()).await.unwrap().reply.unwrap();
     step(&node.cluster, "converge", None, "").await.unwrap();
@@ -140,7 +141,8 @@ async fn a_service_with_a_fixed_port_and_an_ingress_without_a_proxy_are_outages(
         Value::from_iter(all.iter().map(|it| json!([it["process_guid"], it["sites"]])))
     };
     let apply = async |name: &str, mut lrp: Value| {
-        (lrp["run"], lrp["rootfs"]) = ("x".into(), "preloaded:cflinuxfs2".into());
+        lrp["run"] = "x".into();
+        lrp["rootfs"] = "preloaded:cflinuxfs2".into();
         lrp["update"] = json!({ "healthy_for": "0s" });
         call(&api, "PUT", &format!("/cluster/v1/lrps/{name}"), lrp, 202).await;
     };
@@ -163,7 +165,8 @@ async fn a_service_with_a_fixed_port_and_an_ingress_without_a_proxy_are_outages(
     }
     assert_eq!(outages().await, json!([["capstan-ingress", ["a.test"]], ["db", []]]));
 
-    let (incarnation, term) = (node.cluster.incarnation(), node.cluster.view().state().term());
+    let incarnation = node.cluster.incarnation();
+    let term = node.cluster.view().state().term();
     let silent = Command::Lrp(LrpCommand::CellSilent { incarnation, term });
     node.cluster.propose(silent, ProposeOptions::progress()).await.unwrap().reply.unwrap();
     step(&node.cluster, "converge", None, "").await.unwrap();
@@ -289,7 +292,8 @@ async fn the_proxy_of_an_unreachable_cell_stays_and_is_reported() {
         step(&node.cluster, action, Some("capstan-ingress/1"), "").await.unwrap();
     }
     let running = get("/v1/actual_lrps").await;
-    let (incarnation, term) = (node.cluster.incarnation(), node.cluster.view().state().term());
+    let incarnation = node.cluster.incarnation();
+    let term = node.cluster.view().state().term();
     for (command, is_dead) in
         [(LrpCommand::CellSilent { incarnation, term }, true), (LrpCommand::CellHeard { incarnation }, false)]
     {
@@ -332,7 +336,8 @@ async fn options_wait_for_version_6_and_a_list_covers_the_paths_below_it() {
         let first = http["routers"][format!("site-{site}")]["middlewares"][0].as_str().unwrap();
         http["middlewares"][first]["ipAllowList"]["sourceRange"].clone()
     };
-    let (closed, open) = (json!(["10.0.0.0/8", "::1/128"]), json!(["0.0.0.0/0"]));
+    let closed = json!(["10.0.0.0/8", "::1/128"]);
+    let open = json!(["0.0.0.0/0"]);
     assert_eq!(["a.test", "a.test/api", "a.test/opener"].map(allowed), [(); 3].map(|()| closed.clone()));
     assert_eq!(
         ["a.test/open", "a.test/open/x", "www.a.test"].map(allowed),

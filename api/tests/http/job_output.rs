@@ -263,7 +263,8 @@ async fn a_long_output_is_read_whole_searched_and_downloaded() {
     let id = start(&node, node.cluster.incarnation()).await;
     let numbered: Vec<String> = (0..9_000).map(|number| format!("línea {number}")).collect();
     let output = format!("{}\n{}\n", "x".repeat(20_000), numbered.join("\n"));
-    let (tries, path) = (&node.output.tries, path(id));
+    let tries = &node.output.tries;
+    let path = path(id);
     tries.write(id, &output[..50]);
     let followed = Followed::open(&node, &format!("{path}?follow&try=1")).await;
     tries.write(id, &output[50..]);

@@ -33,7 +33,9 @@ async fn a_follower_gets_new_lines_until_the_index_is_gone() {
     let mut body = node.open(LOGS, None).await.into_body();
     let mut read = String::new();
     for (written, last) in [(&["two", "three"][..], "three"), (&["four"], "four")] {
-        written.iter().for_each(|text| node.output.write(1, key(), OutputStream::Stdout, text));
+        for text in written {
+            node.output.write(1, key(), OutputStream::Stdout, text);
+        }
         while !read.ends_with(&format!("\"{last}\"}}\n")) {
             read.push_str(std::str::from_utf8(&body.next().await.unwrap().unwrap()).unwrap());
         }
@@ -51,7 +53,9 @@ async fn a_follower_gets_new_lines_until_the_index_is_gone() {
 async fn an_answer_without_follow_ends_while_more_is_written() {
     let node = TestNode::start().await;
     desire(&node).await;
-    (1..=5).for_each(|line| node.output.write(1, key(), OutputStream::Stdout, &line.to_string()));
+    for line in 1..=5 {
+        node.output.write(1, key(), OutputStream::Stdout, &line.to_string());
+    }
     node.output.write_without_pause();
     let lines = read_all(&node, "tail=1").await;
     assert!(lines.len() == 1 && lines[0].ends_with(r#""text":"5"}"#), "{lines:?}");

@@ -67,19 +67,23 @@ fn incarnation(node: u64) -> Incarnation {
 
 impl Cluster {
     async fn start() -> Self {
-        let (node, asked) = (TestNode::start().await, Arc::new(Asked::default()));
+        let node = TestNode::start().await;
+        let asked = Arc::new(Asked::default());
         node.raise_to(versions::V4).await;
-        let (instance_usage, output) = (Arc::clone(&asked) as _, Arc::new(node.output.clone()));
+        let instance_usage = Arc::clone(&asked) as _;
+        let output = Arc::new(node.output.clone());
         let api = Api::new(ApiParts { instance_usage, output, ..parts(&node.cluster) });
         let this = Self { node, api, asked };
         for (role, nodes) in [("web", 2..LAST), ("db", LAST..LAST + 1)] {
-            let (id, hash) = (InvitationId(nodes.start.to_be_bytes()), SecretHash([0; 32]));
+            let id = InvitationId(nodes.start.to_be_bytes());
+            let hash = SecretHash([0; 32]);
             let terms =
                 WorkerTerms { labels: [("role".into(), role.into())].into(), is_reserved: role == "db" };
             let invite = InviteWorkers { id, hash, lifetime_secs: 3_600, uses: 1_000, terms };
             this.propose(Command::Workers(WorkersCommand::Invite(Box::new(invite)))).await;
             for node in nodes {
-                let (mut key, newest) = (KeyHash([7; 32]), versions::NEWEST);
+                let mut key = KeyHash([7; 32]);
+                let newest = versions::NEWEST;
                 key.0[..8].copy_from_slice(&node.to_be_bytes());
                 let admit =
                     AdmitWorker { invitation: id, hash, key, name: format!("{role}-{node}").into(), newest };
@@ -203,7 +207,8 @@ async fn an_explanation_names_and_calls_a_hundred_cells_at_most() {
 
     let explained = cluster.json("/cluster/v1/lrps/web/explain").await;
     assert_eq!((&explained["records"][117]["cell_name"], asked().len()), (&json!("web-119"), 100));
-    let (one_more, cells) = (&explained["one_more"], explained["one_more"]["cells"].as_array().unwrap());
+    let one_more = &explained["one_more"];
+    let cells = explained["one_more"]["cells"].as_array().unwrap();
     // Only this cell is empty and not reserved.
     assert_eq!((&one_more["cell_id"], &cells[0]["cell_name"]), (&json!("cell-120"), &json!("web-120")));
     assert_eq!((cells.len(), &one_more["more_cells"]), (100, &json!(20)));
@@ -221,7 +226,8 @@ async fn the_output_of_a_removed_task_is_found_on_its_worker() {
     let task = r#"{"task_guid":"t","domain":"d","rootfs":"preloaded:cflinuxfs2","action":{"run":{"path":"p","user":"u"}}}"#;
     cluster.call("POST", "/v1/tasks", task, 201).await;
     let task = cluster.node.cluster.view().state().tasks.get("t").unwrap().clone();
-    let (guid, cell) = (task.guid.clone(), incarnation(77));
+    let guid = task.guid.clone();
+    let cell = incarnation(77);
     let placements = vec![TaskPlacement { guid: guid.clone(), updated_at: task.updated_at, cell }];
     cluster
         .propose(Command::Task(TaskCommand::Place(Box::new(PlaceTasks { placements, failures: vec![] }))))
@@ -249,7 +255,8 @@ async fn a_machine_is_accepted_by_its_name_its_node_id_and_its_cell_id() {
             .to_string()
     };
     for form in ["web-9", "9", "cell-9"] {
-        let (desired, applied) = (format!("desired-{form}"), format!("applied-{form}"));
+        let desired = format!("desired-{form}");
+        let applied = format!("applied-{form}");
         let writes = [
             ("PUT", format!("/cluster/v1/volumes/{form}"), json!({ "cell": form }).to_string(), 200),
             ("POST", "/v1/tasks".to_owned(), work("task_guid", form, form), 201),
@@ -317,7 +324,8 @@ async fn errors_name_machines_and_stored_messages_do_so_from_version_5_on() {
 
     cluster.call("POST", "/cluster/v1/nodes/3/drain", "", 202).await;
     let stored_messages_show = async |server: &str, cell: &str| {
-        let (refusal, pinned) = (format!("node {server} is a server"), format!("pinned to {cell}, which"));
+        let refusal = format!("node {server} is a server");
+        let pinned = format!("pinned to {cell}, which");
         shows("PATCH", "/cluster/v1/nodes/1/labels", r#"{"reserved":true}"#, 400, &refusal).await;
         shows("GET", "/cluster/v1/lrps/web/explain", "", 200, &pinned).await;
     };

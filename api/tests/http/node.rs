@@ -97,7 +97,8 @@ impl TestNode {
 
     /// Adds a member that never starts, as for a machine that joins.
     pub(crate) async fn admit(&self, address: &str) {
-        let (id, hash) = (InvitationId([0; 8]), SecretHash([0; 32]));
+        let id = InvitationId([0; 8]);
+        let hash = SecretHash([0; 32]);
         let invite = Invite { id, hash, lifetime_secs: 3_600, uses: 1, learner: false, replaces: None };
         let admit = Admit { invitation: id, hash, key: KeyHash([9; 32]), address: address.into() };
         for command in [MembersCommand::Invite(invite), MembersCommand::Admit(Box::new(admit))] {
@@ -109,8 +110,10 @@ impl TestNode {
     /// Adds a worker, as a gateway and the leader do.
     pub(crate) async fn add_named_worker(&self, name: &str) {
         let node = free_id(self.cluster.view().state()).unwrap();
-        let (id, hash) = (InvitationId(node.0.to_be_bytes()), SecretHash([0; 32]));
-        let (key, newest) = (KeyHash([u8::try_from(node.0 + 100).unwrap(); 32]), versions::NEWEST);
+        let id = InvitationId(node.0.to_be_bytes());
+        let hash = SecretHash([0; 32]);
+        let key = KeyHash([u8::try_from(node.0 + 100).unwrap(); 32]);
+        let newest = versions::NEWEST;
         let invite = InviteWorkers { id, hash, lifetime_secs: 3_600, uses: 1, terms: WorkerTerms::default() };
         let joined = NodeJoined {
             incarnation: Incarnation { node, boot: 1, nonce: 1 },

@@ -105,9 +105,13 @@ async fn answers_about_the_cluster_are_as_described() {
 #[tokio::test]
 async fn answers_about_members_are_as_described() {
     let node = Described::start().await;
-    let (nothing, status) = (Value::Null, "/cluster/v1/status");
-    let (invitations, invitation) = ("/cluster/v1/invitations", "/cluster/v1/invitations/{invitation_id}");
-    let (ca, rotate, version) = ("/cluster/v1/ca.pem", "/cluster/v1/ca/rotate", "/cluster/v1/version");
+    let nothing = Value::Null;
+    let status = "/cluster/v1/status";
+    let invitations = "/cluster/v1/invitations";
+    let invitation = "/cluster/v1/invitations/{invitation_id}";
+    let ca = "/cluster/v1/ca.pem";
+    let rotate = "/cluster/v1/ca/rotate";
+    let version = "/cluster/v1/version";
     node.call("GET", ca, ca, &nothing, 404).await;
     node.call("POST", invitations, invitations, &nothing, 409).await;
     node.call("PUT", version, version, &json!({ "hold": true }), 202).await;
@@ -124,19 +128,22 @@ async fn answers_about_members_are_as_described() {
     node.call("DELETE", &path, invitation, &nothing, 404).await;
     node.call("GET", ca, ca, &nothing, 200).await;
     node.call("POST", rotate, rotate, &nothing, 200).await;
-    let (member, lead) = ("/cluster/v1/nodes/{node_id}", "/cluster/v1/nodes/{node_id}/lead");
+    let member = "/cluster/v1/nodes/{node_id}";
+    let lead = "/cluster/v1/nodes/{node_id}/lead";
     node.call("DELETE", "/cluster/v1/nodes/1", member, &nothing, 409).await;
     node.call("DELETE", "/cluster/v1/nodes/9", member, &nothing, 404).await;
     node.call("POST", "/cluster/v1/nodes/1/lead", lead, &nothing, 202).await;
     node.node.raise_to(versions::V4).await;
-    let (labels, change) = ("/cluster/v1/nodes/{node_id}/labels", json!({ "labels": { "role": "db" } }));
+    let labels = "/cluster/v1/nodes/{node_id}/labels";
+    let change = json!({ "labels": { "role": "db" } });
     node.call("PATCH", "/cluster/v1/nodes/1/labels", labels, &change, 200).await;
 }
 
 #[tokio::test]
 async fn answers_about_requests_are_as_described() {
     let node = Described::start().await;
-    let (nothing, requests) = (Value::Null, "/api/v1/requests");
+    let nothing = Value::Null;
+    let requests = "/api/v1/requests";
     let sleeper = json!({ "type": "sleeper", "args": { "ms": "60000" } });
     let created = node.call("POST", requests, requests, &sleeper, 201).await;
     node.call("POST", requests, requests, &json!({ "type": "nosuch" }), 400).await;
@@ -175,7 +182,8 @@ async fn answers_about_processes_are_as_described() {
         "process_guid": "p", "domain": "d", "rootfs": "preloaded:x", "instances": 1, "ports": [8080],
         "routes": { "router": [1] }, "action": action,
     });
-    let (lrps, tasks) = ("/v1/desired_lrps", "/v1/tasks");
+    let lrps = "/v1/desired_lrps";
+    let tasks = "/v1/tasks";
     node.call("POST", lrps, lrps, &lrp, 201).await;
     node.call("POST", lrps, lrps, &lrp, 409).await;
     node.call("POST", lrps, lrps, &json!({}), 400).await;
@@ -213,7 +221,8 @@ async fn answers_about_versions_are_as_described() {
         "domain": "d", "rootfs": "preloaded:x", "instances": 1, "ports": [8080], "health": { "http": "/" },
         "action": { "run": { "path": "/bin/true", "user": "u" } }, "routes": { "names": ["p"] },
     });
-    let (path, pattern) = ("/cluster/v1/lrps/p", "/cluster/v1/lrps/{process_guid}");
+    let path = "/cluster/v1/lrps/p";
+    let pattern = "/cluster/v1/lrps/{process_guid}";
     node.call("PUT", path, pattern, &lrp, 409).await;
     node.node.raise_to(versions::UPDATES).await;
     node.call("PUT", path, pattern, &json!({ "instance": 1 }), 400).await;
@@ -239,9 +248,11 @@ async fn responses_about_volumes_are_as_described() {
     let node = Described::start().await;
     node.node.raise_to(versions::V4).await;
     step(&node.node.cluster, "announce", None, "").await.unwrap();
-    let (nothing, cell) = (Value::Null, json!({ "cell": "cell-1" }));
-    let (all, path, pattern) =
-        ("/cluster/v1/volumes", "/cluster/v1/volumes/a", "/cluster/v1/volumes/{volume}");
+    let nothing = Value::Null;
+    let cell = json!({ "cell": "cell-1" });
+    let all = "/cluster/v1/volumes";
+    let path = "/cluster/v1/volumes/a";
+    let pattern = "/cluster/v1/volumes/{volume}";
     node.call("GET", path, pattern, &nothing, 404).await;
     node.call("PUT", path, pattern, &cell, 200).await;
     node.call("POST", &format!("{path}/move"), &format!("{pattern}/move"), &cell, 200).await;

@@ -78,7 +78,8 @@ async fn an_outline_and_the_tries_follow_a_request() {
             node.raise().await;
         }
         let path = start(&node).await;
-        let (outline, tries) = (format!("{path}/outline"), format!("{path}/tries"));
+        let outline = format!("{path}/outline");
+        let tries = format!("{path}/tries");
 
         let found: RequestOutline = read(&node, &outline).await;
         let running: Vec<JobTry> = read(&node, &tries).await;

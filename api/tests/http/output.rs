@@ -65,7 +65,9 @@ impl TestOutput {
             }
         };
         if self.is_busy.load(Ordering::Relaxed) {
-            (0..3).for_each(|_| self.write(node.0, asked.key.clone(), OutputStream::Stdout, "more"));
+            for _ in 0..3 {
+                self.write(node.0, asked.key.clone(), OutputStream::Stdout, "more");
+            }
         }
         let wanted = self.wanted(node, asked);
         let end = wanted.len().min(from + 2);

@@ -71,7 +71,8 @@ async fn past_events_are_those_of_the_stream_and_begin_with_the_newest() {
         assert_eq!(*past, json!({ "id": id, "event": name, "data": data, "by": null }));
     }
 
-    let (mut paged, mut query) = (Vec::new(), "limit=3".to_owned());
+    let mut paged = Vec::new();
+    let mut query = "limit=3".to_owned();
     loop {
         let page = get(&node, &format!("{EVENTS}?{query}")).await;
         paged.extend(page["events"].as_array().unwrap().clone());
@@ -159,7 +160,8 @@ async fn approvals_of_all_requests_are_listed_until_they_are_decided() {
     assert_eq!(get(&node, APPROVALS).await, json!({ "approvals": [], "next": null }));
     let ids = [start(&node, "asked", None).await, start(&node, "asked", None).await];
     start(&node, "sleeper", None).await;
-    let (mut jobs, mut path) = (Vec::new(), format!("{APPROVALS}?limit=1"));
+    let mut jobs = Vec::new();
+    let mut path = format!("{APPROVALS}?limit=1");
     for id in &ids {
         let page = get(&node, &path).await;
         let [approval] = &page["approvals"].as_array().unwrap()[..] else { panic!("{page}") };

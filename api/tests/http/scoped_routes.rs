@@ -54,17 +54,21 @@ async fn no_route_crosses_projects() {
     let api = Api::new(ApiParts { exec: Arc::new(AnySession), clock, ..parts(&node.cluster) });
     let root = token(&api, "", &["admin".to_owned()]).await;
     assert_eq!(call(&api, &root, r#"PATCH /cluster/v1/auth {"required":true}"#).await.status, 200);
-    let (owner, stranger) = (member(&api, &root, "shop").await, member(&api, &root, "shop-staging").await);
+    let owner = member(&api, &root, "shop").await;
+    let stranger = member(&api, &root, "shop-staging").await;
 
     let readers =
         [token(&api, &root, &["reader".into()]).await, token(&api, &root, &["reader@shop".into()]).await];
 
-    let (mut faults, mut covered) = (Vec::new(), BTreeSet::new());
-    let (mut values, mut last) = (BTreeMap::<String, String>::new(), Value::Null);
+    let mut faults = Vec::new();
+    let mut covered = BTreeSet::new();
+    let mut values = BTreeMap::<String, String>::new();
+    let mut last = Value::Null;
     let cases = std::fs::read_to_string("tests/http/scoped_routes.cases").unwrap();
     for line in cases.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let line = values.iter().fold(line.to_owned(), |line, (name, value)| line.replace(name, value));
-        let ((expected, rest), before) = (word(&line), node.cluster.view());
+        let (expected, rest) = word(&line);
+        let before = node.cluster.view();
         let (second, rest) = word(rest);
         if expected == "cell" {
             let done = cells::step(&node.cluster, second, (!rest.is_empty()).then_some(rest), "").await;
@@ -200,7 +204,8 @@ fn request(token: &str, line: &str) -> Request<Bytes> {
     let mut request = Request::builder().method(method).uri(path).header("Content-Type", "application/json");
     while let Some((header, rest)) = body.strip_prefix('+').map(word) {
         let (name, value) = header.split_once(':').unwrap();
-        (request, body) = (request.header(name, value), rest);
+        request = request.header(name, value);
+        body = rest;
     }
     if !token.is_empty() {
         request = request.header("Authorization", format!("Bearer {token}"));

@@ -19,7 +19,8 @@ async fn a_reader_resumes_at_another_node_once_that_has_caught_up() {
     let cluster = Cluster::start().await;
     let leader = cluster.leader().await;
     let away = if leader == 3 { 2 } else { 3 };
-    let (here, there) = (api_family(cluster.node(leader)), api_family(cluster.node(away)));
+    let here = api_family(cluster.node(leader));
+    let there = api_family(cluster.node(away));
     let mut reader = follow(&here, VARIABLES, None).await;
     put(cluster.node(leader), "a", 1).await.unwrap();
     let first = reader.event().await;
@@ -30,7 +31,8 @@ async fn a_reader_resumes_at_another_node_once_that_has_caught_up() {
     cluster.net.isolate(away);
     put(cluster.node(leader), "b", 1).await.unwrap();
     put(cluster.node(leader), "c", 1).await.unwrap();
-    let (second, third) = (reader.event().await, reader.event().await);
+    let second = reader.event().await;
+    let third = reader.event().await;
     drop(reader);
     // The partitioned node sends the events that it has. It does not mistake the id of a later one for that of
     // another cluster.

@@ -46,7 +46,8 @@ fn assert_says(body: &Value, text: &str) {
 
 impl World {
     async fn start() -> Self {
-        let (node, provider) = (TestNode::start().await, Arc::new(FakeProvider::default()));
+        let node = TestNode::start().await;
+        let provider = Arc::new(FakeProvider::default());
         node.raise_to(V6).await;
         let api = Api::new(ApiParts { providers: Arc::clone(&provider) as _, ..parts(&node.cluster) });
         let world = Self { node, api, provider };

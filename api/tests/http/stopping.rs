@@ -48,7 +48,8 @@ async fn a_read_waits_for_the_index_it_asks_for() {
     let wanted = node.cluster.view().index() + 1;
     let read = Request::get("/cluster/v1/variables/a?consistency=stale").header("X-Capstan-Index", wanted);
     let reading = tokio::spawn({
-        let (api, read) = (node.api.clone(), read.body(Bytes::new()).unwrap());
+        let api = node.api.clone();
+        let read = read.body(Bytes::new()).unwrap();
         async move { api.call(read).await }
     });
     tokio::task::yield_now().await;

@@ -106,7 +106,8 @@ async fn one_port_serves_https_and_plain_http() {
 
 #[tokio::test]
 async fn each_connection_gets_the_newest_certificate() {
-    let ((first, trusts_first), (second, trusts_second)) = (certificate(), certificate());
+    let (first, trusts_first) = certificate();
+    let (second, trusts_second) = certificate();
     let node = Listening::start(None).await;
     assert!(node.connect(&trusts_first).await.is_err(), "there is no certificate yet");
     node.certificate.send_replace(Some(first));

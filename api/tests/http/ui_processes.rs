@@ -148,7 +148,8 @@ async fn a_failed_version_links_to_its_output_and_has_a_manifest() {
         step(&node.cluster, "converge", None, "").await.unwrap();
     }
     let link = "href=\"/ui/processes/web?index=1&amp;version=2#output\"";
-    let (process, now) = (page(&node, "/ui/processes/web").await, page(&node, "/ui/").await);
+    let process = page(&node, "/ui/processes/web").await;
+    let now = page(&node, "/ui/").await;
     check(&process, &["2 of 2 running", link, "href=\"?manifest=2\""]);
     assert!(!process.contains("crashes in the last 24 hours"), "version 1 has not crashed: {process}");
     check(&now, &[link, "data-dismiss"]);
@@ -179,8 +180,10 @@ async fn tasks_are_paged_and_the_search_field_finds_names() {
     let rows = |html: &str| html.matches("<tr id=\"t-").count();
     let first = page(&node, "/ui/tasks").await;
     check(&first, &["waits for a cell", "href=\"/ui/tasks?after=web-49\""]);
-    let (rest, problems) = ("/ui/tasks?after=web-49", "/ui/tasks?after=web-49&problem=true");
-    let (rest, problems) = (page(&node, rest).await, page(&node, problems).await);
+    let rest = "/ui/tasks?after=web-49";
+    let problems = "/ui/tasks?after=web-49&problem=true";
+    let rest = page(&node, rest).await;
+    let problems = page(&node, problems).await;
     assert_eq!([rows(&first), rows(&rest), rows(&problems)], [50, 2, 1]);
     check(&problems, &["exit 4", "href=\"/ui/nodes/1\""]);
     check(&page(&node, "/ui/tasks?domain=infra").await, &["There is no task in this domain."]);

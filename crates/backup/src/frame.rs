@@ -85,7 +85,8 @@ impl<R: Read> FrameReader<R> {
     /// [`io::ErrorKind::UnexpectedEof`].
     pub(crate) fn read(&mut self) -> Result<&[u8], BackupError> {
         self.number += 1;
-        let (mut length, mut crc) = ([0; 4], [0; 4]);
+        let mut length = [0; 4];
+        let mut crc = [0; 4];
         self.input.read_exact(&mut length)?;
         self.input.read_exact(&mut crc)?;
         let length = u32::from_le_bytes(length) as usize;

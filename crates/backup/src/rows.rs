@@ -20,7 +20,8 @@ pub(crate) fn head(key: &[u8], value: &[u8]) -> [u8; HEAD_BYTES] {
 /// Takes the first row from a stream; `None` if a part of it is still missing.
 pub(crate) fn take(stream: &mut BytesMut) -> Option<Row> {
     let mut head = stream.get(..HEAD_BYTES)?;
-    let (key, value) = (head.get_u32_le() as usize, head.get_u32_le() as usize);
+    let key = head.get_u32_le() as usize;
+    let value = head.get_u32_le() as usize;
     if stream.len() - HEAD_BYTES < key.saturating_add(value) {
         return None;
     }

@@ -131,7 +131,9 @@ fn a_backup_has_the_keys_that_it_was_given() {
         let mut writer = Writer::new(Vec::new(), &header).unwrap();
         writer.content_bytes_max = FRAME_BYTES;
         writer.keys(&keys).unwrap();
-        rows.iter().for_each(|(key, value)| writer.row(key, value).unwrap());
+        for (key, value) in &rows {
+            writer.row(key, value).unwrap();
+        }
         let written = writer.finish().unwrap();
         assert_eq!(BackupReader::new(&written[..]).unwrap().keys(), keys);
         assert_eq!(verify(&written[..]).unwrap().header, header);
@@ -150,7 +152,11 @@ fn damage(file: &[u8], seed: u64) -> Vec<u8> {
     let mut damaged = file.to_vec();
     match seed % 5 {
         0 => damaged[from] ^= 1_u8 << draw(3, 8),
-        1 => damaged[from..to].iter_mut().for_each(|byte| *byte = !*byte),
+        1 => {
+            for byte in &mut damaged[from..to] {
+                *byte = !*byte;
+            }
+        }
         2 => damaged.truncate(from),
         3 => drop(damaged.drain(from..to)),
         _ => damaged.insert(from, draw(3, 256) as u8),

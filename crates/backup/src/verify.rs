@@ -25,11 +25,13 @@ pub struct VerifiedBackup {
 /// LRPs, tasks, 128 MiB of specs, and some small tables. Each variable adds eight bytes.
 pub fn verify(input: impl Read) -> Result<VerifiedBackup, BackupError> {
     let mut reader = BackupReader::new(input)?;
-    let (header, keys) = (reader.header().clone(), reader.keys().to_vec());
+    let header = reader.header().clone();
+    let keys = reader.keys().to_vec();
     if header.version > versions::NEWEST {
         return Err(BackupError::NewerVersion { found: header.version, known: versions::NEWEST });
     }
-    let (mut alone, mut failure) = (RowChecks::default(), None);
+    let mut alone = RowChecks::default();
+    let mut failure = None;
     let rows = reader.by_ref().map_while(|row| {
         let row = row.and_then(|row| alone.check(row, header.index));
         row.map_err(|error| failure = Some(error)).ok()

@@ -65,7 +65,8 @@ pub(crate) async fn run(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let (client, is_json) = (options.client()?, options.output == Output::Json);
+    let client = options.client()?;
+    let is_json = options.output == Output::Json;
     match command {
         ImageCommand::Push(push) => {
             let packed = push.pack(&platform(&client).await?, console).await?;

@@ -228,7 +228,8 @@ pub fn run(command: Command, tools: &dyn SpecTools) -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return failure::conclude(Err(error.into()), &mut console).into(),
     };
-    let (is_stream, store) = (command.is_stream(), Store::of_process());
+    let is_stream = command.is_stream();
+    let store = Store::of_process();
     let reader_left = async {
         // A command that fails at its start has time to say so, even if its reader has left already.
         tokio::time::sleep(Duration::from_secs(1)).await;

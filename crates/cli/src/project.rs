@@ -124,7 +124,9 @@ pub(crate) async fn run(
         ProjectCommand::Show { name } => return show(&client.projects().await?, &name, options, console),
         ProjectCommand::Create(Create { target: Target { name, consent }, allow_host, hosts }) => {
             let mut create = ProjectCreate::default();
-            (create.name, create.allow_host, create.hosts) = (name.clone(), allow_host, hosts);
+            create.name = name.clone();
+            create.allow_host = allow_host;
+            create.hosts = hosts;
             let effect = client.create_project(&create, true).await?;
             if preview(&effect, "gains", console)? || !effect.grants.is_empty() {
                 confirm::ask(&format!("Create project {name}?"), consent, console)?;
@@ -151,7 +153,9 @@ pub(crate) async fn run(
 fn preview(effect: &ProjectEffect, verb: &str, console: &mut Console) -> Result<bool, Failure> {
     note_handovers(effect, console)?;
     for token in &effect.tokens {
-        let (id, name, roles) = (&token.id, &token.name, token.roles.join(","));
+        let id = &token.id;
+        let name = &token.name;
+        let roles = token.roles.join(",");
         console
             .note(&escape::line(&format!("token {id} of {name} ({roles}) {verb} rights in this project")))?;
     }

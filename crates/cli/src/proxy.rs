@@ -31,7 +31,8 @@ pub struct Proxy {
 }
 
 pub(crate) async fn run(proxy: &Proxy, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
-    let (client, listen) = (options.client()?, proxy.listen);
+    let client = options.client()?;
+    let listen = proxy.listen;
     let nodes = client.addresses();
     if let Some(own) = nodes.iter().find(|node| leads_to(node, listen)) {
         return Err(Failure::new(
@@ -158,7 +159,8 @@ mod tests {
         let node = async |status, name: &str| {
             node(vec![Reply { status, ..ok("GET /ready", "") }, ok("GET /health", name)]).await
         };
-        let (drained, ready) = (node("503 Unavailable", "drained").await, node("200 OK", "ready").await);
+        let drained = node("503 Unavailable", "drained").await;
+        let ready = node("200 OK", "ready").await;
         assert!(call_through(&[&drained, &ready]).await.0.ends_with("ready"));
         assert!(call_through(&[&drained, &drained]).await.0.ends_with("drained"));
     }

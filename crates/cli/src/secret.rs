@@ -42,7 +42,8 @@ pub(crate) async fn run(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let (client, output) = (options.client()?, options.output);
+    let client = options.client()?;
+    let output = options.output;
     match command {
         SecretCommand::Put { name, file } => {
             let put = client.put_secret(&name, value(&name, file, console)?).await?;

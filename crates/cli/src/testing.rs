@@ -82,7 +82,8 @@ pub(crate) async fn run_with_contexts(
 ) -> Ran {
     let words = ["capstan"].iter().chain(line);
     let command = Capstan::try_parse_from(words).unwrap_or_else(|error| panic!("{error}")).command;
-    let (out, err) = (Sink::default(), Sink::default());
+    let out = Sink::default();
+    let err = Sink::default();
     let mut console = Console {
         input: Box::new(Lines(input)),
         out: Box::new(out.clone()),

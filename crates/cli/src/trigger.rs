@@ -53,7 +53,9 @@ pub(crate) async fn run(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let (client, is_json, now) = (options.client()?, options.output == Output::Json, (console.now)());
+    let client = options.client()?;
+    let is_json = options.output == Output::Json;
+    let now = (console.now)();
     let trigger = match &command {
         TriggerCommand::Ls => {
             let triggers = client.triggers(ReadOptions::default()).await?.triggers;

@@ -43,7 +43,8 @@ impl Node {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let calls = Arc::new(Mutex::new(Vec::new()));
-        let (script, seen) = (script.to_vec(), Arc::clone(&calls));
+        let script = script.to_vec();
+        let seen = Arc::clone(&calls);
         tokio::spawn(async move {
             let mut kept_open = Vec::new();
             for step in script {
@@ -253,7 +254,8 @@ async fn a_push_of_specs_is_repeated_under_the_same_key() {
     let client = client(&[&first.address, &second.address]);
     let push = SpecsPush { files: Vec::new() };
     assert!(client.push_specs(&push, Some("1234")).await.unwrap().changed);
-    let (sent, again) = (&first.calls()[0], &second.calls()[0]);
+    let sent = &first.calls()[0];
+    let again = &second.calls()[0];
     assert!(sent.contains("if-match: \"1234\"") && sent.contains("idempotency-key: "), "{sent}");
     assert_eq!(sent.replace(&first.address, ""), again.replace(&second.address, ""));
 }
@@ -265,7 +267,8 @@ async fn a_pause_and_a_resume_are_repeated_under_the_same_key() {
     let client = client(&[&first.address, &second.address]);
     assert!(client.pause_request("a").await.unwrap_err().is_not_found());
     assert!(client.resume_request("a").await.unwrap_err().is_not_found());
-    let (paused, resumed) = (key(&second.calls()[0]), key(&second.calls()[1]));
+    let paused = key(&second.calls()[0]);
+    let resumed = key(&second.calls()[1]);
     assert_eq!(key(&first.calls()[0]), paused);
     assert_ne!(paused, resumed);
 }
@@ -290,7 +293,8 @@ async fn a_start_without_key_is_never_repeated_once_sent() {
 
 #[tokio::test]
 async fn an_error_without_any_node_names_every_address() {
-    let (first, second) = (nobody().await, nobody().await);
+    let first = nobody().await;
+    let second = nobody().await;
     let client = with_options(&[&first, &second], impatient());
     let error = client.put_variable("a", "red", Precondition::None).await.unwrap_err();
     assert!(matches!(error, CallError::Unreachable { .. }), "{error}");

@@ -31,7 +31,8 @@ async fn node(responses: &[Answer]) -> (String, Arc<Mutex<Vec<String>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let calls = Arc::new(Mutex::new(Vec::new()));
-    let (responses, seen) = (responses.to_vec(), Arc::clone(&calls));
+    let responses = responses.to_vec();
+    let seen = Arc::clone(&calls);
     tokio::spawn(async move {
         let mut open = Vec::new();
         for (status, chunks, end) in responses {
@@ -84,7 +85,8 @@ async fn a_broken_stream_resumes_at_another_node_after_the_last_event() {
     let client = client(&[&first, &second]).with_credentials("u", "p");
     let mut events = client.lrp_events(None).await.unwrap();
     assert_eq!(events.address(), Some(&*format!("http://{first}")));
-    let (one, two) = (events.next().await.unwrap(), events.next().await.unwrap());
+    let one = events.next().await.unwrap();
+    let two = events.next().await.unwrap();
     assert_eq!((&*one.id, &*one.name, &*one.data), ("7-0", "a", "{}"));
     assert_eq!((&*two.id, &*two.name, &*two.data), ("7-1", "b", "{}"));
     assert_eq!(events.address(), Some(&*format!("http://{second}")));

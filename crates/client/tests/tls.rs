@@ -67,7 +67,9 @@ impl Node {
             }
         });
         let mut hash = "sha256:".to_owned();
-        digest(&SHA256, authority.der()).as_ref().iter().for_each(|byte| write!(hash, "{byte:02x}").unwrap());
+        for byte in digest(&SHA256, authority.der()).as_ref() {
+            write!(hash, "{byte:02x}").unwrap();
+        }
         Self { address, pem: authority.pem(), hash }
     }
 
@@ -99,7 +101,8 @@ async fn failure(address: &str, ca: Ca) -> String {
 
 #[tokio::test]
 async fn a_client_trusts_one_authority_by_its_hash_or_its_certificate() {
-    let (node, other) = (Node::start("127.0.0.1").await, Node::start("127.0.0.1").await);
+    let node = Node::start("127.0.0.1").await;
+    let other = Node::start("127.0.0.1").await;
     for ca in node.trust() {
         client(&node.address, ca.clone()).health().await.unwrap();
         let message = failure(&other.address, ca).await;

@@ -78,7 +78,8 @@ pub async fn build(
             record.builds.remove(&image.repository);
             if let Some(sources) = sources.get(tag) {
                 let kept = record.builds.entry(image.repository.clone()).or_default();
-                (kept.rootfs, kept.sources) = (image.rootfs(), sources.clone());
+                kept.rootfs = image.rootfs();
+                kept.sources = sources.clone();
             }
         }
     };
@@ -111,7 +112,9 @@ impl BuildOptions {
         client: &Client,
         observer: &mut dyn Observer,
     ) -> Result<Uploads, Error> {
-        let (findings, mut builds, mut uploads) = (Findings::default(), Vec::new(), Uploads::default());
+        let findings = Findings::default();
+        let mut builds = Vec::new();
+        let mut uploads = Uploads::default();
         let has_builds = services.iter().any(|service| service.build.is_some());
         let stored = if has_builds { client.images().await? } else { Vec::new() };
         let is_whole =
@@ -225,12 +228,14 @@ impl Uploads {
         client: &Client,
         observer: &mut dyn Observer,
     ) -> Result<BTreeMap<Image, Image>, Error> {
-        let (mut built, mut exported) = (BTreeMap::new(), BTreeMap::new());
+        let mut built = BTreeMap::new();
+        let mut exported = BTreeMap::new();
         if builds.is_empty() {
             return Ok(built);
         }
         check(builds).report(observer)?;
-        let (usual, builder) = (image::platform(client).await?, Builder::find(choice).await?);
+        let usual = image::platform(client).await?;
+        let builder = Builder::find(choice).await?;
         for (at, Build { tag, name, platforms, recipe, .. }) in builds.iter().enumerate() {
             if built.contains_key(tag) {
                 continue;
@@ -285,7 +290,9 @@ fn add_defaults(manifest: &mut Extended<LrpManifest>, image: &PackedImage) -> Re
 fn check(builds: &[Build]) -> Findings {
     let findings = Findings::default();
     for Build { at, tag, recipe, faults, .. } in builds {
-        faults.iter().for_each(|fault| findings.add(fault.clone()));
+        for fault in faults {
+            findings.add(fault.clone());
+        }
         if !is_remote(&recipe.context) && !Path::new(&recipe.context).is_dir() {
             findings.add(at.error(format!("{} is not a directory", recipe.context), "correct the context"));
         }

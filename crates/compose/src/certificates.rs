@@ -47,7 +47,8 @@ pub async fn until_issued(
     client: &Client,
     observer: &mut dyn Observer,
 ) -> Result<(), Error> {
-    let (mut poller, mut last) = (Poller::new(wait_max), None);
+    let mut poller = Poller::new(wait_max);
+    let mut last = None;
     let mut delay = Duration::ZERO;
     while poller.tick().await {
         last = poller.read(client.ingress_certificates()).await?;

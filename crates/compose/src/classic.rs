@@ -123,7 +123,8 @@ async fn is_empty(client: &Client, guid: &str, index: u32, path: &str) -> Result
     let command = ["sh", "-c", IS_EMPTY, path].map(str::to_owned).to_vec();
     let start =
         ExecStart { command, index: Some(index), user: Some("0".to_owned()), terminal: None, term: None };
-    let (session, mut offset) = (client.start_exec(guid, &start).await?.session, 0);
+    let session = client.start_exec(guid, &start).await?.session;
+    let mut offset = 0;
     loop {
         let output = client.read_exec(&session, offset).await?;
         if let Some(end) = output.end {

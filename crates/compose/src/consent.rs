@@ -117,9 +117,11 @@ impl ProjectPlan {
 
     /// The parts of volumes that their services would no longer see, whether or not they have data.
     pub(crate) fn hidden_parts(&self) -> Vec<Risk> {
-        let (planned, mut risks) = (Vec::from_iter(self.actions().map(|(service, _)| service)), Vec::new());
+        let planned = Vec::from_iter(self.actions().map(|(service, _)| service));
+        let mut risks = Vec::new();
         for service in &planned {
-            let (lrp, deployed) = (&service.manifest.lrp, self.survey.lrp(service.guid()));
+            let lrp = &service.manifest.lrp;
+            let deployed = self.survey.lrp(service.guid());
             let cells = match self.placement.cell_of(service) {
                 Some(cell) => vec![cell.clone()],
                 None if deployed.is_some_and(|old| old.lrp.selector != lrp.selector) => {
@@ -155,7 +157,9 @@ impl ProjectPlan {
     }
 
     pub(crate) fn describe_hidden(&self, risk: &Risk) -> String {
-        let (guid, volume, path) = (&risk.lrp.process_guid, &risk.part.mount.volume, &risk.part.mount.path);
+        let guid = &risk.lrp.process_guid;
+        let volume = &risk.part.mount.volume;
+        let path = &risk.part.mount.path;
         if self.drops_image_volume(risk) {
             let save = format!("capstan exec {guid} -- tar -c {} > {guid}.tar", quoted(path));
             return format!(
@@ -175,7 +179,8 @@ impl ProjectPlan {
         observer: &mut dyn Observer,
     ) -> Result<ApprovedPlan, Error> {
         let inspector = Inspector { client, survey: &self.survey, wait_max: options.wait_max };
-        let (mut copies, mut behind) = (Vec::new(), Vec::new());
+        let mut copies = Vec::new();
+        let mut behind = Vec::new();
         for (service, action) in
             self.actions().filter(|(it, action)| !it.is_task || **action != ServiceAction::Keep)
         {
@@ -273,9 +278,11 @@ impl Inspector<'_> {
         may_replace: bool,
         observer: &mut dyn Observer,
     ) -> Result<Vec<Risk>, Error> {
-        let (mut conflicts, mut lines) = (Vec::new(), Vec::new());
+        let mut conflicts = Vec::new();
+        let mut lines = Vec::new();
         for (risk, found) in self.compare_all(copies).await {
-            let (guid, volume) = (&risk.lrp.process_guid, &risk.part.mount.volume);
+            let guid = &risk.lrp.process_guid;
+            let volume = &risk.part.mount.volume;
             match found {
                 Err(error) if may_replace || !error.is_refusal() => return Err(error),
                 Err(error) => observer.warn(error.to_string()),
@@ -333,7 +340,8 @@ impl Inspector<'_> {
     }
 
     pub(crate) async fn compare(&self, risk: &Risk, backup: Option<&str>) -> Result<VolumeComparison, Error> {
-        let (client, mount) = (self.client, &risk.part.mount);
+        let client = self.client;
+        let mount = &risk.part.mount;
         let failed = |reason: &str, next: &str| {
             Error::refused(format!("cannot check the data in the volume {}: {reason}", mount.volume), next)
         };
@@ -354,7 +362,8 @@ impl Inspector<'_> {
         let guid = &task.task_guid;
         client.create_extended_task(&task).await?;
         let ended = output::until_ended(client, guid, self.wait_max).await?;
-        let (mut poller, mut found) = (Poller::new(OUTPUT_DELAY), None);
+        let mut poller = Poller::new(OUTPUT_DELAY);
+        let mut found = None;
         while !ended.failed && found.is_none() && poller.tick().await {
             let read = output::for_each(client.task_logs(guid, LogQuery::default()), |line| {
                 let comparison = serde_json::from_str::<VolumeComparison>(&line.text).ok();
@@ -371,12 +380,16 @@ impl Inspector<'_> {
 impl Risk {
     fn task(&self, backup: Option<&str>, suffix: u32) -> Extended<TaskCreate> {
         let Self { lrp, part: VolumePart { mount, files, image, directories, covered } } = self;
-        let (mut extras, mut one_off) = (Extras::default(), OneOff::default());
+        let mut extras = Extras::default();
+        let mut one_off = OneOff::default();
         one_off.compare = true;
         one_off.replace.extend(backup.map(|_| (mount.path.clone(), BACKUP.to_owned())));
-        (extras.like_docker, extras.one_off, extras.paths) = (true, Some(one_off), directories.clone());
+        extras.like_docker = true;
+        extras.one_off = Some(one_off);
+        extras.paths = directories.clone();
         let options = extras.paths.entry(mount.path.clone()).or_default();
-        (options.subpath, options.image) = (mount.subpath.clone(), image.clone());
+        options.subpath = mount.subpath.clone();
+        options.image = image.clone();
         let volumes = [(&*mount.volume, &*mount.path)].into_iter().chain(backup.map(|name| (name, BACKUP)));
         let task_guid = format!("{}-check-{suffix:08x}", lrp.process_guid);
         let task = TaskCreate {

@@ -164,7 +164,8 @@ async fn start_locked(
         }
     }
     let mut wanted: Vec<String> = named.into_iter().map(|lrp| lrp.marker.service).collect();
-    let (mut all, mut lrps) = (deployed::lrps(client, project).await?, Vec::new());
+    let mut all = deployed::lrps(client, project).await?;
+    let mut lrps = Vec::new();
     while !all.is_empty() {
         lrps.extend(deployed::next_to_stop(&mut all));
     }
@@ -234,7 +235,8 @@ pub async fn pull(
     let selection = Selection { named: services.to_vec(), ..selection.clone() };
     let project = files::read_project(&selection, false, observer)?;
     services.iter().try_for_each(|name| project.service(name).map(drop))?;
-    let (mut digests, mut found) = (BTreeMap::new(), BTreeMap::new());
+    let mut digests = BTreeMap::new();
+    let mut found = BTreeMap::new();
     for service in
         project.services.iter().filter(|service| services.is_empty() || services.contains(&service.name))
     {

@@ -140,8 +140,10 @@ pub(crate) fn to_hide(
     cells: &[String],
     survey: &Survey,
 ) -> Vec<VolumePart> {
-    let (lrp, extras) = (&service.manifest.lrp, &service.manifest.extras);
-    let (mut seen, new) = (parts(lrp, extras, survey), mounts(lrp, extras));
+    let lrp = &service.manifest.lrp;
+    let extras = &service.manifest.extras;
+    let mut seen = parts(lrp, extras, survey);
+    let new = mounts(lrp, extras);
     seen.retain(|it| {
         cells.is_empty() || survey.used(&it.mount.volume).is_some_and(|volume| cells.contains(&volume.cell))
     });
@@ -211,7 +213,8 @@ pub(crate) fn to_orphan(orphan: &DeployedLrp, survey: &Survey) -> Vec<VolumePart
 
 /// The parts of the volumes of a service's instances. They are lost to it with its LRP.
 fn own_parts(DeployedLrp { lrp, extras, .. }: &DeployedLrp, survey: &Survey) -> Vec<VolumePart> {
-    let (own, all) = (survey.own_volumes(&lrp.process_guid), mounts(lrp, extras));
+    let own = survey.own_volumes(&lrp.process_guid);
+    let all = mounts(lrp, extras);
     let mounts =
         own.iter().flat_map(|volume| own_paths(lrp, extras).map(|path| own_mount(&volume.name, path)));
     mounts.map(|mount| VolumePart::bare(mount, &all)).collect()

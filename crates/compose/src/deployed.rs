@@ -170,7 +170,9 @@ impl Marker {
 
     /// Makes these tasks due.
     pub(crate) fn forget(&mut self, is_stale: impl Fn(&String) -> bool) {
-        self.tasks.iter_mut().filter(|(name, _)| is_stale(name)).for_each(|(_, task)| task.sha256.clear());
+        for (_, task) in self.tasks.iter_mut().filter(|(name, _)| is_stale(name)) {
+            task.sha256.clear();
+        }
     }
 
     /// Takes what belongs to no release from the marker that the LRP has now. Without an LRP, all tasks are due.

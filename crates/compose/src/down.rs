@@ -84,7 +84,9 @@ pub async fn down(
 ) -> Result<DownReport, Error> {
     let name = &files::project_name(selection, observer)?;
     let first = DownPlan::make(name, options, selection, client, observer).await?;
-    first.notes.iter().for_each(|note| observer.warn(note));
+    for note in &first.notes {
+        observer.warn(note);
+    }
     // The lock ends a running release, so the question comes first.
     confirm(&first.deleted_volumes, &(&first.guids() | &stopping(client, name).await?), client, observer)
         .await?;
@@ -236,8 +238,8 @@ fn read_file(
         || unknown.is_empty() && (record.revision > 0 || !record.services.is_empty());
     // `down` spares the volumes of other stacks, so they are not an error.
     let existing = ExistingData { claims: Default::default(), ..existing.clone() };
-    let (selection, findings) =
-        (&Selection { named: options.services.clone(), existing, ..selection.clone() }, Findings::default());
+    let selection = &Selection { named: options.services.clone(), existing, ..selection.clone() };
+    let findings = Findings::default();
     let file =
         match files::is_absent(selection)? {
             true if is_recorded

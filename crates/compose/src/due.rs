@@ -80,7 +80,8 @@ pub(crate) fn decide(
     let Decisions { mut actions, mut fresh } = Decisions::default();
     let has_new_volumes = facts.values().any(|facts| facts.has_new_volume);
     for (service, mut marker) in services.iter_mut().zip(markers) {
-        let (name, dependencies) = (&service.name, &service.dependencies);
+        let name = &service.name;
+        let dependencies = &service.dependencies;
         let renewed = dependencies.iter().find(|on| fresh.contains(&on.service));
         // A task without `depends_on` may use any database.
         let mut is_fresh =
@@ -124,7 +125,8 @@ fn mark(
 ) -> (Vec<Marker>, BTreeSet<String>) {
     // What each service adds to the markers of its dependants.
     let mut passed_on: BTreeMap<String, Marker> = BTreeMap::new();
-    let (mut markers, mut due) = (Vec::new(), BTreeSet::new());
+    let mut markers = Vec::new();
+    let mut due = BTreeSet::new();
     for service in services {
         let name = service.name.clone();
         let mut marker = Marker { service: name.clone(), ..Marker::default() };

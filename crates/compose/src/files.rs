@@ -77,7 +77,8 @@ fn as_json(project: &Project) -> Value {
     let lrps: Vec<_> =
         services().filter(|service| !service.is_task).map(|service| &service.manifest).collect();
     let tasks: Vec<_> = services().filter(|service| service.is_task).map(convert::Service::task).collect();
-    let (volumes, secrets) = (Vec::from_iter(project.volumes.keys()), Vec::from_iter(project.secrets.keys()));
+    let volumes = Vec::from_iter(project.volumes.keys());
+    let secrets = Vec::from_iter(project.secrets.keys());
     json!({ "project": project.name, "volumes": volumes, "secrets": secrets, "lrps": lrps, "tasks": tasks })
 }
 

@@ -90,7 +90,9 @@ impl Findings {
     pub(crate) fn report(self, observer: &mut dyn Observer) -> Result<(), Error> {
         let mut all = self.all.into_inner();
         let last_error = all.last_entry().filter(|last| last.key().0).map(OccupiedEntry::remove);
-        all.into_values().for_each(|finding| observer.event(Event::Finding(finding)));
+        for finding in all.into_values() {
+            observer.event(Event::Finding(finding));
+        }
         last_error.map_or(Ok(()), |error| Err(Error::Files(error)))
     }
 }

@@ -72,7 +72,8 @@ impl<'a> OneOffContainer<'a> {
         client: &'a Client,
         observer: &mut dyn Observer,
     ) -> Result<Self, Error> {
-        let (suffix, wait_max) = (format!("{:08x}", client.random() as u32), options.wait_max);
+        let suffix = format!("{:08x}", client.random() as u32);
+        let wait_max = options.wait_max;
         let mut secrets = BTreeMap::new();
         let (mut manifest, anonymous, survey) = if options.deployed || files::is_absent(selection)? {
             let project = files::project_name(selection, observer)?;
@@ -127,9 +128,12 @@ impl<'a> OneOffContainer<'a> {
 
     /// Passes the output of the task on, until it has ended.
     pub(crate) async fn follow(&self, service: &str, observer: &mut dyn Observer) -> Result<(), Error> {
-        let (client, guid, mut poller) = (self.client, self.guid(), Poller::new(self.wait_max));
+        let client = self.client;
+        let guid = self.guid();
+        let mut poller = Poller::new(self.wait_max);
         // The time of the last line, and the number of lines with that time.
-        let (mut since, mut seen) = (None, 0);
+        let mut since = None;
+        let mut seen = 0;
         while poller.tick().await {
             let Some(task) = poller.read(client.task(guid)).await? else { continue };
             if deployed::has_ended(&task) {
@@ -141,8 +145,8 @@ impl<'a> OneOffContainer<'a> {
                     if since == Some(line.at) && repeats > 0 {
                         repeats -= 1;
                     } else {
-                        (seen, repeats) =
-                            (if since.replace(line.at) == Some(line.at) { seen + 1 } else { 1 }, 0);
+                        seen = if since.replace(line.at) == Some(line.at) { seen + 1 } else { 1 };
+                        repeats = 0;
                         observer.event(Event::TaskOutput { service: service.to_owned(), text: line.text });
                     }
                 });
@@ -168,7 +172,9 @@ impl<'a> OneOffContainer<'a> {
         self.put_secrets().await?;
         let command = take_command(&mut self.manifest, self.client).await?;
         self.manifest.extras.image_volumes = self.manifest.extras.like_docker.then(|| self.anonymous.clone());
-        let (client, guid, mut poller) = (self.client, self.guid(), Poller::new(self.wait_max));
+        let client = self.client;
+        let guid = self.guid();
+        let mut poller = Poller::new(self.wait_max);
         let version = client.apply_extended_lrp(&self.manifest, None, None).await?.0.version;
         while poller.tick().await {
             let Some(deployment) = poller.read(client.deployment(guid, version)).await? else { continue };
@@ -199,8 +205,8 @@ impl<'a> OneOffContainer<'a> {
             or_default(client.delete_secret(name).await)?;
         }
         self.survey.volumes = client.volumes().await?;
-        let (guid, inspector) =
-            (self.guid(), Inspector { client, survey: &self.survey, wait_max: self.wait_max });
+        let guid = self.guid();
+        let inspector = Inspector { client, survey: &self.survey, wait_max: self.wait_max };
         for volume in self
             .survey
             .volumes
@@ -257,10 +263,8 @@ impl<'a> OneOffContainer<'a> {
         for (name, value) in &self.secrets {
             self.client.put_secret_if_changed(name, value.clone()).await?;
         }
-        let (mut all, prefix) = (
-            self.client.secrets(ReadOptions::default()).await?.secrets,
-            secret_prefix(&self.manifest.lrp.domain) + OWN_SECRETS,
-        );
+        let mut all = self.client.secrets(ReadOptions::default()).await?.secrets;
+        let prefix = secret_prefix(&self.manifest.lrp.domain) + OWN_SECRETS;
         all.retain(|secret| secret.name.starts_with(&prefix) && secret.used_by.is_empty());
         let now = all.iter().map(|secret| secret.changed_at).max();
         for secret in
@@ -296,7 +300,8 @@ pub(crate) fn share_data(
     survey: &Survey,
     observer: &mut dyn Observer,
 ) -> Vec<String> {
-    let (lrp, extras) = (&mut manifest.base.lrp, &mut manifest.extras);
+    let lrp = &mut manifest.base.lrp;
+    let extras = &mut manifest.extras;
     let own = Vec::from_iter(
         lrp.volumes.extract_if(.., |mount| anonymous.contains(&mount.name)).map(|mount| mount.path),
     );
@@ -307,7 +312,8 @@ pub(crate) fn share_data(
     {
         for path in data::writable_files(&deployed.extras) {
             if let Some(options) = extras.paths.get_mut(path).filter(|options| options.mount == "rw") {
-                (options.subpath, options.mount) = (instance::subpath(path), String::new());
+                options.subpath = instance::subpath(path);
+                options.mount = String::new();
                 lrp.volumes.push(Mount {
                     name: volume.name.clone(),
                     path: path.to_owned(),
@@ -349,16 +355,20 @@ pub(crate) fn share_data(
 impl RunOptions {
     fn rename(&self, manifest: &mut Extended<LrpManifest>, suffix: &str) {
         manifest.own = OwnMembers::default();
-        let (lrp, extras) = (&mut manifest.base.lrp, &mut manifest.extras);
+        let lrp = &mut manifest.base.lrp;
+        let extras = &mut manifest.extras;
         lrp.routes.clear();
         lrp.process_guid.push_str(suffix);
         lrp.annotation = Marker::of_one_off(format!("{}{suffix}", self.service));
-        lrp.network.iter_mut().chain(&mut extras.networks).for_each(|network| network.names.clear());
+        for network in lrp.network.iter_mut().chain(&mut extras.networks) {
+            network.names.clear();
+        }
         if let Some(selector) = lrp.everywhere.take() {
             lrp.selector = selector;
         }
         if !self.service_ports {
-            (lrp.ports, lrp.publish) = (Vec::new(), Vec::new());
+            lrp.ports = Vec::new();
+            lrp.publish = Vec::new();
         }
         for (name, value) in self.env.iter().cloned() {
             lrp.env.retain(|variable| variable.name != name);
@@ -369,7 +379,8 @@ impl RunOptions {
         container.user = self.user.as_ref().unwrap_or(&container.user).clone();
         container.dir = self.workdir.as_ref().unwrap_or(&container.dir).clone();
         if let Some(entrypoint) = &self.entrypoint {
-            (container.entrypoint, container.args) = (Some(entrypoint.clone()), None);
+            container.entrypoint = Some(entrypoint.clone());
+            container.args = None;
         }
         if !self.command.is_empty() {
             container.args = Some(self.command.clone());
@@ -393,6 +404,7 @@ async fn take_command(manifest: &mut Extended<LrpManifest>, client: &Client) -> 
             return Err(Error::refused(text, "add --entrypoint or --detach"));
         }
     };
-    (container.init, container.entrypoint) = (true, init("-P"));
+    container.init = true;
+    container.entrypoint = init("-P");
     if command.is_empty() { Err(Error::NoCommand) } else { Ok(command) }
 }

@@ -49,8 +49,8 @@ pub(crate) async fn find_in_stderr(
     index: u32,
     version: Option<u32>,
 ) -> Vec<String> {
-    let (query, mut found) =
-        (LogQuery { stream: Some(Stream::Err), version, ..LogQuery::default() }, Vec::new());
+    let query = LogQuery { stream: Some(Stream::Err), version, ..LogQuery::default() };
+    let mut found = Vec::new();
     let read = for_each(client.instance_logs(guid, index, query), |line| {
         found.extend(pick(line));
         found.drain(..found.len().saturating_sub(FOUND_LINES));
@@ -61,7 +61,8 @@ pub(crate) async fn find_in_stderr(
 
 /// The lines before the last exit of an instance with an error.
 pub(crate) async fn before_crash(client: &Client, guid: &str, index: u32) -> Vec<String> {
-    let (mut recent, mut found) = (Vec::new(), Vec::new());
+    let mut recent = Vec::new();
+    let mut found = Vec::new();
     let read = for_each(client.instance_logs(guid, index, LogQuery::default()), |line| {
         match line.event_or_inferred() {
             Some(OutputEvent::Exited { status: 1.. }) => found = std::mem::take(&mut recent),
@@ -79,8 +80,8 @@ pub(crate) async fn before_crash(client: &Client, guid: &str, index: u32) -> Vec
 
 /// The launcher's warning, if the first instance of a version has started without its local files.
 pub(crate) async fn skipped_copy(client: &Client, guid: &str, version: u32) -> Option<String> {
-    let (query, mut found) =
-        (LogQuery { stream: Some(Stream::Err), version: Some(version), ..LogQuery::default() }, None);
+    let query = LogQuery { stream: Some(Stream::Err), version: Some(version), ..LogQuery::default() };
+    let mut found = None;
     let search = client.search_instance_logs(guid, 0, query, VolumeComparison::NOT_COPIED);
     let _ = timeout(READ_TIME, for_each(search, |line| found = Some(line.text.replacen("warning: ", "", 1))))
         .await;
@@ -89,7 +90,8 @@ pub(crate) async fn skipped_copy(client: &Client, guid: &str, version: u32) -> O
 
 /// Waits briefly for the last line of an ended task, which may arrive after its result.
 pub(crate) async fn until_complete(client: &Client, guid: &str) {
-    let (mut poller, mut has_exit) = (Poller::new(READ_TIME), false);
+    let mut poller = Poller::new(READ_TIME);
+    let mut has_exit = false;
     while !has_exit && poller.tick().await {
         let read = for_each(client.task_logs(guid, last_lines::query(None)), |line| {
             has_exit |= matches!(line.event_or_inferred(), Some(OutputEvent::Exited { .. }));

@@ -18,14 +18,16 @@ pub(crate) async fn check(
     client: &Client,
     observer: &mut dyn Observer,
 ) -> Result<(), Error> {
-    let (projects, findings) = (projects(client).await?, Findings::default());
+    let projects = projects(client).await?;
+    let findings = Findings::default();
     if projects.is_empty() {
         return Ok(());
     }
     check_generated(project, &projects, &findings);
     for service in selected {
         // The cluster checks permissions first. Later plans omit the volumes and secrets that the caller cannot see.
-        let (mut probe, mut image) = (service.manifest.clone(), stored_name(service.guid()));
+        let mut probe = service.manifest.clone();
+        let mut image = stored_name(service.guid());
         image.digest = Some(format!("sha256:{:064}", 0));
         probe.lrp.rootfs = image.rootfs();
         probe.extras.paths.clear();

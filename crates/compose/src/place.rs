@@ -154,7 +154,8 @@ pub(crate) fn place(project: &mut Project, survey: &Survey, findings: &Findings)
         let Some(cell) = placement.cell_of(service) else { continue };
         let mut homes = service.volumes().filter_map(|name| placement.volumes.get_key_value(name));
         if let Some((volume, other)) = homes.find(|(_, other)| *other != cell) {
-            let (cell, other) = (survey.name_of(cell), survey.name_of(other));
+            let cell = survey.name_of(cell);
+            let other = survey.name_of(other);
             let text = format!("must run on {cell}, but its volume {volume} is on {other}");
             findings.add(service.at.error(text, "change x-capstan.cell, or see capstan volume move --help"));
         }

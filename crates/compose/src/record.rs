@@ -38,7 +38,8 @@ pub(crate) struct ExistingData {
 
 impl ExistingData {
     pub(crate) async fn read(client: &Client) -> Result<Self, CallError> {
-        let (lrps, volumes) = (client.desired_lrps(None).await?, client.volumes().await?);
+        let lrps = client.desired_lrps(None).await?;
+        let volumes = client.volumes().await?;
         let projects = or_default(client.compose_projects().await)?;
         Ok(Self::of(
             lrps.iter().map(|lrp| (&lrp.manifest, &lrp.extras)),
@@ -179,7 +180,8 @@ pub(crate) async fn update<T>(
 ) -> Result<Option<T>, CallError> {
     loop {
         let mut shown = read(client, project).await?;
-        let (before, result) = (shown.record.clone(), edit(&mut shown));
+        let before = shown.record.clone();
+        let result = edit(&mut shown);
         // The server only infers the result of a rollback without manifests, until a write stores it.
         let is_inferred = |it: &ComposeRelease| {
             it.rollback_to.is_some() && it.services.values().any(|it| it.manifest.is_empty())

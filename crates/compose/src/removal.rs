@@ -41,7 +41,8 @@ pub(crate) struct Removal<'a> {
 
 impl<'a> Inventory<'a> {
     pub(crate) fn removal(&self) -> Removal<'a> {
-        let (mut removal, mut staying) = (Removal::default(), Vec::new());
+        let mut removal = Removal::default();
+        let mut staying = Vec::new();
         let wanted = Vec::from_iter(
             self.volumes.iter().filter(|volume| self.options.volumes && self.selects_volume(volume)),
         );

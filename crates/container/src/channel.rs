@@ -17,7 +17,8 @@ pub(crate) fn send(mut socket: &UnixStream, message: &impl Serialize) -> io::Res
 }
 
 pub(crate) fn receive<T: DeserializeOwned>(mut socket: &UnixStream) -> io::Result<T> {
-    let (mut length, mut json) = ([0; 8], Vec::new());
+    let mut length = [0; 8];
+    let mut json = Vec::new();
     socket.read_exact(&mut length)?;
     socket.take(u64::from_be_bytes(length)).read_to_end(&mut json)?;
     Ok(serde_json::from_slice(&json)?)

@@ -54,7 +54,8 @@ struct RecordHead {
 pub fn read(message: &[u8]) -> Result<ValidQuery, InvalidQuery> {
     let header: &[u8; HEADER] = message.first_chunk().ok_or(InvalidQuery::Ignored)?;
     let [_, _, flags, more_flags, ..] = *header;
-    let (is_answer, operation) = (flags & 0x80 != 0, flags & 0x78);
+    let is_answer = flags & 0x80 != 0;
+    let operation = flags & 0x78;
     if is_answer {
         return Err(InvalidQuery::Ignored);
     }
@@ -122,7 +123,8 @@ fn refusal(header: &[u8; HEADER], code: ResponseCode, edns: Option<Edns>) -> Vec
     let mut refusal =
         vec![id_high, id_low, 0x80 | (flags & 0x79), code.low(), 0, 0, 0, 0, 0, 0, 0, edns.is_some().into()];
     if let Some(edns) = edns {
-        let ([_, kind], [high, low]) = (OPT.to_be_bytes(), UDP_MAX.to_be_bytes());
+        let [_, kind] = OPT.to_be_bytes();
+        let [high, low] = UDP_MAX.to_be_bytes();
         refusal.extend([0, 0, kind, high, low, 0, 0, u8::from(edns.dnssec_ok) << 7, 0, 0, 0]);
     }
     refusal

@@ -91,7 +91,8 @@ pub fn run_process(argument: &str) -> Option<ExitCode> {
 fn encode(argument: &str, request: &impl Serialize) -> Invocation {
     // Only a path that is not UTF-8 fails. The process then reports that it has no request.
     let json = serde_json::to_string(request).unwrap_or_default();
-    let (mut rest, mut env) = (json.as_str(), Vec::new());
+    let mut rest = json.as_str();
+    let mut env = Vec::new();
     loop {
         let (chunk, after) = rest.split_at(rest.floor_char_boundary(CHUNK_BYTES));
         env.push((format!("{VARIABLE}{}", env.len()), chunk.to_owned()));

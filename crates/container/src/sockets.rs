@@ -120,8 +120,8 @@ pub(crate) fn pass(command: &mut Command, sockets: &[OwnedFd]) -> io::Result<()>
 #[expect(unsafe_code, reason = "rustix and nix lack these options")]
 fn demand_ttl(socket: &OwnedFd, least: u8) -> io::Result<()> {
     let is_ipv6 = getsockname(socket)?.address_family() == AddressFamily::INET6;
-    let (value, ipv6) =
-        (libc::c_int::from(least), is_ipv6.then_some((libc::IPPROTO_IPV6, libc::IPV6_MINHOPCOUNT)));
+    let value = libc::c_int::from(least);
+    let ipv6 = is_ipv6.then_some((libc::IPPROTO_IPV6, libc::IPV6_MINHOPCOUNT));
     for (level, name) in [(libc::IPPROTO_IP, libc::IP_MINTTL)].into_iter().chain(ipv6) {
         let length = size_of_val(&value) as libc::socklen_t;
         // SAFETY: the kernel reads one integer, and `value` is one.
@@ -133,7 +133,8 @@ fn demand_ttl(socket: &OwnedFd, least: u8) -> io::Result<()> {
 }
 
 fn is_healthy(address: &SocketAddr, request: &str) -> io::Result<bool> {
-    let (mut stream, mut start) = (TcpStream::connect(address)?, [0; "HTTP/1.1 2".len()]);
+    let mut stream = TcpStream::connect(address)?;
+    let mut start = [0; "HTTP/1.1 2".len()];
     stream.set_read_timeout(Some(CHECK_TIMEOUT))?;
     stream.write_all(request.as_bytes())?;
     stream.read_exact(&mut start)?;

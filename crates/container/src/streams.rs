@@ -60,7 +60,9 @@ impl OutputCopiers {
     }
 
     pub(crate) fn copy_output(&mut self, from: OwnedFd, to: OwnedFd) -> io::Result<()> {
-        let (mut from, mut to, ended) = (File::from(from), File::from(to), self.ended.try_clone()?);
+        let mut from = File::from(from);
+        let mut to = File::from(to);
+        let ended = self.ended.try_clone()?;
         self.copiers.push(thread::Builder::new().spawn(move || {
             let mut rest = REST_BYTES;
             while rest > 0 {
@@ -89,7 +91,8 @@ impl Drop for OutputCopiers {
 
 /// Copies until the input or this process ends.
 pub(crate) fn copy_input(from: OwnedFd, to: OwnedFd) -> io::Result<()> {
-    let (mut from, mut to) = (File::from(from), File::from(to));
+    let mut from = File::from(from);
+    let mut to = File::from(to);
     thread::Builder::new().spawn(move || while copy_some(&mut from, &mut to).is_some() {}).map(drop)
 }
 

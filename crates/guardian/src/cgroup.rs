@@ -430,7 +430,8 @@ mod tests {
             let listed = cgroups(place).unlimited();
             listed.into_iter().map(|it| format!("{}: {}", it.limit, it.reason)).collect::<Vec<_>>()
         };
-        let (memory, missing) = (PathBuf::from("/nowhere/memory"), || "no group".to_owned());
+        let memory = PathBuf::from("/nowhere/memory");
+        let missing = || "no group".to_owned();
         assert_eq!(unlimited(CgroupParents::V2("/nowhere".into())), [""; 0]);
         assert_eq!(
             unlimited(CgroupParents::V1 { memory: memory.clone(), cpu: Ok("/nowhere".into()) }),

@@ -114,7 +114,8 @@ impl Child {
             true => (File::open("/dev/null")?.into(), None),
             false => pipe().map(|(reader, writer)| (reader.into(), Some(writer.into())))?,
         };
-        let ((stdout, stdout_end), (stderr, stderr_end)) = (pipe()?, pipe()?);
+        let (stdout, stdout_end) = pipe()?;
+        let (stderr, stderr_end) = pipe()?;
         let task = Task {
             survivors: Survivors::Kill,
             plan: ProgramPlan {
@@ -148,7 +149,9 @@ impl Child {
     }
 
     fn order(&self, order: KeeperOrder) {
-        self.pid().into_iter().for_each(|keeper| order.send(keeper));
+        if let Some(keeper) = self.pid() {
+            order.send(keeper);
+        }
     }
 
     /// The open pipes, with the events to wait for.
@@ -197,7 +200,8 @@ impl Child {
     /// Both streams go to the log once one has outgrown its tail, or their order matters. The archive shows standard
     /// output first.
     pub(crate) fn has_log(&self) -> bool {
-        let (stdout, stderr) = (self.stdout.sink(), self.stderr.sink());
+        let stdout = self.stdout.sink();
+        let stderr = self.stderr.sink();
         stdout.has_log() || stderr.has_log() || stderr.begins_before_end_of(stdout)
     }
 

@@ -233,7 +233,9 @@ impl Instances {
 
     /// Kills the rest of each stopped instance whose own processes have ended or have had their time.
     pub(crate) fn tick(&mut self, now: BootTime) {
-        self.all.values_mut().for_each(|instance| instance.tick(now));
+        for instance in self.all.values_mut() {
+            instance.tick(now);
+        }
     }
 
     /// Begins a pause, which ends an earlier one. Returns the response if that is known at once.

@@ -61,7 +61,9 @@ impl<R: Clone> KeptTries<R> {
     /// Keeps a process that starts now, if it has a grace period.
     pub fn enter(&mut self, spec: &StartSpec) {
         if self.id.is_some() && !spec.grace.is_zero() {
-            let (origin, grace, custody) = (spec.origin(), spec.grace, Custody::Attached);
+            let origin = spec.origin();
+            let grace = spec.grace;
+            let custody = Custody::Attached;
             self.tries.insert(spec.key, KeptTry { origin, grace, until: BootTime(0), custody, end: None });
         }
     }

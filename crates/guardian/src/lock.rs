@@ -78,7 +78,8 @@ mod tests {
     #[test]
     fn one_holder_at_a_time() {
         let data = tempfile::tempdir().unwrap();
-        let (mut first, mut second) = (Lock::open(data.path()).unwrap(), Lock::open(data.path()).unwrap());
+        let mut first = Lock::open(data.path()).unwrap();
+        let mut second = Lock::open(data.path()).unwrap();
         assert!(first.try_take().unwrap());
         assert!(first.try_take().unwrap(), "a holder may take it again");
         assert!(!second.try_take().unwrap());

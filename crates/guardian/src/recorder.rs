@@ -146,7 +146,8 @@ impl Recorder {
     /// Continues a stream of which another recorder has written the beginning.
     pub(crate) fn resume(&mut self, written: RecordedStream) -> Feed {
         self.streams += 1;
-        let (stream, lost) = (self.streams, written.lost);
+        let stream = self.streams;
+        let lost = written.lost;
         self.queue.push(Item::Open { stream, written });
         Feed { stream, lost, queue: Arc::clone(&self.queue) }
     }
@@ -318,7 +319,8 @@ impl Files {
     fn take_lines(&mut self, stream: u64, cut: impl FnOnce(&mut output::Lines, &mut dyn FnMut(&str))) {
         let Some(open) = self.streams.get_mut(&stream) else { return };
         let mut records = Vec::new();
-        let (to, kind) = (&open.to, open.kind);
+        let to = &open.to;
+        let kind = open.kind;
         cut(&mut open.cut, &mut |line| records.push(record(to, kind, line)));
         let directory = to.directory.clone();
         self.write(&directory, &records);
@@ -363,7 +365,8 @@ impl Files {
 }
 
 fn record(to: &Destination, stream: Stream, text: &str) -> OutputRecord {
-    let (source, text) = (to.source.clone(), text.to_owned());
+    let source = to.source.clone();
+    let text = text.to_owned();
     OutputRecord { at: clock::wall(), stream, version: to.version, event: None, source, text }
 }
 

@@ -60,7 +60,8 @@ impl TimedTail {
     /// The output after the first `after` bytes of the stream, a piece for each read. At most the last
     /// [`STREAM_BYTES_MAX`] bytes.
     pub(crate) fn after(&self, after: u64, stream: Stream) -> Vec<OutputPiece> {
-        let (kept, end) = (self.tail.bytes(), self.tail.end());
+        let kept = self.tail.bytes();
+        let end = self.tail.end();
         let mut start = after.max(end - kept.len().min(STREAM_BYTES_MAX) as u64);
         let place = |at: u64| kept.len() - usize::try_from(end - at).expect("less is kept than fits memory");
         let first = self.reads.partition_point(|read| read.end <= start);
@@ -102,7 +103,8 @@ impl TimedTail {
     /// Until the first call, the tail has the whole stream.
     fn begin_log(&mut self) -> &mut Vec<(Read, Vec<u8>)> {
         self.unlogged.get_or_insert_with(|| {
-            let (whole, mut start) = (self.tail.bytes(), 0);
+            let whole = self.tail.bytes();
+            let mut start = 0;
             let with_bytes = |read: &Read| {
                 let end = usize::try_from(read.end).expect("the tail fits memory");
                 (*read, whole[mem::replace(&mut start, end)..end].to_vec())
@@ -151,7 +153,9 @@ mod tests {
         let mut tail = TimedTail::default();
         tail.push(&[b'a'; STREAM_BYTES_MAX]);
         assert!(!tail.has_log());
-        (0..3).for_each(|_| tail.push(&[b'b'; STREAM_BYTES_MAX]));
+        for _ in 0..3 {
+            tail.push(&[b'b'; STREAM_BYTES_MAX]);
+        }
         assert!(tail.has_log());
         let logged = tail.take_unlogged(Stream::Stdout);
         let starts: Vec<_> = logged.iter().map(|piece| (piece.start >> 16, piece.bytes[0])).collect();
@@ -175,7 +179,9 @@ mod tests {
     fn the_times_are_bounded_and_no_output_is_lost_with_them() {
         let mut tail = TimedTail::default();
         let count = READS_MAX as u64 + 100;
-        (0..count).for_each(|number| tail.push_at(Timestamp(number), b"."));
+        for number in 0..count {
+            tail.push_at(Timestamp(number), b".");
+        }
         let pieces = tail.after(0, Stream::Stdout);
         assert_eq!((pieces.len(), pieces[0].at, pieces[0].bytes.len()), (READS_MAX, Timestamp(100), 101));
         assert_eq!(pieces.iter().map(|piece| piece.bytes.len() as u64).sum::<u64>(), count);

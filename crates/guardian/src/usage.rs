@@ -94,7 +94,9 @@ mod tests {
     use super::*;
 
     fn process(pid: i32, parent: i32, own_ticks: u64, reaped_ticks: u64, resident_pages: u64) -> Process {
-        let (pid, parent, session) = (Pid::from_raw(pid), Pid::from_raw(parent), Pid::from_raw(1));
+        let pid = Pid::from_raw(pid);
+        let parent = Pid::from_raw(parent);
+        let session = Pid::from_raw(1);
         Process { pid, parent, session, zombie: false, own_ticks, reaped_ticks, resident_pages }
     }
 

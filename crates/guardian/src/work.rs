@@ -115,7 +115,8 @@ fn make(directory: &Path, data: &Path, user: &User) -> Result<PathBuf, String> {
 /// Checks that the user can pass through a directory, and cannot rename its entries.
 fn check_way(directory: &Path, user: &User) -> io::Result<()> {
     let metadata = fs::metadata(directory)?;
-    let (mode, is_member) = (metadata.mode(), metadata.gid() == user.gid.as_raw());
+    let mode = metadata.mode();
+    let is_member = metadata.gid() == user.gid.as_raw();
     let rights = if is_member { mode >> 3 } else { mode };
     let is_sticky = mode & 0o1000 != 0;
     let problem = match (rights & 0o1 != 0, rights & 0o2 != 0 && !is_sticky) {

@@ -182,7 +182,7 @@ fn of_try(
         attributes.add("cicd.pipeline.run.id", request);
         return Ok(attributes);
     };
-    let policy = archive::terms(state, rows, request)?;
+    let policy = archive::policy(state, rows, request)?;
     let root = policy.parent.map_or(request, |parent| parent.root);
     let pipeline = match archive::request(state, rows, root)? {
         Some(root) => root.summary.request_type,

@@ -99,7 +99,8 @@ proptest! {
         // Requests that end between two pages change their state.
         let filter = Filter { states: vec![], ..filter };
         let at_first = world.listed(&filter, Page::default());
-        let (mut seen, mut after) = (Vec::new(), None);
+        let mut seen = Vec::new();
+        let mut after = None;
         for hours in leaves_from.. {
             let page = world.summaries(&filter, Page { after, offset: 0, limit: Some(limit) });
             let Some(last) = page.last() else { break };
@@ -130,7 +131,8 @@ proptest! {
             all.iter().map(|found| found.id).filter(|id| id.to_string().starts_with(text)).collect();
         expected.sort();
         let expected: Vec<_> = expected.into_iter().rev().take(limit).collect();
-        let (state, range) = (&world.replica.state, RequestId::beginning_with(text).unwrap());
+        let state = &world.replica.state;
+        let range = RequestId::beginning_with(text).unwrap();
         let found = archive::requests_by_id(state, &world.rows(), range, limit).unwrap();
         prop_assert!(found.iter().all(|found| all.contains(found)), "{:?}", found);
         prop_assert_eq!(found.iter().map(|found| found.id).collect::<Vec<_>>(), expected);

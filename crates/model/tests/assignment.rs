@@ -121,7 +121,8 @@ impl World {
             steps.replica.write(&applied.rows);
         }
         steps.push(&[("pipeline.yaml".to_owned(), PIPELINE.to_owned())].into()).unwrap();
-        let (id, hash) = (InvitationId([1; 8]), SecretHash([7; 32]));
+        let id = InvitationId([1; 8]);
+        let hash = SecretHash([7; 32]);
         let invite = InviteWorkers { id, hash, lifetime_secs: 600, uses: 9, terms: WorkerTerms::default() };
         steps.apply(Command::Workers(WorkersCommand::Invite(Box::new(invite)))).unwrap();
         for key in (100..).take(WORKERS).map(|byte| KeyHash([byte; 32])) {
@@ -130,7 +131,9 @@ impl World {
         }
         let workers = steps.state().workers.iter().map(|(node, _)| Incarnation { node, boot: 0, nonce: 0 });
         let mut world = Self { workers: workers.collect(), steps, drawn: 0, requests: 0 };
-        (0..WORKERS).for_each(|worker| world.restart(worker));
+        for worker in 0..WORKERS {
+            world.restart(worker);
+        }
         world
     }
 
@@ -190,7 +193,9 @@ impl World {
     fn apply_lrp(&mut self, lrp: u8, instances: u32, stop_within_ms: u64, is_new_version: bool) -> Reply {
         let known = self.state().lrps.desired(guid(lrp).as_str()).filter(|_| !is_new_version);
         let definition = known.map(|known| known.definition.clone()).unwrap_or_else(|| {
-            let (rootfs, env, sandbox) = ("preloaded:host".into(), self.marked(), sandbox(lrp));
+            let rootfs = "preloaded:host".into();
+            let env = self.marked();
+            let sandbox = sandbox(lrp);
             Arc::new(Definition { rootfs, env, sandbox, ..Definition::default() })
         });
         let apply = Apply {
@@ -209,7 +214,9 @@ impl World {
     }
 
     fn desire_task(&mut self, task: u8) -> Reply {
-        let (rootfs, env, sandbox) = ("preloaded:host".into(), self.marked(), sandbox(task));
+        let rootfs = "preloaded:host".into();
+        let env = self.marked();
+        let sandbox = sandbox(task);
         let definition = Arc::new(TaskDefinition { rootfs, env, sandbox, ..TaskDefinition::default() });
         let desire = DesireTask { guid: guid(task), definition };
         self.steps.apply(Command::Task(TaskCommand::Desire(Arc::new(desire))))
@@ -218,7 +225,7 @@ impl World {
     fn start_request(&mut self) {
         self.requests += 1;
         let built = self.steps.build("pipeline", &BTreeMap::new()).unwrap();
-        let create = built.with_terms(request(self.requests), "".into());
+        let create = built.with_policy(request(self.requests), "".into());
         self.steps.apply(Command::CreateWithTerms(create)).unwrap();
     }
 
@@ -227,26 +234,31 @@ impl World {
         self.steps.wait(1);
         let draw = self.draw();
         let due = [Command::Lrp(LrpCommand::Converge { draw }), Command::Task(TaskCommand::Converge)];
-        due.into_iter().chain([Command::TakeOver]).for_each(|command| drop(self.steps.apply(command)));
+        for command in due.into_iter().chain([Command::TakeOver]) {
+            _ = self.steps.apply(command);
+        }
         self.steps.prepare_tries();
         let work = work(self.state(), Timestamp(u64::MAX), 256);
         let outcomes = auction::plan(&mut Auction::about(self.state(), &work), work);
         let mut commands = auction::commands(outcomes, || self.draw());
         commands.push(Command::PlaceParts(parts::plan(self.state(), &|_| false)));
-        commands.into_iter().for_each(|command| drop(self.steps.apply(command)));
+        for command in commands {
+            _ = self.steps.apply(command);
+        }
     }
 
     /// The reports of a worker that does all its work at once.
     fn reports(&self, worker: usize) -> Vec<HostReport> {
         let assignment = self.assignment(worker);
-        let instances = assignment.instances.iter().filter_map(|(&instance_guid, given)| match given.wish {
-            DesiredState::Run if given.address == Address::Missing => {
-                Some(attach(given.key.clone(), instance_guid, 64))
-            }
-            DesiredState::Run => Some(running(given.key.clone(), instance_guid)),
-            DesiredState::Keep => None,
-            DesiredState::End => Some(HostReport::Stopped { key: given.key.clone(), instance_guid }),
-        });
+        let instances =
+            assignment.instances.iter().filter_map(|(&instance_guid, given)| match given.desired {
+                DesiredState::Run if given.address == Address::Missing => {
+                    Some(attach(given.key.clone(), instance_guid, 64))
+                }
+                DesiredState::Run => Some(running(given.key.clone(), instance_guid)),
+                DesiredState::Keep => None,
+                DesiredState::End => Some(HostReport::Stopped { key: given.key.clone(), instance_guid }),
+            });
         let tasks = assignment.tasks.values().map(|task| HostReport::TaskEnded {
             guid: task.guid.clone(),
             created_at: task.created_at,
@@ -267,9 +279,11 @@ impl World {
 
     /// Most operations may be refused. Numbers choose among workers, LRPs and so on.
     fn run(&mut self, (op, a, b): (u8, u8, u8)) {
-        let (worker, term) = (usize::from(a), self.state().term());
+        let worker = usize::from(a);
+        let term = self.state().term();
         let incarnation = self.workers[worker];
-        let (node, name) = (incarnation.node, format!("v{b}").parse().unwrap());
+        let node = incarnation.node;
+        let name = format!("v{b}").parse().unwrap();
         let command = match op {
             0 => return self.restart(worker),
             1 => {
@@ -379,7 +393,8 @@ struct Follower {
 impl Follower {
     /// Checks the step from `before` to the present state.
     fn follow(&mut self, me: Incarnation, before: &State, world: &World) {
-        let (after, expected) = (world.state(), Assignment::of(world.state(), me));
+        let after = world.state();
+        let expected = Assignment::of(world.state(), me);
         let refreshed = self.sent.refreshed(after, me);
         assert_eq!(refreshed, expected);
         let difference = self.sent.difference(&refreshed);
@@ -491,7 +506,8 @@ fn an_index_gets_a_free_address_again_and_old_workers_learn_of_none() {
 fn a_worker_may_read_a_secret_only_while_its_try_uses_it() {
     let mut world = World::new();
     world.start_request();
-    let (secret, mut seen) = ("of/second".parse().unwrap(), Vec::new());
+    let secret = "of/second".parse().unwrap();
+    let mut seen = Vec::new();
     for _ in 0..10 {
         world.place();
         for worker in 0..WORKERS {
@@ -538,7 +554,8 @@ fn oversized_values_do_not_enter_the_log() {
     world.place();
     let given = |worker| Some((worker, world.assignment(worker).tries.values().next()?.id));
     let (worker, id) = (0..WORKERS).find_map(given).unwrap();
-    let (huge, ended) = ("x".repeat(1 << 20), report(TryEnd::Complete, world.steps.now()));
+    let huge = "x".repeat(1 << 20);
+    let ended = report(TryEnd::Complete, world.steps.now());
     let net = Arc::new(NetInfo { address: huge[..256].into(), ..NetInfo::default() });
     let outcome = TaskResult { result: huge.as_str().into(), ..TaskResult::default() };
     for report in [
@@ -621,7 +638,9 @@ fn stored_bytes_of_outages_need_version_6_and_stay() {
     world.report(0, world.reports(0).remove(0)).unwrap();
     let (instance_guid, given) =
         world.assignment(0).instances.iter().next().map(|(a, b)| (*a, b.clone())).unwrap();
-    let (key, incarnation, term) = (given.key.clone(), world.workers[0], world.state().term());
+    let key = given.key.clone();
+    let incarnation = world.workers[0];
+    let term = world.state().term();
     let reports = [
         HostReport::Healed { key: key.clone(), instance_guid, crash_count: 300, reason: "exit 1".into() },
         HostReport::Prepared {
@@ -632,7 +651,8 @@ fn stored_bytes_of_outages_need_version_6_and_stay() {
         },
     ];
     let mut encoded = Vec::from_iter(reports.iter().map(encoding::encode));
-    let (name, reason) = ("lrp/g1".into(), Some(IncidentReason::new("down", "down, because")));
+    let name = "lrp/g1".into();
+    let reason = Some(IncidentReason::new("down", "down, because"));
     let incident = Command::Trigger(TriggerCommand::NoteIncident { name, reason, term });
     let commands = reports.map(|report| world.command(0, report).unwrap());
     for command in commands.into_iter().chain([incident]) {

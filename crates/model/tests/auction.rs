@@ -33,7 +33,7 @@ fn cell(node: u64, zone: &str, memory_mb: u32) -> Bidder {
         used: UsedResources::default(),
         rootfs: RootfsProviders { preloaded: vec!["host".into()], schemes: vec![] },
         tasks: 0,
-        standing: CellAvailability::Open,
+        availability: CellAvailability::Open,
         ports: vec![],
     }
 }
@@ -123,8 +123,10 @@ fn zones_come_before_cells_and_cells_before_use() {
 
     // Without running instances, the emptiest cell wins. A task goes to the cell with the fewest tasks.
     let mut used = zones();
-    (used[0].used.memory_mb, used[2].used.memory_mb) = (500, 400);
-    (used[1].tasks, used[2].tasks) = (1, 2);
+    used[0].used.memory_mb = 500;
+    used[2].used.memory_mb = 400;
+    used[1].tasks = 1;
+    used[2].tasks = 2;
     assert_eq!(planned(used, vec![index("x", 0, 10), task("t", 10)]), ["x/0 on 2", "t on 1"]);
 }
 
@@ -150,7 +152,9 @@ fn a_failure_says_what_all_cells_lack() {
     let elsewhere = AuctionWork { rootfs: "preloaded:fruitfs".into(), ..needs(0, 0) };
     let unknown = "a/0: found no compatible cell for required rootfs";
     assert_eq!(planned(cells.clone(), vec![elsewhere.clone()]), [unknown]);
-    cells.iter_mut().for_each(|cell| cell.standing = CellAvailability::Silent);
+    for cell in &mut cells {
+        cell.availability = CellAvailability::Silent;
+    }
     assert_eq!(planned(cells, vec![elsewhere]), ["a/0: found no compatible cell"]);
     assert_eq!(planned(vec![], vec![needs(0, 0)]), ["a/0: found no compatible cell"]);
 }
@@ -164,7 +168,7 @@ fn any_cells() -> impl Strategy<Value = Vec<Bidder>> {
             zone: Arc::from(format!("z{zone}")),
             capacity: Capacity { memory_mb, disk_mb, containers },
             used: UsedResources { memory_mb: u64::from(used_mb.min(memory_mb)), disk_mb: 0, containers: 0 },
-            standing: match kind {
+            availability: match kind {
                 0 => CellAvailability::Silent,
                 1 => CellAvailability::Evacuating,
                 _ => CellAvailability::Open,
@@ -210,7 +214,7 @@ proptest! {
             let work = by_name[&name(&outcome.item)];
             if let Ok(winner) = outcome.result {
                 let cell = cells.iter().find(|cell| cell.incarnation == winner).unwrap();
-                prop_assert_eq!(cell.standing, CellAvailability::Open);
+                prop_assert_eq!(cell.availability, CellAvailability::Open);
                 prop_assert!(cell.rootfs.provide(&work.rootfs));
                 used.get_mut(&winner).unwrap().take(work.needs);
             } else {
@@ -276,9 +280,13 @@ fn a_thousand_cells_share_a_thousand_indices_evenly() {
 #[test]
 fn a_large_cluster_spreads_instances_before_it_evens_out_load() {
     let mut cells: Vec<Bidder> = (1..=300).map(|node| cell(node, "z", 1_000)).collect();
-    cells[100..].iter_mut().for_each(|cell| cell.used.memory_mb = 900);
+    for cell in &mut cells[100..] {
+        cell.used.memory_mb = 900;
+    }
     let outcomes = plan(&mut Auction::new(cells), (0..600).map(|i| index("x", i, 1)).collect());
     let mut by_cell = BTreeMap::<Incarnation, u32>::new();
-    outcomes.into_iter().for_each(|outcome| *by_cell.entry(outcome.result.unwrap()).or_default() += 1);
+    for outcome in outcomes {
+        *by_cell.entry(outcome.result.unwrap()).or_default() += 1;
+    }
     assert_eq!(by_cell.into_values().collect::<Vec<_>>(), [2; 300]);
 }

@@ -563,7 +563,8 @@ fn stored_bytes_of_projects_are_as_shipped() {
         operation: Operation::WriteLrps,
         what: "a".into(),
     };
-    let (mut world, mut lines) = (World::guarded(), vec![]);
+    let mut world = World::guarded();
+    let mut lines = vec![];
     world.make_token(2, "ann", &["read@blog"], None).unwrap();
     for command in changes.into_iter().chain([AuthCommand::RecordDenial(Box::new(denial))]).map(Command::Auth)
     {
@@ -600,7 +601,8 @@ fn apply_matches_claims_against_the_current_issuer() {
     let exchange =
         Exchange::new(token(2), SecretHash([2; 32]), &issuer("a", "dev"), "id:ann".into(), &claims);
     let exchange = Command::Auth(AuthCommand::Exchange(Box::new(exchange)));
-    let (mut world, mut lines) = (World::guarded(), vec![]);
+    let mut world = World::guarded();
+    let mut lines = vec![];
     for command in
         [create_shop.clone(), set(issuer("a", "dev")), shop(ProjectAction::Remove), exchange.clone()]
     {

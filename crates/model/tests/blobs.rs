@@ -21,8 +21,8 @@ use capstan_model::{
     requests::{
         command::{StopRequest, TryEnd, TryId},
         json::{JsonMap, JsonText},
+        policy::RetryOf,
         steps::ARTIFACT,
-        terms::RetryOf,
     },
 };
 
@@ -48,7 +48,7 @@ fn world() -> World {
 
 fn start(world: &mut World, number: u8, retry_of: Option<u8>) {
     let mut built = world.build("job", &JsonMap::new()).unwrap();
-    built.terms.retry_of = retry_of.map(|number| RetryOf::new(request(number), BTreeSet::new()));
+    built.policy.retry_of = retry_of.map(|number| RetryOf::new(request(number), BTreeSet::new()));
     world.apply(built.into_command(request(number), "".into())).unwrap();
 }
 
@@ -107,7 +107,8 @@ fn the_quota_counts_a_reserved_blob_once_and_a_lost_one_not_at_all() {
 
 #[test]
 fn retention_begins_at_the_end_of_the_last_retry() {
-    let (mut world, unfinished) = (world(), BlobId { bytes: 1, ..B });
+    let mut world = world();
+    let unfinished = BlobId { bytes: 1, ..B };
     store(&mut world, A, &[1, 2, 3]);
     reserve(&mut world, unfinished).unwrap();
     assert_eq!(left_after(&mut world, 30), [A, unfinished]);
@@ -145,7 +146,9 @@ fn a_host_cannot_report_the_blob_of_another_request_as_its_artifact() {
 
 #[test]
 fn a_leaving_server_is_needed_until_a_majority_of_the_others_has_its_blobs() {
-    let (mut world, node, voters) = (world(), NodeId(2), nodes(&[1, 3, 4]));
+    let mut world = world();
+    let node = NodeId(2);
+    let voters = nodes(&[1, 3, 4]);
     store(&mut world, A, &[1, 2]);
     let leave = MembersCommand::SetRole { node, role: Role::Leaving, seen: None, lose_volumes: false };
     world.apply(Command::Members(leave)).unwrap();

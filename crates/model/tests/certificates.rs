@@ -82,9 +82,10 @@ fn refuse(world: &mut World, host: &str, retry_after: Duration) {
 
 fn issue(world: &mut World, host: &str) {
     begin(world, host).unwrap();
-    let (source, lifetime) = (source(world, host), 90 * DAY);
-    let (expires_at, pem) =
-        (world.now().after(lifetime), SealedValue::new(&KEY, &host_secret(host), b"pem", 0));
+    let source = source(world, host);
+    let lifetime = 90 * DAY;
+    let expires_at = world.now().after(lifetime);
+    let pem = SealedValue::new(&KEY, &host_secret(host), b"pem", 0);
     apply(world, CertificateCommand::Store { host: host.into(), source, expires_at, lifetime, pem }).unwrap();
 }
 
@@ -148,7 +149,9 @@ fn an_attempt_waits_for_the_ca_but_not_beyond_the_expiry() {
 
 #[test]
 fn the_additions_of_version_6_need_it_and_their_bytes_stay() {
-    let (host, source, error) = (SHOP.to_owned(), CertificateOrigin::Internal, "no".to_owned());
+    let host = SHOP.to_owned();
+    let source = CertificateOrigin::Internal;
+    let error = "no".to_owned();
     let fields = json!({
         "trusted_proxies": ["10.0.0.1", "fd00::/8"], "tls_offload": true, "hooks_host": "H.test", "ui_host": "u.test",
     });
@@ -209,10 +212,12 @@ fn orders_wait_for_the_proxies() {
     let body = json!({ "process_guid": PROXY, "domain": "d", "rootfs": "preloaded:host", "instances": 2,
         "action": { "run": { "path": "p", "user": "u" } } });
     let lrp = validate::desired(&serde_json::from_str(&body.to_string()).unwrap()).unwrap();
-    let (guid, definition) = (lrp.process_guid, Arc::new(lrp.definition));
+    let guid = lrp.process_guid;
+    let definition = Arc::new(lrp.definition);
     let desire = Desire { guid: guid.clone(), definition, changeable: lrp.changeable, draw: 1 };
     world.apply(Command::Lrp(LrpCommand::Desire(Arc::new(desire)))).unwrap();
-    let (work, mut draws) = (work(world.state(), world.now(), 2), 1..);
+    let work = work(world.state(), world.now(), 2);
+    let mut draws = 1..;
     let outcomes = auction::plan(&mut Auction::about(world.state(), &work), work);
     for command in auction::commands(outcomes, || draws.next().unwrap()) {
         world.apply(command).unwrap();

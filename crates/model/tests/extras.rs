@@ -60,7 +60,9 @@ fn the_fields_are_shown_as_they_were_sent_and_their_bytes_stay() {
 
 #[test]
 fn the_transfers_of_volumes_need_version_5_and_their_bytes_stay() {
-    let (name, node, kind) = (|| "data".parse().unwrap(), NodeId(1), TransferKind::Move { to: NodeId(2) });
+    let name = || "data".parse().unwrap();
+    let node = NodeId(1);
+    let kind = TransferKind::Move { to: NodeId(2) };
     let [begin, advance] = [
         VolumeCommand::BeginTransfer { name: name(), kind, ticket: u64::MAX, is_for_host: true },
         VolumeCommand::AdvanceTransfer {

@@ -49,19 +49,24 @@ use crate::{
 #[test]
 fn stored_bytes_are_as_shipped() {
     let mut lines = vec![];
-    successors(Some(first_command()), command_after).for_each(|command| {
+    for command in successors(Some(first_command()), command_after) {
         let stored = StoredCommand::V1 { idempotency: None, command };
         lines.push(line("command", &stored));
-    });
+    }
     lines.push(line(
         "idempotent command",
         &StoredCommand::V1 { idempotency: Some(call()), command: first_command() },
     ));
     lines.push(line("entry", &sample_entry()));
-    successors(Some(CommandOutput::Done), answer_after)
-        .for_each(|response| lines.push(line("answer", &response)));
-    successors(Some(first_rejection()), rejection_after).for_each(|r| lines.push(line("rejection", &r)));
-    successors(Some(Setting::ArchiveDays(300)), setting_after).for_each(|s| lines.push(line("setting", &s)));
+    for response in successors(Some(CommandOutput::Done), answer_after) {
+        lines.push(line("answer", &response));
+    }
+    for r in successors(Some(first_rejection()), rejection_after) {
+        lines.push(line("rejection", &r));
+    }
+    for s in successors(Some(Setting::ArchiveDays(300)), setting_after) {
+        lines.push(line("setting", &s));
+    }
     for (key, value) in replica_with_every_table().rows {
         lines.push(format!("row {} = {}", hex(&key), hex(&value)));
     }
@@ -196,7 +201,7 @@ fn sample_trim() -> TrimRequests {
         whole: vec![TrimmedRequest {
             indexed,
             logs: logs.clone(),
-            has_terms: true,
+            has_policy: true,
             has_data: false,
             retry_of: Some(RequestId([0xee; 12])),
         }],
@@ -240,10 +245,12 @@ fn first_rejection() -> Rejection {
 fn rejection_after(rejection: &Rejection) -> Option<Rejection> {
     let name = "a.name".parse().unwrap();
     let incarnation = incarnation(1, 2);
-    let (request, job) = (RequestId([0xab; 12]), JobId(*b"a0B1"));
+    let request = RequestId([0xab; 12]);
+    let job = JobId(*b"a0B1");
     let text = || "text".to_owned();
     let guid = || "a-guid".parse().unwrap();
-    let (volume, node) = (|| "a-volume".parse().unwrap(), NodeId(300));
+    let volume = || "a-volume".parse().unwrap();
+    let node = NodeId(300);
     Some(match rejection {
         Rejection::Bug { .. } => Rejection::Undecodable { message: text() },
         Rejection::Undecodable { .. } => Rejection::SessionOver { incarnation },

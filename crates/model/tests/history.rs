@@ -309,7 +309,8 @@ fn a_search_for_rare_events_ends_early_and_can_continue() {
 fn a_search_reads_a_bounded_number_of_bytes() {
     let mut world = World::new();
     let definition = Arc::new(Definition { rootfs: "x".repeat(1024 * 1024).into(), ..Definition::default() });
-    let (guid, changeable) = ("a".parse().unwrap(), MutableFields::default());
+    let guid = "a".parse().unwrap();
+    let changeable = MutableFields::default();
     let desire = Desire { guid, definition, changeable, draw: 1 };
     world.apply(1, vec![Command::Lrp(LrpCommand::Desire(Arc::new(desire)))]);
     // Each of these events has the whole definition.

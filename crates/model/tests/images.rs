@@ -84,7 +84,8 @@ fn left_after(world: &mut World, days: u64) -> Vec<ImageId> {
 
 #[test]
 fn an_invalid_image_is_refused_with_its_reason() {
-    let (layer, windows) = (|size| descriptor("a", size), CONFIG.replace("linux", "windows"));
+    let layer = |size| descriptor("a", size);
+    let windows = CONFIG.replace("linux", "windows");
     let with = |layers: &[Value]| manifest(CONFIG, layers);
     for (name, manifest, config, reason) in [
         ("web:1", with(&[layer(1)]), CONFIG, "without a tag"),
@@ -119,7 +120,8 @@ fn images_share_their_blobs_within_the_quota() {
 
 #[test]
 fn an_lrp_needs_a_whole_image_and_keeps_those_of_its_versions() {
-    let (mut world, name) = (world(), image("a").id.to_string());
+    let mut world = world();
+    let name = image("a").id.to_string();
     assert_eq!(deploy(&mut world, "a"), Err(BlobError::NoSuchImage(name.clone()).into()));
     declare(&mut world, "a").unwrap();
     assert_eq!(deploy(&mut world, "a"), Err(BlobError::ImageIncomplete(name).into()));
@@ -149,7 +151,8 @@ fn another_push_heals_a_lost_image_or_a_user_gives_it_up() {
 
 #[test]
 fn specs_and_outputs_keep_an_image_and_only_its_steps_may_read_it() {
-    let (mut world, [of_spec, built]) = (world(), ["a", "b"].map(|top| image(top).id));
+    let mut world = world();
+    let [of_spec, built] = ["a", "b"].map(|top| image(top).id);
     let files = [
         ("job.yaml".into(), "steps: {a: x, b: {run: x, env: {A: '${{ steps.a.image }}'}}}".into()),
         ("other.yaml".into(), format!("image: {of_spec}\nsteps: {{a: x}}")),

@@ -73,7 +73,8 @@ fn stored_bytes_of_lrps_are_as_shipped() {
     lines.extend(with_secrets().map(line));
     lines.extend(with_containers());
     lines.extend(with_labels().map(Command::Lrp).map(line));
-    let (cell, created_at) = (incarnation(2, 1), Some(Timestamp(300)));
+    let cell = incarnation(2, 1);
+    let created_at = Some(Timestamp(300));
     let ended = TaskCommand::Ended { guid: guid("a-task"), cell, outcome: outcome(), created_at };
     lines.push(line(Command::Task(ended)));
     lines.extend(with_causes());
@@ -88,14 +89,17 @@ fn secrets_of_lrps_and_tasks_need_version_4() {
 }
 
 fn first_lrp() -> LrpCommand {
-    let (guid, definition) = (guid("a-guid"), Arc::new(definition()));
+    let guid = guid("a-guid");
+    let definition = Arc::new(definition());
     LrpCommand::Desire(Arc::new(Desire { guid, definition, changeable: changeable(2), draw: 300 }))
 }
 
 // Each `…_after` returns the next variant, so that a new variant must get its line.
 
 fn lrp_after(command: &LrpCommand) -> Option<LrpCommand> {
-    let (key, instance, draw) = (key(1), instance(7), 300);
+    let key = key(1);
+    let instance = instance(7);
+    let draw = 300;
     let tag = ModificationTag { epoch: 1 << 127, index: 300 };
     let if_tag = Some(tag);
     Some(match command {
@@ -248,8 +252,8 @@ fn updates() -> Vec<String> {
 
 /// The causes that version 5 stores beside messages.
 fn with_causes() -> [String; 3] {
-    let (error, tag) =
-        (legacy::placement_error("insufficient resources: disk"), ModificationTag { epoch: 1, index: 2 });
+    let error = legacy::placement_error("insufficient resources: disk");
+    let tag = ModificationTag { epoch: 1, index: 2 };
     let cause = Some(UpdateFailure::new(4, Some(error.clone()), true));
     let failed = RolloutFailure { version: 8, reason: "r".into(), at: Timestamp(300), cause };
     let unplaced = PlacementFailure { key: key(0), tag, error: "r".into(), cause: Some(Arc::new(error)) };
@@ -272,7 +276,9 @@ fn first_task() -> TaskCommand {
 }
 
 fn task_after(command: &TaskCommand) -> Option<TaskCommand> {
-    let (guid, updated_at, cell) = (guid("a-task"), Timestamp(300), incarnation(1, 2));
+    let guid = guid("a-task");
+    let updated_at = Timestamp(300);
+    let cell = incarnation(1, 2);
     Some(match command {
         TaskCommand::Desire(_) => TaskCommand::Place(Box::new(PlaceTasks {
             placements: vec![TaskPlacement { guid: guid.clone(), updated_at, cell }],
@@ -340,7 +346,8 @@ fn replica() -> Replica {
     let mut placed = instance(3);
     placed.cell = incarnation(1, 1);
     for crash in 1..=3_u64 {
-        let (reason, draw) = (Arc::from("Exited with status 1"), 300);
+        let reason = Arc::from("Exited with status 1");
+        let draw = 300;
         apply(Command::Lrp(LrpCommand::Crashed { key: key(3), instance: placed, reason, draw, cause: None }));
         let tag = ModificationTag { index: 2 * crash, ..tag(3) };
         let place = AuctionResults {
@@ -359,7 +366,8 @@ fn replica() -> Replica {
         if name == "pending" {
             continue;
         }
-        let (guid, cell) = (guid(name), incarnation(2, 1));
+        let guid = guid(name);
+        let cell = incarnation(2, 1);
         let placements = vec![TaskPlacement { guid: guid.clone(), updated_at, cell }];
         apply(Command::Task(TaskCommand::Place(Box::new(PlaceTasks { placements, failures: vec![] }))));
         if name != "running" {
@@ -565,7 +573,9 @@ fn with_secrets() -> [Command; 2] {
 
 /// Everything that is stored for containers and volumes.
 fn with_containers() -> Vec<String> {
-    let (name, node, revision) = (|| "shop_data".parse().unwrap(), NodeId(2), 300);
+    let name = || "shop_data".parse().unwrap();
+    let node = NodeId(2);
+    let revision = 300;
     let volumes = successors(Some(VolumeCommand::Create { name: name(), node }), |command| match command {
         VolumeCommand::Create { .. } => Some(VolumeCommand::MarkUsed { name: name(), revision }),
         VolumeCommand::MarkUsed { .. } => Some(VolumeCommand::Remove { name: name() }),
@@ -579,8 +589,8 @@ fn with_containers() -> Vec<String> {
     let apply = Arc::new(with_every_field());
     let headers = [("A".to_owned(), "b".to_owned())].into();
     let download = Download { checksum: "sha256:00".into(), headers, ..Download::default() };
-    let (action, sandbox) =
-        (Action { kinds: vec![ActionKind::Download(download)] }, apply.definition.sandbox.clone());
+    let action = Action { kinds: vec![ActionKind::Download(download)] };
+    let sandbox = apply.definition.sandbox.clone();
     let definition = Arc::new(TaskDefinition { action, sandbox, ..TaskDefinition::default() });
     let tunnel_port = Some(TunnelPort { port: 61_000, token: [0xab; 16], secret: None });
     let net = Arc::new(NetInfo { tunnel_port, is_idle: true, ..NetInfo::default() });

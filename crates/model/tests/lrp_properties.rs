@@ -124,7 +124,9 @@ impl World {
     fn new() -> Self {
         let mut world = Self::default();
         world.apply(Command::NodeJoined(joined(9, 1)));
-        (1..=NODES).for_each(|node| world.restart(node));
+        for node in 1..=NODES {
+            world.restart(node);
+        }
         world
     }
 
@@ -139,7 +141,8 @@ impl World {
         self.secs += 1;
         let boot = self.state().nodes.get(&NodeId(9)).map_or(1, |node| node.incarnation.boot);
         let sealed = sealed(command_id(9, boot, self.seq), None, command);
-        let (index, entry) = (self.state().index() + 1, entry(self.secs, vec![], vec![sealed]));
+        let index = self.state().index() + 1;
+        let entry = entry(self.secs, vec![], vec![sealed]);
         let applied = self.replica.apply(index, &entry);
         self.log.push(entry);
         applied
@@ -148,14 +151,18 @@ impl World {
     /// Makes a new cluster of the content, in which all nodes have started again.
     fn begin_anew(&mut self, is_held: bool) {
         self.apply(Command::FoundCluster { cluster: ClusterId(1) });
-        let (cluster, key) = (ClusterId(self.draw()), KeyHash([9; 32]));
+        let cluster = ClusterId(self.draw());
+        let key = KeyHash([9; 32]);
         let new = NewCluster { cluster, node: NodeId(9), key, address: "10.0.0.9:8741".into(), is_held };
-        let (index, time) = (self.state().index() + 1, Timestamp(self.secs * 1_000_000_000));
+        let index = self.state().index() + 1;
+        let time = Timestamp(self.secs * 1_000_000_000);
         let entry = Entry::V2 { time, act: Act::NewCluster(Box::new(new)) };
         self.replica.apply(index, &entry);
         self.log.push(entry);
         self.apply(Command::NodeJoined(joined(9, 2)));
-        (1..=NODES).for_each(|node| self.restart(node));
+        for node in 1..=NODES {
+            self.restart(node);
+        }
     }
 
     fn draw(&mut self) -> u128 {
@@ -440,12 +447,15 @@ proptest! {
         let mut world = World::new();
         for op in ops {
             world.run(&[op]);
-            let (lrps, now) = (&world.state().lrps, world.state().log_time());
+            let lrps = &world.state().lrps;
+            let now = world.state().log_time();
             let down: BTreeSet<&Guid> = lrps.down_after(None).map(|desired| &desired.guid).collect();
             for desired in lrps.all_desired() {
                 let wanted = lrps.groups_of(&desired.guid).filter(|(key, _)| lrps.is_desired(key));
                 let shown = wanted.map(|(_, group)| &group.resolved(None).unwrap().1.phase);
-                let (mut running, mut crashed, mut unplaced) = (0, 0, 0);
+                let mut running = 0;
+                let mut crashed = 0;
+                let mut unplaced = 0;
                 for phase in shown {
                     match phase {
                         InstancePhase::Running { .. } => running += 1,

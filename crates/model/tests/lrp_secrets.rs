@@ -74,7 +74,8 @@ fn cluster(version: u32) -> Replica {
 }
 
 fn put_secret(replica: &mut Replica) {
-    let (name, key) = ("shop/db".parse().unwrap(), KeyId(1));
+    let name = "shop/db".parse().unwrap();
+    let key = KeyId(1);
     apply(replica, Command::Secrets(SecretsCommand::UseKey { key, replaces: None })).unwrap();
     let put = SecretsCommand::Put { name, revision: 1, key, sealed: vec![0; 40].into() };
     apply(replica, Command::Secrets(put)).unwrap();
@@ -82,7 +83,8 @@ fn put_secret(replica: &mut Replica) {
 
 fn desire_lrp() -> Command {
     let lrp = validate::desired(&serde_json::from_str(BODY).unwrap()).unwrap();
-    let (guid, definition) = (lrp.process_guid, Arc::new(lrp.definition));
+    let guid = lrp.process_guid;
+    let definition = Arc::new(lrp.definition);
     Command::Lrp(LrpCommand::Desire(Arc::new(Desire {
         guid,
         definition,
@@ -136,7 +138,8 @@ fn the_order_of_different_variables_makes_no_version_from_version_5_on() {
 
 #[test]
 fn an_instance_leaves_a_node_without_the_key() {
-    let (old, cause) = (crash::reason_without_key(NodeId(1), "no key"), Some(CrashCause::NoKey));
+    let old = crash::reason_without_key(NodeId(1), "no key");
+    let cause = Some(CrashCause::NoKey);
     assert!(moves_after_crash(versions::V4, &old, cause));
     assert!(!moves_after_crash(versions::V4, "other words", cause), "version 4 stores no cause");
     assert!(moves_after_crash(versions::V5, "other words", cause));
@@ -151,7 +154,9 @@ fn moves_after_crash(version: u32, reason: &str, cause: Option<CrashCause>) -> b
     let place = |replica: &mut Replica, draw| -> InstanceKey {
         let work = work(&replica.state, Timestamp::ZERO, 1);
         let outcomes = auction::plan(&mut Auction::about(&replica.state, &work), work);
-        auction::commands(outcomes, || draw).into_iter().for_each(|command| apply(replica, command).unwrap());
+        for command in auction::commands(outcomes, || draw) {
+            apply(replica, command).unwrap();
+        }
         replica.state.lrps.group(&key).unwrap().instance.as_ref().unwrap().instance().unwrap()
     };
     let first = place(&mut replica, 1);

@@ -50,13 +50,16 @@ fn chain(text: &str, is_labelled: bool) -> ValidChain {
 
 /// One line for each step, indented like its group.
 fn shown(outline: &Outline) -> String {
-    let (mut text, mut depths) = (String::new(), Vec::<usize>::new());
+    let mut text = String::new();
+    let mut depths = Vec::<usize>::new();
     for step in &outline.steps {
         let depth = step.group.map_or(0, |group| depths[group] + 1);
         depths.push(depth);
         let after: Vec<&str> = step.after.iter().map(|at| &*outline.steps[*at].name).collect();
         let element = step.element.iter().map(|(name, value)| format!(" {name}={value}")).collect::<String>();
-        let (kind, name, called) = (step.kind, &step.name, &step.called);
+        let kind = step.kind;
+        let name = &step.name;
+        let called = &step.called;
         line(&mut text, depth, &format!("{kind:?} {name} ({called}){element}"), &after);
     }
     text
@@ -153,7 +156,8 @@ fn write_spec(sequence: &str, nodes: &[AnyNode], text: &mut String) {
         };
         let each = node.each.map(|len| format!(", each: [\"l{len}:e\"]")).unwrap_or_default();
         let deps: Vec<String> = node.deps(at).into_iter().map(|dep| nodes[dep].name(dep)).collect();
-        let (name, deps) = (node.name(at), deps.join(", "));
+        let name = node.name(at);
+        let deps = deps.join(", ");
         writeln!(text, "      {name}: {{{work}, args: [{passed}]{each}, deps: [{deps}]}}").unwrap();
     }
     for (at, node) in nodes.iter().enumerate() {

@@ -163,7 +163,8 @@ enum Op {
 }
 
 fn any_op() -> impl Strategy<Value = Op> {
-    let (node, lrp) = (|| 1..=NODES, || 0..3_u8);
+    let node = || 1..=NODES;
+    let lrp = || 0..3_u8;
     let manifest =
         (lrp(), prop::option::of(0..2_u8), 0..7_u32, prop::option::of(1..3_u32), 0..2_u32, any::<bool>());
     prop_oneof![
@@ -204,12 +205,16 @@ impl World {
     fn new() -> Self {
         let mut world = Self::default();
         world.apply(Command::NodeJoined(joined(9, 1)));
-        (1..=NODES).for_each(|node| world.restart(node));
+        for node in 1..=NODES {
+            world.restart(node);
+        }
         world.apply(Command::FoundCluster { cluster: ClusterId(1) });
         let keys = [1, 2, 3, 4, 9].map(|node: u8| (NodeId(node.into()), KeyHash([node; 32]))).to_vec();
         let raise = Raise { to: versions::V4, keys, authority: None, plain_http: PlainHttp::Loopback };
         world.append(Entry::V2 { time: world.state().log_time(), act: Act::Raise(Box::new(raise)) });
-        (1..=NODES).for_each(|node| world.run(Op::Label { node, role: u8::from(node > 2) }));
+        for node in 1..=NODES {
+            world.run(Op::Label { node, role: u8::from(node > 2) });
+        }
         world
     }
 
@@ -276,7 +281,8 @@ impl World {
     }
 
     fn run(&mut self, op: Op) {
-        let (boots, draw) = (self.boots, draw(&mut self.drawn));
+        let boots = self.boots;
+        let draw = draw(&mut self.drawn);
         let cell = |node: u64| incarnation(node, boots[node as usize]);
         let guid = |lrp: u8| format!("lrp-{lrp}").parse::<Guid>().unwrap();
         match op {
@@ -329,7 +335,9 @@ impl World {
                 });
             }
             Op::Auction => {
-                std::mem::take(&mut self.planned).into_iter().for_each(|command| self.apply(command));
+                for command in std::mem::take(&mut self.planned) {
+                    self.apply(command);
+                }
                 self.planned = self.plan(Timestamp(u64::MAX));
             }
             Op::Obey => {
@@ -357,7 +365,9 @@ impl World {
     fn settle(&mut self) {
         for _ in 0..200 {
             let before = self.instances();
-            self.plan(Timestamp(u64::MAX)).into_iter().for_each(|command| self.apply(command));
+            for command in self.plan(Timestamp(u64::MAX)) {
+                self.apply(command);
+            }
             self.run(Op::Obey);
             self.secs += 2;
             let is_due =
@@ -420,7 +430,8 @@ proptest! {
             let groups = world.state().lrps.groups();
             groups.filter(|(_, group)| group.resolved(None).unwrap().1.is_running()).count()
         };
-        let (before, mut rounds) = (healthy(&world), 0);
+        let before = healthy(&world);
+        let mut rounds = 0;
         while world.rebalance() {
             prop_assert_eq!(healthy(&world), before);
             world.run(Op::Obey);

@@ -187,7 +187,8 @@ proptest! {
 
     #[test]
     fn one_entry_or_many_make_no_difference(log in any_log()) {
-        let (mut batched, mut single) = (Replica::default(), Replica::default());
+        let mut batched = Replica::default();
+        let mut single = Replica::default();
         let mut index = 0;
         for (batch_index, mut entry) in (1..).zip(log) {
             // Keys expire between entries, so a change of their window would make a difference.

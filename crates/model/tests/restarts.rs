@@ -151,7 +151,9 @@ impl World {
         let keys = [1, 2, 3, 9].map(|node: u8| (NodeId(node.into()), KeyHash([node; 32]))).to_vec();
         let raise = Raise { to: versions::UPDATES, keys, authority: None, plain_http: PlainHttp::Loopback };
         world.act(Act::Raise(Box::new(raise)));
-        (1..=NODES).for_each(|node| world.run(Op::Return { node }));
+        for node in 1..=NODES {
+            world.run(Op::Return { node });
+        }
         world
     }
 
@@ -293,7 +295,9 @@ impl World {
     fn join(&mut self, node: u64, memory_mb: u32) {
         self.run_machines();
         let machine = &mut self.machines[node as usize];
-        (machine.boot, machine.memory_mb, machine.ended) = (machine.boot + 1, memory_mb, None);
+        machine.boot += 1;
+        machine.memory_mb = memory_mb;
+        machine.ended = None;
         let joined = joined(node, machine.boot);
         self.apply(Command::NodeJoined(joined));
     }
@@ -406,7 +410,8 @@ fn seen_by_clients(state: &State) -> (Vec<(ActualKey, Presence, ActualRecord)>, 
 fn the_cluster_does_not_wait_for_a_removed_node() {
     let mut world = World::with_instances();
     let remove = || {
-        let (node, by) = (NodeId(1), "ann".into());
+        let node = NodeId(1);
+        let by = "ann".into();
         Command::Members(MembersCommand::Remove { node, seen: None, by, lose_volumes: false })
     };
     let leave =
@@ -429,7 +434,9 @@ fn the_cluster_does_not_wait_for_a_removed_node() {
 fn a_new_cluster_waits_for_no_node() {
     let mut world = World::with_instances();
     world.run(Op::Leave { node: 1, secs: 0 });
-    let (node, key, address) = (NodeId(9), KeyHash([9; 32]), "10.0.0.9:8741".into());
+    let node = NodeId(9);
+    let key = KeyHash([9; 32]);
+    let address = "10.0.0.9:8741".into();
     let new = NewCluster { cluster: ClusterId(2), node, key, address, is_held: false };
     world.act(Act::NewCluster(Box::new(new)));
     assert!((1..=NODES).all(|node| !world.is_away(node)));

@@ -132,7 +132,8 @@ impl Watch {
         world.apply(command.clone());
         self.note_drained(world);
 
-        let (after, lrps) = (healthy(world), &world.state().lrps);
+        let after = healthy(world);
+        let lrps = &world.state().lrps;
         let wanted = lrps.rollout("web").map(|rollout| rollout.wanted);
         let is_up = |key: &ActualKey| after.values().any(|(of, _)| of == key);
         for (guid, (key, version)) in &before {
@@ -266,7 +267,8 @@ proptest! {
             world.secs = due;
         }
         watch.settle(&mut world);
-        let (state, now) = (world.state(), world.now());
+        let state = world.state();
+        let now = world.now();
         prop_assert_eq!(convergence::steps(state, now).next(), None);
         let desired = state.lrps.desired("web").unwrap();
         let status = rollout::status(state, desired, now).unwrap();
@@ -410,7 +412,8 @@ fn a_fix_reaches_all_indexes_at_once_that_do_not_run() {
     let mut world = begun(Rules::default(), 4, &[1_000], true);
     for _ in 0..3 {
         for (key, instance, _) in world.instances() {
-            let (reason, draw) = ("exit status 1".into(), world.draw());
+            let reason = "exit status 1".into();
+            let draw = world.draw();
             world.apply(Command::Lrp(LrpCommand::Crashed { key, instance, reason, draw, cause: None }));
         }
         settle(&mut world);
@@ -540,7 +543,8 @@ fn a_version_is_good_only_after_it_has_run() {
     let rules = Rules::default();
     for (behaviour, expected) in [(Behaviour::Good, 2), (Behaviour::Crashes, 1), (Behaviour::NeverHealthy, 1)]
     {
-        let (mut world, mut watch) = (begun_newest(rules, 2), Watch::new(rules));
+        let mut world = begun_newest(rules, 2);
+        let mut watch = Watch::new(rules);
         let next = world.manifest(behaviour, 50, Some(0), rules);
         update(&mut world, next);
         assert_eq!((world.rollout().stage, world.rollout().good), (RolloutStage::Complete, Some(1)));
@@ -555,7 +559,8 @@ fn a_version_is_good_only_after_it_has_run() {
 #[test]
 fn a_revert_skips_a_version_that_never_ran() {
     let rules = Rules::default();
-    let (mut world, mut watch) = (begun_newest(rules, 1), Watch::new(rules));
+    let mut world = begun_newest(rules, 1);
+    let mut watch = Watch::new(rules);
     for (memory_mb, instances) in [(50, 0), (60, 1)] {
         let next = world.manifest(Behaviour::Good, memory_mb, Some(instances), rules);
         update(&mut world, next);
@@ -573,7 +578,8 @@ fn no_abandoned_version_runs_when_canaries_wait() {
     for order in [ReplacementOrder::StartFirst, ReplacementOrder::StopFirst] {
         for (canaries, instances, expected) in cases {
             let rules = Rules { order, canaries: 1, ..Rules::default() };
-            let (mut world, mut watch) = (begun_newest(rules, 3), Watch::new(rules));
+            let mut world = begun_newest(rules, 3);
+            let mut watch = Watch::new(rules);
             let rejected = world.manifest(Behaviour::Good, 50, None, Rules { canaries, ..rules });
             update(&mut world, rejected);
             finish(&mut world, &mut watch);
@@ -605,7 +611,8 @@ fn the_same_manifest_starts_crashed_instances_again() {
         for _ in 0..3 {
             settle(&mut world);
             let (key, instance, _) = world.instances().remove(0);
-            let (reason, draw) = ("exit status 1".into(), world.draw());
+            let reason = "exit status 1".into();
+            let draw = world.draw();
             world.apply(Command::Lrp(LrpCommand::Crashed { key, instance, reason, draw, cause: None }));
         }
         settle(&mut world);
@@ -621,7 +628,8 @@ fn a_revert_does_not_wait_for_copies_that_were_healthy_all_along() {
     let rules = Rules { healthy_for_ms: 20_000, ..Rules::default() };
     // With two instances, one has the new version alone. Only its replacement has to prove itself.
     for (instances, updated_secs, expected_secs) in [(1, 0, 0), (2, 20, 20)] {
-        let (mut world, mut watch) = (begun_newest(rules, instances), Watch::new(rules));
+        let mut world = begun_newest(rules, instances);
+        let mut watch = Watch::new(rules);
         let next = world.manifest(Behaviour::Good, 50, None, rules);
         update(&mut world, next);
         watch.run(&mut world, Op::Wait { secs: updated_secs });

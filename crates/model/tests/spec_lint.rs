@@ -137,12 +137,14 @@ fn rules_have_names_of_their_own() {
 fn the_aliases_of_all_files_have_one_limit_but_stored_specs_stay_readable() {
     // The aliases of each file expand to 10 MB.
     let file = |name: &str| {
-        let (large, aliases) = ("x".repeat(20_000), "*a, ".repeat(500));
+        let large = "x".repeat(20_000);
+        let aliases = "*a, ".repeat(500);
         format!(
             "sequences: {{{name}: {{_: [&a {large}, {aliases}], nodes: {{n: {{category: job, type: t}}}}}}}}"
         )
     };
-    let (a, b) = (file("A"), file("B"));
+    let a = file("A");
+    let b = file("B");
     let files = [("a", &*a), ("b", &*b)];
     assert_eq!(findings(&files[..1], &JobTypes::default()), []);
     let [found] = &findings(&files, &JobTypes::default())[..] else { panic!("not one finding") };

@@ -21,7 +21,7 @@ use capstan_model::{
         },
         json::{JsonMap, JsonText},
         output::{Output, Tail},
-        terms::{JobData, RetryOf},
+        policy::{JobData, RetryOf},
         trace::TraceParent,
     },
     time::Timestamp,
@@ -138,8 +138,10 @@ fn rows() -> Vec<(Bytes, Bytes)> {
 
 /// One of each command for timeouts, approvals, pauses and retries.
 fn commands_beyond() -> Vec<Command> {
-    let (id, job) = (request(1), "0004".parse().unwrap());
-    let (by, comment) = ("Ann".into(), "why not".into());
+    let id = request(1);
+    let job = "0004".parse().unwrap();
+    let by = "Ann".into();
+    let comment = "why not".into();
     vec![
         create_beyond(1, true),
         Command::Expire(Expire { request: id, try_of: None }),
@@ -211,7 +213,7 @@ fn create_beyond(number: u8, again: bool) -> Command {
         let kept: BTreeSet<JobPlace> = [0, 2, 5].map(JobPlace).into();
         let data = Arc::new(JsonMap::from([("k".into(), JsonText::string("v"))]));
         create.data = Arc::new(JobData::new([(JobPlace(5), data)]));
-        Arc::make_mut(&mut create.terms).retry_of = Some(RetryOf::new(request(3), kept));
+        Arc::make_mut(&mut create.policy).retry_of = Some(RetryOf::new(request(3), kept));
     }
     command
 }
@@ -259,7 +261,8 @@ fn labelled_rows() -> Vec<(Bytes, Bytes)> {
 }
 
 fn of_requests(replica: &Replica) -> Vec<(Bytes, Bytes)> {
-    let (archive, first) = (Table::Archive as u8, Table::Request as u8);
+    let archive = Table::Archive as u8;
+    let first = Table::Request as u8;
     replica
         .rows
         .iter()

@@ -37,7 +37,8 @@ impl Dockerfile {
             let mut words = text.split_whitespace().map(str::to_owned).peekable();
             let keyword = words.next().unwrap_or_default().to_ascii_uppercase();
             let flags = std::iter::from_fn(|| words.next_if(|word| word.starts_with("--"))).collect();
-            let (words, mut has_heredoc) = (Vec::from_iter(words), false);
+            let words = Vec::from_iter(words);
+            let mut has_heredoc = false;
             for end in words.iter().filter_map(|word| word.strip_prefix("<<")) {
                 let end = end.trim_matches(['-', '"', '\'']);
                 if let Some(count) = lines.clone().position(|(_, text)| text.trim_start() == end) {
@@ -90,8 +91,8 @@ impl Dockerfile {
         let last = target
             .filter(|name| !name.is_empty())
             .map_or(stages.len().checked_sub(1), |name| find(name, stages.len()));
-        let (mut needed, mut images) =
-            (BTreeSet::from_iter(last), BTreeMap::<String, BTreeSet<String>>::new());
+        let mut needed = BTreeSet::from_iter(last);
+        let mut images = BTreeMap::<String, BTreeSet<String>>::new();
         while let Some(stage) = needed.pop_last() {
             for (written, name) in &stages[stage].1 {
                 if let Some(earlier) = find(name, stage) {
@@ -119,7 +120,8 @@ impl Dockerfile {
     /// The lines of the instructions that put an argument into the configuration of the image, each with all that the
     /// values depend on. `given` returns the value of a build argument.
     pub fn configured_args(&self, given: impl Fn(&str) -> Option<String>) -> BTreeMap<usize, String> {
-        let (mut args, mut found) = (Variables::new(), BTreeMap::new());
+        let mut args = Variables::new();
+        let mut found = BTreeMap::new();
         for Instruction { line, keyword, words, .. } in &self.0 {
             let text = words.join(" ").replace("${", "$");
             let used = args.iter().filter(|(name, _)| text.contains(&format!("${name}")));
@@ -186,7 +188,8 @@ fn expand(text: &str, variables: &Variables) -> String {
         let (name, rule) = inside.split_once(':').unwrap_or((inside, ""));
         let value = variables.get(name).map_or("", String::as_str);
         let value = rule.strip_prefix(if value.is_empty() { '-' } else { '+' }).unwrap_or(value);
-        (text, before) = (format!("{}'{value}{rest}", &text[..at]), at);
+        text = format!("{}'{value}{rest}", &text[..at]);
+        before = at;
     }
     text.replace(['"', '\''], "")
 }

@@ -81,9 +81,11 @@ mod tests {
     #[test]
     fn only_the_newest_draft_replaces_the_file_and_none_is_left() {
         let directory = tempfile::tempdir().unwrap();
-        let (part, target) = (directory.path().join("part"), directory.path().join("target"));
+        let part = directory.path().join("part");
+        let target = directory.path().join("target");
         let draft = |content| DraftFile::create(part.clone(), 0o666, content).unwrap();
-        let (first, second) = (draft(b"1"), draft(b"2"));
+        let first = draft(b"1");
+        let second = draft(b"2");
         assert!(first.commit(&target).is_err() && !target.exists());
         second.ignore_umask().unwrap().commit(&target).unwrap();
 

@@ -101,7 +101,8 @@ mod tests {
             encoder.write_all(text.as_bytes()).unwrap();
             encoder.finish().unwrap().len()
         };
-        let (script, style) = (compressed(SCRIPT), compressed(STYLE));
+        let script = compressed(SCRIPT);
+        let style = compressed(STYLE);
         assert!(script + style <= SCRIPT_AND_STYLE_BYTES_MAX, "script: {script} bytes, style: {style} bytes");
     }
 
@@ -138,7 +139,8 @@ mod tests {
         for (name, ratio_min) in on_them.into_iter().chain([("edge", 3.0)]) {
             for below in ["back", "panel"] {
                 for theme in 0..2 {
-                    let (one, other) = (luminance(of(name)[theme]), luminance(of(below)[theme]));
+                    let one = luminance(of(name)[theme]);
+                    let other = luminance(of(below)[theme]);
                     let ratio = (one.max(other) + 0.05) / (one.min(other) + 0.05);
                     assert!(ratio >= ratio_min, "--{name} on --{below}, theme {theme}: {ratio:.2}");
                 }

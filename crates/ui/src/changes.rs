@@ -79,7 +79,8 @@ impl SentPage {
 
     /// The steps that show `page` in a browser with any other version of it.
     pub fn whole(page: &Page) -> Value {
-        let (content, version) = (page.content().into_string(), Self::of(page).version());
+        let content = page.content().into_string();
+        let version = Self::of(page).version();
         json!([["title", page.title], ["all", content], ["version", version]])
     }
 }
@@ -195,7 +196,8 @@ mod tests {
     fn passing_time_is_no_news() {
         let second = |number: u64| UtcTime::from_unix_nanos(number * 1_000_000_000);
         let of = |started: u64, text: &str, now: u64| {
-            let (started, now) = (second(started), second(now));
+            let started = second(started);
+            let now = second(now);
             let times = html! {
                 (since(started, now)) (text) (took(started, None, now)) (until(second(900), now))
             };

@@ -67,7 +67,8 @@ impl GraphLayout {
         let tops = tops(&items, &layers);
         let widest = |layer: &Vec<usize>| layer.iter().map(|at| items[*at].shape.width).max().unwrap_or(0);
         let widths: Vec<i64> = layers.iter().map(widest).collect();
-        let (mut lefts, mut right) = (Vec::new(), 0);
+        let mut lefts = Vec::new();
+        let mut right = 0;
         for width in &widths {
             lefts.push(right);
             right += width + LAYER_GAP;
@@ -75,7 +76,8 @@ impl GraphLayout {
         let pairs =
             items.iter().enumerate().flat_map(|(at, item)| item.after.iter().map(move |to| (at, *to)));
         let line = |(at, to): (usize, usize)| {
-            let (item, next) = (&items[at], &items[to]);
+            let item = &items[at];
+            let next = &items[to];
             let left = lefts[item.layer];
             Line {
                 from: (left + item.shape.width, tops[at] + item.shape.leave),
@@ -127,7 +129,8 @@ fn items(shapes: &[BoxShape], edges: &[(usize, usize)]) -> Vec<Item> {
         let passed = layers[to] - layers[from] - 1;
         while lanes[from].len() < passed {
             let before = lanes[from].last().copied().unwrap_or(from);
-            let (lane, layer) = (items.len(), items[before].layer + 1);
+            let lane = items.len();
+            let layer = items[before].layer + 1;
             items.push(item(LANE, layer));
             connect(&mut items, before, lane);
             lanes[from].push(lane);
@@ -151,7 +154,8 @@ fn ordered(items: &[Item], boxes: usize) -> Vec<Vec<usize>> {
     for at in (boxes..items.len()).chain(0..boxes) {
         layers[items[at].layer].push(at);
     }
-    let (mut best, mut fewest) = (layers.clone(), crossings(items, &layers));
+    let mut best = layers.clone();
+    let mut fewest = crossings(items, &layers);
     for attempt in 0..ORDERS_MAX {
         if fewest == 0 {
             break;
@@ -159,7 +163,8 @@ fn ordered(items: &[Item], boxes: usize) -> Vec<Vec<usize>> {
         reorder(items, &mut layers, attempt % 2 == 0);
         let found = crossings(items, &layers);
         if found < fewest {
-            (best, fewest) = (layers.clone(), found);
+            best = layers.clone();
+            fewest = found;
         }
     }
     best
@@ -211,7 +216,8 @@ fn inversions(values: &[usize]) -> usize {
     let mut counts = vec![0_usize; values.iter().max().map_or(0, |max| max + 2)];
     let mut inversions = 0;
     for (seen, value) in values.iter().enumerate() {
-        let (mut at, mut up_to_it) = (value + 1, 0);
+        let mut at = value + 1;
+        let mut up_to_it = 0;
         while at > 0 {
             up_to_it += counts[at];
             at &= at - 1;
@@ -231,9 +237,13 @@ fn tops(items: &[Item], layers: &[Vec<usize>]) -> Vec<i64> {
     let mut tops = vec![0; items.len()];
     for step in 0..=2 * MOVES {
         if step % 2 == 0 {
-            layers.iter().for_each(|layer| settle(items, layer, true, &mut tops));
+            for layer in layers {
+                settle(items, layer, true, &mut tops);
+            }
         } else {
-            layers.iter().rev().for_each(|layer| settle(items, layer, false, &mut tops));
+            for layer in layers.iter().rev() {
+                settle(items, layer, false, &mut tops);
+            }
         }
     }
     let highest = tops.iter().min().copied().unwrap_or(0);
@@ -243,7 +253,7 @@ fn tops(items: &[Item], layers: &[Vec<usize>]) -> Vec<i64> {
 /// Moves the items of a layer to the mean height of their neighbours on one side. Those that would overlap
 /// become a block, which moves to the mean of their desired places.
 fn settle(items: &[Item], layer: &[usize], is_forward: bool, tops: &mut [i64]) {
-    let wish = |at: usize| {
+    let preferred_top = |at: usize| {
         let item = &items[at];
         let (near, port) =
             if is_forward { (&item.before, item.shape.enter) } else { (&item.after, item.shape.leave) };
@@ -254,13 +264,13 @@ fn settle(items: &[Item], layer: &[usize], is_forward: bool, tops: &mut [i64]) {
         let sum: i64 = near.iter().map(|next| tops[*next] + port_of(&items[*next].shape)).sum();
         sum.div_euclid(near.len() as i64) - port
     };
-    let wishes: Vec<i64> = layer.iter().map(|at| wish(*at)).collect();
+    let preferred_tops: Vec<i64> = layer.iter().map(|at| preferred_top(*at)).collect();
     // Each block: the sum of the desired places, less the space that the items above need, and the
     // number of items.
     let mut blocks: Vec<(i64, i64)> = Vec::new();
     let mut above = 0;
-    for (at, wish) in layer.iter().zip(wishes) {
-        let mut block = (wish - above, 1);
+    for (at, preferred_top) in layer.iter().zip(preferred_tops) {
+        let mut block = (preferred_top - above, 1);
         while let Some((sum, count)) = blocks.last().copied()
             && sum * block.1 > block.0 * count
         {
@@ -358,7 +368,8 @@ mod tests {
                 boxes.map(|((left, top), height)| (*left, *top, *height)).collect();
             boxes.sort_unstable();
             for pair in boxes.windows(2) {
-                let ((left, top, height), (next_left, next_top, _)) = (pair[0], pair[1]);
+                let (left, top, height) = pair[0];
+                let (next_left, next_top, _) = pair[1];
                 prop_assert!(left < next_left || top + height + BOX_GAP <= next_top, "{:?}", layout);
             }
         }

@@ -102,7 +102,8 @@ fn page(text: &str) -> String {
 
 /// What is left of HTML without its texts and the values of its attributes.
 fn structure(html: &str) -> String {
-    let (mut is_tag, mut is_value) = (false, false);
+    let mut is_tag = false;
+    let mut is_value = false;
     let mut structure = String::new();
     for c in html.chars() {
         match c {
@@ -139,7 +140,7 @@ proptest! {
     #[test]
     fn outputs_add_nothing_but_links(text in text(), address in "https?://[a-z\"'<>&]{1,20}") {
         let text = format!("{text}{address}{text}");
-        let lines = [OutputLine { text: &text, look: Some(StatusStyle::Bad), ..OutputLine::default() }];
+        let lines = [OutputLine { text: &text, style: Some(StatusStyle::Bad), ..OutputLine::default() }];
         let block = parts::output("log", &lines, html! {}, Some(&text), html! { (text) });
         let html = Page { title: String::new(), section: Section::Now, blocks: vec![block] }.content().0;
         let (_, lines) = html.split_once("aria-label=\"Output\">").unwrap();

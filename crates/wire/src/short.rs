@@ -88,7 +88,8 @@ impl ShortForms {
         let DesiredLrpCreate { process_guid, domain, rootfs, env, container, action, setup, monitor, .. } =
             lrp;
         let needs_action = setup.is_some();
-        let (guid_field, other_actions) = ("process_guid", setup.iter_mut().chain(monitor).collect());
+        let guid_field = "process_guid";
+        let other_actions = setup.iter_mut().chain(monitor).collect();
         self.expand(LongForm {
             guid_field,
             guid: process_guid,
@@ -109,7 +110,8 @@ impl ShortForms {
     pub fn expand_task(self, task: &mut TaskCreate) -> Result<(), InvalidShortForm> {
         let needs_action = !task.result_file.is_empty();
         let TaskCreate { task_guid: guid, domain, rootfs, env, container, action, .. } = task;
-        let (guid_field, other_actions) = ("task_guid", Vec::new());
+        let guid_field = "task_guid";
+        let other_actions = Vec::new();
         self.expand(LongForm {
             guid_field,
             guid,

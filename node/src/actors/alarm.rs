@@ -34,7 +34,8 @@ mod tests {
     #[tokio::test]
     async fn a_panic_of_a_holder_rings() {
         let alarm = Alarm::default();
-        let (quiet, held) = (alarm.clone(), alarm.clone());
+        let quiet = alarm.clone();
+        let held = alarm.clone();
         let set = LocalSet::new();
         set.spawn_local(async move { drop(quiet) });
         set.spawn_local(async move {

@@ -48,7 +48,9 @@ async fn run_all(tools: Tools) {
     let alarm = tools.alarm.clone();
     let changes = StateChanges::of(&tools.cluster);
     let leading = leader::run(tools.clone(), changes);
-    let (cluster, keys, entropy) = (tools.cluster.clone(), tools.secret_keys.clone(), tools.entropy.clone());
+    let cluster = tools.cluster.clone();
+    let keys = tools.secret_keys.clone();
+    let entropy = tools.entropy.clone();
     let link = Arc::new(ServerLink::new(cluster, keys, tools.blobs.clone(), entropy));
     let host = HostTools {
         link: link.clone(),

@@ -12,7 +12,8 @@ use super::leader::proposals;
 
 /// Returns once this server has a name, or the store has stopped.
 pub(super) async fn propose(cluster: ClusterHandle, wanted: Arc<str>) {
-    let (mut changes, node) = (cluster.watch_nodes(), cluster.node_id());
+    let mut changes = cluster.watch_nodes();
+    let node = cluster.node_id();
     loop {
         let needs_name = {
             let view = cluster.view();

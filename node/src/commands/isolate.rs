@@ -80,7 +80,8 @@ pub fn run(args: &IsolateArgs) -> Result<(), IsolateError> {
         }
         for directory in &directories {
             // GNU chown follows no symlink below the directory, even if work replaces one meanwhile.
-            let (from, to) = (format!("--from={}", node.uid()), format!("{}:{}", user.uid, user.gid));
+            let from = format!("--from={}", node.uid());
+            let to = format!("{}:{}", user.uid, user.gid);
             succeed(Command::new("chown").args(["-R", "-P", "-h", &from, &to, "--"]).arg(directory))?;
         }
         directory::note_work_user(&data, &user.name).map_err(at(&data))
@@ -90,7 +91,8 @@ pub fn run(args: &IsolateArgs) -> Result<(), IsolateError> {
     if has_systemd && systemctl(&["is-active", "--quiet", "capstan-guardian"]).is_ok() {
         // The node first moves its work to other nodes. Only a new guardian gets the capabilities.
         systemctl(&["stop", "capstan-guardian"])?;
-        let (changed, started) = (change(), systemctl(&["start", "capstan"]));
+        let changed = change();
+        let started = systemctl(&["start", "capstan"]);
         changed.and(started)?;
         println!("restarted the node: its work now runs as {}", user.name);
     } else {

@@ -33,8 +33,12 @@ impl TemporaryNode {
         fs::DirBuilder::new().mode(0o700).create(&directory)?;
         let listeners = [(); 2].map(|()| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)));
         let [http, peer] = listeners.map(|listener| Ok::<_, io::Error>(listener?.local_addr()?.to_string()));
-        let (address, peer, data) = (http?, peer?, directory.join("data").display().to_string());
-        let (listen, peer_listen, http) = (address.clone(), peer.clone(), address.clone());
+        let address = http?;
+        let peer = peer?;
+        let data = directory.join("data").display().to_string();
+        let listen = address.clone();
+        let peer_listen = peer.clone();
+        let http = address.clone();
         let config = toml! {
             node = { id = 1, data = data }
             http = { listen = listen }

@@ -140,7 +140,8 @@ fn text(plan: &RecoveryPlan) -> String {
         ),
     ];
     if *uncommitted > 0 {
-        let (entries, commands) = (count(*uncommitted, "entry"), count(plan.uncommitted_commands, "command"));
+        let entries = count(*uncommitted, "entry");
+        let commands = count(plan.uncommitted_commands, "command");
         lines.push(format!("             After that: {entries} ({commands}) that will take effect"));
     }
     lines.push(format!("LAST LEADER  {}", last_leader(plan)));
@@ -154,8 +155,8 @@ fn text(plan: &RecoveryPlan) -> String {
         "RESULT       a new cluster with this node alone. It refuses {}, which must join again",
         nodes(&plan.others)
     ));
-    let (requests, elsewhere) =
-        (count(plan.requests as u64, "request"), grouped(&(plan.requests_elsewhere as u64)));
+    let requests = count(plan.requests as u64, "request");
+    let elsewhere = grouped(&(plan.requests_elsewhere as u64));
     lines.push(format!(
         "             {requests} continue, {elsewhere} of them with tries that ran on other nodes"
     ));

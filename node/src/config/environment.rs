@@ -80,7 +80,9 @@ fn known() -> BTreeSet<String> {
     fn collect(command: &Command, into: &mut BTreeSet<String>) {
         let variables = command.get_arguments().filter_map(|arg| arg.get_env()?.to_str());
         into.extend(variables.map(str::to_owned));
-        command.get_subcommands().for_each(|command| collect(command, into));
+        for command in command.get_subcommands() {
+            collect(command, into);
+        }
     }
     let mut known = BTreeSet::new();
     collect(&ServerArgs::augment_args(Command::new("server")), &mut known);
@@ -138,7 +140,8 @@ mod tests {
 
     #[test]
     fn a_node_that_a_job_starts_ignores_the_name_of_the_machine() {
-        let (name, known) = (MACHINE_NAME, known());
+        let name = MACHINE_NAME;
+        let known = known();
         assert_eq!((known.contains(name), problem(name, &known)), (false, None));
     }
 

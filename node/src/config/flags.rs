@@ -118,7 +118,8 @@ mod tests {
     #[test]
     fn a_file_that_is_not_read_gets_a_warning() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let (without, usual) = (ServerArgs::default(), file.path());
+        let without = ServerArgs::default();
+        let usual = file.path();
         assert!(without.unread_file(usual).unwrap().ends_with(&format!("--config {}", usual.display())));
         assert_eq!(without.unread_file(&usual.with_extension("missing")), None);
         let with = ServerArgs { config: Some("other.toml".into()), ..ServerArgs::default() };

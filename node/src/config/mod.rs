@@ -215,7 +215,8 @@ impl Config {
 
     /// `host:port` of the HTTP API. `host` is that of this node.
     pub fn http_address(&self, host: &str) -> String {
-        let (is_given, listen) = (self.settings.peer.address.is_some(), self.http_listen);
+        let is_given = self.settings.peer.address.is_some();
+        let listen = self.http_listen;
         match self.me() {
             Some(me) if !is_given => me.http.clone(),
             // Only callers on this machine reach it, and only at this address.

@@ -22,8 +22,10 @@ pub(crate) fn cannot_read(path: &Path, error: &io::Error) -> String {
 }
 
 fn denied(path: &Path, owner: Uid, mode: u32, me: Uid) -> String {
-    let (path, is_mine) = (quoted(&path.to_string_lossy()), owner == me);
-    let (owner, me) = (user_name(owner), user_name(me));
+    let path = quoted(&path.to_string_lossy());
+    let is_mine = owner == me;
+    let owner = user_name(owner);
+    let me = user_name(me);
     let remedy = if is_mine {
         format!("chmod u+rX {path}")
     } else {
@@ -46,7 +48,8 @@ mod tests {
 
     #[test]
     fn the_owner_and_the_mode_are_named() {
-        let (file, root) = (Path::new("/my data/join.wanted"), Uid::from_raw(0));
+        let file = Path::new("/my data/join.wanted");
+        let root = Uid::from_raw(0);
         let text = denied(file, root, 0o100_600, Uid::from_raw(4_000_000_001));
         assert!(
             text.contains("belongs to user root with mode 600, and this node runs as 4000000001"),

@@ -97,7 +97,8 @@ mod tests {
     #[tokio::test]
     async fn a_full_socket_does_not_stop_the_reading() {
         let (mut near, mut far) = duplex(64);
-        let (mut frames, mut out) = (Frames::default(), BytesMut::from(&[7; 100][..]));
+        let mut frames = Frames::default();
+        let mut out = BytesMut::from(&[7; 100][..]);
         exchange(&mut near, &mut frames, &mut out, true).await.unwrap();
         assert_eq!(out.len(), 36, "the rest does not fit the socket");
 
@@ -118,7 +119,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_idle_connection_waits_until_it_ends() {
         let (mut near, far) = duplex(64);
-        let (mut frames, mut out) = (Frames::default(), BytesMut::new());
+        let mut frames = Frames::default();
+        let mut out = BytesMut::new();
         let idle = exchange(&mut near, &mut frames, &mut out, true);
         assert!(timeout(Duration::from_secs(1), idle).await.is_err());
         drop(far);

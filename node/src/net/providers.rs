@@ -39,7 +39,9 @@ impl ProviderCalls for HttpProviders {
         authorization: Option<String>,
         form: Option<String>,
     ) -> BoxFuture<'static, ProviderResponse> {
-        let (posts, url, ca) = (Arc::clone(&self.0), url.to_owned(), ca.to_owned());
+        let posts = Arc::clone(&self.0);
+        let url = url.to_owned();
+        let ca = ca.to_owned();
         Box::pin(async move {
             let permit = if form.is_some() { posts.acquire_owned().await.ok() } else { None };
             let called = spawn_blocking(move || {

@@ -24,7 +24,8 @@ impl Clock for SystemClock {
 /// A wall clock before 1970 gives zero.
 fn now(clock: ClockId) -> Duration {
     let time = clock_gettime(clock).expect("Linux has both clocks");
-    let (secs, nanos) = (u64::try_from(time.tv_sec()), u32::try_from(time.tv_nsec()));
+    let secs = u64::try_from(time.tv_sec());
+    let nanos = u32::try_from(time.tv_nsec());
     secs.ok().zip(nanos.ok()).map_or(Duration::ZERO, |(secs, nanos)| Duration::new(secs, nanos))
 }
 

@@ -96,7 +96,8 @@ impl WorkUser {
 }
 
 async fn run(guardian: &InstanceClient, spec: InstanceSpec) -> Result<String, ProgramFailed> {
-    let (program, directory) = (spec.program.clone(), spec.home.display().to_string());
+    let program = spec.program.clone();
+    let directory = spec.home.display().to_string();
     let started = guardian.start(spec).await.map_err(no_status)?;
     let ended = started.end.await.map_err(|_| no_status("the guardian is gone"))?;
     let output = String::from_utf8_lossy(&ended.held.bytes).trim().to_owned();

@@ -76,7 +76,8 @@ mod tests {
         fn bytes(message: impl Serialize) -> Vec<u8> {
             postcard::to_stdvec(&message).unwrap()
         }
-        let (size, data) = (Some(TerminalSize { rows: 24, columns: 80 }), ExecBytes(vec![255]));
+        let size = Some(TerminalSize { rows: 24, columns: 80 });
+        let data = ExecBytes(vec![255]);
         let start = ExecStart { command: vec!["a".to_owned()], terminal: size, ..ExecStart::default() };
         let create = CREATE_EXEC.request(&(Author::anonymous(), 7, start));
         assert_eq!(bytes(create), [19, 0, 0, 0, 7, 1, 1, 97, 0, 0, 1, 24, 80, 0]);

@@ -100,7 +100,8 @@ impl InstanceOutput for Outputs {
             let read = of_this_node(&self.directories, query);
             return read.map(move |read| read.map_err(|error| failed(error.to_string()))).boxed();
         }
-        let (has_tags, version) = ((self.has_tags)(node), query.version);
+        let has_tags = (self.has_tags)(node);
+        let version = query.version;
         let request = match query.grep.clone() {
             grep if has_tags => READ_TAGGED_OUTPUT.request(&(query, grep, version)),
             None => READ_OUTPUT.request(&query),
@@ -233,7 +234,8 @@ mod tests {
         for number in 0..lines {
             let stream = if number % 2 == 0 { Stream::Stdout } else { Stream::Stderr };
             let text = format!("{number} {}", "x".repeat(1_000));
-            let (at, version) = (Timestamp(number), [None, Some(1), Some(2)][number as usize % 3]);
+            let at = Timestamp(number);
+            let version = [None, Some(1), Some(2)][number as usize % 3];
             let event = (number == 4).then(|| r#"{"type":"exited","status":3}"#.to_owned());
             writer.append(&OutputRecord { at, stream, version, event, source: "APP".into(), text }).unwrap();
         }
@@ -277,13 +279,16 @@ mod tests {
         let (first, second) = pair(directory.path());
         write(&first, &key(), 400);
         for reader in [&first, &second] {
-            let (mut seen, mut query, mut pages) = (Vec::new(), everything(), 0);
+            let mut seen = Vec::new();
+            let mut query = everything();
+            let mut pages = 0;
             loop {
                 let page = reader.read(NodeId(1), query.clone()).await.unwrap();
                 assert!(page.is_known);
                 assert!(page.lines.len() < 200, "a page is bounded");
                 seen.extend(page.lines.iter().map(|line| line.at.0));
-                (query.from, pages) = (OutputFrom::Place(page.next), pages + 1);
+                query.from = OutputFrom::Place(page.next);
+                pages += 1;
                 if page.is_last {
                     break;
                 }

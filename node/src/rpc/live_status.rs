@@ -47,8 +47,9 @@ impl Tries {
     pub(super) fn statuses(&self, request: Option<RequestId>) -> BoxFuture<'static, Vec<TryStatus>> {
         let sources = match &self.list {
             TryList::State(cluster) => {
-                let (view, me, source) =
-                    (cluster.view(), cluster.incarnation(), |it: RunningTry<'_>| self.source(&it));
+                let view = cluster.view();
+                let me = cluster.incarnation();
+                let source = |it: RunningTry<'_>| self.source(&it);
                 match request {
                     Some(id) => view.state().running_of(me, id).filter_map(source).take(TRIES_MAX).collect(),
                     None => view.state().running_under(me).filter_map(source).take(TRIES_MAX).collect(),
@@ -67,10 +68,11 @@ impl Tries {
 
     fn source(&self, running: &RunningTry<'_>) -> Option<(TryKey, Source)> {
         let key = TryKey::from(&running.id);
-        let (terms, job_type) = (&running.live.terms, &*running.spec.job_type);
-        let has_secrets = terms.jobs.get(&running.place).is_some_and(|job| job.secrets.is_some());
+        let policy = &running.live.policy;
+        let job_type = &*running.spec.job_type;
+        let has_secrets = policy.jobs.get(&running.place).is_some_and(|job| job.secrets.is_some());
         // The bytes of these jobs do not describe their runs.
-        if terms.frame.is_some() || has_secrets || job_type == container::NAME {
+        if policy.frame.is_some() || has_secrets || job_type == container::NAME {
             return Some((
                 key,
                 if job_type == "sleep" { Source::Fixed("sleeping") } else { Source::Process(key.into()) },
@@ -143,7 +145,8 @@ mod tests {
     use super::*;
 
     fn status(bytes: usize) -> TryStatus {
-        let (request, job) = (RequestId([1; 12]), JobId(*b"job1"));
+        let request = RequestId([1; 12]);
+        let job = JobId(*b"job1");
         TryStatus { request, job, try_no: TryNo(1), status: "x".repeat(bytes) }
     }
 

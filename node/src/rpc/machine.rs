@@ -44,7 +44,8 @@ impl OwnMachine {
 
     pub(crate) fn note_address(&self, host: &str) {
         let Some(address) = host.parse().ok().filter(|it: &IpAddr| !it.is_loopback()) else { return };
-        let (data, is_own) = (&self.keeper.data, !is_foreign(address));
+        let data = &self.keeper.data;
+        let is_own = !is_foreign(address);
         if is_own && let Err(error) = directory::note_own_address(data, host) {
             tracing::warn!(%error, "cannot store the address of this machine");
         }

@@ -38,7 +38,8 @@ impl ActorThread {
         let stop = CancellationToken::new();
         let (ends, ended) = oneshot::channel();
         let (asks, mut asked) = mpsc::channel(1);
-        let (runtime, stopped) = (Handle::current(), stop.clone());
+        let runtime = Handle::current();
+        let stopped = stop.clone();
         thread::Builder::new().name("actors".to_owned()).spawn(move || {
             // Dropped when the thread ends, even by a panic. That signals the end.
             let _ends = ends;

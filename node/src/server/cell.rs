@@ -73,8 +73,9 @@ pub(super) fn disk_keeper(
     executor: &Arc<HostExecutor>,
     caches: CacheStore,
 ) -> io::Result<DiskKeeper> {
-    let (data, work, settings) =
-        (config.data.canonicalize()?, executor.work_directory(), &config.settings.cell);
+    let data = config.data.canonicalize()?;
+    let work = executor.work_directory();
+    let settings = &config.settings.cell;
     let Volumes { directory: volumes, user, .. } = volumes(config, executor)?;
     Ok(DiskKeeper {
         directories: work
@@ -127,7 +128,8 @@ pub(super) async fn make_cell(
     if let Some(images) = images {
         images.try_out().await.map_err(|failed| ServerError::Containers(failed.message))?;
     }
-    let (guardian, kept_count) = (executor.instances(), kept.len());
+    let guardian = executor.instances();
+    let kept_count = kept.len();
     let unlimited = guardian.unlimited().await?;
     for Unlimited { limit, reason } in &unlimited {
         warn!(%limit, %reason, "this machine does not support a limit of instances and tasks");

@@ -88,7 +88,8 @@ impl Health {
             let alarmed = names
                 .filter_map(|name| cluster.view().state().named(&name).map(|node| (name, node)))
                 .collect();
-            let (mut all, own) = (facts_of(&*transport, alarmed).await, own.clone());
+            let mut all = facts_of(&*transport, alarmed).await;
+            let own = own.clone();
             let mut own = spawn_blocking(move || own.facts()).await.unwrap_or_default();
             // The status has the disk of the data directory already.
             own.disks.drain(..own.disks.len().min(1));

@@ -52,7 +52,8 @@ impl Machine {
         let mut tick = interval(POLL_INTERVAL);
         loop {
             tick.tick().await;
-            let (view, now) = (self.cluster.view(), SystemClock.wall());
+            let view = self.cluster.view();
+            let now = SystemClock.wall();
             let free = self.cluster.space().ok().map(|space| space.free);
             self.seen().poll(free, view.state(), now);
         }
@@ -114,7 +115,8 @@ fn full_in(free: &VecDeque<u64>) -> Option<Duration> {
     }
     let half = free.len() / 2;
     let average = |from: usize| free.range(from..from + half).sum::<u64>() / half as u64;
-    let (before, after) = (average(0), average(free.len() - half));
+    let before = average(0);
+    let after = average(free.len() - half);
     let lost_per_poll = before.saturating_sub(after) / half as u64;
     let looks = free.back()?.checked_div(lost_per_poll)?;
     Some(POLL_INTERVAL.saturating_mul(u32::try_from(looks).unwrap_or(u32::MAX)))

@@ -103,7 +103,8 @@ fn run_node(
     let resolver = Resolver::of(&config.data);
     startup::addresses::resolve(&mut config, &resolver)?;
     log_start(&config);
-    let (data, worker_threads) = (config.data.clone(), config.worker_threads);
+    let data = config.data.clone();
+    let worker_threads = config.worker_threads;
     let begun = if config.start.is_worker() {
         PreparedRole::Worker(Box::new(WorkerStart::begin(config, resolver)?))
     } else {
@@ -190,7 +191,8 @@ async fn run_begun(
     supervision: Supervision,
     descriptors: &Descriptors,
 ) -> Result<ExitReason, ServerError> {
-    let (systemd, vital) = (Systemd::of_environment(), watch::Sender::new(None));
+    let systemd = Systemd::of_environment();
+    let vital = watch::Sender::new(None);
     tokio::spawn(systemd.clone().report_progress(vital.subscribe()));
     let mut stop = Stop::listen(supervision).map_err(ServerError::system("listen to signals"))?;
     let preparation = match begun {

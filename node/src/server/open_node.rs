@@ -33,7 +33,9 @@ impl OpenNode {
     pub(super) fn may_start(&self) -> Result<(), ServerError> {
         let Self { config, cluster: handle, .. } = self;
         if let Some(removed) = removal(handle) {
-            let (node, cluster, data) = (handle.node_id(), handle.cluster_id(), config.data.clone());
+            let node = handle.node_id();
+            let cluster = handle.cluster_id();
+            let data = config.data.clone();
             return Err(ServerError::Removed { node, cluster, removed: Box::new(removed), data });
         }
         // A node that has joined a cluster may not know the rules for callers yet: see `callers`.

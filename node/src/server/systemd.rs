@@ -179,7 +179,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn three_slow_parts_delay_the_report_only_once() {
-        let (patience, start) = (Duration::from_secs(10), Instant::now());
+        let patience = Duration::from_secs(10);
+        let start = Instant::now();
         all_answered(patience, sleep(patience), sleep(patience), sleep(patience)).await;
         assert!(start.elapsed() < patience * 2, "{:?}", start.elapsed());
     }

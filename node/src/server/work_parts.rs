@@ -162,12 +162,13 @@ impl Host {
 
     /// Serves the calls of other nodes about the work of this machine.
     pub(super) fn dispatcher(&self, config: &Config, cell: Option<&CellTools>, list: TryList) -> Dispatcher {
-        let (directories, drivers) =
-            (CellDirectories::of(&config.data), cell.map(|cell| Arc::clone(&cell.drivers)));
+        let directories = CellDirectories::of(&config.data);
+        let drivers = cell.map(|cell| Arc::clone(&cell.drivers));
         let of_work =
             self.executor.work_directory().map_or(directories.clone(), |work| directories.with_work_in(work));
         let sessions = Sessions::new(drivers, of_work.downloads, self.sessions.clone());
-        let (guardian, sampler) = (self.executor.instances(), UsageSampler::default());
+        let guardian = self.executor.instances();
+        let sampler = UsageSampler::default();
         let logs = Arc::new(LogFiles {
             directory: LogDirectory::of(&config.data),
             guardian: self.executor.guardian_client().clone(),

@@ -98,7 +98,8 @@ impl Browser {
         let mut process = command.spawn().unwrap();
         let commands = process.stdin.take().expect("it is piped");
         let messages = BufReader::new(process.stdout.take().expect("it is piped"));
-        let (loaded, log) = (HashSet::new(), Vec::new());
+        let loaded = HashSet::new();
+        let log = Vec::new();
         Some(Self { process, commands, messages, last_id: 0, loaded, log, directory })
     }
 
@@ -202,7 +203,8 @@ impl Browser {
         }
         bytes.pop();
         let message: Value = serde_json::from_slice(&bytes).unwrap();
-        let (method, params) = (message["method"].as_str().unwrap_or_default(), &message["params"]);
+        let method = message["method"].as_str().unwrap_or_default();
+        let params = &message["params"];
         if method == "Page.lifecycleEvent" && params["name"] == "load" {
             self.loaded.insert(text(params["loaderId"].clone()));
         }

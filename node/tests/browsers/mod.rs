@@ -147,7 +147,8 @@ async fn attack(browser: &mut Browser, cluster: &Client, node: SocketAddr, heade
     // For a browser the first name is the same site as the node, but another origin.
     for name in ["127.0.0.1", EVIL] {
         let refused_before = refused(node, header).await;
-        let (page, redirect) = (url(name, site.address), format!("{}/redirect", url(name, site.address)));
+        let page = url(name, site.address);
+        let redirect = format!("{}/redirect", url(name, site.address));
         let page = browser.open(&page).await;
         browser.run(&page, &ATTACK.replace("TARGET", &target).replace("REDIRECT", &redirect)).await;
         let refused = refused(node, header).await - refused_before;

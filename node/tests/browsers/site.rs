@@ -61,7 +61,8 @@ async fn pass_on(mut stream: TcpStream, to: SocketAddr) -> std::io::Result<()> {
 /// Responds to one call after its last byte.
 async fn answer(stream: TcpStream) -> std::io::Result<()> {
     let mut stream = BufReader::new(stream);
-    let (mut first, mut line) = (String::new(), String::new());
+    let mut first = String::new();
+    let mut line = String::new();
     stream.read_line(&mut first).await?;
     let mut bytes = 0;
     while line != "\r\n" {

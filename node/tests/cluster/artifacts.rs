@@ -20,7 +20,8 @@ struct World {
 impl World {
     async fn start() -> Self {
         let cluster = Cluster::start_newest(Plan::default()).await;
-        let (user, dir) = (User::of(&cluster.addresses(&[1, 2, 3])), cluster.directory.path().to_owned());
+        let user = User::of(&cluster.addresses(&[1, 2, 3]));
+        let dir = cluster.directory.path().to_owned();
         Self { cluster, user, dir }
     }
 
@@ -66,7 +67,8 @@ finally:
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn files_reach_later_steps_people_and_a_retry() {
     let mut world = World::start().await;
-    let (token, worker) = (world.cluster.invite_workers(1).await, world.cluster.place_worker(""));
+    let token = world.cluster.invite_workers(1).await;
+    let worker = world.cluster.place_worker("");
     world.cluster.join_worker(worker, &token).await;
     let (ran, id) = world.run(BUILD).await;
     let published = fs::read_to_string(world.dir.join("published")).ok();

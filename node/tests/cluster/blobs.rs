@@ -34,7 +34,8 @@ async fn slow_an_artifact_survives_a_lost_server_and_a_damaged_copy_within_its_q
     let [file, gate] = ["steps.yaml", "gate"].map(|name| cluster.directory.path().join(name));
     let steps = STEPS.replace("STAY", cluster.script("stay.sh").to_str().unwrap());
     fs::write(&file, steps.replace("GATE", gate.to_str().unwrap())).unwrap();
-    let (user, run) = (User::of(&cluster.addresses(&[2, 3])), ["run", file.to_str().unwrap()]);
+    let user = User::of(&cluster.addresses(&[2, 3]));
+    let run = ["run", file.to_str().unwrap()];
     user.done(&["settings", "set", "blob_quota_mb", "5"]).await;
 
     let mut output = user.follow(&run);
@@ -67,7 +68,8 @@ async fn an_upload_needs_room_only_on_a_majority() {
     let file = cluster.directory.path().join("steps.yaml");
     let steps = "steps: {a: {run: head -c 1M /dev/urandom >x, artifacts: x}}";
     fs::write(&file, format!("where: {{name: {}}}\n{steps}", cluster.node(1).name)).unwrap();
-    let (user, run) = (User::of(&cluster.addresses(&[3])), ["run", file.to_str().unwrap()]);
+    let user = User::of(&cluster.addresses(&[3]));
+    let run = ["run", file.to_str().unwrap()];
 
     let first = Ballast::leaving(&cluster.node(1).data, 2 * RESERVE_BYTES);
     user.done(&run).await;

@@ -31,7 +31,9 @@ async fn deploy(user: &User, action: &Value) -> (String, i32) {
     lrp["health"] = json!({ "tcp": 8080 });
     lrp["stop"] = json!({ "after": "0s" });
     lrp["update"] = json!({ "healthy_for": "100ms", "at_once": 2 });
-    let (blue, lrp, routes) = (format!("blue={GUID}"), format!("lrp:={lrp}"), format!("routes:={ROUTES}"));
+    let blue = format!("blue={GUID}");
+    let lrp = format!("lrp:={lrp}");
+    let routes = format!("routes:={ROUTES}");
     // Older callers also name the LRP that the new version used to have.
     let line = ["request", "start", "deploy-blue-green", &blue, "green=green-app", &lrp, &routes, "--wait"];
     let ran = user.run(&line).await;

@@ -77,13 +77,15 @@ async fn up_continues_after_failures_changes_only_what_differs_and_down_keeps_th
     }
     let registry = Registry::start();
     let mut cluster = Cluster::start_single(Plan { cell: ", images = true", ..Plan::default() }).await;
-    let (dir, image) = (cluster.directory.path().join("project"), registry.tag("busybox", "app:1"));
+    let dir = cluster.directory.path().join("project");
+    let image = registry.tag("busybox", "app:1");
     fs::create_dir_all(dir.join("www")).unwrap();
     fs::write(dir.join("www/page"), "page\n").unwrap();
     fs::write(dir.join("compose.yaml"), FILE).unwrap();
     let variables = [("IMAGE", &*format!("{image}x")), ("SEED", "late"), ("STATUS", "3"), ("TOKEN", "one")];
     let variables = variables.map(|(name, value)| (name, value.to_owned())).into();
-    let (user, client) = (User::of(&cluster.addresses(&[1])), cluster.node(1).client());
+    let user = User::of(&cluster.addresses(&[1]));
+    let client = cluster.node(1).client();
     let mut shop = Project { dir, user, client, variables };
 
     shop.ends("up", 1, &["compose.yaml:4: services.db: ", "compose.yaml:13: services.web: "]).await;
@@ -180,10 +182,12 @@ async fn the_commands_of_docker_work_on_single_services() {
     }
     let registry = Registry::start();
     let mut cluster = Cluster::start_single(Plan { cell: ", images = true", ..Plan::default() }).await;
-    let (dir, image) = (cluster.directory.path().join("project"), registry.tag("busybox", "app:1"));
+    let dir = cluster.directory.path().join("project");
+    let image = registry.tag("busybox", "app:1");
     fs::create_dir_all(&dir).unwrap();
     fs::write(dir.join("compose.yaml"), ENTANGLED).unwrap();
-    let (user, client) = (User::of(&cluster.addresses(&[1])), cluster.node(1).client());
+    let user = User::of(&cluster.addresses(&[1]));
+    let client = cluster.node(1).client();
     let shop = Project { dir, user, client, variables: [("IMAGE", image.clone())].into() };
 
     assert_eq!(shop.run("config --services").await.out, "many\none\ntwo\n");
@@ -222,11 +226,13 @@ async fn up_leaves_a_service_of_the_previous_release_until_it_is_recreated() {
     }
     let registry = Registry::start();
     let mut cluster = Cluster::start_single(Plan { cell: ", images = true", ..Plan::default() }).await;
-    let (dir, image) = (cluster.directory.path().join("project"), registry.tag("busybox", "app:1"));
+    let dir = cluster.directory.path().join("project");
+    let image = registry.tag("busybox", "app:1");
     fs::create_dir_all(&dir).unwrap();
     let file = "name: shop\nservices: {db: {image: $IMAGE, command: sleep 1000, init: true, restart: 'no'}}";
     fs::write(dir.join("compose.yaml"), file).unwrap();
-    let (user, client) = (User::of(&cluster.addresses(&[1])), cluster.node(1).client());
+    let user = User::of(&cluster.addresses(&[1]));
+    let client = cluster.node(1).client();
     let manifest = json!({
         "name": "shop-db", "domain": "shop", "image": image, "restart": "on-failure",
         "annotation": r#"{"compose_service":"db"}"#, "network": {"name": "shop", "names": ["db"]},
@@ -272,7 +278,8 @@ async fn no_command_hides_a_failure_or_takes_data_unasked() {
     fs::write(dir.join("compose.yaml"), FRAGILE).unwrap();
     fs::write(dir.join("other.yaml"), "services: {a: {image: $IMAGE, volumes: ['d:/d']}}\nvolumes: {d: }")
         .unwrap();
-    let (user, client) = (User::of(&cluster.addresses(&[1])), cluster.node(1).client());
+    let user = User::of(&cluster.addresses(&[1]));
+    let client = cluster.node(1).client();
     let variables = [
         ("IMAGE", registry.image("busybox")),
         ("REDIS", registry.image("redis")),
@@ -333,7 +340,8 @@ async fn releases_roll_back_without_files_and_nothing_replaces_data_unasked() {
     let dir = cluster.directory.path().join("project");
     fs::create_dir_all(dir.join("rows")).unwrap();
     fs::write(dir.join("compose.yaml"), RELEASED).unwrap();
-    let (user, client) = (User::of(&cluster.addresses(&[1])), cluster.node(1).client());
+    let user = User::of(&cluster.addresses(&[1]));
+    let client = cluster.node(1).client();
     let mut shop = Project {
         dir,
         user,

@@ -39,7 +39,8 @@ async fn get(address: SocketAddr, path: &str) -> String {
 
 /// Runs a task, and returns its result or the reason of its failure.
 async fn result_of(cluster: &mut Cluster, guid: &str, mut task: Value) -> String {
-    (task["task_guid"], task["domain"]) = (json!(guid), json!("tests"));
+    task["task_guid"] = json!(guid);
+    task["domain"] = json!("tests");
     task["result_file"] = json!("/tmp/result");
     call(cluster, "POST", "/v1/tasks", &task, 201).await;
     let task = completed(cluster, guid).await;
@@ -54,7 +55,8 @@ async fn a_container_serves_other_cells_outlives_its_node_and_survives_a_bad_upd
     let registry = Registry::start();
     let plan = Plan { cell: WITH_IMAGES, guardians: true, ..Plan::default() };
     let mut cluster = Cluster::start_newest(plan).await;
-    let (image, fixed) = (registry.image("web"), free_address());
+    let image = registry.image("web");
+    let fixed = free_address();
     let mut web = json!({
         "name": GUID, "image": image, "cell": "cell-1", "ports": [8080], "publish": [format!("{fixed}:8080")],
         "network": { "name": "shop", "names": ["web"] },
@@ -104,10 +106,12 @@ async fn the_actions_of_diego_run_in_a_container_with_secrets_and_volumes() {
     if !allow_containers() {
         return;
     }
-    let (registry, directory) = (Registry::start(), tempfile::tempdir().unwrap());
+    let registry = Registry::start();
+    let directory = tempfile::tempdir().unwrap();
     let (url, asked) = serve(archive(directory.path())).await;
     let mut cluster = Cluster::start_newest(Plan { cell: WITH_IMAGES, ..Plan::default() }).await;
-    let (user, secret) = (User::of(&cluster.addresses(&[1])), directory.path().join("secret"));
+    let user = User::of(&cluster.addresses(&[1]));
+    let secret = directory.path().join("secret");
     fs::write(&secret, "correct-horse").unwrap();
     user.done(&["secret", "put", "token", "--file", secret.to_str().unwrap()]).await;
     user.done(&["volume", "create", "data", "--cell", "cell-2"]).await;
@@ -119,8 +123,8 @@ async fn the_actions_of_diego_run_in_a_container_with_secrets_and_volumes() {
     let report = "echo $TOKEN; echo $(id -un) ${#TOKEN} $(wc -c < /run/secrets/token) $(cat /data/seed) > /data/report";
     let upload =
         json!({ "upload": { "from": "/data/report", "to": format!("{url}/reports"), "user": "app" } });
-    let (busybox, volumes) =
-        (rootfs(&registry.image("busybox")), json!([{ "name": "data", "path": "/data" }]));
+    let busybox = rootfs(&registry.image("busybox"));
+    let volumes = json!([{ "name": "data", "path": "/data" }]);
     let lrp = json!({
         "process_guid": GUID, "domain": "tests", "instances": 1, "rootfs": busybox, "ports": [8080],
         "secrets": { "TOKEN": "token", "LD_PRELOAD": "token" }, "secret_files": { "token": "token" },
@@ -196,7 +200,8 @@ fn run_alone_as(cluster: &mut Cluster, id: u32) {
     fs::write(&wrapper, format!("#!/bin/sh\nHOME={top:?} exec {as_user} {binary:?} \"$@\"\n")).unwrap();
     fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755)).unwrap();
     std::os::unix::fs::chown(&top, Some(id), None).unwrap();
-    (node.program, node.is_isolated) = (wrapper, false);
+    node.program = wrapper;
+    node.is_isolated = false;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -208,7 +213,8 @@ async fn a_user_without_ids_restores_a_cell_and_is_told_to_isolate_it() {
     let mut cluster = Cluster::place(1).await;
     run_alone_as(&mut cluster, DAEMON);
     let [backup, restored] = ["a.backup", "restored"].map(|name| cluster.directory.path().join(name));
-    let (node, backup) = (cluster.node(1), backup.to_str().unwrap());
+    let node = cluster.node(1);
+    let backup = backup.to_str().unwrap();
     node.start_with(&["--found", "--cell-enabled", "false"]);
     node.ready().await;
     let token = fs::read_to_string(node.data.join("admin-token")).unwrap();

@@ -99,7 +99,8 @@ async fn a_directory_of_another_node_is_refused_at_start() {
 async fn a_second_process_on_a_directory_fails_and_the_first_one_runs_on() {
     let mut cluster = Cluster::start().await;
     let writers = Writers::start(&cluster, 4);
-    let (config, pid) = (cluster.node(1).config.clone(), cluster.node(1).pid());
+    let config = cluster.node(1).config.clone();
+    let pid = cluster.node(1).pid();
 
     let same_ports = run_to_its_end(&config);
     let text = String::from_utf8_lossy(&same_ports.stderr);
@@ -129,7 +130,8 @@ fn other_config(node: &Node, data: &Path) -> PathBuf {
     let path = node.config.with_extension("other.toml");
     let text = fs::read_to_string(&node.config).unwrap();
     let text = text.replace(&format!("{:?}", node.data), &format!("{data:?}"));
-    let (http, peer) = (free_address(), free_address());
+    let http = free_address();
+    let peer = free_address();
     let listen = format!("http = {{ listen = \"{http}\" }}\npeer = {{ listen = \"{peer}\" }}\n");
     fs::write(&path, format!("{listen}{text}")).unwrap();
     path

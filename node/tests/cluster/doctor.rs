@@ -157,10 +157,14 @@ async fn the_doctor_names_all_problems_of_a_neglected_cluster() {
     }
     doctor.finds(&planted).await;
 
-    (1..=4).for_each(|node| cluster.cables.set_whole(node, false));
+    for node in 1..=4 {
+        cluster.cables.set_whole(node, false);
+    }
     let next = doctor.next_after("no_leader").await;
     assert!(next.contains("open the peer port (8741) between all nodes"), "{next}");
-    (1..=4).for_each(|node| cluster.cables.set_whole(node, true));
+    for node in 1..=4 {
+        cluster.cables.set_whole(node, true);
+    }
     cluster.all_ready().await;
     cluster.end().await;
 }

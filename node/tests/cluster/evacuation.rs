@@ -22,11 +22,13 @@ async fn an_instance_without_another_cell_keeps_running() {
     let before = running(&mut cluster, 2, |_| true).await;
     let pids_before = pids(&before).await;
     let mut filler = serving(1);
-    (filler["process_guid"], filler["action"]) = (json!("filler"), script("sleep 1000"));
+    filler["process_guid"] = json!("filler");
+    filler["action"] = script("sleep 1000");
     desire(&mut cluster, &filler).await;
 
     let user = User::of(&cluster.addresses(&[1, 2, 3]));
-    let (node, cell) = (node_of(&before[0]), before[0].cell_id.clone());
+    let node = node_of(&before[0]);
+    let cell = before[0].cell_id.clone();
     let name = cluster.node(1).client().machine(&node.to_string()).await.unwrap().name;
     let ran = user.run(&["cell", "evacuate", &cell, "--wait", "--wait-max", "5s"]).await;
     let expected = format!(
@@ -77,7 +79,8 @@ async fn a_node_that_stops_keeps_the_stop_rules_of_its_instances() {
         format!("at=$(date +%s%N); sleep 0.3; echo $at > {}/$INSTANCE_GUID; exit", directory.display());
     let mut lrp = serving(1);
     lrp["action"] = script(&format!("trap '{trap}' TERM; python3 -m http.server $CAPSTAN_PORT_8080 & wait"));
-    (lrp["health"], lrp["stop"]) = (json!({ "tcp": 8080 }), json!({ "after": "2s" }));
+    lrp["health"] = json!({ "tcp": 8080 });
+    lrp["stop"] = json!({ "after": "2s" });
     call(&mut cluster, "PUT", &format!("/cluster/v1/lrps/{GUID}"), &lrp, 202).await;
     let signalled_at = |guid: &str| -> i64 {
         fs::read_to_string(directory.join(guid)).expect("it has ended by itself").trim().parse().unwrap()
@@ -105,7 +108,8 @@ async fn a_wait_for_a_stop_returns_after_the_processes_have_ended() {
     cluster.join_worker(worker, &token).await;
     let user = User::of(&cluster.addresses(&[1, 2, 3]));
     let mut lrp = serving(4);
-    (lrp["health"], lrp["stop"]) = (json!({ "tcp": 8080 }), json!({ "after": "3s" }));
+    lrp["health"] = json!({ "tcp": 8080 });
+    lrp["stop"] = json!({ "after": "3s" });
     let path = format!("/cluster/v1/lrps/{GUID}");
     call(&mut cluster, "PUT", &path, &lrp, 202).await;
 

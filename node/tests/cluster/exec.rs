@@ -52,8 +52,11 @@ impl Stage {
     async fn start(plan: Plan, mut lrp: Value) -> Self {
         let mut cluster = Cluster::start_newest(plan).await;
         call(&mut cluster, "PUT", "/cluster/v1/secrets/db", &json!(12_345_678), 200).await;
-        (lrp["process_guid"], lrp["domain"], lrp["instances"]) = (json!(GUID), json!("tests"), json!(1));
-        (lrp["env"], lrp["secrets"]) = (json!([{ "name": "COLOR", "value": "red" }]), json!({ "DB": "db" }));
+        lrp["process_guid"] = json!(GUID);
+        lrp["domain"] = json!("tests");
+        lrp["instances"] = json!(1);
+        lrp["env"] = json!([{ "name": "COLOR", "value": "red" }]);
+        lrp["secrets"] = json!({ "DB": "db" });
         desire(&mut cluster, &lrp).await;
         let cell = node_of(&running(&mut cluster, 1, |_| true).await[0]);
         let user = User::of(&cluster.addresses(&cluster.others(cell)));
@@ -85,7 +88,8 @@ impl Stage {
 
     /// Starts [`LINGERS`], and returns the ids of its processes.
     async fn linger(&self) -> (Child, Vec<i32>) {
-        let (mut client, mut line) = (self.exec(&[], LINGERS).spawn().unwrap(), String::new());
+        let mut client = self.exec(&[], LINGERS).spawn().unwrap();
+        let mut line = String::new();
         let mut stdout = BufReader::new(client.stdout.as_mut().unwrap());
         timeout(PATIENCE, stdout.read_line(&mut line)).await.unwrap().unwrap();
         let pids: Vec<i32> = line.split_whitespace().map(|pid| pid.parse().unwrap()).collect();

@@ -283,9 +283,15 @@ fn retain(value: &mut Value, is_kept: &dyn Fn(&str) -> bool) {
     match value {
         Value::Object(members) => {
             members.retain(|name, _| is_kept(name));
-            members.values_mut().for_each(|member| retain(member, is_kept));
+            for member in members.values_mut() {
+                retain(member, is_kept);
+            }
         }
-        Value::Array(elements) => elements.iter_mut().for_each(|element| retain(element, is_kept)),
+        Value::Array(elements) => {
+            for element in elements.iter_mut() {
+                retain(element, is_kept);
+            }
+        }
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
     }
 }

@@ -20,7 +20,8 @@ async fn run(cluster: &Cluster, steps: Value) -> (String, String) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_long_output_arrives_whole_and_masked_until_its_machine_is_gone() {
     let mut cluster = Cluster::start_newest(Plan::default()).await;
-    let (token, worker) = (cluster.invite_workers(1).await, cluster.place_worker(""));
+    let token = cluster.invite_workers(1).await;
+    let worker = cluster.place_worker("");
     cluster.join_worker(worker, &token).await;
     cluster.node(1).client().put_secret("key", "correct-horse".to_owned()).await.unwrap();
     let directory = cluster.worker(worker).data.join("job-output");

@@ -66,7 +66,8 @@ async fn a_login_trusts_only_the_named_ca_and_outlives_its_node() {
     }
 
     // A variable wins over the context, and work gets the context only if it asks for it.
-    let (second, in_job) = (format!("http://{}", nodes[1]), ("CAPSTAN_NODE_DIR", "/job"));
+    let second = format!("http://{}", nodes[1]);
+    let in_job = ("CAPSTAN_NODE_DIR", "/job");
     for variables in [&[("CAPSTAN_ADDR", &*second)][..], &[("CAPSTAN_ADDR", &*url), in_job]] {
         let variables = [variables, &[("CAPSTAN_CA", &*fingerprint)]].concat();
         let (code, said) = laptop(&home, &variables, &["token", "ls"]).await;

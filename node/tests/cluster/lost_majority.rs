@@ -30,7 +30,8 @@ async fn the_node_that_is_left_continues_after_its_operator_has_typed_the_number
         cluster.join(&InvitationCreate::default()).await;
     }
     cluster.voters_are(&[1, 2, 3]).await;
-    let (worker, token) = (cluster.place_worker(""), cluster.invite_workers(1).await);
+    let worker = cluster.place_worker("");
+    let token = cluster.invite_workers(1).await;
     cluster.join_worker(worker, &token).await;
     // A follower has no entries of its own, so the indexes of its log mean the same on all nodes.
     let leader = cluster.leader().await;
@@ -143,8 +144,10 @@ pub(crate) fn recover(data: &Path, typed: &str) -> Recovery {
     command.arg("recover").arg("--data").arg(data);
     let command = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();
-    let (mut stdin, mut stdout) = (child.stdin.take().unwrap(), child.stdout.take().unwrap());
-    let (mut said, mut byte) = (Vec::new(), [0]);
+    let mut stdin = child.stdin.take().unwrap();
+    let mut stdout = child.stdout.take().unwrap();
+    let mut said = Vec::new();
+    let mut byte = [0];
     while !said.ends_with(b" to continue: ") && stdout.read(&mut byte).unwrap() > 0 {
         said.extend(byte);
     }

@@ -125,8 +125,8 @@ async fn events_show_the_changes_of_an_lrp_in_order() {
     let instance = running(&mut cluster, 1, |_| true).await.remove(0);
     user[0].done(&["lrp", "rm", GUID]).await;
 
-    let (cell, ports) =
-        (instance.cell_id.replace("cell-", "n"), format!("8080→{}", instance.ports[0].host_port));
+    let cell = instance.cell_id.replace("cell-", "n");
+    let ports = format!("8080→{}", instance.ports[0].host_port);
     let expected = [
         ("desired_lrp_created", "some-app was created with 1 instance".to_owned()),
         ("actual_lrp_created", "some-app/0 waits for a cell".to_owned()),
@@ -207,7 +207,8 @@ async fn tasks_cells_and_domains_are_shown() {
     let task = |guid: &str, text: &str| {
         let mut task =
             json!({ "task_guid": guid, "domain": "tests", "rootfs": "preloaded:host", "memory_mb": 8 });
-        (task["action"], task["result_file"]) = (script(text), json!(result));
+        task["action"] = script(text);
+        task["result_file"] = json!(result);
         manifest(&cluster, &task)
     };
     let works = format!("printf 42 > {}", result.display());

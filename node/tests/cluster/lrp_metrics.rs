@@ -98,7 +98,8 @@ async fn every_node_shows_the_metrics_of_the_cluster_and_its_own() {
     sum_is(&cluster, "capstan_convergence_passes_total", |passes| passes >= 1.0).await;
 
     // A crashed instance starts again at once, on any cell.
-    let (crashed, process) = (node_of(&lrps[0]), pid(&lrps[0]).await);
+    let crashed = node_of(&lrps[0]);
+    let process = pid(&lrps[0]).await;
     kill(Pid::from_raw(process), Signal::SIGKILL).unwrap();
     let line = "capstan_cell_instances_total{what=\"crashed\"}";
     until(line, async || (value(cluster.node(crashed), line).await == Some(1.0)).then_some(())).await;

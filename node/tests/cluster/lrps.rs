@@ -204,7 +204,8 @@ async fn a_restarted_node_begins_without_its_earlier_instances() {
     desire(&mut cluster, &serving(3)).await;
     let before = running(&mut cluster, 3, |_| true).await;
     let lost = before[0].clone();
-    let (lost_pid, node) = (pid(&lost).await, node_of(&lost));
+    let lost_pid = pid(&lost).await;
+    let node = node_of(&lost);
     cluster.node(node).kill();
     // At once, before the others have missed the node, and while its guardian may still run.
     cluster.node(node).start();

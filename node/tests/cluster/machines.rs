@@ -133,7 +133,8 @@ struct Machine {
 impl Machine {
     fn new(number: u64, directory: &Path) -> Self {
         let name = format!("m{number}");
-        let (data, terminal) = (directory.join(&name), directory.join(format!("{name}.terminal")));
+        let data = directory.join(&name);
+        let terminal = directory.join(format!("{name}.terminal"));
         Self { name, data, terminal }
     }
 

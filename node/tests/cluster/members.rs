@@ -85,7 +85,8 @@ async fn slow_a_lost_machine_is_replaced_and_the_others_move() {
     // All machines get other addresses. The address of one is enough to find the others.
     for node in &mut cluster.nodes {
         node.kill();
-        (node.http, node.peer) = (free_address(), free_address());
+        node.http = free_address();
+        node.peer = free_address();
         node.configure_alone();
     }
     let hint = cluster.node(1).peer.to_string();

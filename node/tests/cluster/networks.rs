@@ -96,7 +96,8 @@ async fn instances_on_one_cell_listen_on_one_port_in_networks_of_their_own() {
     let mut cluster = Cluster::start_as(Plan { cell: ", netns = true", ..Plan::default() }).await;
     let (all, [first, second]) = instances(&mut cluster).await;
     assert!(all.iter().all(|(_, me)| me.port == 8080), "{all:?}");
-    let ((first, one), (second, other)) = (&all[first], &all[second]);
+    let (first, one) = &all[first];
+    let (second, other) = &all[second];
     assert_ne!(first.ports[0].host_port, second.ports[0].host_port);
     assert_ne!(one.pid, other.pid);
     assert_ne!(one.network, other.network);
@@ -115,7 +116,8 @@ async fn instances_on_one_cell_listen_on_one_port_in_networks_of_their_own() {
     assert_eq!(shown["own_network"], json!(true), "{shown}");
 
     // Nothing of an instance stays after its node was killed.
-    let (killed, cell) = (node_of(first), first.cell_id.clone());
+    let killed = node_of(first);
+    let cell = first.cell_id.clone();
     cluster.node(killed).kill();
     let here: Vec<&Me> = all.iter().filter(|(lrp, _)| lrp.cell_id == cell).map(|(_, me)| me).collect();
     all_dead(&here.iter().map(|me| me.pid).collect::<Vec<_>>()).await;

@@ -100,9 +100,11 @@ impl Pipeline {
             let script = format!(
                 r#"bash "${{trace%/*}}/probe.sh" {name}; echo "{name}: $value"; echo warning >&2; echo "v={name} $value" >>"$CAPSTAN_OUTPUT"; {then}"#
             );
-            let (mut step, mut index) = (json!({ "run": script, "retry": self.retries }), "");
+            let mut step = json!({ "run": script, "retry": self.retries });
+            let mut index = "";
             if changes.contains(&Change::EachOfOne) {
-                (step["each"], index) = (json!(["only"]), "[0]");
+                step["each"] = json!(["only"]);
+                index = "[0]";
             }
             if let Some(earlier) = reads {
                 step["env"] =
@@ -140,7 +142,8 @@ impl Pipeline {
     async fn observe(&self, user: &User, trace: &Path, changes: &[Change]) -> String {
         let file = trace.with_extension("yaml");
         fs::write(&file, self.file(changes).to_string()).unwrap();
-        let (of_trace, value) = (format!("trace={}", trace.display()), format!("value={}", self.value));
+        let of_trace = format!("trace={}", trace.display());
+        let value = format!("value={}", self.value);
         let first = user.done(&["run", "--detach", file.to_str().unwrap(), &of_trace, &value]).await;
         let first = first.trim();
         if self.end == BadEnd::Stop {
@@ -178,7 +181,8 @@ impl Pipeline {
 /// Waits for a request, and describes its end and the tries of its steps.
 async fn end_of(user: &User, id: &str) -> Vec<String> {
     let code = user.run(&["request", "wait", id]).await.code;
-    let (shown, log) = (user.json(&["request", "show", id]).await, user.json(&["request", "log", id]).await);
+    let shown = user.json(&["request", "show", id]).await;
+    let log = user.json(&["request", "log", id]).await;
     let tries =
         log.as_array().unwrap().iter().filter(|tried| tried["type"] == "step/run").filter_map(|tried| {
             let fields = ["try", "state", "exit", "error", "stdout", "stderr"].map(|field| &tried[field]);
@@ -210,10 +214,12 @@ fn variable(name: &str, default: usize) -> usize {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn neutral_changes_change_nothing() {
     let mut cluster = Cluster::start_single(Plan::default()).await;
-    let (token, worker) = (cluster.invite_workers(1).await, cluster.place_worker(""));
+    let token = cluster.invite_workers(1).await;
+    let worker = cluster.place_worker("");
     cluster.join_worker(worker, &token).await;
     cluster.node(1).client().put_secret("unused", "a-value-that-no-step-prints".to_owned()).await.unwrap();
-    let (user, directory) = (User::of(&cluster.addresses(&[1])), cluster.directory.path().to_owned());
+    let user = User::of(&cluster.addresses(&[1]));
+    let directory = cluster.directory.path().to_owned();
     fs::write(directory.join("probe.sh"), PROBE).unwrap();
 
     let mut random = StdRng::seed_from_u64(variable("PROPTEST_RNG_SEED", 1) as u64);

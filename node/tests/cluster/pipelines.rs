@@ -52,7 +52,9 @@ async fn a_release_notifies_of_its_end_and_a_second_one_waits() {
 async fn a_release_completes_although_the_leader_is_killed_in_each_step() {
     let mut world = World::with_release().await;
     let steps = ["build", "migrate", "deploy", "smoke", "notify"].map(|step| format!("{step}-2.0.0"));
-    steps.iter().for_each(|step| world.hold(step));
+    for step in steps.iter() {
+        world.hold(step);
+    }
     let id = world.release("2.0.0").await;
     for step in &steps {
         world.began(step).await;
@@ -85,8 +87,8 @@ steps:
     apply: {file: web.yaml, set: {annotation: "${{ args.text }}", env.0.value: "${{ args.gates }}/web"}}
 "#,
     );
-    let (gates, server) =
-        (format!("gates={}", world.gates.display()), format!("server={}", world.server.address));
+    let gates = format!("gates={}", world.gates.display());
+    let server = format!("server={}", world.server.address);
     world.user.done(&["run", &file, &format!("text={HOSTILE}"), &gates, &server]).await;
     for step in ["script", "list"] {
         assert_eq!(fs::read_to_string(world.gates.join(step)).unwrap(), HOSTILE, "{step}");
@@ -173,21 +175,23 @@ async fn a_webhook_starts_a_request_whose_end_starts_another() {
     assert_eq!(world.user.run(&["trigger", "show", "build/push"]).await.code, 0);
     let address = world.cluster.node(2).http;
     let deliver = async |proof: &str, tag: &str| {
-        let (headers, body) =
-            ([("X-Gitlab-Token", proof), ("X-Gitlab-Event-UUID", tag)], json!({ "tag": tag }));
+        let headers = [("X-Gitlab-Token", proof), ("X-Gitlab-Event-UUID", tag)];
+        let body = json!({ "tag": tag });
         let path = "/cluster/v1/hooks/build/push";
         Wire::to(address).call("POST", path, &headers, body.to_string().as_bytes()).await.unwrap()
     };
     assert_eq!(deliver("a-guess", "v7").await.status, 401);
     let filtered = deliver("a-shared-secret", "skip").await;
     assert_eq!((filtered.status, filtered.text().trim_end()), (200, r#"{"id":null}"#));
-    let (first, repeat) = (deliver("a-shared-secret", "v7").await, deliver("a-shared-secret", "v7").await);
+    let first = deliver("a-shared-secret", "v7").await;
+    let repeat = deliver("a-shared-secret", "v7").await;
     assert_eq!((first.status, first.text()), (201, repeat.text()));
     world.began("chat").await;
     assert_eq!(world.server.body_of("/chat"), json!(["v7", "build: exit status 3"]));
 
     let large_and_other = json!({ "files": vec!["some/changed/file"; 100_000] }).to_string();
-    let (path, proof) = ("/cluster/v1/hooks/build/push", [("X-Gitlab-Token", "a-shared-secret")]);
+    let path = "/cluster/v1/hooks/build/push";
+    let proof = [("X-Gitlab-Token", "a-shared-secret")];
     let ignored = Wire::to(address).call("POST", path, &proof, large_and_other.as_bytes()).await.unwrap();
     assert_eq!(ignored.status, 200, "{}", ignored.text());
     let shown = world.user.json(&["trigger", "show", "build/push"]).await;

@@ -106,7 +106,8 @@ async fn instances_outlive_the_restart_of_every_node() {
 async fn instances_outlive_a_killed_node_that_returns_in_time() {
     // A cell is silent after six of these periods, so a slow machine has 12 s for the restart.
     let (mut cluster, before) = guarded(Plan { timing: "node_heartbeat = \"2s\"", ..Plan::default() }).await;
-    let (kept, pids_before) = (before[0].clone(), pids(&before).await);
+    let kept = before[0].clone();
+    let pids_before = pids(&before).await;
     let events_before = events(&mut cluster, 1).await;
     let node = cluster.node(node_of(&kept));
     node.kill();
@@ -124,7 +125,8 @@ async fn instances_outlive_a_killed_node_that_returns_in_time() {
 async fn a_kept_instance_that_was_replaced_gets_its_own_stop_delay() {
     let mut cluster = Cluster::start_as(Plan { guardians: true, ..Plan::default() }).await;
     cluster.every_status("the newest version", |status| status.version == Some(versions::NEWEST)).await;
-    let (path, mut lrp) = (format!("/cluster/v1/lrps/{GUID}"), serving(1));
+    let path = format!("/cluster/v1/lrps/{GUID}");
+    let mut lrp = serving(1);
     lrp["stop"] = json!({ "after": "9s" });
     call(&mut cluster, "PUT", &path, &lrp, 202).await;
     let old = running(&mut cluster, 1, |_| true).await.remove(0);
@@ -147,7 +149,8 @@ async fn a_node_that_stops_for_good_ends_its_instances() {
     // Each cell has room for one instance, so no other cell takes that of the stopped node.
     let (mut cluster, before) = guarded(Plan { cell: ", memory_mb = 100", ..Plan::default() }).await;
     let stopped = before[0].clone();
-    let (stopped_pid, others) = (pid(&stopped).await, pids(&before[1..]).await);
+    let stopped_pid = pid(&stopped).await;
+    let others = pids(&before[1..]).await;
     let node = cluster.node(node_of(&stopped));
     node.signal(Signal::SIGTERM);
     until("the handover", async || (node.logged("stopping: SIGTERM") > 0).then_some(())).await;

@@ -124,7 +124,8 @@ async fn slow_a_restored_cluster_answers_as_the_destroyed_one_and_continues_its_
     let cell = ["--cell-enabled", "true", "--cell-ports", &ports];
     node.start_with(&[&["--restore", &backup][..], &cell].concat());
     restored(node, 4).await;
-    let (http, client) = (node.http, node.client());
+    let http = node.http;
+    let client = node.client();
     answers_as_before(http, &old, &responses).await;
 
     let [once, again, asking] = &old.running;
@@ -256,7 +257,8 @@ async fn answer(node: SocketAddr, path: &str) -> Value {
 
 /// Waits until a node gives these responses, apart from the differences that a restore makes.
 async fn answers_as_before(node: SocketAddr, old: &Old, responses: &[(String, Value)]) {
-    let (mut expected, mut others) = (BTreeMap::new(), Vec::new());
+    let mut expected = BTreeMap::new();
+    let mut others = Vec::new();
     let same = until("the answers of the old cluster", async || {
         let mut found = Vec::new();
         expected.clear();

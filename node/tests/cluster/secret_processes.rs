@@ -25,11 +25,13 @@ async fn instances_and_tasks_get_secrets_that_no_file_or_response_has() {
         "secrets": { "DB": "shop/db" }, "secret_files": { "db.txt": "shop/db" },
     });
     let mut task = lrp.clone();
-    (lrp["process_guid"], lrp["instances"]) = (json!(GUID), json!(1));
+    lrp["process_guid"] = json!(GUID);
+    lrp["instances"] = json!(1);
     // The setup leaves a daemon, which prints after the setup has ended.
     lrp["setup"] = script(&format!("(until [ -e go ]; do sleep 0.1; done; {PRINTS}) &"));
     lrp["action"] = script("touch go; exec sleep 600");
-    (task["task_guid"], task["result_file"]) = (json!("t"), json!("result"));
+    task["task_guid"] = json!("t");
+    task["result_file"] = json!("result");
     task["action"] = script(&format!("{PRINTS} > result"));
     call(&mut cluster, "POST", "/v1/desired_lrps", &lrp, 404).await;
     call(&mut cluster, "POST", "/v1/tasks", &task, 404).await;

@@ -14,7 +14,8 @@ async fn jobs_run_on_the_machines_that_their_labels_choose() {
     {
         user.done(&["node", "label", node, "--name", name, role]).await;
     }
-    let (client, directory) = (cluster.node(1).client(), cluster.directory.path().to_owned());
+    let client = cluster.node(1).client();
+    let directory = cluster.directory.path().to_owned();
     let write = |name: &str, text: &str| {
         fs::write(directory.join(name), text).unwrap();
         directory.join(name).to_str().unwrap().to_owned()

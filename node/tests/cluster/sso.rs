@@ -20,7 +20,8 @@ async fn login(user: &User, provider: &Provider, port: u16) -> (i32, String) {
         .env_remove("DISPLAY")
         .env_remove("WAYLAND_DISPLAY");
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
-    let (mut errors, mut said) = (BufReader::new(child.stderr.take().unwrap()), String::new());
+    let mut errors = BufReader::new(child.stderr.take().unwrap());
+    let mut said = String::new();
     errors.read_line(&mut said).await.unwrap();
     if let Some(url) = said.trim_end().strip_prefix("sign in at ") {
         let stray = provider.browse(&format!("http://127.0.0.1:{port}/callback?code=1&state=other")).await;
@@ -57,8 +58,8 @@ async fn users_sign_in_at_two_providers_across_an_outage_and_a_new_key() {
             admin.done(&["auth", "apply", file.to_str().unwrap()]).await;
         };
         let failure = async |node: u64| {
-            let (mut wire, body) =
-                (Wire::to(cluster.addresses(&[node])[0]), br#"{"issuer":"company","redirect_uri":""}"#);
+            let mut wire = Wire::to(cluster.addresses(&[node])[0]);
+            let body = br#"{"issuer":"company","redirect_uri":""}"#;
             let response = wire.call("POST", "/cluster/v1/auth/sso", &[], body).await.unwrap();
             assert!(
                 response.status == 503 && response.text().contains("cannot use the issuer company"),

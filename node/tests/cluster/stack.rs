@@ -43,8 +43,8 @@ fn address(node: u64) -> Ipv4Addr {
 
 /// Makes the machine of a node run this binary from now on, as a package manager would.
 fn install(cluster: &Cluster, node: u64, binary: &Path) -> PathBuf {
-    let (link, new) =
-        (cluster.directory.path().join(format!("capstan-{node}")), cluster.directory.path().join("new"));
+    let link = cluster.directory.path().join(format!("capstan-{node}"));
+    let new = cluster.directory.path().join("new");
     symlink(binary, &new).unwrap();
     fs::rename(new, &link).unwrap();
     link
@@ -88,7 +88,8 @@ pub(super) async fn start_machines(cell: &str) -> Cluster {
     for id in 1..=3 {
         let binary = install(&cluster, id, &program());
         let node = cluster.node(id);
-        (node.http, node.data) = ((address(id), 8641).into(), format!("{MEMORY}/n{id}").into());
+        node.http = (address(id), 8641).into();
+        node.data = format!("{MEMORY}/n{id}").into();
         move_to_machine(node, &binary);
         let config = format!(
             "node = {{ id = {id}, data = {:?} }}\nlog = {{ color = false }}\ncell = {{ {cell} }}\n{voters}",
@@ -246,7 +247,8 @@ impl Callers {
 }
 
 async fn disturb(cluster: &mut Cluster, callers: &Callers, home: u64) {
-    let (user, begun) = (User::of(&cluster.addresses(&[1, 2, 3])), Instant::now());
+    let user = User::of(&cluster.addresses(&[1, 2, 3]));
+    let begun = Instant::now();
     // The home comes first, while it has its own instance of web: its proxy can reach no other.
     let nodes = [vec![home], cluster.others(home)].concat();
     for &node in &nodes {
@@ -384,7 +386,8 @@ pub(super) fn database(all: &[ActualLrp]) -> &ActualLrp {
 async fn slow_a_stack_loses_no_row_and_no_call_while_each_node_is_disturbed() {
     let Some(registry) = make_network() else { return };
     let mut cluster = start_machines(&with_images(&registry)).await;
-    let (user, client) = (User::of(&cluster.addresses(&[1, 2, 3])), cluster.node(1).client());
+    let user = User::of(&cluster.addresses(&[1, 2, 3]));
+    let client = cluster.node(1).client();
     all_open(&client).await;
     let shop = Shop::new(&cluster, &registry);
     println!("{}", shop.up(&user).await);

@@ -62,8 +62,10 @@ impl Starters {
         let shared = Arc::new(Shared::default());
         let mut tasks = JoinSet::new();
         for number in 0..per_node * nodes.len() {
-            let (nodes, shared) = (nodes.clone(), Arc::clone(&shared));
-            let (hold, mut rng) = (hold.clone(), SmallRng::seed_from_u64(tasks.len() as u64));
+            let nodes = nodes.clone();
+            let shared = Arc::clone(&shared);
+            let hold = hold.clone();
+            let mut rng = SmallRng::seed_from_u64(tasks.len() as u64);
             tasks.spawn(async move {
                 let mut pace = tokio::time::interval(PACE);
                 for round in 0_u64.. {
@@ -104,8 +106,10 @@ impl Starters {
 /// Repeats one start until it is acknowledged. Calls the node at `home` first.
 async fn start(nodes: &[SocketAddr], home: usize, key: &str, body: &Value) -> Started {
     let headers = [("Idempotency-Key", key), ("Content-Type", "application/json")];
-    let (body, sent) = (body.to_string(), Instant::now());
-    let (mut at, mut unknown) = (home, 0);
+    let body = body.to_string();
+    let sent = Instant::now();
+    let mut at = home;
+    let mut unknown = 0;
     loop {
         let node = nodes[at];
         match Wire::to(node).call("POST", "/api/v1/requests", &headers, body.as_bytes()).await {

@@ -12,7 +12,8 @@ use tokio::sync::Notify;
 use crate::harness::{Cluster, Plan, cli::User, until};
 
 fn layer(path: &str, content: &[u8]) -> Vec<u8> {
-    let (mut archive, mut header) = (tar::Builder::new(Vec::new()), tar::Header::new_gnu());
+    let mut archive = tar::Builder::new(Vec::new());
+    let mut header = tar::Header::new_gnu();
     header.set_size(content.len() as u64);
     header.set_mode(0o755);
     header.set_uid(0);
@@ -26,10 +27,8 @@ fn image(version: &str, architecture: &str) -> (TempDir, PathBuf) {
     let dir = TempDir::new().unwrap();
     let command = ["/busybox", "sh", "-c", "/busybox cat /version; exec /busybox sleep 600"];
     let config = json!({"os": "linux", "architecture": architecture, "config": {"Cmd": command}});
-    let (base, top) = (
-        layer("busybox", &capstan_testing::busybox()),
-        layer("version", format!("I am {version}\n").as_bytes()),
-    );
+    let base = layer("busybox", &capstan_testing::busybox());
+    let top = layer("version", format!("I am {version}\n").as_bytes());
     let last = dir.path().join(hex(sha256::of(&top)));
     let [config, base, top] = [config.to_string().into_bytes(), base, top].map(|content| {
         let name = hex(sha256::of(&content));
@@ -47,11 +46,13 @@ async fn slow_a_new_worker_starts_and_reverts_pushed_images_after_the_loss_of_a_
         return;
     }
     let mut cluster = Cluster::start_newest(Plan::default()).await;
-    let (addresses, leader) = (cluster.addresses(&[1, 2, 3]), cluster.leader().await);
+    let addresses = cluster.addresses(&[1, 2, 3]);
+    let leader = cluster.leader().await;
     let client = Client::new(addresses.iter().map(ToString::to_string).collect()).unwrap();
     let user = User::of(&addresses);
 
-    let ((dir, _), in_the_middle) = (image("one", go_architecture()), Notify::new());
+    let (dir, _) = image("one", go_architecture());
+    let in_the_middle = Notify::new();
     let push = client.push_image("shop/web", dir.path(), |sent, _| {
         if sent > 100_000 {
             in_the_middle.notify_one();
@@ -79,7 +80,8 @@ async fn slow_a_new_worker_starts_and_reverts_pushed_images_after_the_loss_of_a_
         fs::write(file, format!("name: web\nimage: {image}\n")).unwrap();
         user.done(&["lrp", "apply", file, "--no-wait"]).await;
     }
-    let (token, worker) = (cluster.invite_workers(1).await, cluster.place_worker(", images = true"));
+    let token = cluster.invite_workers(1).await;
+    let worker = cluster.place_worker(", images = true");
     cluster.join_worker(worker, &token).await;
     let prints = async |line: &str| {
         until(line, async || user.run(&["lrp", "logs", "web"]).await.out.contains(line).then_some(())).await;

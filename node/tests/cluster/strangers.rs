@@ -108,7 +108,8 @@ async fn call(
 /// `removed` is the data directory of a node that was removed.
 pub(crate) async fn are_refused(cluster: &Cluster, removed: &Path) {
     let member = cluster.nodes.last().expect("the cluster has nodes");
-    let (data, address) = (&*member.data, member.peer);
+    let data = &*member.data;
+    let address = member.peer;
     let key_in = |data: &Path| NodeKey::load_or_create(data).unwrap();
     let served = call(cluster, data, address, key_in(data), |_| {}).await;
     assert_eq!(served, Ok(()), "the key of the member opens the port");

@@ -92,7 +92,8 @@ async fn start_and_adopt(node: &mut Node) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_step_outlasts_an_upgrade_crashes_and_the_loss_of_the_majority() {
     let mut cluster = guarded().await;
-    let (token, worker) = (cluster.invite_workers(1).await, cluster.place_worker(""));
+    let token = cluster.invite_workers(1).await;
+    let worker = cluster.place_worker("");
     cluster.worker(worker).install(&program());
     cluster.join_worker(worker, &token).await;
     let file = "workspace: true
@@ -122,9 +123,13 @@ steps:
 
     // A worker has the longer lease.
     let canary = Run::start(&mut cluster, worker, "canary", "steps: {a: {run: 'HOLD', grace: 0}}").await;
-    (1..=3).for_each(|id| cluster.cables.set_whole(id, false));
+    for id in 1..=3 {
+        cluster.cables.set_whole(id, false);
+    }
     canary.dies().await;
-    (1..=3).for_each(|id| cluster.cables.set_whole(id, true));
+    for id in 1..=3 {
+        cluster.cables.set_whole(id, true);
+    }
     canary.ends(false, "FAIL").await;
     for run in runs {
         run.release().await;

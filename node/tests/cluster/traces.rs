@@ -82,7 +82,8 @@ async fn a_finished_request_is_a_trace_that_its_jobs_can_extend() {
     assert_eq!(tries[0]["parentSpanId"], of_request["spanId"]);
     assert_eq!(of_request["parentSpanId"], "");
 
-    let (trace, span) = ("4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7");
+    let trace = "4bf92f3577b34da6a3ce929d0e0e4736";
+    let span = "00f067aa0ba902b7";
     let body = json!({ "type": "held", "args": { "args": script.to_str() } });
     let parent = format!("00-{trace}-{span}-01");
     let headers = [("traceparent", &*parent), ("Content-Type", "application/json")];

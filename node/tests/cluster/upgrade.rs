@@ -48,7 +48,9 @@ async fn slow_nodes_of_the_first_release_are_upgraded_and_can_go_back_until_the_
     let plan = Plan { timing: TIMING, program: Some(old.clone()), ..Plan::default() };
     let mut cluster = Cluster::start_as(plan).await;
     // That release did not isolate work, and an upgrade does not change this.
-    cluster.nodes.iter_mut().for_each(|node| node.is_isolated = false);
+    for node in cluster.nodes.iter_mut() {
+        node.is_isolated = false;
+    }
     let new = program();
     let writers = Writers::start(&cluster, WRITERS);
     writers.enlarge_values(VALUE_BYTES);

@@ -35,7 +35,8 @@ fn directory(cluster: &Cluster) -> PathBuf {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_volume_outlives_updates_and_stops_and_is_never_replaced_by_an_empty_one() {
     let mut cluster = Cluster::start_newest(Plan::default()).await;
-    let (user, volume) = (User::of(&cluster.addresses(&[1])), directory(&cluster));
+    let user = User::of(&cluster.addresses(&[1]));
+    let volume = directory(&cluster);
     let log = || fs::read_to_string(volume.join("log")).unwrap();
     user.done(&["volume", "create", "data", "--cell", "cell-2"]).await;
     assert_eq!(apply(&cluster, &writer("1")).await.code, 0);
@@ -89,7 +90,8 @@ async fn a_host_process_gets_its_fixed_port_and_only_allowed_paths() {
     }
 
     // The first check hangs with a child, and the second one passes.
-    let (port, pid_file) = (free_address().port(), cluster.directory.path().join("pid"));
+    let port = free_address().port();
+    let pid_file = cluster.directory.path().join("pid");
     let check = format!("[ -e {0} ] || {{ sleep 600 & echo $! > {0}; wait; }}", pid_file.display());
     let lrp = json!({
         "name": GUID, "ports": [port], "publish": [format!("{port}:{port}")], "restart": "on-failure",

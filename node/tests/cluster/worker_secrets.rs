@@ -43,11 +43,14 @@ impl Search {
         /// The bits of `pagemap` for a page that is in memory or in swap.
         const USED: u64 = 3 << 62;
         let open = |name| File::open(format!("/proc/{pid}/{name}")).ok();
-        let (memory, pages) = (open("mem")?, open("pagemap")?);
-        let (maps, mut used) = (fs::read_to_string(format!("/proc/{pid}/maps")).ok()?, Vec::new());
+        let memory = open("mem")?;
+        let pages = open("pagemap")?;
+        let maps = fs::read_to_string(format!("/proc/{pid}/maps")).ok()?;
+        let mut used = Vec::new();
         for line in maps.lines().filter(|line| line.contains(" rw")) {
             let mut ends = line.split([' ', '-']).map(|end| u64::from_str_radix(end, 16).unwrap() / PAGE);
-            let (first, end) = (ends.next().unwrap(), ends.next().unwrap());
+            let first = ends.next().unwrap();
+            let end = ends.next().unwrap();
             let mut entries = vec![0; usize::try_from(end - first).unwrap() * 8];
             pages.read_exact_at(&mut entries, first * 8).ok()?;
             for (page, entry) in (first..end).zip(entries.as_chunks().0) {
@@ -83,7 +86,8 @@ async fn a_worker_has_no_secret_token_or_environment_of_other_work() {
         return;
     }
     let mut cluster = Cluster::start_newest(Plan::default()).await;
-    let (user, client) = (User::of(&cluster.addresses(&[1])), cluster.node(1).client());
+    let user = User::of(&cluster.addresses(&[1]));
+    let client = cluster.node(1).client();
     let join_token = cluster.invite_workers(2).await;
     for _ in 0..2 {
         let id = cluster.place_worker("");
@@ -104,10 +108,12 @@ async fn a_worker_has_no_secret_token_or_environment_of_other_work() {
             "env": [{ "name": "E", "value": format!("planted-env-{name}") }],
         });
         let mut lrp = task.clone();
-        (lrp["process_guid"], lrp["instances"]) = (json!(name), json!(1));
+        lrp["process_guid"] = json!(name);
+        lrp["instances"] = json!(1);
         lrp["action"] = script("echo $S $E; exec sleep 600");
         desire(&mut cluster, &lrp).await;
-        (task["task_guid"], task["action"]) = (json!(name), script("test -n \"$S\""));
+        task["task_guid"] = json!(name);
+        task["action"] = script("test -n \"$S\"");
         call(&mut cluster, "POST", "/v1/tasks", &task, 201).await;
         assert!(!completed(&mut cluster, name).await.failed);
         steps[name] = json!({

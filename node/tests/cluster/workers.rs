@@ -34,7 +34,8 @@ async fn listed_ports(dns: SocketAddr) -> Option<Vec<u16>> {
     let mut query = Message::query();
     let name = Name::from_ascii(format!("_http._tcp.{GUID}.capstan.")).unwrap();
     query.add_query(Query::query(name, RecordType::SRV));
-    let (socket, mut response) = (UdpSocket::bind("127.0.0.1:0").await.unwrap(), [0; 512]);
+    let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let mut response = [0; 512];
     socket.send_to(&query.to_vec().unwrap(), dns).await.unwrap();
     let length = timeout(Duration::from_secs(5), socket.recv(&mut response)).await.ok()?.ok()?;
     let responses = Message::from_vec(&response[..length]).unwrap().answers;
@@ -69,7 +70,8 @@ fn refused_start(cluster: &mut Cluster, id: u64) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker_joins_works_restarts_is_drained_and_is_removed() {
     let mut cluster = Cluster::start_newest(Plan::default()).await;
-    let (user, client) = (User::of(&cluster.addresses(&[1, 2, 3])), cluster.node(1).client());
+    let user = User::of(&cluster.addresses(&[1, 2, 3]));
+    let client = cluster.node(1).client();
     let http = cluster.node(1).http;
     let get = async |path: &str| Wire::to(http).call("GET", path, &[], b"").await.unwrap().text();
     let token = cluster.invite_workers(2).await;
@@ -84,7 +86,8 @@ async fn a_worker_joins_works_restarts_is_drained_and_is_removed() {
 
     // An instance, with its output, a command in it, and its name.
     let mut lrp = serving(1);
-    (lrp["where"], lrp["action"]) = (json!({ "kind": "worker" }), script(&format!("echo begun; {SERVES}")));
+    lrp["where"] = json!({ "kind": "worker" });
+    lrp["action"] = script(&format!("echo begun; {SERVES}"));
     desire(&mut cluster, &lrp).await;
     let instance = running(&mut cluster, 1, |lrp| node_of(lrp) == first).await.remove(0);
     let process = pid(&instance).await;
@@ -204,7 +207,8 @@ async fn an_isolated_worker_runs_a_plugin_and_keeps_its_instance_through_an_upgr
     }
     let tables: &str = format!("jobs = {{ directory = {:?} }}\n", jobs.path()).leak();
     let mut cluster = Cluster::start_newest(Plan { tables, ..Plan::default() }).await;
-    let (user, token) = (User::of(&cluster.addresses(&[1])), cluster.invite_workers(1).await);
+    let user = User::of(&cluster.addresses(&[1]));
+    let token = cluster.invite_workers(1).await;
     let [binary, new_binary, steps] =
         ["capstan", "capstan-new", "steps.yaml"].map(|name| cluster.directory.path().join(name));
     symlink(program(), &binary).unwrap();

@@ -93,7 +93,9 @@ async fn all_reachable(user: &User) {
 async fn kill_servers(world: &mut World, user: &User, client: &Client, callers: &Callers) {
     let before = instances(client).await;
     let steps = ["build-1.0.0", "migrate-1.0.0"];
-    steps.iter().for_each(|step| world.hold(step));
+    for step in steps.iter() {
+        world.hold(step);
+    }
     let request = world.release("1.0.0").await;
     let leader = world.cluster.leader().await;
     for (step, servers) in steps.into_iter().zip([vec![leader], world.cluster.others(leader)]) {
@@ -168,7 +170,8 @@ async fn slow_workers_behind_nat_run_a_pipeline_and_a_stack_through_failures() {
     connect_workers();
     let mut cluster = start_machines("enabled = false").await;
     start_workers(&mut cluster, &with_images(&registry)).await;
-    let (user, client) = (User::of(&cluster.addresses(&[1, 2, 3])), cluster.node(1).client());
+    let user = User::of(&cluster.addresses(&[1, 2, 3]));
+    let client = cluster.node(1).client();
     let shop = Shop::new(&cluster, &registry);
     println!("{}", shop.up(&user).await);
     let home = node_of(database(&settled(&client, None).await));
@@ -178,7 +181,8 @@ async fn slow_workers_behind_nat_run_a_pipeline_and_a_stack_through_failures() {
 
     let mut world = World::of(cluster, "10.0.0.1").await;
     world.push_release("where: {kind: worker}\n").await;
-    let (callers, begun) = (shop.callers(ROUTER), Instant::now());
+    let callers = shop.callers(ROUTER);
+    let begun = Instant::now();
     let operator = async {
         kill_servers(&mut world, &user, &client, &callers).await;
         println!("{:.0?}: killed each server", begun.elapsed());

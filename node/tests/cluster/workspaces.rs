@@ -7,7 +7,8 @@ use crate::harness::{Cluster, Plan, cli::User};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_run_outlives_the_server_of_its_caller_but_not_its_workspace() {
     let mut cluster = Cluster::start_newest(Plan::default()).await;
-    let (token, worker) = (cluster.invite_workers(1).await, cluster.place_worker(""));
+    let token = cluster.invite_workers(1).await;
+    let worker = cluster.place_worker("");
     cluster.join_worker(worker, &token).await;
     let leader = cluster.leader().await;
     let user = User::of(&cluster.addresses(&[vec![leader], cluster.others(leader)].concat()));

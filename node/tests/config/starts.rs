@@ -57,7 +57,8 @@ fn an_empty_directory_needs_a_way_to_start() {
 fn a_backup_is_restored_only_if_it_is_there() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().to_owned();
-    let (data, file) = (dir.join("data"), dir.join("a.backup"));
+    let data = dir.join("data");
+    let file = dir.join("a.backup");
     std::fs::write(&file, "").unwrap();
     let [data, file, dir] = [&data, &file, &dir].map(|path| path.to_str().unwrap());
     let load =

@@ -101,7 +101,8 @@ impl Service {
 
     /// Starts a node from the present program. Returns when its incarnation has begun.
     pub(crate) async fn node(&self, boot: u64, keeps: bool) -> Node {
-        let (program, data) = (self.program.clone(), self.data());
+        let program = self.program.clone();
+        let data = self.data();
         let reached = spawn_blocking(move || Guardian::reach_as(&program, &data)).await.unwrap();
         let guardian = reached.unwrap_or_else(|error| panic!("{error}")).expect("a service listens");
         let (client, reports) = Client::connect(guardian.socket).unwrap();

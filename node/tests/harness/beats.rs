@@ -36,7 +36,8 @@ impl Beats {
     /// the first line of each.
     pub(crate) async fn start(cluster: &mut Cluster, seconds: &str, count: usize) -> Self {
         let directory = cluster.directory.path();
-        let (lines, done) = (directory.join("beats"), directory.join("beats.done"));
+        let lines = directory.join("beats");
+        let done = directory.join("beats.done");
         let script = cluster.script("beat.sh");
         let args = format!("{} {} {} {seconds}", script.display(), lines.display(), done.display());
         let args = json!({ "args": args }).as_object().cloned();
@@ -67,7 +68,8 @@ impl Beats {
             };
             let of_try = tries.entry((request.to_owned(), try_no)).or_default();
             if of_try.first == 0 {
-                (of_try.node, of_try.first) = (node, at);
+                of_try.node = node;
+                of_try.first = at;
             }
             of_try.starts += usize::from(what == "start");
             of_try.ended |= what == "end";

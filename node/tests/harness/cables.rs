@@ -59,7 +59,8 @@ async fn accept(listener: TcpListener, there: SocketAddr, whole: watch::Receiver
         let whole = whole.clone();
         tokio::spawn(async move {
             let Ok(far) = TcpStream::connect(there).await else { return };
-            let ((near_read, near_write), (far_read, far_write)) = (near.into_split(), far.into_split());
+            let (near_read, near_write) = near.into_split();
+            let (far_read, far_write) = far.into_split();
             tokio::join!(carry(near_read, far_write, whole.clone()), carry(far_read, near_write, whole));
         });
     }

@@ -15,7 +15,9 @@ pub(crate) async fn ids(node: SocketAddr, path: &str, behind: &str, last: &str) 
     let mut stream = TcpStream::connect(node).await.unwrap();
     let call = format!("GET {path} HTTP/1.1\r\nHost: capstan\r\nLast-Event-ID: {behind}\r\n\r\n");
     stream.write_all(call.as_bytes()).await.unwrap();
-    let (mut raw, mut text, mut ids) = (Vec::new(), String::new(), Vec::new());
+    let mut raw = Vec::new();
+    let mut text = String::new();
+    let mut ids = Vec::new();
     let read = async {
         loop {
             let whole = text.rfind('\n').map_or(0, |end| end + 1);
@@ -48,7 +50,8 @@ fn take_chunks(raw: &mut Vec<u8>, text: &mut String) {
     }
     while let Some(line) = raw.windows(2).position(|bytes| bytes == b"\r\n") {
         let size = std::str::from_utf8(&raw[..line]).unwrap();
-        let (start, size) = (line + 2, usize::from_str_radix(size, 16).unwrap());
+        let start = line + 2;
+        let size = usize::from_str_radix(size, 16).unwrap();
         let Some(chunk) = raw.get(start..start + size + 2) else { return };
         // A chunk has one or more whole events, so it never ends inside a character.
         text.push_str(std::str::from_utf8(&chunk[..size]).unwrap());

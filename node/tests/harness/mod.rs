@@ -139,7 +139,8 @@ impl Cluster {
         for status in self.statuses().await {
             assert_eq!(status.version, Some(versions::NEWEST), "node {} was ready too early", status.node_id);
         }
-        let (client, count) = (self.nodes[0].client(), self.nodes.len());
+        let client = self.nodes[0].client();
+        let count = self.nodes.len();
         until("all cells", async || (client.cell_statuses().await.ok()?.len() == count).then_some(())).await;
         self
     }

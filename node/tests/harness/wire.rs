@@ -137,7 +137,8 @@ fn parse(bytes: &[u8], is_head: bool) -> io::Result<Option<(Answer, usize)>> {
         headers.iter().find(|(name, _)| name == "content-length").and_then(|(_, v)| v.parse().ok());
     let has_body = !is_head && status >= 200 && status != 204 && status != 304;
     let body_len = if has_body { announced.unwrap_or(0) } else { 0 };
-    let (start, end) = (head_len + 4, head_len + 4 + body_len);
+    let start = head_len + 4;
+    let end = head_len + 4 + body_len;
     let Some(body) = bytes.get(start..end) else { return Ok(None) };
     Ok(Some((Answer { status, headers, body: body.to_vec() }, end)))
 }

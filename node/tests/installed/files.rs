@@ -21,7 +21,8 @@ pub(super) fn serve(top: &'static Path) {
 }
 
 fn respond(mut stream: &TcpStream, top: &Path) -> io::Result<()> {
-    let (mut reader, mut head) = (BufReader::new(stream), String::new());
+    let mut reader = BufReader::new(stream);
+    let mut head = String::new();
     while reader.read_line(&mut head)? > "\r\n".len() {}
     let path = top.join(head.split(' ').nth(1).unwrap_or_default().trim_start_matches('/'));
     File::options()

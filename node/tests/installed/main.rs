@@ -102,7 +102,9 @@ fn prepare(lanes: &[Lane]) -> Result<(), Failed> {
     }
     files::serve(Path::new(SHARED));
     fs::create_dir_all(SPECS)?;
-    lanes.iter().flatten().for_each(|(script, _)| script.write_document());
+    for (script, _) in lanes.iter().flatten() {
+        script.write_document();
+    }
     Script::of_function("prepare_cluster").run()
 }
 

@@ -117,7 +117,8 @@ impl Machine {
     }
 
     fn run(world: World, given: Given, ports: PortLease, last_number: Option<u32>) -> Self {
-        let (stop, mappings) = (CancellationToken::new(), ports.ports().to_vec());
+        let stop = CancellationToken::new();
+        let mappings = ports.ports().to_vec();
         let (sender, observations) = mpsc::unbounded_channel();
         let cell = cell(&world, &given);
         let run = InstanceRun {

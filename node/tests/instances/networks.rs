@@ -206,7 +206,8 @@ async fn an_instance_that_continues_keeps_its_network_and_its_relay() {
     let mut first = machine(8, World::new().await, Definition { monitor, ..serving() });
     first.running().await;
     let pid = up(&first).await;
-    let (network, before) = (network_of(&pid.to_string()), relay(&first));
+    let network = network_of(&pid.to_string());
+    let before = relay(&first);
     let mut next = first.restart().await;
     next.running().await;
     assert_eq!(relay(&next), before);

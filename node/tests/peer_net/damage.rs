@@ -98,7 +98,8 @@ async fn recording_proxy(to: SocketAddr) -> (SocketAddr, Arc<Mutex<Vec<u8>>>) {
     tokio::spawn(async move {
         while let Ok((near, _)) = listener.accept().await {
             let far = TcpStream::connect(to).await.unwrap();
-            let ((near_read, near_write), (far_read, far_write)) = (near.into_split(), far.into_split());
+            let (near_read, near_write) = near.into_split();
+            let (far_read, far_write) = far.into_split();
             for (mut from, mut into) in [(near_read, far_write), (far_read, near_write)] {
                 let copy = Arc::clone(&copy);
                 tokio::spawn(async move {

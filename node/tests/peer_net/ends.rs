@@ -132,7 +132,9 @@ impl PeerService for Echo {
     }
 
     fn handle(&self, from: NodeId, request: PeerRequest) -> BoxFuture<'static, PeerReply> {
-        let (seen, held, released) = (self.seen.clone(), Arc::clone(&self.held), self.released.clone());
+        let seen = self.seen.clone();
+        let held = Arc::clone(&self.held);
+        let released = self.released.clone();
         async move {
             let _ = seen.send((from, request.clone())).await;
             match request {
@@ -186,8 +188,8 @@ impl End {
     ) -> Self {
         let listener = TcpListener::bind(listen).await.unwrap();
         let address = listener.local_addr().unwrap();
-        let ((seen, seen_here), (released, released_here)) =
-            (mpsc::channel(QUEUE), mpsc::unbounded_channel());
+        let (seen, seen_here) = mpsc::channel(QUEUE);
+        let (released, released_here) = mpsc::unbounded_channel();
         let service = Arc::new(Echo {
             node,
             enemies: Mutex::default(),

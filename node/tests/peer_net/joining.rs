@@ -55,7 +55,8 @@ async fn a_machine_joins_at_the_first_member_that_answers() {
     let b = End::start(B, "127.0.0.1:0", &[]).await;
     // Members do not accept plain connections in this version of the cluster.
     b.service.refuses_plain.store(true, Ordering::Relaxed);
-    let (key, token) = (NodeKey::generate().unwrap(), token(&[nobody, b.address]));
+    let key = NodeKey::generate().unwrap();
+    let token = token(&[nobody, b.address]);
     let (joined, address) = join(&key, &token, None, 8741).await.unwrap();
     let expected = JoinResult { cluster: ClusterId(1), node: NodeId(3), peers: members(), learner: false };
     assert_eq!(joined, expected);
@@ -74,7 +75,8 @@ async fn a_machine_joins_at_the_first_member_that_answers() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_leader_of_a_full_cluster_still_responds_to_a_machine_that_joins() {
-    let (leader, mut followers) = (End::start(B, "127.0.0.1:0", &[]).await, Vec::new());
+    let leader = End::start(B, "127.0.0.1:0", &[]).await;
+    let mut followers = Vec::new();
     for id in (10..).take(SERVERS_MAX - 1) {
         let follower = End::start(NodeId(id), "127.0.0.1:0", &[(B, leader.address)]).await;
         for channel in [Channel::Forward, Channel::Heartbeat] {

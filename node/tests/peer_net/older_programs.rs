@@ -73,7 +73,8 @@ async fn an_older_program_may_call_while_that_is_allowed() {
     let a = End::start(A, "127.0.0.1:0", &[]).await;
     let with_secret = End::start_with(A, "127.0.0.1:0", &[], Some("s")).await;
     let greet = async |end: &End| {
-        let (mut socket, mut frames) = (TcpStream::connect(end.address).await.unwrap(), Frames::default());
+        let mut socket = TcpStream::connect(end.address).await.unwrap();
+        let mut frames = Frames::default();
         send(&mut socket, old_hello(B, Channel::Raft)).await;
         let PeerMessage::V1(response) = frames.receive(&mut socket).await.unwrap();
         (socket, frames, response)

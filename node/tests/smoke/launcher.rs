@@ -43,7 +43,9 @@ impl World {
             "action": { "run": { "path": words[0], "args": words[1..], "user": "nobody" } },
         });
         let mut task = lrp.clone();
-        (task["task_guid"], lrp["process_guid"], lrp["instances"]) = (json!(name), json!(name), json!(1));
+        task["task_guid"] = json!(name);
+        lrp["process_guid"] = json!(name);
+        lrp["instances"] = json!(1);
         call(&mut self.cluster, "POST", "/v1/tasks", &task, 201).await;
         desire(&mut self.cluster, &lrp).await;
         let file = self.cluster.directory.path().join("steps.yaml");

@@ -13,7 +13,8 @@ async fn a_killed_leader_costs_a_pause_and_no_write() {
     let rounds = Rounds::or(3);
     let mut cluster = Cluster::start().await;
     let writers = Writers::start(&cluster, WRITERS);
-    let (mut pauses, mut rng) = (Vec::new(), SmallRng::seed_from_u64(1));
+    let mut pauses = Vec::new();
+    let mut rng = SmallRng::seed_from_u64(1);
     for round in 1..=rounds.count {
         // A random number of writes makes the moment of the kill random.
         writers.progress(rng.random_range(64..1_000)).await;
@@ -37,7 +38,8 @@ async fn three_killed_nodes_come_back_with_every_write() {
     let rounds = Rounds::or(2);
     let mut cluster = Cluster::start().await;
     let writers = Writers::start(&cluster, WRITERS);
-    let (mut pauses, mut rng) = (Vec::new(), SmallRng::seed_from_u64(1));
+    let mut pauses = Vec::new();
+    let mut rng = SmallRng::seed_from_u64(1);
     for round in 1..=rounds.count {
         writers.progress(rng.random_range(64..1_000)).await;
         let killed = Instant::now();

@@ -43,7 +43,8 @@ async fn a_read_at_once_without_any_other_call_between_is_never_stale() {
     let mut wires: Vec<_> = cluster.nodes.iter().map(|node| Wire::to(node.http)).collect();
     for round in 0..rounds.count {
         let value = format!("value {round}");
-        let (writer, reader) = (round % 3, (round + 1 + round / 3 % 2) % 3);
+        let writer = round % 3;
+        let reader = (round + 1 + round / 3 % 2) % 3;
         let put = wires[writer].call("PUT", "/cluster/v1/variables/a", &[], value.as_bytes()).await.unwrap();
         assert!(matches!(put.status, 200 | 201), "{put:?}");
         let read = wires[reader].call("GET", "/cluster/v1/variables/a", &[], b"").await.unwrap();

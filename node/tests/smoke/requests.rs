@@ -19,7 +19,8 @@ async fn requests_started_on_one_node_are_read_complete_on_another() {
     let rounds = Rounds::or(3);
     let mut cluster = Cluster::start().await;
     for round in 0..rounds.count as u64 {
-        let (starter, reader) = (round % 3 + 1, (round + 1 + round / 3 % 2) % 3 + 1);
+        let starter = round % 3 + 1;
+        let reader = (round + 1 + round / 3 % 2) % 3 + 1;
         let test = start(&mut cluster, starter, "test", json!({ "sleepTime": "20" })).await;
         let logs = cluster.directory.path().join(format!("logs-{round}"));
         fs::create_dir(&logs).unwrap();

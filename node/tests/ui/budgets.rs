@@ -36,7 +36,8 @@ async fn the_pages_of_a_request_with_10_000_jobs_are_small() {
         let step = outline.items.iter().find(|step| step.name == name);
         step.unwrap_or_else(|| panic!("the request has no step {name}")).id.clone()
     };
-    let (probe, hosts) = (step("probe"), step("hosts"));
+    let probe = step("probe");
+    let hosts = step("hosts");
     let queries = [
         ("timeline", "?view=timeline".to_owned()),
         ("job", format!("?job={probe}")),
@@ -69,7 +70,8 @@ async fn the_pages_of_a_request_with_10_000_jobs_are_small() {
         let mut shortest = f64::MAX;
         for _ in 0..READS {
             let (read, millis) = page.read(query).await;
-            (*bytes, shortest) = ((*bytes).max(read), shortest.min(millis));
+            *bytes = (*bytes).max(read);
+            shortest = shortest.min(millis);
         }
         println!("{name}: {bytes} bytes of at most {PAGE_BYTES_MAX}, {shortest:.1} ms (goal: 20 ms)");
     }

@@ -224,6 +224,7 @@ return element.contains(document.elementFromPoint(...place)) ? place : null;"#;
 
 /// A script with `element`, the first visible one that has this text; undefined if there is none.
 fn with_element(selector: &str, text: &str, script: &str) -> String {
-    let (selector, text) = (json!(selector), json!(text));
+    let selector = json!(selector);
+    let text = json!(text);
     format!("(() => {{ {FIND} const element = find({selector}, {text}); {script} }})()")
 }

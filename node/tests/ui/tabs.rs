@@ -14,7 +14,8 @@ async fn ten_tabs_work_side_by_side() {
         let graph = format!("{request}?view=graph");
         let paths =
             [&*request, "", "requests", "processes", "cluster", "events", "specs", "variables", "access"];
-        let (mut tabs, mut slowest) = (Vec::new(), 0);
+        let mut tabs = Vec::new();
+        let mut slowest = 0;
         for path in paths.into_iter().chain([&*graph]) {
             let begun = Instant::now();
             tabs.push(reader.open_beside(&world.page(1, path)).await);

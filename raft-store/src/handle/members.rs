@@ -27,10 +27,14 @@ impl ClusterHandle {
 
     /// Stores the choice of this node's operators for the next version. The leader learns of it within a
     /// second.
-    pub fn set_choice(&self, wish: UpgradeChoice) -> io::Result<()> {
+    pub fn set_choice(&self, choice: UpgradeChoice) -> io::Result<()> {
         let is_newest = self.view().state().version() >= self.shared.newest;
         // A stored choice would apply to the version after this one.
-        if wish == UpgradeChoice::Now && is_newest { Ok(()) } else { self.shared.upgrades.set_choice(wish) }
+        if choice == UpgradeChoice::Now && is_newest {
+            Ok(())
+        } else {
+            self.shared.upgrades.set_choice(choice)
+        }
     }
 
     /// Leaves lost nodes out of the next version if the cluster gets it within a minute. Replaces the nodes

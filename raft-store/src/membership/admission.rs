@@ -68,7 +68,8 @@ impl NodeCore {
             sometimes!("node of another cluster refused");
             return Err(PeerRefusal::OtherCluster { node, theirs, mine });
         }
-        let (mine, theirs) = (own.cluster_version, identity.cluster_version);
+        let mine = own.cluster_version;
+        let theirs = identity.cluster_version;
         if self.newest < theirs || (self.newest == versions::FIRST && mine != theirs) {
             return Err(PeerRefusal::OtherVersion { node, theirs, mine });
         }

@@ -127,7 +127,8 @@ impl Inner {
 
 impl Heartbeats {
     pub(crate) fn new(clock: Arc<dyn Clock>, timing: Timing) -> Self {
-        let (lease, reports) = (watch::Sender::new(None), watch::Sender::new(false));
+        let lease = watch::Sender::new(None);
+        let reports = watch::Sender::new(false);
         let inner = Mutex::new(Inner { appended: clock.monotonic(), ..Inner::default() });
         Self { clock, timing, inner, lease, reports }
     }

@@ -137,7 +137,8 @@ impl KnownPeers {
 
     /// Remembers the introduction of an admitted peer.
     pub(crate) fn remember(&self, peer: &Introduction) {
-        let (node, boot) = (peer.identity.node, peer.identity.incarnation.boot);
+        let node = peer.identity.node;
+        let boot = peer.identity.incarnation.boot;
         let inner = &mut *self.lock();
         let known = inner.hellos.get(&node);
         if known.is_some_and(|known| known.boot > boot) {

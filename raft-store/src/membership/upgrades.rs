@@ -50,7 +50,8 @@ enum StoredUpgrade {
     V1 {
         newest: u32,
         since: Timestamp,
-        wish: UpgradeChoice,
+        #[serde(rename = "wish")]
+        choice: UpgradeChoice,
         /// The boot count of the last incarnation that ran a program with this file.
         boot: u64,
     },
@@ -80,17 +81,17 @@ impl Upgrades {
         newest: u32,
         now: Timestamp,
     ) -> io::Result<Self> {
-        let (since, wish) = match rows::read_dispensable(&*disk, FILE)? {
-            Some(StoredUpgrade::V1 { newest: known, since, wish, boot: last })
+        let (since, choice) = match rows::read_dispensable(&*disk, FILE)? {
+            Some(StoredUpgrade::V1 { newest: known, since, choice, boot: last })
                 if known == newest && last + 1 == boot =>
             {
-                (since, wish)
+                (since, choice)
             }
-            Some(StoredUpgrade::V1 { wish: UpgradeChoice::Hold, .. }) => (now, UpgradeChoice::Hold),
+            Some(StoredUpgrade::V1 { choice: UpgradeChoice::Hold, .. }) => (now, UpgradeChoice::Hold),
             // A request to hurry concerned the upgrade before this one.
             Some(_) | None => (now, UpgradeChoice::Wait),
         };
-        let own = UpgradeReadiness { node, newest, since, wish, without: vec![] };
+        let own = UpgradeReadiness { node, newest, since, choice, without: vec![] };
         // A program of the first release has no such file.
         if newest > versions::FIRST {
             write(&*disk, boot, &own)?;
@@ -99,9 +100,9 @@ impl Upgrades {
         Ok(Self { disk, boot, own: Mutex::new(own), left_out, reports, planned })
     }
 
-    pub(crate) fn set_choice(&self, wish: UpgradeChoice) -> io::Result<()> {
+    pub(crate) fn set_choice(&self, choice: UpgradeChoice) -> io::Result<()> {
         let mut own = lock(&self.own);
-        let changed = UpgradeReadiness { wish, ..own.clone() };
+        let changed = UpgradeReadiness { choice, ..own.clone() };
         if changed != *own {
             write(&*self.disk, self.boot, &changed)?;
             *own = changed;
@@ -137,8 +138,8 @@ impl Upgrades {
 }
 
 fn write(disk: &dyn Disk, boot: u64, own: &UpgradeReadiness) -> io::Result<()> {
-    let &UpgradeReadiness { newest, since, wish, .. } = own;
-    replace_file(disk, "", FILE, &rows::seal(&StoredUpgrade::V1 { newest, since, wish, boot }, &[]))
+    let &UpgradeReadiness { newest, since, choice, .. } = own;
+    replace_file(disk, "", FILE, &rows::seal(&StoredUpgrade::V1 { newest, since, choice, boot }, &[]))
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -171,7 +172,7 @@ pub(crate) async fn report(shared: Arc<NodeCore>, transport: Arc<dyn Transport>)
     shared.allows_plain();
     *lock(&shared.upgrades.planned) = None;
     // A choice that was made after the raise concerns the version after it.
-    let is_fulfilled = was_below || lock(&shared.upgrades.own).wish == UpgradeChoice::Now;
+    let is_fulfilled = was_below || lock(&shared.upgrades.own).choice == UpgradeChoice::Now;
     if is_fulfilled && let Err(error) = shared.upgrades.set_choice(UpgradeChoice::Wait) {
         tracing::error!(%error, "cannot store that the cluster version was raised");
     }

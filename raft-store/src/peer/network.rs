@@ -107,7 +107,9 @@ impl PeerNetwork {
         timeout: Duration,
     ) -> impl Future<Output = Result<PeerReply, PeerError>> + Send + use<> {
         let mut call = self.shared.transport.call(self.to, self.channel, request, timeout);
-        let (to, channel, errors) = (self.to, self.channel, Arc::clone(&self.shared.send_errors));
+        let to = self.to;
+        let channel = self.channel;
+        let errors = Arc::clone(&self.shared.send_errors);
         async move {
             if channel == Channel::Heartbeat {
                 return call.await;
@@ -281,7 +283,8 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
             let last = request.last_log_id();
             network.append(request).map(move |response| (last, response))
         });
-        let (mut has_ended, mut acknowledged) = (false, None);
+        let mut has_ended = false;
+        let mut acknowledged = None;
         let responses = responses.buffered(in_flight).scan((), move |(), (last, response)| {
             let is_complete = matches!(&response, Ok(Ok(upto)) if *upto == last);
             // The response to a mere commit index would wake Raft, and tell it nothing.

@@ -93,7 +93,8 @@ impl NodeCore {
     async fn offer_snapshot(&self, to: NodeId, index: u64) -> Result<SnapshotStep, OfferError> {
         let newest = self.store.newest_snapshot();
         if let Some(snapshot) = newest.filter(|newest| newest.manifest().last_log_id.index() >= index) {
-            let (transfer, manifest) = (snapshot.transfer_id(), snapshot.manifest_bytes());
+            let transfer = snapshot.transfer_id();
+            let manifest = snapshot.manifest_bytes();
             self.outgoing.begin(to, snapshot);
             return Ok(SnapshotStep::Begin { transfer, manifest });
         }

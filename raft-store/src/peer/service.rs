@@ -247,7 +247,8 @@ impl NodeCore {
         &self,
         rpc: AppendEntriesRequest<TypeConfig>,
     ) -> Result<AppendResult<TypeConfig>, RaftError<TypeConfig>> {
-        let (sender, replicated) = (rpc.vote, rpc.prev_log_id);
+        let sender = rpc.vote;
+        let replicated = rpc.prev_log_id;
         self.heartbeats.note_append();
         let has_entries = !rpc.entries.is_empty();
         let mut appending = pin!(self.raft.append_entries(rpc));
@@ -315,7 +316,8 @@ impl NodeCore {
 /// Whether a vote was refused because another candidate has it.
 fn is_rival<E>(response: &Result<openraft::raft::VoteResponse<TypeConfig>, E>, candidate: &Vote) -> bool {
     response.as_ref().is_ok_and(|response| {
-        let (mine, theirs) = (response.vote.leader_id, candidate.leader_id);
+        let mine = response.vote.leader_id;
+        let theirs = candidate.leader_id;
         mine.term == theirs.term && mine.voted_for != theirs.voted_for
     })
 }

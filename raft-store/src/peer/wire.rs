@@ -261,8 +261,10 @@ mod tests {
 
     #[test]
     fn later_messages_have_numbers_above_those_of_the_program() {
-        let (since, without) = (Timestamp(300), vec![NodeId(4)]);
-        let ready = UpgradeReadiness { node: NodeId(3), newest: 2, since, wish: UpgradeChoice::Now, without };
+        let since = Timestamp(300);
+        let without = vec![NodeId(4)];
+        let ready =
+            UpgradeReadiness { node: NodeId(3), newest: 2, since, choice: UpgradeChoice::Now, without };
         check(&PeerRequest::Ready(ready), "400302ac02020104");
         check(&PeerRequest::Members, "41");
         check(&PeerRequest::Lead(NodeId(3)), "4203");

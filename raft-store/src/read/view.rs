@@ -66,7 +66,8 @@ impl View {
 
     /// Skips rows that are newer than the view, and reads until it has `limit` others or reaches the end.
     fn collect(&self, from: &[u8], to: &[u8], limit: usize, direction: Direction) -> io::Result<Vec<Row>> {
-        let (mut from, mut to) = (Bytes::copy_from_slice(from), Bytes::copy_from_slice(to));
+        let mut from = Bytes::copy_from_slice(from);
+        let mut to = Bytes::copy_from_slice(to);
         let mut seen = Vec::new();
         while seen.len() < limit && from < to {
             let wanted = limit - seen.len();
@@ -171,7 +172,8 @@ mod tests {
         let seen: Vec<bool> = (0..10).map(|index| view.get(&key(index)).is_some()).collect();
         assert_eq!(seen, [true, true, true, true, true, true, false, false, false, false]);
         let keys = |rows: Vec<Row>| rows.into_iter().map(|(key, _)| u64::from(key[8])).collect::<Vec<_>>();
-        let (from, to) = (key(0), key(100));
+        let from = key(0);
+        let to = key(100);
         assert_eq!(keys(view.scan(&from, &to, 100)), [0, 1, 2, 3, 4, 5]);
         assert_eq!(keys(view.scan(&from, &to, 2)), [0, 1]);
         assert_eq!(keys(view.scan(&key(4), &to, 3)), [4, 5]);

@@ -80,7 +80,8 @@ impl ClusterHandle {
         // A view keeps its database on the disk, even after another one has replaced it.
         drop(view);
         let snapshot = self.snapshot_at(index).await?;
-        let (disk, node) = (self.shared.store.disk(), self.node_id());
+        let disk = self.shared.store.disk();
+        let node = self.node_id();
         let opened = runtime::spawn_blocking(move || BackupFile::open(&*disk, snapshot, cluster, node)).await;
         let (header, mut file) = opened.flatten()?;
         let keys = keys.await;

@@ -77,7 +77,9 @@ impl ClusterHandle {
         let mut log = self.shared.store.log();
         let entries = log.limited_get_log_entries(after + 1, applied + 1).await?;
         let mut bytes = Vec::new();
-        entries.iter().for_each(|entry| put(&mut bytes, &rows::encode_entry(entry)));
+        for entry in &entries {
+            put(&mut bytes, &rows::encode_entry(entry));
+        }
         let first = entries.first().map_or(applied + 1, RaftEntry::index);
         Ok(EncodedEntries { first, last: entries.last().map_or(applied, RaftEntry::index), bytes })
     }

@@ -105,7 +105,8 @@ async fn fetch(options: &Options, parts: &NodeEnvironment, cure: RepairSnapshot)
     let this = Arc::clone(&guest) as Arc<dyn PeerService>;
     let Some(transport) = parts.transport.before_serving(this) else { return Ok(false) };
 
-    let (begun, mut round) = (Instant::now(), 0_u32);
+    let begun = Instant::now();
+    let mut round = 0_u32;
     loop {
         for seed in &options.seeds {
             if let Ok(members) = transport.members_at(seed).await {

@@ -55,7 +55,8 @@ pub(crate) fn follow(state: &mut State, entry: &LoggedEntry) -> io::Result<Vec<R
 
 /// An entry of a node's log, as [`follow`] needs it.
 pub(crate) fn logged(entry: &RaftEntry) -> io::Result<LoggedEntry> {
-    let (index, term) = (entry.log_id.index(), entry.log_id.committed_leader_id().term);
+    let index = entry.log_id.index();
+    let term = entry.log_id.committed_leader_id().term;
     let entry = match &entry.payload {
         EntryPayload::Normal(data) => Some(postcard::from_bytes(&data.0).map_err(|error| {
             io::Error::new(io::ErrorKind::InvalidData, format!("cannot decode entry {index}: {error}"))
@@ -110,7 +111,8 @@ impl<'a> OfflineState<'a> {
             batch.put(rows::RAISED_KEY, rows::encode_raised(&RequiredVersion { version, entry: at.index() }));
         }
         // The history starts anew. Apply may leave older events, and nothing would remove them later.
-        let (first, kept) = (Key::new(Table::Event), Key::new(Table::Event).u64(self.state.history.first()));
+        let first = Key::new(Table::Event);
+        let kept = Key::new(Table::Event).u64(self.state.history.first());
         batch.delete_range(Bytes::copy_from_slice(&first), Bytes::copy_from_slice(&kept));
         self.last = Some(at);
         self.write(batch)?;

@@ -153,7 +153,8 @@ pub fn restore(
     let backup = BackupReader::new(backup)?;
 
     let log = lock(&**disk)?;
-    let (term, writer) = (backup.header().term, NodeId(backup.header().node));
+    let term = backup.header().term;
+    let writer = NodeId(backup.header().node);
     save_vote(&*log, term, writer).map_err(failed("write the vote"))?;
     let generation = generation::create(disk).map_err(failed("create the state"))?;
     write_rows(generation.engine(), backup)?;
@@ -165,7 +166,8 @@ pub fn restore(
         follow(&mut state, later)?;
     }
 
-    let (node, time) = (free_id(state.state())?, state.state().log_time());
+    let node = free_id(state.state())?;
+    let time = state.state().log_time();
     let secrets = state.state().secrets.clone();
     // Entries after the backup may have a higher term.
     save_vote(&*log, state.term(), node).map_err(failed("write the vote"))?;

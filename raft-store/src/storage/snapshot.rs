@@ -191,7 +191,8 @@ impl Snapshots {
         disk.sync_dir("")?;
         // An earlier process may have been killed between a rename and making it durable.
         disk.sync_dir(DIRECTORY)?;
-        let (mut kept, damaged) = (Vec::new(), DamagedSnapshots::default());
+        let mut kept = Vec::new();
+        let damaged = DamagedSnapshots::default();
         let mut next_number = 0;
         for name in disk.list(DIRECTORY)? {
             let path = join(DIRECTORY, &name);
@@ -214,7 +215,9 @@ impl Snapshots {
             next_number: AtomicU64::new(next_number),
             last_built: Mutex::default(),
         };
-        kept.into_iter().for_each(|snapshot| snapshots.keep(snapshot));
+        for snapshot in kept {
+            snapshots.keep(snapshot);
+        }
         snapshots.remove_old()?;
         Ok(snapshots)
     }

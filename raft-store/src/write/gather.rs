@@ -79,7 +79,8 @@ impl BatchDelay {
 /// Lets other tasks run until they add nothing more to a queue. tokio runs a task that was woken before the
 /// tasks that were ready already. So without this, the first of many commands would travel alone.
 async fn let_tasks_add(queued: impl Fn() -> usize) {
-    let (mut before, mut quiet) = (queued(), 0);
+    let mut before = queued();
+    let mut quiet = 0;
     for _ in 0..POLLS_MAX {
         tokio::task::yield_now().await;
         let now = queued();
@@ -105,7 +106,9 @@ mod tests {
 
     /// Waits with one piece of work, while others come. Returns their number and the time.
     async fn wait(gathering: &mut BatchDelay, pauses: &[Duration]) -> (usize, Duration) {
-        let (queued, ready, began) = (Cell::new(1), Notify::new(), Instant::now());
+        let queued = Cell::new(1);
+        let ready = Notify::new();
+        let began = Instant::now();
         let work = async {
             for pause in pauses {
                 tokio::task::yield_now().await;
@@ -150,7 +153,8 @@ mod tests {
     async fn a_crowd_waits_for_tasks_that_are_ready() {
         let mut gathering = BatchDelay::default();
         gathering.expect(CROWD + 1);
-        let (queued, ready) = (Cell::new(0), Notify::new());
+        let queued = Cell::new(0);
+        let ready = Notify::new();
         let work = async {
             for _ in 0..10 {
                 queued.set(queued.get() + 1);

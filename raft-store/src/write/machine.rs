@@ -184,7 +184,8 @@ impl StateMachine {
     }
 
     fn apply_entry(&mut self, entry: &RaftEntry, batch: &mut Batch, effects: &mut Effects) -> io::Result<()> {
-        let (index, term) = (entry.index(), entry.log_id.committed_leader_id().term);
+        let index = entry.index();
+        let term = entry.log_id.committed_leader_id().term;
         #[cfg(feature = "simulation")]
         witness::report(&StorageChange::Applying {
             at: witness::position(entry.log_id),
@@ -206,7 +207,9 @@ impl StateMachine {
                     );
                 }
                 effects.replies.extend(done.replies);
-                done.events.iter().for_each(|event| effects.note(event));
+                for event in &done.events {
+                    effects.note(event);
+                }
                 done.rows
             }
             EntryPayload::Blank => apply_blank(&mut self.state, index, term),
@@ -280,7 +283,8 @@ impl StateMachine {
         self.parts.live.set(Arc::clone(&self.generation));
         #[cfg(feature = "simulation")]
         if let Some(applied) = self.applied {
-            let (checksum, voters) = (self.state.checksum(), witness::voters(&self.membership));
+            let checksum = self.state.checksum();
+            let voters = witness::voters(&self.membership);
             witness::report(&StorageChange::Installed { at: witness::position(applied), checksum, voters });
         }
         if let Some(publisher) = &self.parts.publisher {

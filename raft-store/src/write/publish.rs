@@ -59,7 +59,8 @@ impl Effects {
             }
             Event::VariablePut { .. } | Event::VariableDeleted { .. } | Event::Blob(_) => {}
             Event::NodeDrained { .. } | Event::NodeLeaving { .. } | Event::NodeLost { .. } => {
-                (self.owner_changed, self.nodes_changed) = (true, true);
+                self.owner_changed = true;
+                self.nodes_changed = true;
             }
             _ => self.nodes_changed = true,
         }
@@ -68,8 +69,10 @@ impl Effects {
 
 impl Publisher {
     pub(crate) fn new(view: View, outbox: Arc<Outbox>) -> Self {
-        let (index, nodes) = (watch::Sender::new(view.index()), watch::Sender::new(view.index()));
-        let (requests, bugs) = (Announcer::new(), AtomicU64::new(0));
+        let index = watch::Sender::new(view.index());
+        let nodes = watch::Sender::new(view.index());
+        let requests = Announcer::new();
+        let bugs = AtomicU64::new(0);
         Self { view: RwLock::new(view), index, nodes, requests, outbox, bugs }
     }
 
@@ -197,7 +200,8 @@ mod tests {
         let view = || View::new(State::default(), Arc::clone(&generation), health.clone());
         let incarnation = Incarnation { node: NodeId(1), boot: 1, nonce: 1 };
         let publisher = Publisher::new(view(), Arc::new(Outbox::new(incarnation)));
-        let (mut all, mut nodes) = (publisher.watch(), publisher.watch_nodes());
+        let mut all = publisher.watch();
+        let mut nodes = publisher.watch_nodes();
 
         let stopped = WorkflowEvent::RequestStopped { request: RequestId([1; 12]), at: Timestamp(1) };
         let cases = [

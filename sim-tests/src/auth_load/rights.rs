@@ -17,7 +17,8 @@ const NAME: &str = "a node denies exactly the reads and manifests that the roles
 impl AuthClient {
     pub(super) async fn try_right(&mut self, token: &Known) {
         let calls = &self.shared.calls;
-        let (node, (call, roles, objects)) = (calls.any_node(&mut self.rng), generate(&mut self.rng));
+        let node = calls.any_node(&mut self.rng);
+        let (call, roles, objects) = generate(&mut self.rng);
         let Some(applied) = self.shared.net.view_of(node).map(|view| view.index()) else { return };
         let Answer::Response(response) = calls.read_through(node, &call, &token.bearer()).await else {
             return;

@@ -39,7 +39,8 @@ fn records(view: &View) -> Vec<AuditRow> {
 
 fn agrees(recorded: &[AuditRow], done: &[Done]) -> Result<(), String> {
     let as_done = |record: &AuditRow| {
-        let (caller, right) = (record.caller.clone(), record.operation.name());
+        let caller = record.caller.clone();
+        let right = record.operation.name();
         record.token.map(|token| Done { index: record.index, caller, token, right })
     };
     let numbers = recorded.iter().map(|record| record.number);

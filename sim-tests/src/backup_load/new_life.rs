@@ -81,7 +81,8 @@ pub(super) async fn live(
 ) {
     let oracle = &old.world.machines.oracle;
     let at = Position { term: founding.term(old), index: founding.last + RAISED_BY };
-    let (node, is_held) = (founding.new.node.0, founding.new.is_held);
+    let node = founding.new.node.0;
+    let is_held = founding.new.is_held;
     let entry = Entry::V2 { time: founding.now, act: Act::NewCluster(Box::new(founding.new)) };
     let world = match old.world.for_new_cluster(rng.random(), founding.last, at, &entry) {
         Ok(world) => world,
@@ -175,7 +176,8 @@ impl NewLife {
 
     /// Repeats a write until it succeeds.
     async fn demand(&self, call: &Call, rng: &mut SmallRng) -> Result<(), Broken> {
-        let (start, within) = (Instant::now(), SERVES_WITHIN + self.elections);
+        let start = Instant::now();
+        let within = SERVES_WITHIN + self.elections;
         loop {
             if let Answer::Response(response) = self.calls.write(rng, call, &Bearer::Everybody).await
                 && response.status().is_success()
@@ -195,7 +197,8 @@ impl NewLife {
     /// Checks that this cluster and the old one share no id, index, revision or connection.
     fn is_apart(&self, old: &OldCluster<'_>) -> Result<(), Broken> {
         let machines = &self.world.machines;
-        let (before, now) = (old.world.machines.oracle.committed_state(), machines.oracle.committed_state());
+        let before = old.world.machines.oracle.committed_state();
+        let now = machines.oracle.committed_state();
         if now.cluster.is_some_and(|cluster| cluster.id == old.id) {
             return Err(("a new cluster has an id of its own", old.id.to_string()));
         }
@@ -218,7 +221,8 @@ impl NewLife {
     /// Checks that no stream resumes behind an event of the old cluster.
     async fn forgets_events(&self, old: &OldCluster<'_>) -> Result<(), Broken> {
         let last = EventId { index: old.world.machines.oracle.committed_state().index(), ordinal: 0 };
-        let (start, mut answered) = (Instant::now(), "no answer".to_owned());
+        let start = Instant::now();
+        let mut answered = "no answer".to_owned();
         while start.elapsed() < SERVES_WITHIN {
             for node in self.world.serving() {
                 let request = Request::get("/cluster/v1/events").header("Last-Event-ID", last.to_string());

@@ -158,7 +158,8 @@ impl Work {
                 }
                 Err(RecoverError::Disk { .. } | RecoverError::Open(_)) if failures > 0 => {
                     sometimes!("a recovery is cut short, and begins anew");
-                    (failures, has_failed) = (failures - 1, true);
+                    failures -= 1;
+                    has_failed = true;
                 }
                 Err(error) => return Err(error),
             }

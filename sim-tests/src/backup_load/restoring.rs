@@ -72,7 +72,8 @@ pub(super) async fn restore_one(old: &OldCluster<'_>, backups: &[Rc<Backup>], rn
     let Restore { key, address, is_held, now } = work.wanted;
     let new = NewCluster { cluster: begun.cluster, node: begun.node, key, address, is_held };
     let founding = Founding { new, now, last };
-    let (term, node) = (founding.term(old), begun.node.0);
+    let term = founding.term(old);
+    let node = begun.node.0;
     live(old, founding, machine, rng, |oracle| {
         // No node has reported this vote, because a restore writes it.
         let vote = StorageChange::VoteWritten(Ballot { term, candidate: node, committed: false });
@@ -132,7 +133,9 @@ struct Work {
 
 impl Work {
     fn attempt(&self, file: &[u8], later: Option<&Moment>) -> Result<RestoredCluster, RestoreError> {
-        let (disk, file, wanted) = (self.disk.handle(), Cursor::new(file), self.wanted.clone());
+        let disk = self.disk.handle();
+        let file = Cursor::new(file);
+        let wanted = self.wanted.clone();
         let Some(Moment { until, entries, .. }) = later else {
             return restore(&disk, file, wanted, None, &self.entropy);
         };
@@ -173,7 +176,8 @@ impl Work {
                 }
                 Err(RestoreError::Disk { .. }) if failures > 0 => {
                     sometimes!("a restore is cut short, and begins anew");
-                    (failures, has_failed) = (failures - 1, true);
+                    failures -= 1;
+                    has_failed = true;
                 }
                 Err(RestoreError::NotEmpty) if has_failed => {
                     sometimes!("a new cluster was complete when its disk failed");

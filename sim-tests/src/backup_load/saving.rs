@@ -127,7 +127,8 @@ impl Saver {
     async fn follow(&mut self) {
         let backups = self.shared.left.borrow().backups.clone();
         for backup in backups {
-            let (world, after) = (&self.shared.world, backup.end());
+            let world = &self.shared.world;
+            let after = backup.end();
             let node = world.machines.net.any(&mut self.rng);
             let entries = console::at(world, node, move |handle| async move {
                 // If the disk has failed, the node stops by itself.

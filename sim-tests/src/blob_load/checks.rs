@@ -65,7 +65,8 @@ pub(super) async fn watch(world: World, damaged: Damaged) {
     let oracle = &world.machines.oracle;
     let mut held_at = BTreeMap::<(Place, BlobId), Instant>::new();
     loop {
-        let (before, mut voters) = (oracle.committed_state(), oracle.voters());
+        let before = oracle.committed_state();
+        let mut voters = oracle.voters();
         sleep(POLL_EVERY).await;
         let state = oracle.committed_state();
         for node in world.serving() {
@@ -106,7 +107,8 @@ pub(super) async fn watch(world: World, damaged: Damaged) {
 /// In a healed cluster whose requests have ended, every server gets every blob that is not lost. Without retention,
 /// no row and no file remains.
 pub(crate) async fn settle(world: &World) {
-    let (machines, servers) = (&world.machines, world.serving());
+    let machines = &world.machines;
+    let servers = world.serving();
     let oracle = &machines.oracle;
     if servers.len() < machines.net.nodes().len() || !oracle.violations().is_empty() {
         return;
@@ -155,7 +157,8 @@ pub(crate) async fn settle(world: &World) {
 
 /// A server that lacks a sound copy of a blob. It reads the blob, so that it notices damage.
 async fn unrepaired(world: &World, servers: &[Place]) -> Option<(Place, BlobId)> {
-    let (state, mut found) = (world.machines.oracle.committed_state(), None);
+    let state = world.machines.oracle.committed_state();
+    let mut found = None;
     for (id, blob) in state.blobs.iter().filter(|(_, blob)| !blob.holders.is_empty()) {
         for node in servers.iter().copied() {
             let is_listed = blob.holders.contains(&NodeId(node));

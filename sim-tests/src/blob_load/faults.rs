@@ -25,10 +25,12 @@ pub(super) const FULL_FOR: Range<Duration> = Duration::from_secs(2)..Duration::f
 const THINNED_MAX: usize = 12;
 
 pub(super) async fn strike(world: World, damaged: Damaged, seed: u64) {
-    let (machines, mut rng) = (&world.machines, SmallRng::seed_from_u64(seed));
+    let machines = &world.machines;
+    let mut rng = SmallRng::seed_from_u64(seed);
     loop {
         sleep(Duration::from_millis(rng.random_range(500..5_000))).await;
-        let (node, state) = (machines.net.any(&mut rng), machines.oracle.committed_state());
+        let node = machines.net.any(&mut rng);
+        let state = machines.oracle.committed_state();
         let disk = &machines.machine(node).blob_disk;
         let held = state.blobs.iter().filter(|(_, blob)| blob.holders.contains(&NodeId(node)));
         let held: Vec<BlobId> = held.map(|(id, _)| id).collect();
@@ -63,7 +65,8 @@ pub(super) fn with_room(world: &World) -> Vec<Place> {
 
 /// Strikes the first voter that has copied an upload. It counts as a holder, and may restart with a state that lacks the blob.
 async fn cut_power_after_copy(world: &World) {
-    let (machines, mut uploaders) = (&world.machines, BTreeMap::new());
+    let machines = &world.machines;
+    let mut uploaders = BTreeMap::new();
     let earlier = machines.oracle.committed_state().blobs;
     loop {
         sleep(Duration::from_millis(2)).await;
@@ -90,10 +93,12 @@ async fn cut_power_after_copy(world: &World) {
 
 /// Keeps deleting all copies but one of some blobs, so that a server that leaves has a last copy.
 pub(super) async fn thin_out(world: World, damaged: Damaged, seed: u64) {
-    let (machines, mut rng) = (&world.machines, SmallRng::seed_from_u64(seed));
+    let machines = &world.machines;
+    let mut rng = SmallRng::seed_from_u64(seed);
     loop {
         sleep(Duration::from_secs(rng.random_range(5..15))).await;
-        let (start, mut keepers) = (Instant::now(), BTreeMap::<BlobId, NodeId>::new());
+        let start = Instant::now();
+        let mut keepers = BTreeMap::<BlobId, NodeId>::new();
         while start.elapsed() < Duration::from_secs(40) {
             let blobs = machines.oracle.committed_state().blobs;
             keepers.retain(|blob, _| blobs.stored(*blob).is_ok());

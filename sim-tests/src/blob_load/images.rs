@@ -59,7 +59,8 @@ pub(crate) fn files(name: &str, version: u8) -> ImageFiles {
     let mut files = BTreeMap::<String, Bytes>::new();
     let config = json!({ "os": "linux", "architecture": "amd64", "author": name }).to_string();
     let [config, base, top] = [config.into_bytes(), vec![0; 200], vec![version; 100]].map(|content| {
-        let (file, size) = (hex(sha256::of(&content)), content.len());
+        let file = hex(sha256::of(&content));
+        let size = content.len();
         files.insert(file.clone(), content.into());
         json!({ "digest": format!("sha256:{file}"), "size": size })
     });
@@ -73,7 +74,8 @@ pub(crate) fn files(name: &str, version: u8) -> ImageFiles {
 async fn push(world: &World, server: Place, name: &'static str, version: u8, damaged: &Damaged) {
     let Some(link) = world.machines.machine(server).server_link().clone() else { return };
     let oracle = &world.machines.oracle;
-    let (before, voters) = (oracle.committed_state().blobs, oracle.voters());
+    let before = oracle.committed_state().blobs;
+    let voters = oracle.voters();
     let pushed =
         console::at(world, server, move |_| blobs::put_image(blob_caller(link), name, files(name, version)));
     let Some(Ok(id)) = pushed.await else { return };
@@ -90,7 +92,8 @@ async fn push(world: &World, server: Place, name: &'static str, version: u8, dam
 }
 
 async fn use_on_worker(world: &World, image: &ImageId) {
-    let (machines, sha256) = (&world.machines, image.sha256);
+    let machines = &world.machines;
+    let sha256 = image.sha256;
     let Some(link) = machines.workers().into_iter().find_map(|worker| machines.link(worker)) else { return };
     let read = BlobCall::ReadImage { image: image.clone(), sha256, offset: 0 };
     for call in [read, BlobCall::PutImage { image: image.clone(), sha256, offset: 0, chunk: Bytes::new() }] {

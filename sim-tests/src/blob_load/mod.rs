@@ -49,7 +49,8 @@ pub struct BlobLoad {
 type Damaged = Rc<RefCell<BTreeSet<(Place, BlobId)>>>;
 
 pub(crate) fn operate(operators: &mut JoinSet<()>, world: &World, plan: &Plan, seed: u64) {
-    let (damaged, mut rng) = (Damaged::default(), SmallRng::seed_from_u64(seed));
+    let damaged = Damaged::default();
+    let mut rng = SmallRng::seed_from_u64(seed);
     for _ in 0..plan.blobs.clients {
         operators.spawn_local(call(world.clone(), Rc::clone(&damaged), rng.random()));
         if !plan.is_faultless() {
@@ -103,7 +104,8 @@ async fn put(world: &World, server: Place, request: RequestId, number: u64, dama
     let Some(link) = world.machines.machine(server).server_link().clone() else { return };
     let content: Bytes = (0..8 + number * 8).map(|at| (at ^ number) as u8).collect();
     let voters = world.machines.oracle.voters();
-    let (start, able) = (Instant::now(), faults::with_room(world));
+    let start = Instant::now();
+    let able = faults::with_room(world);
     let stored =
         console::at(world, server, move |_| blobs::put(blob_caller(link), request, Arc::new(content))).await;
     sometimes!("a blob is stored", matches!(stored, Some(Ok(_))));

@@ -48,7 +48,8 @@ impl Nodes {
     pub(super) async fn start() -> anyhow::Result<Self> {
         let specs = capstan_formats::spec::load([("requests.yaml", SPECS)])
             .expect("a test of the benchmarks checks them");
-        let (specs, jobs) = (FixedSpecs(Arc::new(specs)), JobTypes::built_in());
+        let specs = FixedSpecs(Arc::new(specs));
+        let jobs = JobTypes::built_in();
         let entropy: Arc<dyn Entropy> = Arc::new(FixedEntropy::default());
         let mut cluster = Cluster::down_on(SerialDisk::open);
         for node in NODES {
@@ -59,7 +60,8 @@ impl Nodes {
         for node in NODES {
             let parts = api::parts(cluster.node(node), cluster.clock(), Arc::clone(&entropy));
             spawn_local(actors::run(tools(&parts, &jobs)));
-            let (workflows, job_types) = (Arc::new(specs.clone()), Arc::new(jobs.clone()));
+            let workflows = Arc::new(specs.clone());
+            let job_types = Arc::new(jobs.clone());
             apis.push(Api::new(ApiParts { workflows, job_types, ..parts }));
         }
         cluster.node(1).set_choice(UpgradeChoice::Now)?;
@@ -108,7 +110,8 @@ impl Nodes {
 
     async fn call(&self, number: usize, request: Request<Bytes>) -> anyhow::Result<Bytes> {
         let response = self.apis[number % self.apis.len()].call(request).await;
-        let (status, body) = (response.status(), response.into_body());
+        let status = response.status();
+        let body = response.into_body();
         ensure!(status.is_success(), "a node answered {status}: {}", String::from_utf8_lossy(&body));
         Ok(body)
     }

@@ -55,7 +55,8 @@ impl Failures {
     /// A new incarnation of the node uses the same disk.
     pub(super) fn begin_incarnation(&mut self) {
         self.next_fails.clear();
-        (self.failed_at, self.change_failed_at) = (None, None);
+        self.failed_at = None;
+        self.change_failed_at = None;
     }
 
     pub(super) fn heal(&mut self) {

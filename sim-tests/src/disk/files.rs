@@ -87,23 +87,31 @@ impl Files {
     /// Replaces the content. A crash may leave any prefix of it, the old content, or nothing.
     pub(super) fn write(&mut self, path: &str, bytes: &[u8]) -> io::Result<()> {
         let file = self.file_or_new(path)?;
-        (file.content, file.rows, file.is_flipped) = (bytes.to_vec(), None, false);
+        file.content = bytes.to_vec();
+        file.rows = None;
+        file.is_flipped = false;
         Ok(())
     }
 
     /// Writes the rows of an engine.
     pub(super) fn write_rows(&mut self, path: &str, rows: Rows, encoded: Vec<u8>) -> io::Result<()> {
         let file = self.file_or_new(path)?;
-        (file.content, file.rows, file.is_flipped) = (encoded, Some(rows), false);
+        file.content = encoded;
+        file.rows = Some(rows);
+        file.is_flipped = false;
         Ok(())
     }
 
     /// Copies a file with its decoded rows.
     pub(super) fn copy(&mut self, from: &str, to: &str) -> io::Result<()> {
         let file = self.file(from)?;
-        let (content, rows, is_flipped) = (file.content.clone(), file.rows.clone(), file.is_flipped);
+        let content = file.content.clone();
+        let rows = file.rows.clone();
+        let is_flipped = file.is_flipped;
         let copy = self.file_or_new(to)?;
-        (copy.content, copy.rows, copy.is_flipped) = (content, rows, is_flipped);
+        copy.content = content;
+        copy.rows = rows;
+        copy.is_flipped = is_flipped;
         Ok(())
     }
 
@@ -129,7 +137,8 @@ impl Files {
 
     /// Renames within one directory, as the store always does.
     pub(super) fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
-        let ((from_dir, from_name), (to_dir, to_name)) = (split(from), split(to));
+        let (from_dir, from_name) = split(from);
+        let (to_dir, to_name) = split(to);
         if from_dir != to_dir {
             return Err(io::Error::from(io::ErrorKind::CrossesDevices));
         }
@@ -244,7 +253,8 @@ impl Files {
     /// Flips a bit of a file. Returns whether it has any.
     pub(super) fn flip(&mut self, path: &str, rng: &mut SmallRng) -> bool {
         let Ok(file) = self.file(path) else { return false };
-        (file.content, file.rows) = (flipped(&file.content, rng).to_vec(), None);
+        file.content = flipped(&file.content, rng).to_vec();
+        file.rows = None;
         file.durable.clone_from(&file.content);
         file.is_flipped |= !file.content.is_empty();
         !file.content.is_empty()
@@ -394,7 +404,8 @@ mod tests {
             }
             files
         };
-        let (mut new, old) = (disk(b"new"), disk(b"old"));
+        let mut new = disk(b"new");
+        let old = disk(b"old");
         new.write("a/b/g", b"new").expect("written");
         new.graft("a", &old);
         assert_eq!(new.files_below("a"), ["a/f", "a/b/f"]);

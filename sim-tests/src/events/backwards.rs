@@ -19,7 +19,8 @@ const PAGE_LEN: usize = 50;
 impl Tailers {
     /// Reads the newest events at a node, page by page.
     pub(super) async fn look_back(&self, node: Place) {
-        let (mut before, mut left) = (String::new(), None);
+        let mut before = String::new();
+        let mut left = None;
         for _ in 0..PAGES_MAX {
             let path = format!("/cluster/v1/events?consistency=stale&limit={PAGE_LEN}&before={before}");
             let request = Request::get(path).header(ACCEPT, "application/json").body(Bytes::new());

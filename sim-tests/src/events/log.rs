@@ -238,9 +238,9 @@ impl EventLog {
     }
 
     fn of_workflow(&mut self, event: &WorkflowEvent) -> Option<News> {
-        if let WorkflowEvent::RequestCreated { request, terms, .. } = event {
+        if let WorkflowEvent::RequestCreated { request, policy, .. } = event {
             self.requests.insert(request.id, Arc::clone(request));
-            self.roots.extend(terms.parent.map(|parent| (request.id, parent.root)));
+            self.roots.extend(policy.parent.map(|parent| (request.id, parent.root)));
         }
         // Of a child request, streams have only the jobs.
         let is_child = self.roots.contains_key(&event.request());
@@ -273,7 +273,8 @@ impl EventLog {
             }
             WorkflowEvent::ApprovalDecided { request, job, try_no, decision } => {
                 let mut data = self.of_job(*request, *job, *try_no, "RUNNING")?;
-                let (approved, comment) = (decision.approved, &*decision.comment);
+                let approved = decision.approved;
+                let comment = &*decision.comment;
                 data["decision"] = json!({ "approved": approved, "by": &*decision.by, "comment": comment });
                 ("job", "job_decided", data)
             }

@@ -17,7 +17,8 @@ pub(crate) async fn keep_few(world: World, kept: Option<u64>) {
     loop {
         tokio::time::sleep(EVERY).await;
         let state = world.machines.oracle.committed_state();
-        let (first, next) = (state.history.first(), state.history.next());
+        let first = state.history.first();
+        let next = state.history.next();
         let below = next.saturating_sub(kept.unwrap_or(u64::MAX)).min(first + TRIMMED_MAX);
         if state.settings.events_max() != EVENTS_MAX {
             propose(&world, Command::SetSetting(Setting::EventsMax(EVENTS_MAX)));

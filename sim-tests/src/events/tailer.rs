@@ -136,7 +136,8 @@ impl Tailer {
         sometimes!("a stream starts long before the newest event", first + FAR < newest);
         let mut places = self.tailers.places.borrow_mut();
         let place = &mut places[self.number];
-        (place.told, place.follows) = (first, true);
+        place.told = first;
+        place.follows = true;
     }
 
     /// Reads until it is time to leave, or the stream breaks off or goes idle.
@@ -156,7 +157,11 @@ impl Tailer {
                 Item::End => return self.odd("a stream that has come to its end"),
             };
             match frames.take(&piece) {
-                Ok(frames) => frames.into_iter().for_each(|frame| self.take(node, frame)),
+                Ok(frames) => {
+                    for frame in frames {
+                        self.take(node, frame);
+                    }
+                }
                 Err(frame) => return self.odd(&frame),
             }
             if self.is_slow && !self.tailers.stays() && self.rng.random_bool(0.5) {

@@ -207,7 +207,9 @@ pub(super) fn slow(ms: u64) -> DiskSpeed {
 impl Strike {
     fn all_disks(&self, speed: DiskSpeed) {
         let machines = &self.world.machines;
-        machines.net.nodes().for_each(|node| machines.disk(node).set_speed(speed.clone()));
+        for node in machines.net.nodes() {
+            machines.disk(node).set_speed(speed.clone());
+        }
     }
 
     async fn fails(&self, target: Target, once: Once) {

@@ -93,7 +93,8 @@ pub(super) const KINDS: &[Kind] = &[
     Kind::silencing(|_| Fault::Guided(GuidedFault::IsolateRunner)),
     Kind::silencing(|_| Fault::Guided(GuidedFault::IsolateLeadingRunner)),
     Kind::new(|draw| {
-        let (which, off_ms) = (draw.rng.random_range(0..8), draw.rng.random_range(-3_600_000..3_600_000));
+        let which = draw.rng.random_range(0..8);
+        let off_ms = draw.rng.random_range(-3_600_000..3_600_000);
         Fault::Guided(GuidedFault::WrongClockMayLead(which, off_ms))
     }),
     Kind::new(|_| Fault::Guided(GuidedFault::KillRunner)),
@@ -103,11 +104,13 @@ pub(super) const KINDS: &[Kind] = &[
     Kind::new(|draw| Fault::Guided(GuidedFault::PowerLossAfterDeposal(draw.rng.random_range(1..500)))),
     Kind::new(|draw| Fault::Guided(GuidedFault::PowerLossAtSnapshot(draw.rng.random_range(0..50)))),
     Kind::silencing(|draw| {
-        let (target, over_ms) = (draw.target(), draw.rng.random_range(-600..400));
+        let target = draw.target();
+        let over_ms = draw.rng.random_range(-600..400);
         Fault::Guided(GuidedFault::MuteUntilLost(target, over_ms))
     }),
     Kind::silencing(|draw| {
-        let (target, over_ms) = (draw.target(), draw.rng.random_range(200..2_000));
+        let target = draw.target();
+        let over_ms = draw.rng.random_range(200..2_000);
         Fault::Guided(GuidedFault::MuteUntilLostUnknowing(target, over_ms))
     }),
     Kind::new(anywhere),
@@ -175,8 +178,8 @@ impl GuidedFault {
                 strike.during(strike.isolate(node), silence + LOST_WITHIN).await;
             }
             Self::WrongClockMayLead(which, off_ms) => {
-                let (leader, other) =
-                    (strike.resolve(Target::Leader), strike.resolve(Target::Follower(which)));
+                let leader = strike.resolve(Target::Leader);
+                let other = strike.resolve(Target::Follower(which));
                 strike.world.machines.set_clock(other, off_ms);
                 strike.world.machines.strike(leader, Loss::Process);
                 strike.world.boot_later(leader, DOWN * 4);
@@ -265,7 +268,9 @@ impl Strike {
 
     pub(super) fn set_speeds(&self, speed: &DiskSpeed) {
         let machines = &self.world.machines;
-        machines.net.nodes().for_each(|node| machines.disk(node).set_speed(speed.clone()));
+        for node in machines.net.nodes() {
+            machines.disk(node).set_speed(speed.clone());
+        }
     }
 }
 

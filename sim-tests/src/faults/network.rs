@@ -147,7 +147,8 @@ impl NetworkFault {
             Self::Replay(p) => vec![Rule::Replay(p)],
             Self::Delay(ms) => vec![Rule::Delay(Duration::from_millis(ms))],
             Self::Lag(target, ms) => {
-                let (node, most) = (strike.resolve(target), Duration::from_millis(ms));
+                let node = strike.resolve(target);
+                let most = Duration::from_millis(ms);
                 let both = |other| [Rule::Lag(node, other, most), Rule::Lag(other, node, most)];
                 strike.others(node).flat_map(both).collect()
             }
@@ -161,7 +162,8 @@ impl NetworkFault {
             Self::HalfOpen(target) => vec![Rule::HalfOpen(strike.resolve(target))],
             Self::Bandwidth(bytes) => vec![Rule::Bandwidth(bytes)],
             Self::WrongPeer(dialled, responses) => {
-                let (dialled, responses) = (strike.resolve(dialled), strike.resolve(responses));
+                let dialled = strike.resolve(dialled);
+                let responses = strike.resolve(responses);
                 if dialled == responses {
                     return;
                 }
@@ -213,7 +215,8 @@ impl Strike {
 
     /// A rule for the way from one node to another; none if they are the same.
     pub(super) fn two(&self, from: Target, to: Target, rule: fn(Place, Place) -> Rule) -> Vec<Rule> {
-        let (from, to) = (self.resolve(from), self.resolve(to));
+        let from = self.resolve(from);
+        let to = self.resolve(to);
         if from == to { Vec::new() } else { vec![rule(from, to)] }
     }
 

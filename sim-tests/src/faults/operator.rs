@@ -102,7 +102,8 @@ impl OperatorFault {
             },
             // This task outlives the fault too.
             Self::Restart(target, down_ms, mishap) => {
-                let (node, down) = (strike.resolve(target), Duration::from_millis(down_ms));
+                let node = strike.resolve(target);
+                let down = Duration::from_millis(down_ms);
                 let how = Restart { down, mishap, newest: None };
                 drop(tokio::task::spawn_local(async move {
                     restart_load::restart(&strike.world, node, &how).await;

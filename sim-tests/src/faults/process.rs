@@ -50,7 +50,8 @@ pub(super) const KINDS: &[Kind] = &[
         Fault::Process(ProcessFault::KillMany(draw.target(), killed))
     }),
     Kind::new(|draw| {
-        let (times, every_ms) = (draw.rng.random_range(2..=6), draw.rng.random_range(1_000..=5_000));
+        let times = draw.rng.random_range(2..=6);
+        let every_ms = draw.rng.random_range(1_000..=5_000);
         Fault::Process(ProcessFault::CrashLoop(draw.target(), times, every_ms))
     }),
     Kind::silencing(|draw| Fault::Process(ProcessFault::PowerLoss(draw.target()))),

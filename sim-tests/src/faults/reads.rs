@@ -50,14 +50,16 @@ pub(super) const KINDS: &[Kind] = &[
     Kind::new(|_| Fault::Read(ReadFault::ReadsAtDeposedLeader)),
     Kind::new(|_| Fault::Read(ReadFault::ReadsBesideLearners)),
     Kind::new(|draw| {
-        let (follower, lag_ms) = (draw.rng.random_range(0..draw.nodes), draw.rng.random_range(150..400));
+        let follower = draw.rng.random_range(0..draw.nodes);
+        let lag_ms = draw.rng.random_range(150..400);
         Fault::Read(ReadFault::ReadsAtLaggingFollower(follower, lag_ms))
     }),
 ];
 
 impl ReadFault {
     pub(super) async fn carry_out(self, strike: Strike) {
-        let (net, leader) = (&strike.world.machines.net, strike.resolve(Target::Leader));
+        let net = &strike.world.machines.net;
+        let leader = strike.resolve(Target::Leader);
         let followers: Vec<Place> = strike.others(leader).collect();
 
         match self {

@@ -137,7 +137,8 @@ pub(super) const KINDS: &[Kind] = &[
         staged(StagedFault::DrainedForMoments(draw.target(), ms))
     }),
     Kind::new(|draw| {
-        let (over_ms, is_deposed) = (draw.rng.random_range(-400..1_500), draw.rng.random_bool(0.3));
+        let over_ms = draw.rng.random_range(-400..1_500);
+        let is_deposed = draw.rng.random_bool(0.3);
         staged(StagedFault::CellSilent(draw.target(), over_ms, is_deposed))
     }),
     Kind::new(|draw| staged(StagedFault::DrainedWithoutRoom(draw.target()))),
@@ -301,7 +302,8 @@ impl Strike {
     /// A leader declares a node lost, although the next leader receives its messages. This must have no
     /// effect.
     async fn judge_deposed(&self, target: Target, early: Duration) {
-        let (node, leader) = (self.resolve(target), self.resolve(Target::Leader));
+        let node = self.resolve(target);
+        let leader = self.resolve(Target::Leader);
         if node == leader {
             return;
         }
@@ -386,7 +388,8 @@ impl Strike {
 
     /// A node gets no response to its commands, and then refusals. It must not conclude that nothing happened.
     async fn refuse_in_doubt(&self, target: Target) {
-        let (node, leader) = (self.resolve(target), self.resolve(Target::Leader));
+        let node = self.resolve(target);
+        let leader = self.resolve(Target::Leader);
         if node == leader {
             return;
         }

@@ -29,7 +29,8 @@ pub enum VersionsFault {
 
 pub(super) const KINDS: &[Kind] = &[
     Kind::new(|draw| {
-        let (target, after_ms) = (draw.target(), draw.rng.random_range(0..RAISED_WITHIN_MS));
+        let target = draw.target();
+        let after_ms = draw.rng.random_range(0..RAISED_WITHIN_MS);
         Fault::Versions(VersionsFault::BackAtRaise(target, after_ms))
     }),
     Kind::new(|draw| {
@@ -47,13 +48,13 @@ impl VersionsFault {
         }
         match self {
             Self::BackAtRaise(target, after_ms) => {
-                versions_load::wish(world, strike.resolve(Target::Leader), UpgradeChoice::Now).await;
+                versions_load::choice(world, strike.resolve(Target::Leader), UpgradeChoice::Now).await;
                 tokio::time::sleep(Duration::from_millis(after_ms)).await;
                 let older = world.old_version();
                 versions_load::install(world, strike.resolve(target), older, Loss::Process);
             }
             Self::LeaderKilledAtRaise(after_ms) => {
-                versions_load::wish(world, strike.resolve(Target::Leader), UpgradeChoice::Now).await;
+                versions_load::choice(world, strike.resolve(Target::Leader), UpgradeChoice::Now).await;
                 tokio::time::sleep(Duration::from_millis(after_ms)).await;
                 let leader = strike.resolve(Target::Leader);
                 world.machines.strike(leader, Loss::Process);
@@ -65,7 +66,7 @@ impl VersionsFault {
                 tokio::time::sleep(2 * DOWN).await;
                 let net = &world.machines.net;
                 net.begin(strike.number, strike.isolate(node));
-                versions_load::wish(world, strike.resolve(Target::Leader), UpgradeChoice::Now).await;
+                versions_load::choice(world, strike.resolve(Target::Leader), UpgradeChoice::Now).await;
                 tokio::time::sleep(strike.lasts + Duration::from_millis(RAISED_WITHIN_MS)).await;
                 net.end(strike.number);
             }

@@ -79,7 +79,8 @@ fn number(draw: &mut Draw) -> u64 {
 /// A fault that servers have too, at a worker.
 pub(super) fn of_machines(draw: &mut Draw) -> Fault {
     let target = Target::Worker(number(draw));
-    let (ms, spares) = (draw.log_uniform(1e3, 2e4) as u64, draw.rng.random_range(0..3));
+    let ms = draw.log_uniform(1e3, 2e4) as u64;
+    let spares = draw.rng.random_range(0..3);
     match draw.rng.random_range(0..19) {
         0 => Fault::Process(ProcessFault::Kill(target)),
         1 => Fault::Process(ProcessFault::PowerLoss(target)),
@@ -100,7 +101,8 @@ pub(super) fn of_machines(draw: &mut Draw) -> Fault {
         15 => Fault::Operator(OperatorFault::Restart(target, ms / 4, Mishap::None)),
         16 => Fault::Operator(OperatorFault::Restart(target, ms / 4, Mishap::draw(&mut draw.rng))),
         17 => {
-            let (place, blow) = (staged::one_of(draw, OF_HOSTS), staged::blow(draw));
+            let place = staged::one_of(draw, OF_HOSTS);
+            let blow = staged::blow(draw);
             Fault::Guided(GuidedFault::StrikeAt { place, whom: Some(target), spares, blow })
         }
         _ => {
@@ -113,7 +115,8 @@ pub(super) fn of_machines(draw: &mut Draw) -> Fault {
 impl WorkerFault {
     pub(super) async fn carry_out(self, strike: Strike) {
         let machines = &strike.world.machines;
-        let (workers, timing) = (machines.workers(), strike.world.timing().workers());
+        let workers = machines.workers();
+        let timing = strike.world.timing().workers();
         if workers.is_empty() {
             return;
         }
@@ -179,7 +182,8 @@ impl Strike {
     }
 
     async fn runner_apart(&self, timing: WorkerTiming, has_gateway: bool) {
-        let (machines, silence) = (&self.world.machines, timing.lost_after + LOST_WITHIN);
+        let machines = &self.world.machines;
+        let silence = timing.lost_after + LOST_WITHIN;
         let Some(worker) = self.runner_among(silence, |node| machines.is_worker(node)).await else { return };
         let gateway = machines.net.gateway_of(worker).filter(|_| has_gateway);
         let side: Vec<Place> = gateway.into_iter().chain([worker]).collect();

@@ -143,7 +143,8 @@ impl SimDrivers {
                 Held { ports, last_number: 0 }
             }
         };
-        let (ports, last_number) = (held.ports, AtomicU32::new(held.last_number));
+        let ports = held.ports;
+        let last_number = AtomicU32::new(held.last_number);
         Ok(Arc::new(SimDriver {
             unit,
             guid,
@@ -164,7 +165,9 @@ impl SimDrivers {
         name: &str,
         change: DirectoryChange,
     ) -> BoxFuture<'static, Result<(), DriverError>> {
-        let (directories, node, name) = (Arc::clone(&self.directories), self.node, name.to_owned());
+        let directories = Arc::clone(&self.directories);
+        let node = self.node;
+        let name = name.to_owned();
         sleep(DIRECTORY_TIME).map(move |()| directories.change(node, &name, change)).map(Ok).boxed()
     }
 
@@ -254,13 +257,15 @@ impl Drivers for SimDrivers {
         definition: &Definition,
         _: CancellationToken,
     ) -> BoxFuture<'static, Result<(), DriverError>> {
-        let (rootfs, draw) =
-            (Arc::clone(&definition.rootfs), u128::from(version) << 32 | u128::from(key.index));
+        let rootfs = Arc::clone(&definition.rootfs);
+        let draw = u128::from(version) << 32 | u128::from(key.index);
         async move { images::pull(&rootfs, draw).await }.boxed()
     }
 
     fn has_volume(&self, name: &str) -> BoxFuture<'static, Result<bool, DriverError>> {
-        let (directories, node, name) = (Arc::clone(&self.directories), self.node, name.to_owned());
+        let directories = Arc::clone(&self.directories);
+        let node = self.node;
+        let name = name.to_owned();
         sleep(DIRECTORY_TIME).map(move |()| Ok(directories.has(node, &name))).boxed()
     }
 

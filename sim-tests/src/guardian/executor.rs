@@ -101,7 +101,8 @@ impl SimExecutor {
 
 impl Executor for SimExecutor {
     fn begin(&self, incarnation: Incarnation) -> BoxFuture<'static, Result<(), GuardianGone>> {
-        let (keeps, reports) = (self.keeps, Arc::clone(&self.reports));
+        let keeps = self.keeps;
+        let reports = Arc::clone(&self.reports);
         self.line.ask(|begun| Message::Begin(Beginning { incarnation, keeps, reports, begun }))
     }
 
@@ -152,14 +153,14 @@ impl Executor for SimExecutor {
         async move {
             let entries = asked.await?;
             let ended = reports.lock();
-            let standing = |(key, stage)| match stage {
-                ProcessStage::Running => Some(RegisterEntry { key, standing: ProcessStatus::Running }),
+            let status = |(key, stage)| match stage {
+                ProcessStage::Running => Some(RegisterEntry { key, status: ProcessStatus::Running }),
                 ProcessStage::Ended => {
                     let outcome = Arc::clone(ended.get(&key)?);
-                    Some(RegisterEntry { key, standing: ProcessStatus::Ended(outcome) })
+                    Some(RegisterEntry { key, status: ProcessStatus::Ended(outcome) })
                 }
             };
-            Ok(entries.into_iter().filter_map(standing).collect())
+            Ok(entries.into_iter().filter_map(status).collect())
         }
         .boxed()
     }

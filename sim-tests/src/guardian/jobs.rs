@@ -69,7 +69,8 @@ impl Guardian {
             u64::try_from((at - self.post.start).as_micros()).expect("a run is shorter than 500 years")
         };
         let ends_at = Instant::now() + takes;
-        let (started_us, foreseen_us) = (since_start(Instant::now()), since_start(ends_at));
+        let started_us = since_start(Instant::now());
+        let foreseen_us = since_start(ends_at);
         let number = processes.started(Process {
             key,
             node: *node,
@@ -115,7 +116,8 @@ impl Guardian {
                 // After SIGTERM some programs exit with 0, in the middle of their work.
                 let is_polite = child.number.is_multiple_of(2);
                 let end = if is_polite { End::Exited(0) } else { End::Signalled(SIGTERM) };
-                (child.ends_at, child.end) = (now + heeded, end);
+                child.ends_at = now + heeded;
+                child.end = end;
             }
         }
         child.kill_at = Some(child.kill_at.map_or(now + grace, |known| known.min(now + grace)));
@@ -179,7 +181,8 @@ impl Child {
         self.cut = self.cut.max(Some(cut));
         self.kill_at = None;
         if dies < self.ends_at {
-            (self.ends_at, self.end) = (dies, End::Signalled(SIGKILL));
+            self.ends_at = dies;
+            self.end = End::Signalled(SIGKILL);
         }
     }
 }

@@ -53,7 +53,8 @@ pub(super) fn unwrap(spec: &StartSpec) -> (StartSpec, JobLaunch) {
 fn without_shell(mut spec: StartSpec) -> StartSpec {
     if let ("bash" | "sh", [.., script, _name]) = (&*spec.program, &spec.args.clone()[..]) {
         let mut words = script.split_whitespace().map(str::to_owned);
-        (spec.program, spec.args) = (words.next().unwrap_or_default(), words.collect());
+        spec.program = words.next().unwrap_or_default();
+        spec.args = words.collect();
     }
     spec
 }
@@ -98,7 +99,8 @@ pub(super) fn mount(path: &str, is_read_only: bool) -> String {
 pub(super) fn surround(key: TryKey, launch: &JobLaunch, given: &Given, mut course: Course) -> Course {
     let behaviour = reference::observe(given).map(|(_, behaviour)| behaviour);
     if let Some(behaviour) = &behaviour {
-        (course.runs, course.end) = (behaviour.takes / reference::SPEED, End::Exited(behaviour.fails.into()));
+        course.runs = behaviour.takes / reference::SPEED;
+        course.end = End::Exited(behaviour.fails.into());
     }
     if let Some(step) = &launch.step {
         let lines = "line\n".repeat((course.runs.as_millis() % 7 % 4) as usize);

@@ -137,7 +137,9 @@ pub(super) fn unit_course(process: &Process, driven: u128, checked: u32) -> Unit
         ProcessEnd::Exited { status, out_of_memory: false, held }
     };
     let is_sick = {
-        let (late, sick, checked) = (number(0), number(1), u64::from(checked));
+        let late = number(0);
+        let sick = number(1);
+        let checked = u64::from(checked);
         checked < late || (sick > 0 && checked - late >= sick)
     };
     let millis = Duration::from_millis;
@@ -153,7 +155,8 @@ pub(super) fn unit_course(process: &Process, driven: u128, checked: u32) -> Unit
     };
     let is_deaf = matches!(&*process.path, "stubborn" | "deaf");
     let listens = (&*process.path == "page").then(|| {
-        let (late, sick) = (millis(number(0)), millis(number(1)));
+        let late = millis(number(0));
+        let sick = millis(number(1));
         late..late + if sick.is_zero() { FOR_EVER } else { sick }
     });
     UnitCourse { runs, end, is_deaf, is_check: matches!(&*process.path, "check" | "flaky"), listens }

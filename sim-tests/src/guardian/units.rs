@@ -152,7 +152,8 @@ impl Units {
                 }
             }
             Entry::Vacant(vacant) => {
-                let (ended, asked) = (BTreeMap::new(), BTreeMap::new());
+                let ended = BTreeMap::new();
+                let asked = BTreeMap::new();
                 vacant.insert(Open { unit, ports, bindings, last_number: 0, checks: 0, ended, asked });
             }
         }
@@ -283,7 +284,9 @@ impl Units {
 
     /// Delays all ends, because the machine hung.
     pub(super) fn put_off(&mut self, by: Duration) {
-        self.children.values_mut().for_each(|child| child.ends_at += by);
+        for child in self.children.values_mut() {
+            child.ends_at += by;
+        }
     }
 
     /// Reports the processes that have ended.
@@ -299,7 +302,9 @@ impl Units {
         let children = &self.children;
         let is_over = |guid: &u128| children.range(of(*guid)).next().is_none();
         for (_, waiting) in self.ending.extract_if(.., |guid, _| is_over(guid)) {
-            waiting.into_iter().for_each(|gone| answer(gone, ()));
+            for gone in waiting {
+                answer(gone, ());
+            }
         }
     }
 }
@@ -307,7 +312,8 @@ impl Units {
 impl Child {
     fn die(&mut self, dies: Instant, signal: i32, by: EndedBy) {
         if dies < self.ends_at {
-            (self.ends_at, self.by) = (dies, by);
+            self.ends_at = dies;
+            self.by = by;
             self.end = ProcessEnd::Exited { status: 128 + signal, out_of_memory: false, held: Vec::new() };
         }
     }

@@ -270,7 +270,8 @@ impl Callers {
             }
             AuthCommand::CreateToken(create) => {
                 let ends = create.lifetime_secs.map(|secs| at.after(Duration::from_secs(secs)));
-                let (name, roles) = (Arc::clone(&create.caller), create.roles.clone());
+                let name = Arc::clone(&create.caller);
+                let roles = create.roles.clone();
                 let bearer = Bearer { name, roles, ends, parent: None, opens_until: None };
                 self.tokens.insert(create.id, bearer);
                 Ok(CommandOutput::TokenCreated { id: create.id })
@@ -329,7 +330,8 @@ impl Callers {
             return rejected(format!("no grant of {name} matches the claims"));
         }
         let ends = Some(at.after(Duration::from_secs(issuer.lifetime_secs)));
-        let (name, roles) = (Arc::clone(caller), grant.roles.clone());
+        let name = Arc::clone(caller);
+        let roles = grant.roles.clone();
         self.tokens.insert(*id, Bearer { name, roles, ends, parent: None, opens_until: None });
         Ok(CommandOutput::TokenCreated { id: *id })
     }
@@ -341,8 +343,10 @@ impl Callers {
         // Codes and sessions end just before their token.
         let latest = by.ends.map(|ends| Timestamp(ends.0 - 1));
         let end = |time| latest.into_iter().chain([at.after(time)]).min();
-        let (name, roles) = (Arc::clone(&by.name), by.roles.clone());
-        let (ends, opens_until) = (end(CODE_MAX), end(SESSION_MAX));
+        let name = Arc::clone(&by.name);
+        let roles = by.roles.clone();
+        let ends = end(CODE_MAX);
+        let opens_until = end(SESSION_MAX);
         let children = || self.tokens.iter().filter(|(_, bearer)| bearer.parent == Some(parent));
         let first = children().min_by_key(|(_, bearer)| bearer.ends).map(|(id, _)| *id);
         let replaced = first.filter(|_| children().count() >= CHILDREN_MAX);
@@ -366,7 +370,8 @@ impl Callers {
             return Err(Rejection::NoAdminLeft);
         }
         self.is_strict = change.strict.unwrap_or(self.is_strict);
-        (self.is_required, self.admin_roles) = (is_required, admin_roles);
+        self.is_required = is_required;
+        self.admin_roles = admin_roles;
         Ok(CommandOutput::Done)
     }
 
@@ -380,7 +385,8 @@ impl Callers {
     /// request that no accepted command created.
     pub(crate) fn end(&mut self, committed: &Committed) -> Result<(), String> {
         self.stores_nothing_else(committed)?;
-        let (after, index) = (&committed.after.auth, committed.index);
+        let after = &committed.after.auth;
+        let index = committed.index;
         if !std::mem::take(&mut self.is_touched) && after.tokens_len() == self.tokens.len() {
             return Ok(());
         }
@@ -451,14 +457,15 @@ pub(crate) fn carries_its_acl(author: &Author, command: &Command, specs: &SpecSt
     if author.acl.as_ref().is_some_and(|acl| *acl == expected || has_steps && *acl == operators) {
         return Ok(());
     }
-    let (kind, id) = (&create.request_type, version.id);
+    let kind = &create.request_type;
+    let id = version.id;
     Err(format!("{:?} is carried for {kind}, and {id} has {expected:?}", author.acl))
 }
 
 fn created(command: &Command) -> Option<&CreateRequest> {
     match command {
         Command::CreateRequest(create) => Some(create),
-        Command::CreateWithTerms(with_terms) => Some(&with_terms.create),
+        Command::CreateWithTerms(with_policy) => Some(&with_policy.create),
         Command::StartChild(start) => Some(&start.child.create),
         Command::Trigger(TriggerCommand::Fire(fire)) => Some(&fire.request.as_ref().ok()?.create),
         _ => None,

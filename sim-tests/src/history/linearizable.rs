@@ -88,7 +88,9 @@ impl<'a> Search<'a> {
         let mut register: Register = None;
         let mut tried: HashSet<(Vec<u64>, Register)> = HashSet::new();
         let mut path: Vec<(Step, Register)> = Vec::new();
-        let (mut from, mut steps, mut deepest) = (0, 0_u64, 0);
+        let mut from = 0;
+        let mut steps = 0_u64;
+        let mut deepest = 0;
         loop {
             if done.returned_are_all(&self.operations) {
                 return Ok(());
@@ -152,7 +154,8 @@ impl<'a> Search<'a> {
             returned_first = returned_first.min(operation.returned_us);
             is_timely
         });
-        let (mut had_put, mut had_delete) = (false, false);
+        let mut had_put = false;
+        let mut had_delete = false;
         timely.filter_map(move |number| {
             let operation = self.operations[number];
             let is_unknown = operation.outcome == Outcome::Unknown;

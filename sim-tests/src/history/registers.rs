@@ -185,7 +185,8 @@ impl Registers {
             let executed = Executed { index, at, is_done: reply.is_ok(), credential };
             self.executed.entry(Arc::clone(&call.scope.key)).or_default().push(executed);
             if !is_to_be_built_again(reply) {
-                let (body_hash, reply) = (call.body_hash, reply.clone());
+                let body_hash = call.body_hash;
+                let reply = reply.clone();
                 self.keys.insert(call.scope.clone(), Remembered { at, body_hash, reply });
             }
         }
@@ -217,7 +218,8 @@ impl Registers {
             (Some(value), _) => {
                 self.revision += 1;
                 self.variables.insert(name.clone(), (self.revision, value.clone()));
-                let (revision, created) = (self.revision, current.is_none());
+                let revision = self.revision;
+                let created = current.is_none();
                 (Some((revision, created)), Ok(CommandOutput::VariablePut { revision, created }))
             }
         };
@@ -349,7 +351,9 @@ mod tests {
             let time = Timestamp(index * HOUR_NS);
             let applied = apply(&mut state, index, &Entry::V1 { time, settled: vec![], commands: vec![it] });
             let commands = vec![(command, applied.replies[0].1.clone())];
-            let (events, rows, after) = (applied.events, applied.rows, state.clone());
+            let events = applied.events;
+            let rows = applied.rows;
+            let after = state.clone();
             Committed {
                 index,
                 term: 1,

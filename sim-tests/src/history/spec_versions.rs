@@ -199,7 +199,8 @@ mod tests {
     fn a_push_replaces_what_its_sender_saw_and_a_revert_what_is_kept() {
         let mut versions = SpecVersions::default();
         let id = |text| content([("a.yaml", text)].into_iter());
-        let (one, two) = (id("one"), id("two"));
+        let one = id("one");
+        let two = id("two");
         let done = |version, changed| Ok(CommandOutput::SpecsPushed { version, changed });
         assert_eq!(versions.push(&push("one", None), &Ok(CommandOutput::Done)), done(one, true));
         assert_eq!(versions.push(&push("one", Some(one)), &Ok(CommandOutput::Done)), done(one, false));

@@ -178,7 +178,8 @@ mod tests {
 
     #[test]
     fn a_write_happens_as_it_was_told_and_once() {
-        let (put, put_later) = (Some((7, true)), Some((8, false)));
+        let put = Some((7, true));
+        let put_later = Some((8, false));
         let holds = |outcome: Outcome, executions: &[(u64, Option<(u64, bool)>)]| {
             executed_as_told(&told(outcome), &executed(executions), &State::default()).is_ok()
         };

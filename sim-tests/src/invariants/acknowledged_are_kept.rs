@@ -76,7 +76,8 @@ mod tests {
     fn a_leader_without_what_was_acknowledged_is_refused() {
         let mut kept = AcknowledgedAreKept::default();
         for index in 1..=3 {
-            let (before, after) = (State::default(), State::default());
+            let before = State::default();
+            let after = State::default();
             let committed = Committed {
                 index,
                 term: 1,

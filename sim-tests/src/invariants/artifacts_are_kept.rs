@@ -50,8 +50,8 @@ impl ArtifactsAreKept {
                     self.users.entry(*blob).or_default().insert(live.root());
                 }
             }
-            WorkflowEvent::RequestCreated { request, terms, .. } => {
-                let Some(retry_of) = &terms.retry_of else { return };
+            WorkflowEvent::RequestCreated { request, policy, .. } => {
+                let Some(retry_of) = &policy.retry_of else { return };
                 for users in self.users.values_mut().filter(|users| users.contains(&retry_of.request)) {
                     users.insert(request.id);
                 }

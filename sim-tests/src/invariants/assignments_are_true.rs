@@ -29,7 +29,8 @@ impl Invariant for AssignmentsAreTrue {
         match *observation {
             Observation::Assigned { worker, assignment, state } => {
                 judged();
-                let (node, index) = (worker.node, assignment.index);
+                let node = worker.node;
+                let index = assignment.index;
                 let before = self.received.insert(worker, index).unwrap_or(0);
                 if before > index {
                     return Err(format!("node {node} goes back from index {before} to {index}"));

@@ -20,7 +20,9 @@ impl Invariant for BlobsAreKept {
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         let Observation::Committed(committed) = observation else { return Ok(()) };
-        let (index, before, after) = (committed.index, &committed.before, &committed.after);
+        let index = committed.index;
+        let before = &committed.before;
+        let after = &committed.after;
         for (id, blob) in before.blobs.iter().filter(|(id, _)| after.blobs.get(*id).is_none()) {
             judged();
             if let Some(request) = blob.requests.iter().find(|request| after.requests.get(request).is_some())

@@ -78,7 +78,8 @@ impl Chain {
     }
 
     fn add_one(&mut self, node: u64, row: &LogRow) -> Result<(), String> {
-        let (at, before) = (row.at, self.last(node));
+        let at = row.at;
+        let before = self.last(node);
         if before.is_some_and(|before| before.index + 1 != at.index || before.term > at.term) {
             return Err(format!("in the log of node {node} {at:?} follows on {before:?}"));
         }

@@ -40,8 +40,8 @@ impl Invariant for ChildrenFollowParents {
 impl ChildrenFollowParents {
     fn heed(&mut self, event: &WorkflowEvent) -> Result<(), String> {
         match event {
-            WorkflowEvent::RequestCreated { request, terms, .. } => {
-                let Some(parent) = terms.parent else { return Ok(()) };
+            WorkflowEvent::RequestCreated { request, policy, .. } => {
+                let Some(parent) = policy.parent else { return Ok(()) };
                 let of = (parent.request, parent.job, parent.try_no);
                 self.live.insert(request.id, of);
                 judged();

@@ -50,15 +50,18 @@ impl Invariant for ConvergenceLeavesNothing {
 impl ConvergenceLeavesNothing {
     fn gives_up(&mut self, committed: &Committed) -> Result<(), String> {
         if self.term != committed.term {
-            (self.term, self.overdue) = (committed.term, BTreeMap::new());
+            self.term = committed.term;
+            self.overdue = BTreeMap::new();
         }
-        let (state, now) = (&committed.after, committed.after.log_time());
+        let state = &committed.after;
+        let now = committed.after.log_time();
         let is_overdue = |node: &NodeId| away_until(state, *node).is_some_and(|until| until <= now);
         self.overdue.retain(|node, _| is_overdue(node));
         for node in nodes(state).filter(is_overdue) {
             let (entries, last) = self.overdue.entry(node).or_default();
             if now.as_secs() > last.as_secs() {
-                (*entries, *last) = (*entries + 1, now);
+                *entries += 1;
+                *last = now;
             }
             judged();
             if *entries > ENTRIES_MAX {

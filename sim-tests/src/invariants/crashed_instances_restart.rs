@@ -99,7 +99,9 @@ impl CrashedInstancesRestart {
                 && committed.before.allows_on(instance.cell.node, V6)
                 && has_one_process(&committed.after, key, after)
             {
-                let (key, node, restarts) = (key.clone(), instance.cell.node.0, Restarts::of(after));
+                let key = key.clone();
+                let node = instance.cell.node.0;
+                let restarts = Restarts::of(after);
                 let watched =
                     Watched { key, node, restarts, crash_count: after.crash_count, started_at: None };
                 self.watched.insert(UnitId::Instance(instance.instance_guid), watched);

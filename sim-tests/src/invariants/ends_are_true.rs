@@ -34,8 +34,12 @@ impl Invariant for EndsAreTrue {
             Observation::Committed(committed) => {
                 for (command, reply) in &committed.commands {
                     let (Command::FinishTry(finish), Ok(_)) = (command, reply) else { continue };
-                    let (id, report) = (finish.id, &finish.report);
-                    let (request, job, try_no, epoch) = (id.request, id.job, id.try_no, id.epoch);
+                    let id = finish.id;
+                    let report = &finish.report;
+                    let request = id.request;
+                    let job = id.job;
+                    let try_no = id.try_no;
+                    let epoch = id.epoch;
                     let key = TryKey { request, job, try_no, epoch };
                     if let Some(node) = self.running.get(&key) {
                         return Err(format!("{key} is recorded as {report:?}, and runs on node {node}"));

@@ -13,7 +13,7 @@ use capstan_model::{
     requests::{
         command::CreateRequest,
         event::WorkflowEvent,
-        terms::RequestPolicy,
+        policy::RequestPolicy,
         triggers::{Trigger, TriggerEvent, TriggerSource},
     },
     sometimes,
@@ -63,8 +63,8 @@ impl EndsFireOnce {
                 self.triggers.remove(name);
                 self.triggers.extend(trigger.clone().map(|trigger| (Arc::clone(name), trigger)));
             }
-            Event::Workflow(WorkflowEvent::RequestCreated { request, terms, .. }) => {
-                return self.created(request, terms);
+            Event::Workflow(WorkflowEvent::RequestCreated { request, policy, .. }) => {
+                return self.created(request, policy);
             }
             Event::Workflow(WorkflowEvent::RequestEnded { request, state, .. }) => {
                 if let Some((kind, root, earlier)) = self.requests.remove(request) {
@@ -95,9 +95,9 @@ impl EndsFireOnce {
         Ok(())
     }
 
-    fn created(&mut self, request: &CreateRequest, terms: &RequestPolicy) -> Result<(), String> {
-        let led_by = terms.origin.as_ref().map(|origin| origin.triggers.clone()).unwrap_or_default();
-        let is_fired = terms.parent.is_none() && terms.retry_of.is_none();
+    fn created(&mut self, request: &CreateRequest, policy: &RequestPolicy) -> Result<(), String> {
+        let led_by = policy.origin.as_ref().map(|origin| origin.triggers.clone()).unwrap_or_default();
+        let is_fired = policy.parent.is_none() && policy.retry_of.is_none();
         let waits = |name: &&Arc<str>| {
             self.triggers.get(*name).is_some_and(|it| matches!(it.when, TriggerSource::After { .. }))
         };
@@ -108,8 +108,8 @@ impl EndsFireOnce {
                 .remove(at.ok_or_else(|| format!("{name} starts for {cause:?}, and owes {:?}", self.owed))?);
             sometimes!("the request of a trigger fires another one", led_by.len() > 1);
         }
-        if terms.frame.as_ref().is_none_or(|frame| frame.base.is_none() && !frame.is_ad_hoc) {
-            let root = terms.parent.map_or(request.id, |parent| parent.root);
+        if policy.frame.as_ref().is_none_or(|frame| frame.base.is_none() && !frame.is_ad_hoc) {
+            let root = policy.parent.map_or(request.id, |parent| parent.root);
             self.requests.insert(request.id, (Arc::clone(&request.request_type), root, led_by));
         }
         Ok(())

@@ -37,7 +37,8 @@ mod tests {
     #[test]
     fn what_did_not_happen_or_not_so_is_refused() {
         let log = EventLog::of(&[(3, "a"), (4, "b")]);
-        let (right, wrong) = (json!({ "number": 0 }), json!({ "number": 1 }));
+        let right = json!({ "number": 0 });
+        let wrong = json!({ "number": 1 });
         let told = |index, name, data| Step::Told { id: EventId { index, ordinal: 0 }, name, data };
         let steps =
             vec![told(3, "a", &right), told(3, "a", &wrong), told(3, "b", &right), told(5, "a", &right)];

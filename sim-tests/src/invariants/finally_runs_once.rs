@@ -52,17 +52,17 @@ impl FinallyRunsOnce {
     fn heed(&mut self, event: &WorkflowEvent) -> Result<(), String> {
         let id = event.request();
         match (event, self.requests.get_mut(&id)) {
-            (WorkflowEvent::RequestCreated { terms, .. }, _) => {
-                let Some(frame) = &terms.frame else { return Ok(()) };
+            (WorkflowEvent::RequestCreated { policy, .. }, _) => {
+                let Some(frame) = &policy.frame else { return Ok(()) };
                 let left = match frame.shape {
                     FrameShape::Guarded => [JobPlace(2)].into(),
                     FrameShape::Finally => (1..).map(JobPlace).take(frame.steps.len()).collect(),
                     _ => return Ok(()),
                 };
-                let root = terms.parent.map_or(id, |parent| parent.root);
+                let root = policy.parent.map_or(id, |parent| parent.root);
                 let has_steps = frame.shape == FrameShape::Finally;
                 self.requests.insert(id, Duty { root, has_steps, has_started: has_steps, left });
-                if let Some(parent) = terms.parent.filter(|_| has_steps)
+                if let Some(parent) = policy.parent.filter(|_| has_steps)
                     && !self
                         .requests
                         .get_mut(&parent.request)

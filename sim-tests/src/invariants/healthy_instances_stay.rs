@@ -101,7 +101,8 @@ impl HealthyInstancesStay {
             .instance
             .as_ref()
             .filter(|old| old.is_serving() && !old.volumes().is_empty())?;
-        let (instance, rollout) = (old.instance()?, before.lrps.rollout(key.guid.as_str())?);
+        let instance = old.instance()?;
+        let rollout = before.lrps.rollout(key.guid.as_str())?;
         let next = before.lrps.program(&key.guid, rollout.wanted)?.definition;
         let is_untried = rollout.good? != rollout.wanted
             && after.lrps.rollout(key.guid.as_str())?.wanted == rollout.wanted;

@@ -73,7 +73,11 @@ mod tests {
         let mut after = State::default();
         after.nodes.insert(node, Arc::new(record));
         after.unreleased = is_held.then_some(ClusterHold { since: Timestamp::ZERO });
-        let (before, sent, commands, events, rows) = (State::default(), vec![], vec![], vec![], vec![]);
+        let before = State::default();
+        let sent = vec![];
+        let commands = vec![];
+        let events = vec![];
+        let rows = vec![];
         let committed = Committed {
             index: 1,
             term: 1,

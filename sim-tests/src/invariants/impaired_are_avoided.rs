@@ -31,7 +31,7 @@ impl Invariant for ImpairedAreAvoided {
             let WorkflowEvent::HostChanged { request, of: HostOf::Job(job), host: Some(host) } = event else {
                 continue;
             };
-            let part = committed.after.requests.get(request).and_then(|live| live.terms.part(*job));
+            let part = committed.after.requests.get(request).and_then(|live| live.policy.part(*job));
             // An adoption and an expiry keep the machine and the epoch.
             let before = committed.before.requests.get(request).and_then(|live| live.host(*job));
             let was_there = before.is_some_and(|before| {

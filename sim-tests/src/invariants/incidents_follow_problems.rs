@@ -136,7 +136,8 @@ impl Problem {
         if self.evidence == Evidence::Absent && self.since.elapsed() > DEBOUNCE + POLL_MAX {
             self.began_at = Instant::now();
         }
-        (self.evidence, self.since) = (evidence, Instant::now());
+        self.evidence = evidence;
+        self.since = Instant::now();
     }
 
     fn judge_start(&self) -> Result<(), String> {

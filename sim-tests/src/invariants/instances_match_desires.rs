@@ -29,7 +29,9 @@ impl Invariant for InstancesMatchDesires {
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         match observation {
             Observation::Settled { state, units, .. } => {
-                state.lrps.all_desired().for_each(|_| judged());
+                for _ in state.lrps.all_desired() {
+                    judged();
+                }
                 difference(state, units).map_or(Ok(()), Err)
             }
             _ => Ok(()),

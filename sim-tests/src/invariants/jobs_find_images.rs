@@ -51,7 +51,7 @@ impl Invariant for JobsFindImages {
             let WorkflowEvent::TryStarted { request, job, try_no, .. } = *event else { continue };
             let Some(claim) = claims.of(&claims.name(request, job, try_no)) else { continue };
             let spec = claims.spec(request, job);
-            let frame = committed.after.requests.get(&request).and_then(|live| live.terms.frame.as_ref());
+            let frame = committed.after.requests.get(&request).and_then(|live| live.policy.frame.as_ref());
             let mut steps = frame.into_iter().flat_map(|frame| &frame.steps);
             let has_services = takes_slot(&spec.job_type)
                 && steps.any(|step| step.name == spec.name && !step.services.is_empty());

@@ -56,7 +56,9 @@ impl Invariant for LastCopiesAreKept {
                 Ok(())
             }
             Observation::Paused { node } | Observation::Crashed { node, .. } => {
-                self.successes.entry(*node).or_default().values_mut().for_each(|count| *count = 0);
+                for count in self.successes.entry(*node).or_default().values_mut() {
+                    *count = 0;
+                }
                 Ok(())
             }
             Observation::UnitRefused { unit: Unit::Instance { instance, .. } } => {

@@ -74,7 +74,7 @@ impl Invariant for LocksAreFair {
                 .map_err(|found| format!("index {}: {found}: the {kind} {name} {queue}", committed.index))?;
         }
         let mut begun = committed.after.requests.iter().filter(|live| live.progress.started_at.is_some());
-        match begun.find(|live| live.terms.not_before > live.progress.started_at) {
+        match begun.find(|live| live.policy.not_before > live.progress.started_at) {
             Some(early) => Err(format!("request {} has started before its time", early.id())),
             None => Ok(()),
         }
@@ -165,16 +165,19 @@ fn queues(state: &State) -> Queues {
         }
     };
     for live in state.requests.iter() {
-        let (terms, progress) = (&live.terms, &live.progress);
-        let turn = |of| (Reverse(terms.priority.unwrap_or(5)), progress.created_at, live.id(), of);
+        let policy = &live.policy;
+        let progress = &live.progress;
+        let turn = |of| (Reverse(policy.priority.unwrap_or(5)), progress.created_at, live.id(), of);
         if let Some(limit) =
-            terms.limit.as_ref().filter(|_| terms.not_before.is_none() || live.control.is_due)
+            policy.limit.as_ref().filter(|_| policy.not_before.is_none() || live.control.is_due)
         {
             let holds = live.control.is_admitted || progress.started_at.is_some();
             add(true, limit, turn(None), (!holds).then_some(true));
         }
-        for (place, lock) in terms.jobs.iter().filter_map(|(place, job)| Some((*place, job.lock.as_ref()?))) {
-            let (id, job) = (live.chain().job(place).id, live.job_at(place));
+        for (place, lock) in policy.jobs.iter().filter_map(|(place, job)| Some((*place, job.lock.as_ref()?)))
+        {
+            let id = live.chain().job(place).id;
+            let job = live.job_at(place);
             if job.phase.runs() {
                 add(false, lock, turn(Some((id, job.try_no))), None);
             } else if job.phase == JobPhase::Ready

@@ -25,7 +25,9 @@ impl Invariant for LocksExclude {
         match observation {
             Observation::Committed(committed) => {
                 // Another invariant judges the claims.
-                committed.workflow().for_each(|event| drop(self.claims.record(committed.index, event)));
+                for event in committed.workflow() {
+                    _ = self.claims.record(committed.index, event);
+                }
             }
             Observation::ProcessStarted { process } => {
                 let key = process.key;
@@ -33,7 +35,7 @@ impl Invariant for LocksExclude {
                 let Some(place) = chain.place(key.job) else { return Ok(()) };
                 // Random files have further locks, which only their requests name.
                 let stored = || {
-                    self.claims.terms(key.request).lock(place).map(|lock| (lock.name.to_string(), lock.max))
+                    self.claims.policy(key.request).lock(place).map(|lock| (lock.name.to_string(), lock.max))
                 };
                 let Some((lock, max)) =
                     lock_load::lock_of(&chain.job(place).name, &process.given).or_else(stored)

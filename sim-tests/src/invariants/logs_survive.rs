@@ -164,7 +164,8 @@ impl Log {
 
     /// Vote, purged, first and last entry, for a message.
     fn ends(&self) -> (Option<Ballot>, Option<Position>, Option<u64>, Option<u64>) {
-        let (first, last) = (self.entries.keys().next(), self.entries.keys().next_back());
+        let first = self.entries.keys().next();
+        let last = self.entries.keys().next_back();
         (self.vote, self.purged, first.copied(), last.copied())
     }
 }
@@ -221,7 +222,8 @@ mod tests {
     #[test]
     fn what_was_cut_off_does_not_come_back() {
         let mut logs = LogsSurvive::default();
-        let (old, new) = (rows(0, &[1, 1, 1], "a"), rows(1, &[2], "b"));
+        let old = rows(0, &[1, 1, 1], "a");
+        let new = rows(1, &[2], "b");
         for step in [
             opened(&[]),
             StorageChange::Appended(&old),

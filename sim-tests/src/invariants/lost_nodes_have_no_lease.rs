@@ -53,7 +53,8 @@ impl LostNodesHaveNoLease {
     fn check(&self, incarnation: Incarnation) -> Result<(), String> {
         let lease = self.leases.get(&incarnation).filter(|_| self.lost.contains(&incarnation));
         let Some((until, clock)) = lease else { return Ok(()) };
-        let (node, left) = (incarnation.node, until.saturating_sub(clock.monotonic()));
+        let node = incarnation.node;
+        let left = until.saturating_sub(clock.monotonic());
         if excused(self.lease_faults.affect_node(node.0)) || left.is_zero() {
             return Ok(());
         }

@@ -18,7 +18,8 @@ impl Invariant for NewestRequestWins {
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         let Observation::Committed(committed) = observation else { return Ok(()) };
-        let (before, after) = (&committed.before, &committed.after);
+        let before = &committed.before;
+        let after = &committed.after;
         for event in committed.workflow() {
             if let WorkflowEvent::RequestSuperseded { request, by } = event
                 && let Some((old, new)) = before.requests.get(request).zip(after.requests.get(by))
@@ -28,7 +29,7 @@ impl Invariant for NewestRequestWins {
             }
         }
         for new in contenders(after) {
-            let Some((limit, mode)) = new.terms.limit.as_ref().and_then(|it| Some((it, it.supersede?)))
+            let Some((limit, mode)) = new.policy.limit.as_ref().and_then(|it| Some((it, it.supersede?)))
             else {
                 continue;
             };
@@ -36,7 +37,7 @@ impl Invariant for NewestRequestWins {
             let is_left = |old: &&LiveRequest| {
                 // The `finally` of a request that has done its work goes on.
                 let works = mode == Supersede::Running && old.tally().complete <= 1;
-                let is_rival = old.terms.limit.as_ref().is_some_and(|own| own.name == limit.name);
+                let is_rival = old.policy.limit.as_ref().is_some_and(|own| own.name == limit.name);
                 is_rival && is_newer(new, old) && (works || old.progress.started_at.is_none())
             };
             if let Some(old) = contenders(after).find(is_left) {
@@ -59,6 +60,6 @@ fn contenders(state: &State) -> impl Iterator<Item = &LiveRequest> {
 
 /// A retry has the age of its original, and a child that of its root.
 fn is_newer(one: &LiveRequest, other: &LiveRequest) -> bool {
-    let age = |live: &LiveRequest| live.terms.scheduled_at(live.progress.created_at);
-    one.terms.parent.is_none() && other.terms.parent.is_none() && age(one) > age(other)
+    let age = |live: &LiveRequest| live.policy.scheduled_at(live.progress.created_at);
+    one.policy.parent.is_none() && other.policy.parent.is_none() && age(one) > age(other)
 }

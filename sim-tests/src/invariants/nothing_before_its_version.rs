@@ -52,7 +52,8 @@ impl Invariant for NothingBeforeItsVersion {
 
 impl NothingBeforeItsVersion {
     fn judge(&mut self, committed: &Committed) -> Result<(), String> {
-        let (before, after) = (committed.before.version(), committed.after.version());
+        let before = committed.before.version();
+        let after = committed.after.version();
         let is_founded = committed.events.iter().any(|event| matches!(event, Event::ClusterFounded(_)));
         judged();
         if is_founded && after != FIRST {

@@ -29,7 +29,8 @@ impl Invariant for OrdersAreSparing {
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         let Observation::Committed(committed) = observation else { return Ok(()) };
-        let (keys, at) = (committed.before.certificates.keys(), committed.after.log_time());
+        let keys = committed.before.certificates.keys();
+        let at = committed.after.log_time();
         if keys.is_some() && keys != committed.after.certificates.keys() {
             return Err(format!("index {} replaces {keys:?}", committed.index));
         }

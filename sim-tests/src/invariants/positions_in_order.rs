@@ -81,7 +81,8 @@ impl Positions {
                 self.committed <= self.last && self.purged <= self.snapshot
             }
             StorageChange::Restarted(behind) => {
-                (self.purged, self.last) = (Some(behind.index), Some(behind.index));
+                self.purged = Some(behind.index);
+                self.last = Some(behind.index);
                 self.purged <= self.snapshot
             }
             StorageChange::Opened { applied, flushed, .. } => {
@@ -92,7 +93,8 @@ impl Positions {
                 self.stored = self.applied;
                 // The rows that a power loss took no longer count. The next crash may take the ones that the
                 // node found.
-                (self.before.1, self.loss) = (None, None);
+                self.before.1 = None;
+                self.loss = None;
                 is_kept && self.found >= *flushed && self.snapshot >= snapshot && self.is_ordered()
             }
             StorageChange::Appended(rows) => {

@@ -20,7 +20,9 @@ const SLACK: Duration = Duration::from_secs(2);
 pub(crate) async fn watch(oracle: Arc<Oracle>, handle: ClusterHandle, clock: Arc<dyn Clock>, timing: Timing) {
     let ready_max = timing.lease + timing.lag_max() + timing.ack_age_max + SLACK;
     // Polls are counted instead of time, because the process may be paused.
-    let (mut wanted, mut ready_for, mut leased_for) = (0, Duration::ZERO, Duration::ZERO);
+    let mut wanted = 0;
+    let mut ready_for = Duration::ZERO;
+    let mut leased_for = Duration::ZERO;
     loop {
         let before = clock.monotonic();
         tokio::time::sleep(POLL_EVERY).await;
@@ -29,8 +31,9 @@ pub(crate) async fn watch(oracle: Arc<Oracle>, handle: ClusterHandle, clock: Arc
         let view = handle.view();
         // The leaders of older versions do not tell their commit index.
         if view.index() >= wanted || !view.state().allows(versions::MEMBERS) {
-            (wanted, ready_for, leased_for) =
-                (oracle.committed_state().index(), Duration::ZERO, Duration::ZERO);
+            wanted = oracle.committed_state().index();
+            ready_for = Duration::ZERO;
+            leased_for = Duration::ZERO;
             continue;
         }
         let count = |holds: bool, time: Duration| if holds { time + waited } else { Duration::ZERO };

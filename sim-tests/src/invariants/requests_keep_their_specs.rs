@@ -53,15 +53,15 @@ impl RequestsKeepTheirSpecs {
     fn heed(&mut self, event: &Event, specs: &SpecStore) -> Result<(), String> {
         match event {
             Event::SpecsPushed { version, .. } => self.current = Some(version.id),
-            Event::Workflow(WorkflowEvent::RequestCreated { request, terms, .. }) => {
+            Event::Workflow(WorkflowEvent::RequestCreated { request, policy, .. }) => {
                 self.requests.insert(request.id.to_string(), request.specs);
-                if let Some(parent) = terms.parent {
+                if let Some(parent) = policy.parent {
                     let of_parent = self.requests.get(&parent.request.to_string());
                     let other = || format!("its parent has {of_parent:?}, and stored is {request:?}");
                     return (of_parent == Some(&request.specs)).then_some(()).ok_or_else(other);
                 }
                 // A retry has the graph of the first request.
-                if terms.retry_of.is_none() {
+                if policy.retry_of.is_none() {
                     return self.is_of_current(request, specs);
                 }
             }

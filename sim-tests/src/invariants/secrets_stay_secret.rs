@@ -87,7 +87,7 @@ impl SecretsStaySecret {
         drop(self.claims.record(index, event));
         let WorkflowEvent::TryStarted { request, job, try_no, .. } = *event else { return };
         let claim = self.claims.of(&self.claims.name(request, job, try_no));
-        let step = self.claims.terms(request).frame.as_ref().and_then(|frame| frame.step(job));
+        let step = self.claims.policy(request).frame.as_ref().and_then(|frame| frame.step(job));
         if let Some((claim, step)) = claim.zip(step) {
             self.used
                 .extend(step.environment.secrets.names().map(|name| (claim.owner.node.0, name.to_string())));

@@ -53,10 +53,10 @@ impl Invariant for SoundState {
 
 /// Whether a step that needs memory waits on its host.
 fn awaits_memory(state: &State) -> bool {
-    state.requests.iter().filter(|live| live.terms.frame.is_some()).any(|live| {
+    state.requests.iter().filter(|live| live.policy.frame.is_some()).any(|live| {
         let mut ready = live.chain().places().filter(|job| live.job_at(*job).phase == JobPhase::Ready);
         ready.any(|job| {
-            live.host(job).is_some() && live.terms.part(job).is_some_and(|part| part.needs.memory_mb() > 0)
+            live.host(job).is_some() && live.policy.part(job).is_some_and(|part| part.needs.memory_mb() > 0)
         })
     })
 }

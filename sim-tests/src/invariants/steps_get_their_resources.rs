@@ -33,7 +33,8 @@ impl Invariant for StepsGetTheirResources {
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         let Observation::Committed(committed) = observation else { return Ok(()) };
-        let (state, before) = (&committed.after, std::mem::take(&mut self.taken));
+        let state = &committed.after;
+        let before = std::mem::take(&mut self.taken);
         for (node, resources) in running(state) {
             *self.taken.entry(node).or_default() += u64::from(resources.memory_mb);
             for mount in &resources.volumes {
@@ -92,7 +93,7 @@ impl StepsGetTheirResources {
 
 /// Reads the steps themselves, and neither their demands nor an index.
 fn running(state: &State) -> impl Iterator<Item = (NodeId, &StepResources)> {
-    state.requests.iter().filter(|live| live.terms.frame.is_some()).flat_map(|live| {
+    state.requests.iter().filter(|live| live.policy.frame.is_some()).flat_map(|live| {
         let jobs = live.chain().places().filter(|job| live.job_at(*job).phase.runs());
         jobs.filter_map(|job| Some((live.host(job)?.incarnation.node, live.step(job)?.resources.as_deref()?)))
     })

@@ -20,7 +20,9 @@ impl Invariant for StepsGetWhatWasSent {
         match observation {
             Observation::Committed(committed) => {
                 // Another invariant judges the claims.
-                committed.workflow().for_each(|event| drop(self.claims.record(committed.index, event)));
+                for event in committed.workflow() {
+                    _ = self.claims.record(committed.index, event);
+                }
                 Ok(())
             }
             Observation::ProcessStarted { process } => {

@@ -86,22 +86,23 @@ impl Invariant for StepsMatchReference {
 
 impl StepsMatchReference {
     fn root(&self, request: RequestId) -> RequestId {
-        self.claims.terms(request).parent.map_or(request, |parent| parent.root)
+        self.claims.policy(request).parent.map_or(request, |parent| parent.root)
     }
 
     fn record(&mut self, committed: &Committed, event: &WorkflowEvent) -> Result<(), String> {
         let root = self.root(event.request());
-        if let WorkflowEvent::RequestCreated { request, terms, .. } = event
+        if let WorkflowEvent::RequestCreated { request, policy, .. } = event
             && request.id == root
             && let Some(seed) = seed_of(&request.request_type)
         {
-            let retry = terms.retry_of.as_ref().map(|of| self.runs[&of.request].retry(&committed.after));
+            let retry = policy.retry_of.as_ref().map(|of| self.runs[&of.request].retry(&committed.after));
             self.runs.insert(root, Run { seed, ..retry.unwrap_or_default() });
         }
         let Some(run) = self.runs.get_mut(&root) else { return Ok(()) };
         run.is_disturbed |= run.workspaces.values().any(|host| is_lost(host, &committed.after));
         if let WorkflowEvent::TryEnded(ended) = event {
-            let (name, report) = (&self.claims.spec(ended.request, ended.job).name, &ended.report);
+            let name = &self.claims.spec(ended.request, ended.job).name;
+            let report = &ended.report;
             run.ends.push(format!(
                 "{name} at {}: {:?}, then {:?} {}",
                 committed.index, report.end, ended.then, report.error
@@ -171,11 +172,14 @@ impl Run {
     }
 
     fn compare(&self, state: &str) -> Result<(), String> {
-        let (file, scenario, mut memory) =
-            (file(self.seed), Scenario::timeless(self.seed), Memory::default());
+        let file = file(self.seed);
+        let scenario = Scenario::timeless(self.seed);
+        let mut memory = Memory::default();
         let outcome = (0..=self.retries).fold(None, |_, _| reference::run(&file, &scenario, &mut memory));
         let mut expected = outcome.expect("one item runs at a time, so none races with a failure");
-        expected.tries.iter_mut().for_each(|started| started.at = Duration::ZERO);
+        for started in &mut expected.tries {
+            started.at = Duration::ZERO;
+        }
         let mut further = Vec::new();
         for started in self.tries.values() {
             match expected.tries.iter().position(|other| other == started) {

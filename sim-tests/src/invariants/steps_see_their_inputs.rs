@@ -60,8 +60,8 @@ impl Invariant for StepsSeeTheirInputs {
 impl StepsSeeTheirInputs {
     fn heed(&mut self, event: &WorkflowEvent) {
         match event {
-            WorkflowEvent::RequestCreated { request, terms, .. } => {
-                self.children.extend(terms.parent.map(|of| ((of.request, of.job, of.try_no), request.id)));
+            WorkflowEvent::RequestCreated { request, policy, .. } => {
+                self.children.extend(policy.parent.map(|of| ((of.request, of.job, of.try_no), request.id)));
             }
             WorkflowEvent::TryEnded(ended)
                 if matches!(ended.then, AfterTry::Complete | AfterTry::Failed | AfterTry::Stopped) =>
@@ -78,7 +78,7 @@ impl StepsSeeTheirInputs {
 
     fn check(&self, process: &Process) -> Result<(), String> {
         let request = process.key.request;
-        if self.claims.terms(request).frame.is_none() || process.given.program == PROGRAM {
+        if self.claims.policy(request).frame.is_none() || process.given.program == PROGRAM {
             return Ok(());
         }
         for input in process.given.args.get(2..).unwrap_or_default().chunks_exact(2) {
@@ -107,14 +107,14 @@ impl StepsSeeTheirInputs {
 
     /// Of a step in a request or around it, each with whether it ran to completion.
     fn last_tries(&self, request: RequestId, name: &str) -> Vec<(Try, bool)> {
-        let parent = |request: &RequestId| Some(self.claims.terms(*request).parent?.request);
+        let parent = |request: &RequestId| Some(self.claims.policy(*request).parent?.request);
         let mut around = std::iter::successors(Some(request), parent);
         around.find_map(|request| self.tries_in(request, name)).unwrap_or_default()
     }
 
     /// The last tries of a step, in the order of its items; `None` if the step is not in this request.
     fn tries_in(&self, request: RequestId, name: &str) -> Option<Vec<(Try, bool)>> {
-        let frame = self.claims.terms(request).frame.as_ref()?;
+        let frame = self.claims.policy(request).frame.as_ref()?;
         let at = frame.steps.iter().position(|step| step.with_inner().any(|step| *step.name == *name))?;
         let (first, count) = match &frame.shape {
             FrameShape::Each { items, .. } => (0, items.len()),
@@ -126,7 +126,7 @@ impl StepsSeeTheirInputs {
 
     fn tries_of(&self, request: RequestId, job: JobPlace, name: &str) -> Vec<(Try, bool)> {
         if let Some(retry_of) =
-            self.claims.terms(request).retry_of.as_ref().filter(|of| of.kept.contains(&job))
+            self.claims.policy(request).retry_of.as_ref().filter(|of| of.kept.contains(&job))
         {
             sometimes!("a step reads an output that a retry has kept");
             return self.tries_of(retry_of.request, job, name);

@@ -55,7 +55,8 @@ impl Invariant for StopIsFinal {
             Observation::Applied { node, index, at_us } => {
                 let applied = self.applied.entry(*node).or_default();
                 if applied.at_us < *at_us {
-                    (applied.at_us, applied.before) = (*at_us, applied.index);
+                    applied.at_us = *at_us;
+                    applied.before = applied.index;
                 }
                 applied.index = *index;
             }

@@ -99,14 +99,18 @@ impl Invariant for StopsAreTold {
             Observation::Resumed { node, at_us } => {
                 self.standing_still.remove(node);
                 let of_node = |((of, _), _): &(&(u64, Stopped), &mut u64)| of == node;
-                self.known.iter_mut().filter(of_node).for_each(|(_, known_us)| *known_us = *at_us);
+                for (_, known_us) in self.known.iter_mut().filter(of_node) {
+                    *known_us = *at_us;
+                }
             }
             Observation::ProcessStarted { process } if !process.grace.is_zero() => {
                 let control = Control::Attached { since_us: process.started_us };
                 self.survivors_on(process.node).insert(process.tried(), control);
             }
             Observation::Crashed { node, .. } => {
-                self.survivors_on(*node).values_mut().for_each(|control| *control = Control::Detached);
+                for control in self.survivors_on(*node).values_mut() {
+                    *control = Control::Detached;
+                }
                 self.joined.remove(node);
                 self.standing_still.remove(node);
                 self.applied.remove(node);

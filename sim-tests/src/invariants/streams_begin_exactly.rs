@@ -36,7 +36,8 @@ impl Invariant for StreamsBeginExactly {
                 if expected == Some(*id) {
                     return Ok(());
                 }
-                let (node, tailer) = (seen.node, seen.tailer);
+                let node = seen.node;
+                let tailer = seen.tailer;
                 Err(format!(
                     "node {node} told tailer {tailer} of {id} and not of {expected:?}: {beginning:?}"
                 ))

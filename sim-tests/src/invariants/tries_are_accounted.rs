@@ -50,18 +50,20 @@ impl Invariant for TriesAreAccounted {
                 for event in committed.workflow() {
                     // Another invariant judges the claims.
                     drop(self.claims.record(committed.index, event));
-                    if let WorkflowEvent::RequestCreated { terms, .. } = event {
-                        self.delegated.extend(terms.parent.map(|of| (of.request, of.job_id, of.try_no)));
+                    if let WorkflowEvent::RequestCreated { policy, .. } = event {
+                        self.delegated.extend(policy.parent.map(|of| (of.request, of.job_id, of.try_no)));
                     }
                     let WorkflowEvent::TryEnded(ended) = event else { continue };
                     let spec = self.claims.spec(ended.request, ended.job);
-                    let (name, kind) = ((ended.request, spec.id, ended.try_no), &*spec.job_type);
+                    let name = (ended.request, spec.id, ended.try_no);
+                    let kind = &*spec.job_type;
                     if matches!(kind, "noop" | "approval") || self.delegated.remove(&name) {
                         continue; // They have no process.
                     }
                     let reported = committed.commands.iter().find_map(|(command, reply)| match command {
                         Command::FinishTry(finish) if reply.is_ok() => {
-                            let (id, report) = (&finish.id, &finish.report);
+                            let id = &finish.id;
+                            let report = &finish.report;
                             ((id.request, id.job, id.try_no) == name).then_some(report)
                         }
                         _ => None,

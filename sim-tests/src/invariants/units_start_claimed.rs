@@ -103,7 +103,8 @@ impl UnitsStartClaimed {
     fn heed_restarts(&mut self, committed: &Committed) {
         for (command, _) in committed.commands.iter().filter(|(_, reply)| reply.is_ok()) {
             let Command::Lrp(LrpCommand::AnnounceKept { announcement, .. }) = command else { continue };
-            let (cell, state) = (announcement.incarnation, &committed.after);
+            let cell = announcement.incarnation;
+            let state = &committed.after;
             let instances = state.lrps.on_cell(cell).filter_map(|record| record.actual.instance());
             let instances = instances.map(|instance| UnitId::Instance(instance.instance_guid));
             let tasks =

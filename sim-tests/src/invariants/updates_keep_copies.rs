@@ -113,7 +113,8 @@ fn started_beside(committed: &Committed, key: &ActualKey, new: &ActualRecord) ->
 
 /// Judges the end of an old copy. While a cell is drained, the newer copy may replace it sooner.
 fn retired(committed: &Committed, key: &ActualKey, old: &ActualRecord) -> Option<String> {
-    let (before, after) = (&committed.before.lrps, &committed.after.lrps);
+    let before = &committed.before.lrps;
+    let after = &committed.after.lrps;
     let update = before.rollout(key.guid.as_str()).filter(|rollout| rollout.is_active())?;
     let now = steady(committed, &key.guid).filter(|_| after.is_desired(key))?;
     let gone = old.instance().filter(|_| old.stopping().is_none())?;
@@ -123,7 +124,8 @@ fn retired(committed: &Committed, key: &ActualKey, old: &ActualRecord) -> Option
         }
         _ => false,
     });
-    let (former, new) = (before.group(key)?.instance.as_ref()?, after.group(key)?.instance.as_ref()?);
+    let former = before.group(key)?.instance.as_ref()?;
+    let new = after.group(key)?.instance.as_ref()?;
     let is_same = new.instance().is_some_and(|instance| instance.instance_guid == gone.instance_guid);
     let is_moved = [old, &**former, &**new].iter().any(|actual| !is_undisturbed(committed, actual));
     // A new copy on the same cell needs the data of the old one.

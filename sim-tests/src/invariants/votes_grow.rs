@@ -103,7 +103,8 @@ mod tests {
 
     #[test]
     fn a_vote_is_found_again_after_a_crash() {
-        let (written, saved) = (StorageChange::VoteWritten(vote(3, 1)), StorageChange::VoteSaved(vote(3, 1)));
+        let written = StorageChange::VoteWritten(vote(3, 1));
+        let saved = StorageChange::VoteSaved(vote(3, 1));
         assert!(holds(&[written, saved, opened(Some(vote(3, 1)))]));
         assert!(!holds(&[
             StorageChange::VoteWritten(vote(3, 1)),

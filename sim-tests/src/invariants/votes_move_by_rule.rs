@@ -116,7 +116,8 @@ mod tests {
             let at = Position { term: 1, index };
             let row = LogRow { at, value: bytes::Bytes::new(), voters: Some(voters(sets)) };
             stepped(&mut property, 1, &StorageChange::Appended(&[row])).expect("it is not committed yet");
-            let (before, after) = (State::default(), State::default());
+            let before = State::default();
+            let after = State::default();
             let (sent, commands, events, rows) = Default::default();
             let committed = Committed {
                 index,

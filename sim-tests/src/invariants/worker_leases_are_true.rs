@@ -58,12 +58,14 @@ impl Invariant for WorkerLeasesAreTrue {
                 );
             }
             Observation::WorkerDialled { worker } => {
-                self.of(worker).for_each(|silence| silence.has_dialled = true);
+                for silence in self.of(worker) {
+                    silence.has_dialled = true;
+                }
             }
             Observation::GatewayLost { worker, silent_after } => {
-                self.of(worker)
-                    .filter(|it| !it.has_dialled)
-                    .for_each(|silence| silence.allowed = silent_after * 2);
+                for silence in self.of(worker).filter(|it| !it.has_dialled) {
+                    silence.allowed = silent_after * 2;
+                }
             }
             Observation::Committed(committed) => {
                 for event in &committed.events {
@@ -74,7 +76,8 @@ impl Invariant for WorkerLeasesAreTrue {
                     sometimes!("the cell of a worker is unreachable");
                     if !excused(self.lease_faults.affect_node(cell.incarnation.node.0)) && !silence.is_long()
                     {
-                        let (node, lasted) = (cell.incarnation.node, silence.since.elapsed());
+                        let node = cell.incarnation.node;
+                        let lasted = silence.since.elapsed();
                         return Err(format!(
                             "at {} node {node} is unreachable after {lasted:?}: {silence:?}",
                             committed.index

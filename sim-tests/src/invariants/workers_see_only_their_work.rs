@@ -65,7 +65,7 @@ impl WorkersSeeOnlyTheirWork {
         match event {
             &Event::Workflow(WorkflowEvent::TryStarted { request, job, try_no, .. }) => {
                 let worker = as_worker(self.claims.of(&self.claims.name(request, job, try_no))?.owner)?;
-                let step = self.claims.terms(request).frame.as_ref().and_then(|frame| frame.step(job));
+                let step = self.claims.policy(request).frame.as_ref().and_then(|frame| frame.step(job));
                 Some((worker, format!("{:?} {step:?}", self.claims.spec(request, job).bytes)))
             }
             Event::Lrp(LrpEvent::ActualChanged { key, after: actual, .. }) => {

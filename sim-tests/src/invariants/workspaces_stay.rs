@@ -33,8 +33,8 @@ impl Invariant for WorkspacesStay {
         match observation {
             Observation::Committed(committed) => {
                 for event in committed.workflow() {
-                    let WorkflowEvent::RequestCreated { request, terms, .. } = event else { continue };
-                    self.of_requests.extend(terms.frame.as_ref().map(|frame| (request.id, frame.workspace)));
+                    let WorkflowEvent::RequestCreated { request, policy, .. } = event else { continue };
+                    self.of_requests.extend(policy.frame.as_ref().map(|frame| (request.id, frame.workspace)));
                     let jobs = request.chain.jobs().iter().filter(|job| &*job.job_type == COMPOSE_UP);
                     self.deployments.extend(jobs.map(|job| (request.id, job.id)));
                 }

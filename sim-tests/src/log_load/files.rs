@@ -95,7 +95,8 @@ impl JobLogs for SimLogs {
 }
 
 fn output((request, job, try_no): Try, lines: Range<u64>) -> Option<OutputPiece> {
-    let (start, mut bytes) = (lines.start * LINE_BYTES, Vec::new());
+    let start = lines.start * LINE_BYTES;
+    let mut bytes = Vec::new();
     for number in lines {
         let end = bytes.len() + LINE_BYTES as usize;
         bytes.extend(format!("{request} {job} {try_no} {number}").bytes());

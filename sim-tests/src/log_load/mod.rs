@@ -63,12 +63,14 @@ pub(crate) async fn operate(world: World, seed: u64) {
 
 /// Call it once all requests have ended.
 pub(crate) async fn settle(world: &World, seed: u64) {
-    let (machines, mut client) = (&world.machines, Pipelines::idle(world.clone()).client(seed));
+    let machines = &world.machines;
+    let mut client = Pipelines::idle(world.clone()).client(seed);
     // A server with damaged data may stay down.
     client.shared.calls.through = world.serving();
     for node in [world.serving(), machines.workers()].concat() {
         for (tried, _) in logs_on(world, [node]) {
-            let (start, logs) = (Instant::now(), Arc::clone(&machines.machine(node).logs));
+            let start = Instant::now();
+            let logs = Arc::clone(&machines.machine(node).logs);
             let log = || logs.lock()[&tried];
             while machines.oracle.violations().is_empty() && !is_settled(&mut client, tried, log()).await {
                 if start.elapsed() > SETTLED_WITHIN {
@@ -89,7 +91,8 @@ fn logs_on(world: &World, nodes: impl IntoIterator<Item = Place>) -> Vec<(Try, S
 }
 
 async fn start(client: &mut PipelineClient) {
-    let (ms, fails) = (client.rng.random_range(1_500..6_000), u8::from(client.rng.random_bool(0.2)));
+    let ms = client.rng.random_range(1_500..6_000);
+    let fails = u8::from(client.rng.random_bool(0.2));
     let step =
         json!({ "run": ["chatty", ms.to_string(), fails.to_string(), "${{ request.id }}"], "retry": 1 });
     // A group is a child request, whose id names the log.
@@ -119,19 +122,23 @@ async fn is_settled(client: &mut PipelineClient, tried: Try, log: SimLog) -> boo
 
 /// Reads or follows a try, and returns the number of its lines in a complete response.
 async fn read(client: &mut PipelineClient, tried: Try, log: SimLog) -> u64 {
-    let ((_, job, try_no), follow) = (tried, client.rng.random_bool(0.5));
+    let (_, job, try_no) = tried;
+    let follow = client.rng.random_bool(0.5);
     let path = format!("/cluster/v1/requests/{}/jobs/{job}/output?try={try_no}&follow={follow}", log.root);
     let calls = &client.shared.calls;
     let Some((_, body)) = calls.stream(&mut client.rng, &Call::new(Method::GET, path.as_str())).await else {
         return 0;
     };
-    let (mut count, mut next, mut is_noted) = (0, 0, false);
+    let mut count = 0;
+    let mut next = 0;
+    let mut is_noted = false;
     for line in serde_json::Deserializer::from_slice(&body).into_iter::<JobOutputLine>() {
         let line = line.expect("the response has lines of JSON");
         match files::number_of(tried, &line.text) {
             _ if line.is_note => sometimes!("a reader misses a part of a log"),
             Some(number) if number == next || number > next && is_noted => {
-                (count, next) = (count + 1, number + 1);
+                count += 1;
+                next = number + 1;
             }
             _ => {
                 let found = format!("{path} has '{}' instead of line {next}", line.text.trim_end());

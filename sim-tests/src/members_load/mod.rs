@@ -180,7 +180,8 @@ impl Operator {
         let named = nodes.sample(&mut self.rng, 3);
         let addresses = named.map(|node| machines.machine(*node).setup().endpoint.address.to_string());
         let addresses = addresses.collect();
-        let (id, secret) = (InvitationId(self.rng.random()), self.rng.random());
+        let id = InvitationId(self.rng.random());
+        let secret = self.rng.random();
         let token = JoinToken { id, secret, addresses, is_worker: false };
         let invite = Invite {
             id,

@@ -74,12 +74,15 @@ pub enum News<'a> {
 
 /// Hunts several bugs at a time, and reports the progress to `tell`.
 pub fn hunt(hunt: &Hunt, mutants: &[Mutant], mut tell: impl FnMut(News<'_>)) -> Vec<Hunted> {
-    let (next, controls) = (AtomicUsize::new(0), Controls::default());
+    let next = AtomicUsize::new(0);
+    let controls = Controls::default();
     let (sender, progress) = mpsc::channel();
     let mut done = BTreeMap::new();
     thread::scope(|scope| {
         for _ in 0..hunt.jobs.max(1) {
-            let (sender, next, controls) = (sender.clone(), &next, &controls);
+            let sender = sender.clone();
+            let next = &next;
+            let controls = &controls;
             scope.spawn(move || {
                 let say = |step| sender.send(step).expect("who hears of it outlives the scope");
                 loop {
@@ -109,7 +112,9 @@ enum Step {
 
 fn hunt_one(hunt: &Hunt, mutant: Mutant, controls: &Controls, tell: impl Fn(u64)) -> Hunted {
     let start = Instant::now();
-    let (mut tried, mut catches, mut failing) = (0, Vec::new(), Vec::new());
+    let mut tried = 0;
+    let mut catches = Vec::new();
+    let mut failing = Vec::new();
     let favourite = hunt.favourites.get(mutant.name).copied();
     let others = plan::seeds(mutant.areas, hunt.from).map(AreaSeed::of);
     for seed in favourite.into_iter().chain(others).take(hunt.count) {
@@ -140,7 +145,8 @@ pub fn violated(mutant: Option<Mutant>, seed: AreaSeed) -> Option<String> {
         // The receiver may have given up.
         drop(sender.send(first.map(|violation| violation.invariant)));
     });
-    let (begun, schedstat) = (Instant::now(), announced.recv().unwrap_or_default());
+    let begun = Instant::now();
+    let schedstat = announced.recv().unwrap_or_default();
     while begun.elapsed() < HANGS_AFTER + waited_for_cpu(&schedstat).unwrap_or_default() {
         match done.recv_timeout(Duration::from_secs(1)) {
             Ok(first) => return first,

@@ -68,7 +68,8 @@ impl Net {
             },
             Parcel::Lost { call } => {
                 if let Some(Waiting::Peer(waiting)) = self.take_waiting(call) {
-                    let (node, reason) = (NodeId(waiting.to), "the connection was given up".into());
+                    let node = NodeId(waiting.to);
+                    let reason = "the connection was given up".into();
                     let _ = waiting.answer.send(Err(PeerError::NoAnswer { node, reason }));
                 }
             }

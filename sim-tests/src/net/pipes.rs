@@ -116,7 +116,8 @@ struct PipeEnd {
 
 impl Dialer for SimDialer {
     fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<(Box<dyn Stream>, KeyHash)>> {
-        let (dialer, server) = (self.clone(), self.net.lock().listener(address));
+        let dialer = self.clone();
+        let server = self.net.lock().listener(address);
         async move {
             let Self { net, worker, .. } = &dialer;
             let handshake = server.and_then(|server| {
@@ -211,7 +212,8 @@ impl Inner {
     /// Sends a segment, for the first time or again.
     pub(super) fn send_segment(&mut self, segment: Segment) {
         let Some(ends) = self.pipes.open.get_mut(&segment.pipe) else { return };
-        let (from, to) = (ends[segment.from].place, ends[1 - segment.from].place);
+        let from = ends[segment.from].place;
+        let to = ends[1 - segment.from].place;
         if ends[segment.from].state == EndState::Powerless && segment.bytes.is_some() {
             return;
         }
@@ -258,7 +260,8 @@ impl Inner {
         let Some(ends) = self.pipes.open.get_mut(&pipe) else { return };
         let end = &mut ends[from];
         let number = end.sent;
-        (end.sent, end.room) = (number + 1, end.room - bytes.len());
+        end.sent = number + 1;
+        end.room -= bytes.len();
         self.send_segment(Segment {
             pipe,
             from,

@@ -182,7 +182,8 @@ impl Rules {
                     fate.takes += if (*a, *b) == link { longer } else { Duration::ZERO };
                 }
                 Rule::Late { odds, by } => {
-                    let (is_late, late) = (rng.random_bool(*odds), rng.random_range(by.0..=by.1));
+                    let is_late = rng.random_bool(*odds);
+                    let late = rng.random_range(by.0..=by.1);
                     fate.takes += if is_late { late } else { Duration::ZERO };
                 }
                 Rule::Bandwidth(bytes) => {

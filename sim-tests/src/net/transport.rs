@@ -75,7 +75,8 @@ impl Transport for NodeTransport {
             let reason = format!("no other node answers at {address}");
             return Box::pin(future::ready(Err(SeedError::Unreachable(reason))));
         };
-        let (to, address) = (NodeId(listener), address.to_owned());
+        let to = NodeId(listener);
+        let address = address.to_owned();
         let asked =
             self.exchange(to, Found::ByAddress, Channel::Heartbeat, PeerRequest::Members, MEMBERS_WITHIN);
         Box::pin(async move {
@@ -142,7 +143,9 @@ impl NodeTransport {
         request: PeerRequest,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<PeerReply, PeerError>> {
-        let (net, from, from_incarnation) = (Arc::clone(&self.net), self.node, self.incarnation_no);
+        let net = Arc::clone(&self.net);
+        let from = self.node;
+        let from_incarnation = self.incarnation_no;
         Box::pin(async move {
             let (answer, reply) = oneshot::channel();
             if deadline > DEADLINE_MAX {

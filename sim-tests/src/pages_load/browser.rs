@@ -46,7 +46,8 @@ impl Browser {
     pub(crate) async fn run(mut self) {
         loop {
             sleep(self.rng.random_range(Duration::ZERO..=self.think_max)).await;
-            let (node, path) = (self.shared.choose(&mut self.rng), self.choose());
+            let node = self.shared.choose(&mut self.rng);
+            let path = self.choose();
             if let Some((index, document)) = self.shared.document(node, &path).await {
                 self.look(&path, index, &document);
                 let shown = Shown::of(&document).unwrap_or_default();

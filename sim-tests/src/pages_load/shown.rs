@@ -93,8 +93,10 @@ impl Element {
         let start = html[..html.find(&format!(" id=\"{id}\""))?].rfind('<')?;
         let name = html[start + 1..].split([' ', '>']).next()?;
         let content = start + html[start..].find('>')? + 1;
-        let (opens, closes) = (format!("<{name}"), format!("</{name}>"));
-        let (mut at, mut depth) = (content, 1);
+        let opens = format!("<{name}");
+        let closes = format!("</{name}>");
+        let mut at = content;
+        let mut depth = 1;
         loop {
             let end_tag = at + html[at..].find(&closes)?;
             let is_same = |after: &str| after.starts_with([' ', '>']);

@@ -45,7 +45,8 @@ pub(super) fn draw(seed: u64, focus: Kind) -> Plan {
         );
         schedule.sort_by_key(|planned| planned.at);
     }
-    let (mut versions, mut backups) = (VersionsLoad::default(), BackupLoad::default());
+    let mut versions = VersionsLoad::default();
+    let mut backups = BackupLoad::default();
     match seed % 3 {
         _ if schedule.is_empty() || plan.members.is_on() => {}
         0 if plan.nodes > 1 => {

@@ -81,7 +81,8 @@ mod tests {
     fn half_of_the_random_plans_get_workers_and_keep_all_else() {
         let mut with_workers = 0;
         for seed in 0..400 {
-            let (before, mut after) = (swarm::draw(seed), add(swarm::draw(seed)));
+            let before = swarm::draw(seed);
+            let mut after = add(swarm::draw(seed));
             with_workers += u64::from(std::mem::take(&mut after.workers).machines > 0);
             after.schedule.retain(|planned| before.schedule.contains(planned));
             assert_eq!(after, before);

@@ -209,7 +209,9 @@ impl ControlClient {
         let path = format!("/cluster/v1/requests/{id}/jobs/{}/{verb}", awaited.job_id);
         let place = {
             let mut decided = self.caller.requests.decided.borrow_mut();
-            let (request, job, comment) = (id.to_owned(), awaited.job_id.clone(), comment.clone());
+            let request = id.to_owned();
+            let job = awaited.job_id.clone();
+            let comment = comment.clone();
             decided.push(Decided { request, job, try_no, approved, comment, is_done: None });
             decided.len() - 1
         };

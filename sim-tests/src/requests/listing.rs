@@ -45,10 +45,10 @@ impl Lifetimes {
         for event in committed.workflow() {
             match event {
                 // Lists leave out children.
-                WorkflowEvent::RequestCreated { request, terms, .. } if terms.parent.is_none() => {
+                WorkflowEvent::RequestCreated { request, policy, .. } if policy.parent.is_none() => {
                     let lifetime = Lifetime { stored: index, ended: None, trimmed: None };
                     self.requests.insert(request.id, lifetime);
-                    match &terms.retry_of {
+                    match &policy.retry_of {
                         Some(retry_of) => self.retries.entry(retry_of.request).or_default(),
                         None => self.by_tag.entry(tag_of(&request.args)).or_default(),
                     }
@@ -149,7 +149,8 @@ mod tests {
     #[test]
     fn a_list_is_the_state_at_its_index() {
         let id = |text: &str| text.parse::<RequestId>().expect("an xid");
-        let (a, b) = ("9m4e2mr0ui3e8a215n4g", "9m4e2mr0ui3e8a215n50");
+        let a = "9m4e2mr0ui3e8a215n4g";
+        let b = "9m4e2mr0ui3e8a215n50";
         let complete = Lifetime { stored: 3, ended: Some((7, RequestState::Complete)), trimmed: Some(9) };
         let running = Lifetime { stored: 5, ended: None, trimmed: None };
         let requests = BTreeMap::from([(id(a), complete), (id(b), running)]);

@@ -43,7 +43,8 @@ pub(crate) fn files(seed: u64) -> [(String, String); 4] {
 /// Generates three sequences. The last one is the request. Each may contain the one before it.
 fn draw(request: &str, rng: &mut SmallRng) -> String {
     let mut text = "sequences:\n".to_owned();
-    let (inmost, inner) = (format!("{request}-inmost"), format!("{request}-inner"));
+    let inmost = format!("{request}-inmost");
+    let inner = format!("{request}-inner");
     let names = [inmost.as_str(), inner.as_str(), request];
     let has_control = request == DRAWN_CONTROL;
     for (level, (name, nodes_max)) in names.into_iter().zip(NODES_MAX).enumerate() {
@@ -70,7 +71,8 @@ fn draw(request: &str, rng: &mut SmallRng) -> String {
             };
             let deps: Vec<String> =
                 (0..node).filter(|_| rng.random_bool(0.4)).map(|dep| format!("node-{dep}")).collect();
-            let (deps, retry) = (deps.join(", "), retry(has_control, rng));
+            let deps = deps.join(", ");
+            let retry = retry(has_control, rng);
             let args = match kind.ends_with("approval") {
                 true => "args: []",
                 false => "args: [{expected: cmd}, {expected: args}]",

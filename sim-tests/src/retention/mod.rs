@@ -47,8 +47,10 @@ impl RetentionLoad {
     pub(crate) fn draw(seed: u64) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
         let is_on = rng.random_bool(0.5);
-        let (by_count, by_age) = (rng.random_bool(0.7), rng.random_bool(0.5));
-        let (kept, age) = (3 << rng.random_range(0..5), Duration::from_secs(5 << rng.random_range(0..4)));
+        let by_count = rng.random_bool(0.7);
+        let by_age = rng.random_bool(0.5);
+        let kept = 3 << rng.random_range(0..5);
+        let age = Duration::from_secs(5 << rng.random_range(0..4));
         Self {
             kept: (is_on && by_count).then_some(kept),
             age: (is_on && by_age).then_some(age),
@@ -155,7 +157,8 @@ impl Reader {
     async fn walk(&mut self) {
         let limit = self.rng.random_range(1..=PAGE_MAX);
         let mut shown: Vec<String> = Vec::new();
-        let (mut first, mut after) = (None, None);
+        let mut first = None;
+        let mut after = None;
         loop {
             let query = after.as_ref().map(|after| format!("&after={after}")).unwrap_or_default();
             let call = Call::new(Method::GET, format!("/api/v1/requests?limit={limit}{query}"));

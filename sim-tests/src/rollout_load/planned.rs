@@ -44,7 +44,8 @@ impl RolloutClient {
     pub(super) async fn follow_plans(&mut self) {
         while !self.shared.is_closed.get() {
             self.think().await;
-            let (state, nodes) = (self.state(), self.shared.net.nodes().len());
+            let state = self.state();
+            let nodes = self.shared.net.nodes().len();
             if !state.allows(UPDATES) || state.lrps.cells().count() < nodes {
                 continue;
             }
@@ -55,7 +56,8 @@ impl RolloutClient {
             else {
                 continue;
             };
-            let (before, began) = (instances(&self.state(), &id), Instant::now());
+            let before = instances(&self.state(), &id);
+            let began = Instant::now();
             let Some(applied) = self.apply(&guid, manifest).await else { continue };
             let end = self.follow(&id, Duration::from_secs(plan.lasts_secs)).await;
             let found = match end {

@@ -118,7 +118,8 @@ impl Participants<'_> {
         let mut clients: Vec<_> = (1..=plan.load.clients)
             .map(|id| tokio::task::spawn_local(workload.client(id, rng.random()).run(plan.load.clone())))
             .collect();
-        let (tailing, browsing) = (self.tail(), self.browse());
+        let tailing = self.tail();
+        let browsing = self.browse();
         clients.extend(
             (1..=plan.auth.clients)
                 .map(|id| tokio::task::spawn_local(auth.client(id, own.random()).run(plan.auth.think_max))),
@@ -391,7 +392,8 @@ pub(crate) async fn settle(world: &World) {
     stopping.spawn_local(worker_load::stop_unmatched(world.clone()));
     loop {
         let serving = [world.serving(), world.machines.workers()].concat();
-        let (state, running) = (oracle.committed_state(), processes.running());
+        let state = oracle.committed_state();
+        let running = processes.running();
         let are_back =
             serving.iter().filter_map(|node| state.record(NodeId(*node))).all(NodeRecord::is_available);
         let units = instances.running();

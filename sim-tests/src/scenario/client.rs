@@ -278,7 +278,9 @@ impl<'a> Client<'a> {
             return joining::join(world, &mut self.rng, token, 0.0).await;
         }
         let Endpoint { key, newest, .. } = world.new_machine().setup().endpoint;
-        let (invitation, hash, name) = (token.id, token.hash(), self.name.as_str().into());
+        let invitation = token.id;
+        let hash = token.hash();
+        let name = self.name.as_str().into();
         let application = Application { invitation, hash, key, name, newest, known_as: None };
         world.machines.net.join_as_worker(&token.addresses[0], application).await.is_ok()
     }

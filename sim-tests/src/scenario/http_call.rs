@@ -19,7 +19,8 @@ pub(super) async fn call(net: &Net, node: Place, request: Request<Bytes>) -> any
         match net.open(node, request, PATIENCE).await.map_err(|_| anyhow!("node {node} does not respond"))? {
             Opened::Whole(response) => response.map(Vec::from),
             Opened::GoesOn(head, mut pieces) => {
-                let (mut body, deadline) = (Vec::new(), Instant::now() + PATIENCE);
+                let mut body = Vec::new();
+                let deadline = Instant::now() + PATIENCE;
                 let end = loop {
                     match timeout_at(deadline, pieces.next()).await {
                         Ok(Item::Piece(piece)) => body.extend_from_slice(&piece),

@@ -84,7 +84,8 @@ mod tests {
 
     #[test]
     fn a_body_may_have_further_fields_but_no_further_elements() {
-        let (body, mut variables) = (json!({ "id": 7, "jobs": ["build", "test"] }), Variables::new());
+        let body = json!({ "id": 7, "jobs": ["build", "test"] });
+        let mut variables = Variables::new();
         assert!(matches(&json!({ "id": "=id", "jobs": "+test -ship" }), &body, &mut variables));
         assert_eq!(substitute("$id/${{ x }}", &variables).expect("it has a value"), "7/${{ x }}");
         for wrong in [

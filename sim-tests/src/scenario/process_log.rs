@@ -73,7 +73,9 @@ impl Invariant for Observer {
         match observation {
             Observation::Committed(committed) => {
                 // An invariant judges the claims.
-                committed.workflow().for_each(|event| drop(self.claims.record(committed.index, event)));
+                for event in committed.workflow() {
+                    _ = self.claims.record(committed.index, event);
+                }
             }
             Observation::ProcessStarted { process } => self.log_try(process),
             Observation::ProcessEnded { process, .. } => self.log.end(&process.key.to_string()),
@@ -91,9 +93,11 @@ impl Invariant for Observer {
 
 impl Observer {
     fn log_try(&mut self, process: &Process) {
-        let (key, given) = (process.key, &process.given);
+        let key = process.key;
+        let given = &process.given;
         let job = self.claims.created(key.request).chain.place(key.job).expect("a try has a job");
-        let (name, try_no) = (&self.claims.spec(key.request, job).name, key.try_no.0);
+        let name = &self.claims.spec(key.request, job).name;
+        let try_no = key.try_no.0;
         let name = given.env.get("item").map_or_else(|| name.to_string(), |item| format!("{name}[{item}]"));
         self.archives.insert(artifact_of(&process.tried()), format!("{name}.{try_no}"));
         let mut words = vec![format!(
@@ -114,7 +118,7 @@ impl Observer {
             .map(|it| self.archives.get(it).unwrap_or(it).as_str())
             .collect();
         words.push(format!("inputs={}", inputs.join("+")));
-        let root = self.claims.terms(key.request).parent.map_or(key.request, |parent| parent.root);
+        let root = self.claims.policy(key.request).parent.map_or(key.request, |parent| parent.root);
         let owner = self.claims.created(root).request_type.to_string();
         self.log.lock().push(Entry { owner, words: words.join(" "), running: Some(key.to_string()) });
     }

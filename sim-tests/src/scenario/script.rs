@@ -38,7 +38,8 @@ impl Case {
 
 /// Returns the cases of each part.
 pub(super) fn parse(text: &str) -> anyhow::Result<Vec<Vec<Case>>> {
-    let (mut parts, mut cases) = (Vec::new(), Vec::<Case>::new());
+    let mut parts = Vec::new();
+    let mut cases = Vec::<Case>::new();
     for (line, text) in (1..).zip(text.lines()).filter(|(_, text)| !text.is_empty()) {
         if text == "---" {
             parts.push(std::mem::take(&mut cases));

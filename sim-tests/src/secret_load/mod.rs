@@ -75,10 +75,12 @@ pub(crate) async fn act(client: &mut PipelineClient) {
 
 /// Now and then deletes the keys of a node and restarts it, if two other nodes and all the rest have them.
 pub(crate) async fn lose_keys(world: World, seed: u64) {
-    let (machines, mut rng) = (&world.machines, SmallRng::seed_from_u64(seed));
+    let machines = &world.machines;
+    let mut rng = SmallRng::seed_from_u64(seed);
     loop {
         tokio::time::sleep(Duration::from_millis(rng.random_range(5_000..30_000))).await;
-        let (node, serving) = (machines.net.any(&mut rng), world.serving());
+        let node = machines.net.any(&mut rng);
+        let serving = world.serving();
         let own = machines.machine(node).keys().clone();
         let has_all = |other: &u64| own.iter().all(|key| machines.machine(*other).keys().contains(key));
         if !own.is_empty()
@@ -95,7 +97,8 @@ pub(crate) async fn lose_keys(world: World, seed: u64) {
 
 /// Waits until every node of a healed cluster can decrypt every secret.
 pub(crate) async fn settle(world: &World) {
-    let (machines, start) = (&world.machines, Instant::now());
+    let machines = &world.machines;
+    let start = Instant::now();
     loop {
         let state = machines.oracle.committed_state();
         let lacking = world.serving().into_iter().find_map(|node| {

@@ -50,8 +50,10 @@ pub(super) fn draw(rng: &mut SmallRng, callable: &[&str], is_v5: bool) -> String
 /// Steps that outlast a fault, and often their grace periods.
 pub(super) fn long(rng: &mut SmallRng) -> String {
     let [a, b] = [(); 2].map(|()| {
-        let (ms, grace) = (rng.random_range(3_000..25_000), [0, 1, 1, 3, 8, 30][rng.random_range(0..6)]);
-        let (retry, timeout) = (rng.random_range(0..2), rng.random_range(2..40));
+        let ms = rng.random_range(3_000..25_000);
+        let grace = [0, 1, 1, 3, 8, 30][rng.random_range(0..6)];
+        let retry = rng.random_range(0..2);
+        let timeout = rng.random_range(2..40);
         let grace =
             format!("grace: {grace}s, env: {{SENT_GRACE: '{grace}'}}, idempotent: {}", rng.random_bool(0.4));
         format!("{{run: [work, '{ms}', '0'], needs: [], {grace}, retry: {retry}, timeout: {timeout}s}}")
@@ -67,7 +69,8 @@ pub(super) fn long(rng: &mut SmallRng) -> String {
 impl Generator<'_> {
     /// A mapping of steps, and the sources in it. Its steps may read those of `outer`.
     fn group(&mut self, depth: usize, outer: &[Source]) -> (String, Vec<Source>) {
-        let (mut steps, mut inner) = (Vec::new(), Vec::new());
+        let mut steps = Vec::new();
+        let mut inner = Vec::new();
         for _ in 0..self.rng.random_range(1..=4 - depth) {
             self.steps += 1;
             let name = format!("s{}", self.steps);
@@ -83,7 +86,8 @@ impl Generator<'_> {
 
     /// The keys of a step, and the sources in it.
     fn step(&mut self, name: &str, depth: usize, visible: &[Source]) -> (Vec<String>, Vec<Source>) {
-        let (mut keys, mut sources) = (Vec::new(), Vec::new());
+        let mut keys = Vec::new();
+        let mut sources = Vec::new();
         match (self.rng.random_range(0..20), self.callable.choose(self.rng)) {
             (0..4, _) if depth < DEPTH_MAX => {
                 let (steps, inner) = self.group(depth + 1, visible);
@@ -114,7 +118,9 @@ impl Generator<'_> {
                 None => "each: [a, b, c]".to_owned(),
             });
             keys.extend(self.maybe(0.5, "parallel: 2"));
-            sources.iter_mut().for_each(|source| source.is_listed = true);
+            for source in &mut sources {
+                source.is_listed = true;
+            }
         }
         if self.rng.random_bool(0.2) {
             keys.push(match visible.choose(self.rng) {
@@ -131,7 +137,8 @@ impl Generator<'_> {
 
     fn run(&mut self, visible: &[Source]) -> String {
         let program = ["work", "work", "work", "moody", "moody", "deaf"][self.rng.random_range(0..6)];
-        let (ms, fails) = (50 << self.rng.random_range(0..7), u8::from(self.rng.random_bool(0.15)));
+        let ms = 50 << self.rng.random_range(0..7);
+        let fails = u8::from(self.rng.random_bool(0.15));
         let read = |Source { name, .. }: &Source| {
             format!(", {name}, \"${{{{ steps.{name}.out | default('none') }}}}\"")
         };

@@ -64,7 +64,10 @@ pub(crate) async fn act(client: &mut PipelineClient) {
 async fn change_retention(client: &mut PipelineClient) {
     let state = client.state();
     let is_retried = |request| {
-        state.requests.iter().any(|live| live.terms.retry_of.as_ref().is_some_and(|of| of.request == request))
+        state
+            .requests
+            .iter()
+            .any(|live| live.policy.retry_of.as_ref().is_some_and(|of| of.request == request))
     };
     let keeps_none = state.blobs.iter().any(|(_, blob)| blob.requests.iter().copied().any(is_retried));
     if keeps_none != state.settings.artifact_age_max().is_zero() {
@@ -88,16 +91,19 @@ fn with_adopted_try(client: &PipelineClient) -> Option<RequestId> {
 /// that, because its repeats have the id of the first child.
 async fn start_child_again(client: &mut PipelineClient) {
     let state = client.state();
-    let children = state.requests.iter().filter(|live| live.terms.retry_of.is_none());
-    let children = children.filter_map(|live| Some((live, live.terms.parent?)));
+    let children = state.requests.iter().filter(|live| live.policy.retry_of.is_none());
+    let children = children.filter_map(|live| Some((live, live.policy.parent?)));
     let Some((child, parent)) = children.choose(&mut client.rng) else { return };
     let Some(progress) = state.requests.get(&parent.request).map(|live| &live.progress) else { return };
     let Some(incarnation) = progress.owner else { return };
-    let (request, job, try_no, epoch) = (parent.request, parent.job_id, parent.try_no, progress.epoch);
+    let request = parent.request;
+    let job = parent.job_id;
+    let try_no = parent.try_no;
+    let epoch = progress.epoch;
     let create = Arc::new(CreateRequest { id: RequestId(client.rng.random()), ..(*child.created).clone() });
     let start = StartChild {
         id: TryId { request, job, try_no, epoch, incarnation },
-        child: CreateWithTerms { create, terms: Arc::clone(&child.terms), data: Arc::default() },
+        child: CreateWithTerms { create, policy: Arc::clone(&child.policy), data: Arc::default() },
     };
     let node = client.shared.calls.any_node(&mut client.rng);
     console::propose(&client.shared.world, node, Command::StartChild(Box::new(start))).await;

@@ -28,8 +28,8 @@ struct KnownRequest {
 impl RequestNames {
     pub(super) fn of_event(&mut self, event: &WorkflowEvent, committed: &Committed) -> Option<Line> {
         let request = event.request();
-        if let WorkflowEvent::RequestCreated { request: created, terms, .. } = event {
-            let parent = terms.parent.map(|parent| parent.request);
+        if let WorkflowEvent::RequestCreated { request: created, policy, .. } = event {
+            let parent = policy.parent.map(|parent| parent.request);
             return Some(self.add(created, parent));
         }
         let job = |place: &JobPlace| self.job(request, *place);

@@ -151,8 +151,8 @@ pub(crate) async fn operate(world: World, load: VersionsLoad, seed: u64) {
                 }
             }
             6..9 => {
-                let wishes = [UpgradeChoice::Wait, UpgradeChoice::Hold, UpgradeChoice::Now];
-                wish(&world, node, wishes[rng.random_range(0..wishes.len())]).await;
+                let choices = [UpgradeChoice::Wait, UpgradeChoice::Hold, UpgradeChoice::Now];
+                choice(&world, node, choices[rng.random_range(0..choices.len())]).await;
             }
             _ => try_new_command(&world, node, &mut rng).await,
         }
@@ -171,10 +171,10 @@ pub(crate) fn install(world: &World, node: Place, newest: u32, loss: Loss) {
 }
 
 /// Gives a node the choice of its operator about the next version. An old binary has no such call.
-pub(crate) async fn wish(world: &World, node: Place, wish: UpgradeChoice) {
+pub(crate) async fn choice(world: &World, node: Place, choice: UpgradeChoice) {
     if !has_old_program(world, node) {
         // If its disk has failed, the node stops by itself.
-        console::at(world, node, move |handle| async move { handle.set_choice(wish) }).await;
+        console::at(world, node, move |handle| async move { handle.set_choice(choice) }).await;
     }
 }
 
@@ -234,7 +234,7 @@ pub(crate) async fn settle(world: &World, elections: Duration) {
             let found = format!("it is {}, and nodes expect {upgrades:?}", version());
             return world.machines.oracle.violated("a version that all nodes know is raised", found);
         }
-        wish(world, serving[0], UpgradeChoice::Now).await;
+        choice(world, serving[0], UpgradeChoice::Now).await;
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -95,7 +95,8 @@ pub(super) fn run(rng: &mut SmallRng) -> Value {
 
 /// The body of an ad hoc run whose steps mount a volume, and compete for the memory of a cell.
 pub(super) fn backup(rng: &mut SmallRng, volume: &str, free_mb: u64) -> Value {
-    let (workspace, memory_mb) = (rng.random_bool(0.5), (free_mb / rng.random_range(1..=2)).max(16));
+    let workspace = rng.random_bool(0.5);
+    let memory_mb = (free_mb / rng.random_range(1..=2)).max(16);
     let text = format!(
         "title: of {volume}
 workspace: {workspace}

@@ -78,7 +78,7 @@ impl VolumeLoad {
 /// Whether a step waits for a volume that is gone, or for memory that instances may never free.
 pub(crate) fn is_stuck(state: &State, live: &LiveRequest) -> bool {
     live.chain().places().filter(|job| live.job_at(*job).phase == JobPhase::Ready).any(|job| {
-        let Some(needs) = live.terms.part(job).map(|part| &part.needs) else { return false };
+        let Some(needs) = live.policy.part(job).map(|part| &part.needs) else { return false };
         let mut cells = state.records().filter_map(|record| state.lrps.cell_of(record.incarnation));
         let is_full = cells.any(|cell| {
             state.lrps.used(cell.incarnation).memory_mb + u64::from(needs.peak_mb())
@@ -174,7 +174,8 @@ impl VolumeClient {
     }
 
     async fn create(&mut self, volume: &str, load: VolumeLoad) {
-        let (path, cell) = (format!("/cluster/v1/volumes/{volume}"), cell_id(self.any_node()));
+        let path = format!("/cluster/v1/volumes/{volume}");
+        let cell = cell_id(self.any_node());
         if self.state().allows(versions::V5) && load.creates_by_import {
             let body = json!({ "kind": "create", "cell": cell, "ticket": self.rng.random::<u64>() });
             return self.send(Method::POST, &format!("{path}/transfer"), &body).await;
@@ -239,7 +240,8 @@ impl VolumeClient {
     async fn relocate(&mut self, volume: &str) {
         self.vacate(volume).await;
         let Some(from) = self.state().volumes.get(volume).map(|volume| volume.node) else { return };
-        let (to, directories) = (self.any_node(), Arc::clone(&self.world.machines.directories));
+        let to = self.any_node();
+        let directories = Arc::clone(&self.world.machines.directories);
         if directories.has(from.0, volume) && self.rng.random_bool(0.6) {
             directories.change(to.0, volume, DirectoryChange::Copied);
         }

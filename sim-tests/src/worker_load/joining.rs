@@ -73,7 +73,9 @@ async fn join(world: World, seed: u64) {
             join_as_server(&world, &mut rng, &token).await;
         }
         for _ in 0..ATTEMPTS_MAX {
-            let (invitation, hash, name) = (token.id, token.hash(), Arc::clone(&name));
+            let invitation = token.id;
+            let hash = token.hash();
+            let name = Arc::clone(&name);
             let application = Application { invitation, hash, key, name, newest, known_as: None };
             let address = token.addresses.choose(&mut rng).expect("a world has servers");
             match world.machines.net.join_as_worker(address, application).await {
@@ -102,7 +104,8 @@ async fn invite(world: &World, rng: &mut SmallRng) -> Option<JoinToken> {
     }
     let addresses =
         machines.net.nodes().map(|node| machines.machine(node).setup().endpoint.address.to_string());
-    let (id, secret) = (InvitationId(rng.random()), rng.random());
+    let id = InvitationId(rng.random());
+    let secret = rng.random();
     let token = JoinToken { id, secret, addresses: addresses.collect(), is_worker: true };
     let (key, value) = work::label(rng);
     let terms =

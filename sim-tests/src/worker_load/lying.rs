@@ -24,7 +24,8 @@ const LIES_EVERY_MAX: Duration = Duration::from_secs(2);
 
 /// Lets the worker at this position lie, for as long as the faults last.
 pub(super) async fn lie(world: World, position: usize, seed: u64) {
-    let (machines, mut rng) = (&world.machines, SmallRng::seed_from_u64(seed));
+    let machines = &world.machines;
+    let mut rng = SmallRng::seed_from_u64(seed);
     loop {
         sleep(rng.random_range(Duration::ZERO..LIES_EVERY_MAX)).await;
         let Some(liar) = machines.workers().get(position).copied() else { continue };

@@ -110,7 +110,8 @@ impl PlacingClient {
 
     /// Lets any server call a worker, as it does for output. The worker replies with its id.
     fn call_worker(&mut self, worker: Place) {
-        let (machines, server) = (&self.world.machines, self.calls.any_node(&mut self.rng));
+        let machines = &self.world.machines;
+        let server = self.calls.any_node(&mut self.rng);
         let Some(transport) =
             machines.net.transport_to_workers(server).filter(|_| machines.is_worker(worker))
         else {

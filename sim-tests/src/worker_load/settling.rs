@@ -25,7 +25,8 @@ const SETTLED_WITHIN: Duration = Duration::from_secs(120);
 /// Waits until `joining` has ended, every worker is connected and takes work, and the cluster has forgotten all
 /// others.
 pub(crate) async fn settle(world: &World, joining: JoinHandle<()>) {
-    let (machines, start) = (&world.machines, Instant::now());
+    let machines = &world.machines;
+    let start = Instant::now();
     loop {
         let state = machines.oracle.committed_state();
         // A server that has lost its data before the upgrade holds the cluster at a version without workers.
@@ -72,7 +73,8 @@ fn name_servers(world: &World, worker: Place) {
         let endpoint = machines.machine(node).setup().endpoint;
         KnownPeer { node: NodeId(node), key: Some(endpoint.key), address: endpoint.address }
     });
-    let (servers, machine): (Vec<KnownPeer>, _) = (servers.collect(), machines.machine(worker));
+    let servers: Vec<KnownPeer> = servers.collect();
+    let machine = machines.machine(worker);
     let identity = machine.change_identity(|_| {});
     let is_known = |server: &KnownPeer| {
         let known = || identity.servers.iter();
@@ -102,8 +104,8 @@ pub(crate) async fn stop_unmatched(world: World) {
     loop {
         // A new cluster lists the workers of the old one, but has none of their machines. A server with damaged data
         // may stay down.
-        let (state, machines) =
-            (world.machines.oracle.committed_state(), [world.serving(), world.machines.workers()].concat());
+        let state = world.machines.oracle.committed_state();
+        let machines = [world.serving(), world.machines.workers()].concat();
         for live in state.requests.iter() {
             let mut awaited = live.chain().places().filter_map(|job| live.awaited_host(job));
             if awaited.any(|needs| state.matching(&needs.selector).all(|node| !machines.contains(&node.0)))

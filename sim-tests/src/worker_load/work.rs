@@ -40,7 +40,7 @@ fn selector(rng: &mut SmallRng) -> Value {
 
 /// Whether [`run`] or [`request`] has created a request.
 pub(super) fn is_own(live: &LiveRequest) -> bool {
-    live.terms.parent.is_none() && live.created.request_type.starts_with("placed")
+    live.policy.parent.is_none() && live.created.request_type.starts_with("placed")
 }
 
 /// The body of an ad hoc run. `name` is that of some machine.
@@ -62,7 +62,8 @@ fn placed(rng: &mut SmallRng, name: &str, mut keys: Value) -> Value {
     match rng.random_range(0..8) {
         0 => keys["where"] = json!({ "name": name }),
         1 | 2 => {
-            (keys["everywhere"], keys["skip_down"]) = (selector(rng), rng.random_bool(0.8).into());
+            keys["everywhere"] = selector(rng);
+            keys["skip_down"] = rng.random_bool(0.8).into();
             keys["parallel"] = rng.random_range(2..=8).into();
         }
         _ => keys["where"] = selector(rng),
@@ -111,7 +112,8 @@ pub(super) fn lrp(rng: &mut SmallRng, guid: &str, is_system: bool) -> Value {
     if is_system {
         manifest["everywhere"] = selector(rng);
     } else {
-        (manifest["where"], manifest["instances"]) = (selector(rng), rng.random_range(1..=4).into());
+        manifest["where"] = selector(rng);
+        manifest["instances"] = rng.random_range(1..=4).into();
         if rng.random_bool(0.5) {
             manifest["per_cell"] = rng.random_range(1..=2).into();
         }
@@ -121,7 +123,8 @@ pub(super) fn lrp(rng: &mut SmallRng, guid: &str, is_system: bool) -> Value {
 
 /// Its annotation is the mark by which `wishes_are_done_once.rs` knows it.
 pub(super) fn task(rng: &mut SmallRng) -> Value {
-    let (guid, ms) = (mark(rng), rng.random_range(20..1_500).to_string());
+    let guid = mark(rng);
+    let ms = rng.random_range(20..1_500).to_string();
     json!({
         "task_guid": guid,
         "annotation": guid,

@@ -47,7 +47,8 @@ impl Client {
     /// Keeps a completed call for later repeats.
     pub(super) fn keep(&self, at: Timestamp, name: &str, call: &Call, sending: &Sending, answer: Told) {
         let Some(idempotency_key) = sending.idempotency_key.clone() else { return };
-        let (name, call) = (name.to_owned(), call.clone());
+        let name = name.to_owned();
+        let call = call.clone();
         let answered = Answered { at, name, call, idempotency_key, answer };
         self.workload.answered.borrow_mut().push(answered);
     }

@@ -64,7 +64,9 @@ impl MachineClock {
     /// Sets the rate of the monotonic clock, in thousandths. At 0 it does not advance.
     pub(super) fn set_rate(&self, rate: u32) {
         let inner = &mut *self.lock();
-        (inner.read, inner.since, inner.rate) = (inner.monotonic(), Instant::now(), rate);
+        inner.read = inner.monotonic();
+        inner.since = Instant::now();
+        inner.rate = rate;
     }
 
     pub(super) fn has_right_rate(&self) -> bool {

@@ -50,7 +50,9 @@ impl Machines {
     /// them. A node that its peers reject keeps running, like a partitioned one, and so do its instances.
     pub(crate) fn end_units_of_last_incarnations(&self) {
         let nodes = self.last_incarnations.lock().expect("nothing panics while holding it").clone();
-        nodes.into_iter().for_each(|node| self.end_units(node));
+        for node in nodes {
+            self.end_units(node);
+        }
     }
 }
 

@@ -120,7 +120,8 @@ impl Machines {
 
     /// Makes a machine that of a node. Returns `false` if another machine has this id.
     pub(super) fn add(&self, node: Place, machine: Arc<Machine>) -> bool {
-        let (disk, is_worker) = (Arc::clone(&machine.disk), machine.is_worker());
+        let disk = Arc::clone(&machine.disk);
+        let is_worker = machine.is_worker();
         match self.by_place.lock().expect("nothing panics while holding it").entry(node) {
             Entry::Occupied(_) => return false,
             Entry::Vacant(vacant) => vacant.insert(machine),

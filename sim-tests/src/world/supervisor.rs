@@ -33,7 +33,9 @@ impl World {
 
     /// Starts all nodes that are down.
     pub fn boot_all(&self) {
-        self.machines.all().into_iter().for_each(|node| self.boot(node));
+        for node in self.machines.all() {
+            self.boot(node);
+        }
     }
 
     /// Starts a node after a while, if it is down then.
@@ -116,8 +118,12 @@ impl World {
     /// Cuts the power of all nodes for good.
     pub(crate) fn switch_off(&self) {
         let all = self.machines.all();
-        all.iter().for_each(|node| self.machines.strike(*node, Loss::Power));
-        all.into_iter().for_each(|node| self.keep_down(node));
+        for node in &all {
+            self.machines.strike(*node, Loss::Power);
+        }
+        for node in all {
+            self.keep_down(node);
+        }
         self.bury_dead();
     }
 

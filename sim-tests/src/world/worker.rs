@@ -47,7 +47,8 @@ pub(crate) fn is_copy(incarnation: Incarnation) -> bool {
 impl NodeParts {
     /// Starts the worker, and runs the work that arrives, until its tasks are dropped.
     pub(super) async fn run_worker(self, mut jobs: mpsc::UnboundedReceiver<Job>) {
-        let (watcher, machine) = (self.watcher(), self.machines.machine(self.node));
+        let watcher = self.watcher();
+        let machine = self.machines.machine(self.node);
         let identity = machine.change_identity(|identity| identity.boot += 1);
         let entropy = SimEntropy::new(self.entropy_seed);
         let (link, connection) = self.machines.new_link(&self.ground, &identity, entropy.u64(), entropy);
@@ -84,7 +85,8 @@ impl Machines {
     /// Opens connections with the key of a worker.
     pub(crate) fn dialer(&self, worker: Place) -> SimDialer {
         let machine = self.machine(worker);
-        let (net, clock) = (Arc::clone(&self.net), Arc::clone(&machine.clock));
+        let net = Arc::clone(&self.net);
+        let clock = Arc::clone(&machine.clock);
         let endpoint = machine.setup().endpoint;
         SimDialer { net, worker, key: endpoint.key, newest: endpoint.newest, clock }
     }
@@ -96,7 +98,8 @@ impl Machines {
         nonce: u64,
         entropy: SimEntropy,
     ) -> (WorkerLink, Connection) {
-        let (worker, machine) = (identity.node.0, self.machine(identity.node.0));
+        let worker = identity.node.0;
+        let machine = self.machine(identity.node.0);
         WorkerLink::new(WorkerParts {
             dialer: Arc::new(self.dialer(worker)),
             incarnation: Incarnation { node: identity.node, boot: identity.boot, nonce },
@@ -177,7 +180,8 @@ impl Link for WatchedLink {
     }
 
     fn assignment(&self) -> Arc<Assignment> {
-        let (now, Watcher { node, incarnation_no, machines }) = (self.link.assignment(), &self.watcher);
+        let now = self.link.assignment();
+        let Watcher { node, incarnation_no, machines } = &self.watcher;
         let before =
             std::mem::replace(&mut *self.seen.lock().expect("nothing panics while holding it"), now.clone());
         if now.index > 0 && !Arc::ptr_eq(&before, &now) && machines.is_current(*node, *incarnation_no) {
@@ -206,8 +210,10 @@ impl Link for WatchedLink {
 /// Shows the leases of a worker to the oracle, and stores its lists of servers.
 async fn watch_link(watched: Arc<WatchedLink>) {
     let WatchedLink { link, watcher: Watcher { node, incarnation_no, machines }, .. } = &*watched;
-    let (machine, timing) = (machines.machine(*node), machines.timing);
-    let (mut lease, mut servers) = (link.lease(), link.servers());
+    let machine = machines.machine(*node);
+    let timing = machines.timing;
+    let mut lease = link.lease();
+    let mut servers = link.servers();
     // The link has the senders, so no wait fails.
     loop {
         tokio::select! {

@@ -25,7 +25,8 @@ fn run_and_lose(seed: u64) -> Report {
 
 #[test]
 fn a_lost_cluster_returns_from_a_backup_and_from_one_node() {
-    let (mut released, mut completed) = (0, 0);
+    let mut released = 0;
+    let mut completed = 0;
     for seed in 1..=4 {
         let report = run_and_lose(seed);
         assert!(report.violations.is_empty(), "{report}");

@@ -126,8 +126,8 @@ fn check_catches(controls: &Controls, is_chosen: impl Fn(Area) -> bool) {
 }
 
 fn catching_seed(mutant: Mutant, recorded: AreaSeed, invariant: &str) -> AreaSeed {
-    let (name, catches) =
-        (mutant.name, |seed: &AreaSeed| violated(Some(mutant), *seed).as_deref() == Some(invariant));
+    let name = mutant.name;
+    let catches = |seed: &AreaSeed| violated(Some(mutant), *seed).as_deref() == Some(invariant);
     if catches(&recorded) {
         return recorded;
     }

@@ -343,7 +343,8 @@ fn perform_on_files(disk: &dyn Disk, operation: &FileOperation) -> Option<Answer
         SyncDir(at) if is_file(disk, path(at)) => return None,
         SyncDir(at) => Answer::done(disk.sync_dir(path(at))),
         Rename(from, to) => {
-            let (from, to) = (path(from), path(to));
+            let from = path(from);
+            let to = path(to);
             let directory = |path: &str| {
                 path.rsplit_once('/').map_or(String::new(), |(directory, _)| directory.to_owned())
             };
@@ -354,7 +355,8 @@ fn perform_on_files(disk: &dyn Disk, operation: &FileOperation) -> Option<Answer
             Answer::done(disk.rename(from, to))
         }
         Share(from, to) => {
-            let (from, to) = (path(from), path(to));
+            let from = path(from);
+            let to = path(to);
             if is_directory(disk, from) || disk.exists(to).is_ok_and(|exists| exists) {
                 return None;
             }
@@ -404,11 +406,13 @@ proptest! {
     fn files_are_as_on_a_real_file_system(operations in proptest::collection::vec(file_operation(), 1..120)) {
         let directory = TempDir::new().expect("a folder");
         let disk = SimDisk::new(1);
-        let (mut real, mut simulated) = (rocks(directory.path()), disk.handle());
+        let mut real = rocks(directory.path());
+        let mut simulated = disk.handle();
         for operation in &operations {
             if let FileOperation::Restart = operation {
                 disk.crash(capstan_sim_tests::disk::Loss::Process);
-                (real, simulated) = (rocks(directory.path()), disk.handle());
+                real = rocks(directory.path());
+                simulated = disk.handle();
                 continue;
             }
             let expected = perform_on_files(&*real, operation);

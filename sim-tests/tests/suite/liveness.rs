@@ -89,7 +89,8 @@ struct Held {
 impl Held {
     /// The larger of each number.
     fn max(self, other: Self) -> Self {
-        let (disk, of) = (self.disk, other.disk);
+        let disk = self.disk;
+        let of = other.disk;
         Self {
             disk: Usage {
                 rows: disk.rows.max(of.rows),
@@ -107,7 +108,8 @@ impl Held {
 
 fn held(world: &World, node: Place) -> Held {
     let handle = world.machines.handle(node).expect("nothing goes wrong");
-    let (status, view) = (handle.status(), handle.view());
+    let status = handle.status();
+    let view = handle.view();
     let state = view.state();
     Held {
         disk: world.machines.disk(node).usage(),
@@ -152,7 +154,8 @@ fn a_day_of_low_load_leaves_nothing_behind_but_what_is_kept_by_promise() {
         let net = Arc::clone(&world.machines.net);
         let mut requests =
             Requests::new(net, Arc::clone(&world.machines.oracle)).client(1, 1, &plan.requests);
-        let (mut most, mut archived) = ([None; 24], 0);
+        let mut most = [None; 24];
+        let mut archived = 0;
         for number in 0..WRITES {
             sleep_until(start + Duration::from_secs(30) * u32::try_from(number).expect("few")).await;
             assert!(matches!(put(&mut client, 1 + number % 3, number).await, Outcome::Put { .. }));

@@ -44,13 +44,15 @@ fn a_node_that_founds_a_cluster_alone_gets_two_others_at_once() {
     let told = Rc::new(Cell::new((0, 0)));
     let telling = Rc::clone(&told);
     let report = run_with(&plan, |world: World, _: Workload| async move {
-        let (mut fewest, mut most) = (usize::MAX, 0);
+        let mut fewest = usize::MAX;
+        let mut most = 0;
         while most < 3 {
             let leads = leader(&world).await;
             if let Some(handle) = world.machines.handle(leads) {
                 let voters = handle.raft_members().voters;
                 let newest = voters.last().map_or(1, BTreeSet::len);
-                (fewest, most) = (fewest.min(newest), most.max(newest));
+                fewest = fewest.min(newest);
+                most = most.max(newest);
                 // Two voters would be worse than one.
                 assert_ne!(newest, 2, "{voters:?}");
             }

@@ -27,7 +27,9 @@ fn places(call: &str) -> BTreeMap<String, Vec<PathBuf>> {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut files = Vec::new();
     sources(&here.join("src"), &mut files);
-    CRATES.iter().for_each(|name| sources(&here.join("..").join(name).join("src"), &mut files));
+    for name in CRATES.iter() {
+        sources(&here.join("..").join(name).join("src"), &mut files);
+    }
     sources(&here.join("../crates/model/tests"), &mut files);
     let mut places = BTreeMap::<_, Vec<_>>::new();
     for file in files {

@@ -192,7 +192,8 @@ fn a_write_sent_again_to_another_node_happens_once() {
 /// Starts requests with one long process each, until every node runs one.
 async fn one_process_on_each_node(world: &World, plan: &Plan, runs: Duration) {
     leader(world).await;
-    let (net, oracle) = (Arc::clone(&world.machines.net), Arc::clone(&world.machines.oracle));
+    let net = Arc::clone(&world.machines.net);
+    let oracle = Arc::clone(&world.machines.oracle);
     let mut client = Requests::new(net, oracle).client(1, 1, &plan.requests);
     // The cluster chooses a node by its free slots, after that node has joined.
     let joined = || world.machines.oracle.committed_state().nodes.len() == world.machines.net.nodes().count();
@@ -231,7 +232,9 @@ fn leader_killed_on_slow_disks(seed: u64, sync: [Duration; 2]) -> (Duration, usi
     let report = run_with(&plan.clone(), |world: World, workload: Workload| async move {
         let take = |sync: Duration| {
             let speed = DiskSpeed { sync: (sync, sync) };
-            world.machines.net.nodes().for_each(|node| world.machines.disk(node).set_speed(speed.clone()));
+            for node in world.machines.net.nodes() {
+                world.machines.disk(node).set_speed(speed.clone());
+            }
         };
         one_process_on_each_node(&world, &plan, Duration::from_secs(60)).await;
         take(sync[0]);

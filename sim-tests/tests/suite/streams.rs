@@ -87,7 +87,8 @@ fn tell<F: Future<Output = ()>>(seed: u64, story: impl FnOnce(World, Workload) -
 #[test]
 fn a_way_that_is_cut_stalls_a_stream_and_loses_nothing() {
     tell(3, |world, workload| async move {
-        let (first, second) = (leader(&world).await, 1 + leader(&world).await % 3);
+        let first = leader(&world).await;
+        let second = 1 + leader(&world).await % 3;
         let mut pieces = open(&world, first, None).await;
         write(&workload, second, "key-a").await;
         read_until(&mut pieces, "key-a").await;
@@ -105,7 +106,8 @@ fn a_way_that_is_cut_stalls_a_stream_and_loses_nothing() {
 #[test]
 fn a_stream_that_does_not_move_is_cut_off() {
     tell(4, |world, workload| async move {
-        let (first, second) = (leader(&world).await, 1 + leader(&world).await % 3);
+        let first = leader(&world).await;
+        let second = 1 + leader(&world).await % 3;
         let mut pieces = open(&world, first, None).await;
         world.machines.net.begin(1, apart(first));
         for _ in 0..40 {
@@ -120,7 +122,8 @@ fn a_stream_that_does_not_move_is_cut_off() {
 #[test]
 fn a_drain_breaks_a_stream_off_and_another_node_goes_on() {
     tell(5, |world, workload| async move {
-        let (first, second) = (leader(&world).await, 1 + leader(&world).await % 3);
+        let first = leader(&world).await;
+        let second = 1 + leader(&world).await % 3;
         let mut pieces = open(&world, first, None).await;
         write(&workload, second, "key-a").await;
         let text = read_until(&mut pieces, "key-a").await;

@@ -101,9 +101,10 @@ fn workers_that_are_all_cut_off_for_two_minutes_keep_their_instances() {
 #[test]
 fn the_copy_of_a_connected_worker_is_refused() {
     with_busy_workers(1, async |world| {
-        let (machines, worker) = (&world.machines, world.machines.workers()[0]);
-        let (jobs, original) =
-            (machines.processes.running(), machines.link(worker).map(|link| link.incarnation()));
+        let machines = &world.machines;
+        let worker = world.machines.workers()[0];
+        let jobs = machines.processes.running();
+        let original = machines.link(worker).map(|link| link.incarnation());
         let ended = timeout(Duration::from_secs(60), world.run_copy(worker)).await;
         assert!(matches!(ended, Ok(DisconnectReason::Refused { .. })), "{ended:?}");
         let recorded =

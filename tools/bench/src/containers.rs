@@ -143,7 +143,8 @@ fn capstan(program: &Path, invocation: Invocation) -> Command {
 
 /// Returns the milliseconds and the MiB of one start.
 fn start(command: &mut Command) -> anyhow::Result<(f64, f64)> {
-    let (earlier, begun) = (descendants("self"), Instant::now());
+    let earlier = descendants("self");
+    let begun = Instant::now();
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
     let mut line = String::new();
     BufReader::new(child.stdout.as_mut().context("it has no output")?).read_line(&mut line)?;

@@ -92,7 +92,8 @@ pub(crate) async fn run(args: &GrowthArgs) -> anyhow::Result<()> {
     let variables = Content { variables: first.variables * args.times, ..first };
     let lrps = Content { lrps: first.lrps * args.times, ..variables };
     let finished = Content { finished: first.finished * args.times, ..lrps };
-    let (mut before, mut grown) = (Content::default(), Vec::new());
+    let mut before = Content::default();
+    let mut grown = Vec::new();
     for content in [first, variables, lrps, finished] {
         let Content { variables, lrps, finished } = content;
         eprintln!("creating {variables} variables, {lrps} LRPs and {finished} finished requests");

@@ -79,7 +79,9 @@ impl HttpClient {
                 closed.insert(socket)
             }
         };
-        let (address, header, bytes) = (self.address, self.header, body.len());
+        let address = self.address;
+        let header = self.header;
+        let bytes = body.len();
         self.sending.clear();
         write!(
             self.sending,

@@ -88,7 +88,8 @@ pub(crate) async fn run(args: &InstancesArgs) -> anyhow::Result<()> {
     let cluster = &stores[0].handle;
     let api = local_api::new(cluster);
     announce(cluster).await?;
-    let (mut all, mut lrps) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut lrps = 0;
     for &instances in &args.at {
         let before = cluster.view().state().lrps.groups().count();
         let begun = Instant::now();
@@ -210,7 +211,8 @@ async fn measure(cluster: &ClusterHandle, api: &Api, instances: usize, grew: f64
     let resident_mib = process::resident_mib("self")?;
     let whole = list(api, "/v1/actual_lrps").await?;
     let view = cluster.view();
-    let (state, at) = (view.state(), view.state().log_time());
+    let state = view.state();
+    let at = view.state().log_time();
     let begun = Instant::now();
     let steps = convergence::steps(state, at).count();
     let convergence = begun.elapsed();

@@ -104,7 +104,8 @@ struct Clients {
 
 impl Clients {
     fn start<C: Caller>(callers: Vec<C>, window: Window) -> Self {
-        let (window, mut tasks) = (Arc::new(window), JoinSet::new());
+        let window = Arc::new(window);
+        let mut tasks = JoinSet::new();
         for caller in callers {
             tasks.spawn(drive(caller, Arc::clone(&window)));
         }

@@ -145,7 +145,8 @@ async fn longest_pause(
     client: &Client,
     change: impl Future<Output = anyhow::Result<()>>,
 ) -> anyhow::Result<Duration> {
-    let (last_success, longest) = (Cell::new(Instant::now()), Cell::new(Duration::ZERO));
+    let last_success = Cell::new(Instant::now());
+    let longest = Cell::new(Duration::ZERO);
     let writers = (0..WRITERS).map(async |_| {
         loop {
             if write(client).await {

@@ -168,7 +168,8 @@ struct OpenPages {
 impl OpenPages {
     async fn open(count: usize, nodes: &[SocketAddr], requests: &[String]) -> anyhow::Result<Self> {
         let opening = (0..count).map(|number| {
-            let (node, address) = (nodes[number % nodes.len()], address(number, requests));
+            let node = nodes[number % nodes.len()];
+            let address = address(number, requests);
             open(node, address)
         });
         let received_bytes = Arc::new(AtomicU64::new(0));

@@ -98,7 +98,7 @@ fn bidder(node: u64, cells: u64, instances: u32) -> Bidder {
         used: UsedResources::default(),
         rootfs: RootfsProviders { preloaded: vec!["host".into()], schemes: vec![] },
         tasks: 0,
-        standing: CellAvailability::Open,
+        availability: CellAvailability::Open,
         ports: vec![],
     }
 }

@@ -126,7 +126,8 @@ pub(crate) async fn run_sleeps(requests: usize, clients: usize, nodes: &[SocketA
 impl Case {
     async fn run(&self, cluster: &Cluster, clients: usize) -> anyhow::Result<Ran> {
         let nodes = cluster.processes()?;
-        let (memory_before_mib, written_before) = (memory_mib(&nodes)?, bytes_written(&nodes)?);
+        let memory_before_mib = memory_mib(&nodes)?;
+        let written_before = bytes_written(&nodes)?;
         let counted_before = Counters::sum(&cluster.addresses).await;
         let begun = Instant::now();
         let create_max = self.create(&cluster.addresses, clients).await?;
@@ -171,7 +172,8 @@ impl Case {
         let clients = clients.min(self.requests);
         let shares = (0..clients).map(|client| {
             let share = self.requests / clients + usize::from(client < self.requests % clients);
-            let (mut http, body) = (HttpClient::json(nodes[client % nodes.len()]), body.clone());
+            let mut http = HttpClient::json(nodes[client % nodes.len()]);
+            let body = body.clone();
             async move {
                 let mut slowest = Duration::ZERO;
                 for _ in 0..share {
@@ -319,7 +321,8 @@ mod tests {
                 let (_, value) = call.split_once(name)?;
                 value.split(|c: char| !c.is_ascii_digit()).next()?.parse::<usize>().ok()
             };
-            let (start, limit) = (number("after=").unwrap_or(0), number("limit=").unwrap());
+            let start = number("after=").unwrap_or(0);
+            let limit = number("limit=").unwrap();
             assert!(limit <= PAGE_REQUESTS, "a node sends a longer list without a Content-Length");
             let end = total.min(start + limit);
             let body = serde_json::to_string(&(start..end).map(request).collect::<Vec<_>>()).unwrap();

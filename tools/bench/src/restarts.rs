@@ -78,7 +78,8 @@ pub(crate) async fn run(args: &RestartsArgs) -> anyhow::Result<()> {
     let data = &args.cluster.data;
     let room = Room { instances: args.instances, memory_mb: web::MEMORY_MB };
     let mut cluster = Guarded::start(&args.cluster, room).await?;
-    let (client, marks) = (cluster.client()?, Scratch::below(data)?);
+    let client = cluster.client()?;
+    let marks = Scratch::below(data)?;
     let count = args.instances * cluster.ids().len();
     eprintln!("starting {count} instances");
     web::run(&client, &web::manifest(count, marks.path(), &[])?).await?;
@@ -86,7 +87,8 @@ pub(crate) async fn run(args: &RestartsArgs) -> anyhow::Result<()> {
 
     let first = web::answers(&client).await?;
     ensure!(first.len() == count, "only {} of {count} instances answer", first.len());
-    let (mut before, mut faults_before) = (first.clone(), Faults::default());
+    let mut before = first.clone();
+    let mut faults_before = Faults::default();
     let mut rounds = Vec::new();
     for program in ["the same", "another file"] {
         eprintln!("restarting all nodes; program: {program}");
@@ -111,7 +113,8 @@ pub(crate) async fn run(args: &RestartsArgs) -> anyhow::Result<()> {
             doubled_lines: faults.doubled.saturating_sub(faults_before.doubled),
             longest,
         });
-        (before, faults_before) = (after, faults);
+        before = after;
+        faults_before = faults;
     }
     print(&rounds);
     println!("{} instances on each of {} nodes", args.instances, args.cluster.nodes);

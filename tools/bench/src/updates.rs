@@ -100,7 +100,8 @@ pub(crate) async fn run(args: &UpdatesArgs) -> anyhow::Result<()> {
     // Each cell has room for all instances.
     let instances = args.instances + usize::try_from(args.at_once)?;
     let mut cluster = Guarded::start(&args.cluster, Room { instances, memory_mb: web::MEMORY_MB }).await?;
-    let (client, marks) = (cluster.client()?, Scratch::below(data)?);
+    let client = cluster.client()?;
+    let marks = Scratch::below(data)?;
     eprintln!("starting {} instances", args.instances);
     web::run(&client, &web::manifest(args.instances, marks.path(), &[])?).await?;
 

@@ -9,8 +9,8 @@ use capstan_model::{
         command::{CreateRequest, TryEnd},
         event::{AfterTry, EndedTry, WorkflowEvent},
         placement::hosts::{Host, HostOf},
+        policy::RequestPolicy,
         steps::FrameShape,
-        terms::RequestPolicy,
     },
 };
 
@@ -41,7 +41,7 @@ pub struct Claims {
 
 struct Known {
     created: Arc<CreateRequest>,
-    terms: Arc<RequestPolicy>,
+    policy: Arc<RequestPolicy>,
     owner: Option<Incarnation>,
     epoch: Epoch,
     /// The hosts for the next tries of placed jobs.
@@ -53,11 +53,12 @@ impl Claims {
     /// time.
     pub fn record(&mut self, index: u64, event: &WorkflowEvent) -> Result<(), String> {
         match event {
-            WorkflowEvent::RequestCreated { request, terms, .. } => {
-                let (created, terms) = (Arc::clone(request), Arc::clone(terms));
+            WorkflowEvent::RequestCreated { request, policy, .. } => {
+                let created = Arc::clone(request);
+                let policy = Arc::clone(policy);
                 self.requests.insert(
                     request.id,
-                    Known { created, terms, owner: None, epoch: Epoch(0), hosts: BTreeMap::new() },
+                    Known { created, policy, owner: None, epoch: Epoch(0), hosts: BTreeMap::new() },
                 );
             }
             WorkflowEvent::RequestOwned { request, owner, .. } => {
@@ -157,19 +158,19 @@ impl Claims {
     }
 
     /// The parts of a request that Spin Cycle does not have.
-    pub fn terms(&self, request: RequestId) -> &RequestPolicy {
-        &self.requests[&request].terms
+    pub fn policy(&self, request: RequestId) -> &RequestPolicy {
+        &self.requests[&request].policy
     }
 
     /// The jobs that are complete from the start, in a retry of another request.
     pub fn kept(&self, request: RequestId) -> impl Iterator<Item = JobPlace> + '_ {
-        kept(self.terms(request))
+        kept(self.policy(request))
     }
 
     /// The end of a job, also of a step that only counts as complete: one with `continue_on_error`, one of
     /// `finally`, or the group of all steps before `finally`.
     pub fn real_end(&self, ended: &EndedTry) -> AfterTry {
-        let frame = self.terms(ended.request).frame.as_ref().filter(|_| ended.then == AfterTry::Complete);
+        let frame = self.policy(ended.request).frame.as_ref().filter(|_| ended.then == AfterTry::Complete);
         let Some((frame, step)) = frame.and_then(|frame| Some((frame, frame.step(ended.job)?))) else {
             return ended.then;
         };
@@ -202,7 +203,7 @@ impl Claims {
     /// `None` for a placed try that fails without a host.
     fn new_claim(&self, request: RequestId, job: JobPlace, index: u64) -> Option<Claim> {
         let known = self.requests.get(&request)?;
-        if known.terms.part(job).is_some() {
+        if known.policy.part(job).is_some() {
             let host @ Host { incarnation, epoch, .. } = self.host(request, job)?;
             return Some(Claim {
                 owner: incarnation,
@@ -216,7 +217,7 @@ impl Claims {
     }
 }
 
-/// The jobs that are complete from the start under these terms.
-pub fn kept(terms: &RequestPolicy) -> impl Iterator<Item = JobPlace> + '_ {
-    terms.retry_of.iter().flat_map(|retry_of| retry_of.kept.iter().copied())
+/// The jobs that are complete from the start under this policy.
+pub fn kept(policy: &RequestPolicy) -> impl Iterator<Item = JobPlace> + '_ {
+    policy.retry_of.iter().flat_map(|retry_of| retry_of.kept.iter().copied())
 }

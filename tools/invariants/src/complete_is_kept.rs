@@ -8,9 +8,9 @@ use capstan_model::{
     requests::{
         build::chain::{JobPlace, ValidChain},
         event::{AfterTry, WorkflowEvent},
+        policy::{RequestPolicy, RetryOf},
         request::RequestState,
         steps::{FrameShape, Workspace},
-        terms::{RequestPolicy, RetryOf},
     },
 };
 
@@ -47,16 +47,16 @@ impl CompleteIsKept {
         let complete = self.complete.entry(request).or_default();
         let kept = self.kept.entry(request).or_default();
         match event {
-            WorkflowEvent::RequestCreated { request: created, terms, .. } => {
+            WorkflowEvent::RequestCreated { request: created, policy, .. } => {
                 complete.extend(self.claims.kept(request));
                 kept.extend(self.claims.kept(request));
-                return self.created(&created.chain, terms);
+                return self.created(&created.chain, policy);
             }
             WorkflowEvent::TryStarted { job, .. } if kept.contains(job) => {
                 return Err("it was complete from the start".to_owned());
             }
             WorkflowEvent::TryEnded(ended) if ended.then == AfterTry::Complete => {
-                let frame = self.claims.terms(request).frame.as_ref();
+                let frame = self.claims.policy(request).frame.as_ref();
                 let runs_again = frame.is_some_and(|frame| match frame.shape {
                     FrameShape::Guarded => {
                         ended.job.0 > 1 || self.claims.real_end(ended) != AfterTry::Complete
@@ -86,11 +86,12 @@ impl CompleteIsKept {
         Ok(())
     }
 
-    fn created(&self, chain: &ValidChain, terms: &RequestPolicy) -> Result<(), String> {
-        let Some(RetryOf { request: of, kept, .. }) = &terms.retry_of else { return Ok(()) };
+    fn created(&self, chain: &ValidChain, policy: &RequestPolicy) -> Result<(), String> {
+        let Some(RetryOf { request: of, kept, .. }) = &policy.retry_of else { return Ok(()) };
         judged();
-        let (ended, complete) = (self.ended.get(of), &self.complete[of]);
-        let of_items = self.claims.terms(*of).frame.as_ref().zip(terms.frame.as_ref());
+        let ended = self.ended.get(of);
+        let complete = &self.complete[of];
+        let of_items = self.claims.policy(*of).frame.as_ref().zip(policy.frame.as_ref());
         let of_items = of_items.filter(|(old, _)| matches!(old.shape, FrameShape::Each { .. }));
         // Before version 5, a list was complete although items had failed.
         if ended.is_none_or(|state| *state == RequestState::Complete && of_items.is_none()) {
@@ -102,7 +103,7 @@ impl CompleteIsKept {
             let complete: BTreeSet<_> = complete.iter().filter_map(|job| old.item(*job)).collect();
             let mut items = chain.places().skip(1).filter_map(|job| Some((job, new.item(job)?)));
             items.all(|(job, item)| kept.contains(&job) == complete.contains(item))
-        } else if chain == old || terms.parent.is_some() {
+        } else if chain == old || policy.parent.is_some() {
             kept == complete
         } else {
             keeps_same_names(chain, kept, old, complete)

@@ -9,7 +9,7 @@ use capstan_model::{
         build::chain::{JobPlace, ValidChain},
         event::{AfterTry, WorkflowEvent},
         json::JsonMap,
-        terms::{RequestPolicy, RetryOf},
+        policy::{RequestPolicy, RetryOf},
     },
 };
 
@@ -35,17 +35,18 @@ impl Invariant for DataIsPassedOn {
             drop(self.claims.record(committed.index, event));
             let data = self.data.entry(event.request()).or_default();
             match event {
-                WorkflowEvent::RequestCreated { request, terms, .. } => {
-                    if let Some(first) = first_data(&self.last, &self.claims, &request.chain, terms) {
+                WorkflowEvent::RequestCreated { request, policy, .. } => {
+                    if let Some(first) = first_data(&self.last, &self.claims, &request.chain, policy) {
                         *data = first;
                     }
                 }
                 WorkflowEvent::TryStarted { request, job, .. } => started.push((*request, *job)),
                 WorkflowEvent::TryEnded(ended) => {
-                    let (request, job) = (ended.request, ended.job);
+                    let request = ended.request;
+                    let job = ended.job;
                     let own = data.entry(job).or_default();
                     own.extend(ended.report.job_data.clone());
-                    if ended.then == AfterTry::Complete && !self.claims.terms(request).data_stays {
+                    if ended.then == AfterTry::Complete && !self.claims.policy(request).data_stays {
                         let own = own.clone();
                         for successor in &self.claims.created(request).chain.job(job).successors {
                             data.entry(*successor).or_default().extend(own.clone());
@@ -81,16 +82,17 @@ fn first_data(
     last: &BTreeMap<RequestId, BTreeMap<JobPlace, JsonMap>>,
     claims: &Claims,
     chain: &ValidChain,
-    terms: &RequestPolicy,
+    policy: &RequestPolicy,
 ) -> Option<BTreeMap<JobPlace, JsonMap>> {
-    let RetryOf { request, kept, .. } = terms.retry_of.as_ref()?;
-    let (old, had) = (&claims.created(*request).chain, last.get(request)?);
+    let RetryOf { request, kept, .. } = policy.retry_of.as_ref()?;
+    let old = &claims.created(*request).chain;
+    let had = last.get(request)?;
     // The jobs of a child have other ids each time, but the same places.
-    let is_same = chain == old || terms.parent.is_some();
-    if is_same && terms.frame.is_none() {
+    let is_same = chain == old || policy.parent.is_some();
+    if is_same && policy.frame.is_none() {
         return Some(had.clone());
     }
-    let frames = claims.terms(*request).frame.as_ref().zip(terms.frame.as_ref());
+    let frames = claims.policy(*request).frame.as_ref().zip(policy.frame.as_ref());
     let find = |job: JobPlace| match frames {
         // The machines of `everywhere` have changed.
         Some((then, now)) if then.shape != now.shape => {
@@ -101,7 +103,7 @@ fn first_data(
     };
     let mut data: BTreeMap<JobPlace, JsonMap> =
         kept.iter().filter_map(|job| Some((*job, had.get(&find(*job)?)?.clone()))).collect();
-    for job in kept.iter().filter(|_| !terms.data_stays) {
+    for job in kept.iter().filter(|_| !policy.data_stays) {
         let passed_on = data.get(job).cloned().unwrap_or_default();
         for next in chain.job(*job).successors.iter().filter(|next| !kept.contains(next)) {
             data.entry(*next).or_default().extend(passed_on.clone());

@@ -52,7 +52,7 @@ impl Invariant for EndsFollowJobs {
                     if real_end == AfterTry::Complete && ended.report.end != TryEnd::Complete {
                         return Err(format!("index {}: a job is complete by {ended:?}", committed.index));
                     }
-                    let counts = self.claims.terms(request).frame.as_ref().is_some_and(|frame| {
+                    let counts = self.claims.policy(request).frame.as_ref().is_some_and(|frame| {
                         is_of_items(&frame.shape)
                             || matches!(frame.shape, FrameShape::Guarded | FrameShape::Finally)
                                 && frame.step(ended.job).is_some_and(|step| !step.continue_on_error)
@@ -77,7 +77,7 @@ impl Invariant for EndsFollowJobs {
                 WorkflowEvent::RequestTimedOut { .. } => jobs.is_out_of_time = true,
                 WorkflowEvent::RequestEnded { state, .. } => {
                     let Jobs { complete, failed, passed_over, is_stopped, is_out_of_time } = &*jobs;
-                    let frame = self.claims.terms(request).frame.as_ref();
+                    let frame = self.claims.policy(request).frame.as_ref();
                     let has_items = frame.is_some_and(|frame| is_of_items(&frame.shape));
                     let end = if complete.len() == self.claims.created(request).chain.len() {
                         match &passed_over[..] {

@@ -52,7 +52,9 @@ impl Invariant for ExpansionsAreBounded {
                     self.requests.insert(request, parallels.map(Expansions::new).collect());
                     let kept: Vec<JobPlace> = self.claims.kept(request).collect();
                     for job in kept {
-                        self.of(request).for_each(|expansions| expansions.was_complete(job));
+                        for expansions in self.of(request) {
+                            expansions.was_complete(job);
+                        }
                     }
                 }
                 WorkflowEvent::TryStarted { job, .. } => first = first.and(self.begun(request, *job)),
@@ -61,7 +63,9 @@ impl Invariant for ExpansionsAreBounded {
                         first = first.and(self.begun(request, ended.job));
                     }
                     if ended.then == AfterTry::Complete {
-                        self.of(request).for_each(|expansions| expansions.completed(ended.job));
+                        for expansions in self.of(request) {
+                            expansions.completed(ended.job);
+                        }
                     }
                 }
                 WorkflowEvent::ParallelClosed { parallel, .. } => {

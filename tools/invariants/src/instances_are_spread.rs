@@ -49,7 +49,8 @@ impl Invariant for InstancesAreSpread {
                 self.formed.insert(key.clone(), committed.index);
             }
             if matters_to_auction(event) {
-                (self.changed, self.was_braked) = (committed.index, false);
+                self.changed = committed.index;
+                self.was_braked = false;
             }
         }
         judged

@@ -154,7 +154,8 @@ impl Committed {
         after: State,
     ) -> Self {
         let ApplyOutput { replies, events, rows } = applied;
-        let (mut sent, mut commands) = (Vec::new(), Vec::new());
+        let mut sent = Vec::new();
+        let mut commands = Vec::new();
         for (sealed, (_, reply)) in sealed.iter().zip(replies) {
             let opened = sealed.open().expect("a command in the log can be decoded");
             let DecodedCommand { author, idempotency, command } = opened;

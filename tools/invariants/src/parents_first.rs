@@ -46,7 +46,8 @@ impl Invariant for ParentsFirst {
                     first = first.and(self.claimed(*request, *job, *try_no));
                 }
                 WorkflowEvent::TryEnded(ended) => {
-                    let (request, job) = (ended.request, ended.job);
+                    let request = ended.request;
+                    let job = ended.job;
                     let is_noop = &*self.claims.spec(request, job).job_type == "noop";
                     if is_noop {
                         first = first.and(self.claimed(request, job, ended.try_no));
@@ -89,7 +90,8 @@ impl ParentsFirst {
         if is_next && tries.spent <= spec.retry {
             return Ok(());
         }
-        let (name, retry) = (&spec.name, spec.retry);
+        let name = &spec.name;
+        let retry = spec.retry;
         Err(format!("request {request} claims try {try_no:?} of {name} with {retry} retries after {tries:?}"))
     }
 

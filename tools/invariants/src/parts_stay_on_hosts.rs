@@ -97,7 +97,7 @@ impl PartsStayOnHosts {
                     .after
                     .record(host.node)
                     .is_some_and(|record| record.incarnation == host && !record.lost);
-                let is_placed = self.claims.terms(ended.request).part(ended.job).is_some();
+                let is_placed = self.claims.policy(ended.request).part(ended.job).is_some();
                 if is_placed && is_alive && !is_reported { Err("its host still runs it") } else { Ok(()) }
             }
             _ => Ok(()),
@@ -124,7 +124,7 @@ impl PartsStayOnHosts {
         if !holds(&has_slot) {
             return Err("its node has no free slot");
         }
-        let Some(part) = self.claims.terms(request).part(job) else { return Ok(()) };
+        let Some(part) = self.claims.policy(request).part(job) else { return Ok(()) };
         let changes = committed
             .events
             .iter()

@@ -8,7 +8,7 @@ use capstan_model::{
     requests::{
         build::chain::{JobPlace, SequencePlace, ValidChain},
         event::{AfterTry, WorkflowEvent},
-        terms::RequestPolicy,
+        policy::RequestPolicy,
     },
 };
 
@@ -53,7 +53,7 @@ impl Invariant for PausedStartNothing {
                     .flatten(),
             );
             let chain = &self.claims.created(request).chain;
-            jobs.record(index, chain, self.claims.terms(request), event)
+            jobs.record(index, chain, self.claims.policy(request), event)
                 .map_err(|found| format!("index {index}: {found}: {event:?}"))?;
             if matches!(event, WorkflowEvent::RequestEnded { .. }) {
                 self.requests.remove(&request);
@@ -94,7 +94,7 @@ impl Jobs {
         &mut self,
         index: u64,
         chain: &ValidChain,
-        terms: &RequestPolicy,
+        policy: &RequestPolicy,
         event: &WorkflowEvent,
     ) -> Result<(), String> {
         match event {
@@ -120,7 +120,7 @@ impl Jobs {
                 if ended.then == AfterTry::Complete {
                     self.complete.insert(ended.job);
                 }
-                if is_noop && !terms.is_end_of_step(ended.job) {
+                if is_noop && !policy.is_end_of_step(ended.job) {
                     self.is_free()?;
                 }
             }

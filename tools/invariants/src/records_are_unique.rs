@@ -114,7 +114,8 @@ impl RecordsAreUnique {
     /// update replaces one version by another.
     fn compare(&self, committed: &Committed, key: &ActualKey) -> Result<(), String> {
         let of = |presence| self.records.get(&(key.clone(), presence));
-        let (ordinary, evacuating) = (of(Presence::Ordinary), of(Presence::Evacuating));
+        let ordinary = of(Presence::Ordinary);
+        let evacuating = of(Presence::Evacuating);
         let group = committed.after.lrps.group(key).cloned().unwrap_or_default();
         judged();
         if (ordinary, evacuating) != (group.instance.as_ref(), group.evacuating.as_ref()) {

@@ -12,8 +12,8 @@ use capstan_model::{
         build::chain::{JobPlace, JobSpec, SequencePlace, ValidChain},
         command::TryEnd,
         event::{AfterTry, EndedTry, WorkflowEvent},
+        policy::RequestPolicy,
         spec::{Backoff, Wait},
-        terms::RequestPolicy,
     },
     time::Timestamp,
 };
@@ -43,7 +43,7 @@ struct Progress {
 /// The command that created a request.
 struct Created<'a> {
     chain: &'a ValidChain,
-    terms: &'a RequestPolicy,
+    policy: &'a RequestPolicy,
 }
 
 impl Invariant for RetriesAreUsed {
@@ -59,7 +59,7 @@ impl Invariant for RetriesAreUsed {
             drop(self.claims.record(committed.index, event));
             let request = event.request();
             let chain = &self.claims.created(request).chain;
-            let created = Created { chain, terms: self.claims.terms(request) };
+            let created = Created { chain, policy: self.claims.policy(request) };
             let recorded = self.requests.entry(request).or_default().record(&created, now, event);
             first =
                 first.and(recorded.map_err(|found| {
@@ -75,7 +75,7 @@ impl Invariant for RetriesAreUsed {
 
 impl Progress {
     fn record(&mut self, created: &Created<'_>, now: Timestamp, event: &WorkflowEvent) -> Result<(), String> {
-        let Created { chain, terms } = created;
+        let Created { chain, policy } = created;
         match event {
             WorkflowEvent::TryStarted { job, .. } => match self.waits.remove(job) {
                 Some(until) if now < until => return Err(format!("it had to wait until {until:?}")),
@@ -96,7 +96,7 @@ impl Progress {
                 self.resets.retain(|inner, _| !chain.encloses(*sequence, *inner));
                 self.resets.insert(*sequence, waits + 1);
                 self.waits.extend(retry_at.map(|until| (spec.begin, until)));
-                let wait = wait_after(waits, spec.retry_wait.as_ref(), terms.sequences.get(sequence));
+                let wait = wait_after(waits, spec.retry_wait.as_ref(), policy.sequences.get(sequence));
                 return is_due(*retry_at, now, wait);
             }
             WorkflowEvent::ApprovalDecided { job, decision, .. } if !decision.approved => {
@@ -114,10 +114,11 @@ impl Progress {
     }
 
     fn ended(&mut self, created: &Created<'_>, now: Timestamp, ended: &EndedTry) -> Result<(), String> {
-        let Created { chain, terms } = created;
-        let (job, spec) = (ended.job, chain.job(ended.job));
+        let Created { chain, policy } = created;
+        let job = ended.job;
+        let spec = chain.job(ended.job);
         let spent = self.spent.get(&job).copied().unwrap_or(0);
-        let backoff = terms.jobs.get(&job).and_then(|terms| terms.backoff.as_ref());
+        let backoff = policy.jobs.get(&job).and_then(|policy| policy.backoff.as_ref());
         let wait = wait_after(spent, spec.retry_wait.as_ref(), backoff);
         let follows = match ended.then {
             AfterTry::RetryAt(until) => is_due(Some(until), now, wait),

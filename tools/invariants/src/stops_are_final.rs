@@ -61,7 +61,8 @@ impl Invariant for StopsAreFinal {
 impl StopsAreFinal {
     /// Returns the killed indexes. A kill spares an evacuating copy, which ends when the next instance runs.
     fn note_kills(&mut self, committed: &Committed) -> Vec<ActualKey> {
-        let (Committed { before, after, .. }, mut killed) = (committed, Vec::new());
+        let Committed { before, after, .. } = committed;
+        let mut killed = Vec::new();
         for (sent, (command, reply)) in committed.sent.iter().zip(&committed.commands) {
             let (Command::Lrp(LrpCommand::Kill { key, .. }), Ok(_)) = (command, reply) else { continue };
             if !self.first_copies.insert(sent) {

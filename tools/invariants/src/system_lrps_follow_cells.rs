@@ -18,7 +18,8 @@ impl Invariant for SystemLrpsFollowCells {
     }
 
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
-        let (state, lrps) = (&committed.after, &committed.after.lrps);
+        let state = &committed.after;
+        let lrps = &committed.after.lrps;
         if lrps.is_unchanged(&committed.before.lrps) && state.labels.is_unchanged(&committed.before.labels) {
             return Ok(());
         }

@@ -87,12 +87,13 @@ impl Invariant for TimeoutsAreKept {
         }
         let requests = || self.requests.iter();
         let of_request = requests().filter_map(|(request, times)| {
-            times.due(self.claims.terms(*request).timeout.as_ref()).map(|due| (due, *request))
+            times.due(self.claims.policy(*request).timeout.as_ref()).map(|due| (due, *request))
         });
         let of_tries = |is_approval| {
             requests().filter_map(move |(request, times)| Some((times.earliest(is_approval)?, *request)))
         };
-        let (earliest, try_earliest) = (of_request.chain(of_tries(true)).min(), of_tries(false).min());
+        let earliest = of_request.chain(of_tries(true)).min();
+        let try_earliest = of_tries(false).min();
         self.late.record(committed, (now, earliest), LATE_MAX)?;
         self.late_tries.record(committed, (now, try_earliest), TRY_LATE_MAX)
     }
@@ -108,12 +109,12 @@ impl Times {
             WorkflowEvent::RequestSuspended { .. } => self.unowned_since = Some(now),
             WorkflowEvent::RequestStopped { .. } => self.is_stopped = true,
             WorkflowEvent::RequestTimedOut { request, .. } => {
-                let due = self.due(claims.terms(*request).timeout.as_ref());
+                let due = self.due(claims.policy(*request).timeout.as_ref());
                 self.is_stopped = true;
                 return is_over(due, now);
             }
             WorkflowEvent::TryStarted { request, job, .. } => {
-                if let Some(timeout) = claims.terms(*request).try_timeout(*job) {
+                if let Some(timeout) = claims.policy(*request).try_timeout(*job) {
                     let due = now.after(timeout.duration());
                     let is_approval = &*claims.spec(*request, *job).job_type == "approval";
                     let is_offered = claims.host(*request, *job).is_some_and(|host| host.has_open_offer());

@@ -62,8 +62,8 @@ impl Invariant for TrimmedLeaveNothing {
             self.follow(row);
         }
         for event in committed.workflow() {
-            if let WorkflowEvent::RequestCreated { request, terms, .. } = event
-                && let Some(parent) = terms.parent
+            if let WorkflowEvent::RequestCreated { request, policy, .. } = event
+                && let Some(parent) = policy.parent
             {
                 self.children.entry(parent.root).or_default().push(request.id);
             }
@@ -82,7 +82,8 @@ impl Invariant for TrimmedLeaveNothing {
             }
             let kept = committed.after.archive.count();
             if self.numbers.len() as u64 != kept {
-                let (index, numbers) = (committed.index, self.numbers.len());
+                let index = committed.index;
+                let numbers = self.numbers.len();
                 return Err(format!("index {index}: {kept} requests are kept, and {numbers} have a number"));
             }
         }

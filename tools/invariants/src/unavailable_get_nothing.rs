@@ -48,7 +48,8 @@ impl Invariant for UnavailableGetNothing {
                     let newest = joined.incarnation;
                     let fresh = Availability { newest, is_drained: false, is_leaving: false };
                     let known = self.nodes.entry(newest.node).or_insert(fresh);
-                    (known.newest, known.is_leaving) = (newest, false);
+                    known.newest = newest;
+                    known.is_leaving = false;
                 }
                 Event::NodeLost { incarnation } | Event::NodeLeaving { incarnation } => {
                     self.change(incarnation.node, |known| known.is_leaving = true);
@@ -56,15 +57,15 @@ impl Invariant for UnavailableGetNothing {
                 Event::NodeDrained { node, draining } => {
                     self.change(*node, |known| known.is_drained = *draining);
                 }
-                Event::Workflow(WorkflowEvent::RequestCreated { request, terms, .. }) => {
-                    let workspace = terms.frame.as_ref().map_or(Workspace::None, |frame| frame.workspace);
+                Event::Workflow(WorkflowEvent::RequestCreated { request, policy, .. }) => {
+                    let workspace = policy.frame.as_ref().map_or(Workspace::None, |frame| frame.workspace);
                     self.holders.extend(match workspace {
                         Workspace::None => None,
                         Workspace::Own => Some((request.id, request.id)),
                         Workspace::Of(holder) | Workspace::IfAlive(holder) => Some((request.id, holder)),
                     });
                     if let (Workspace::Of(_) | Workspace::IfAlive(_), Some(parent)) =
-                        (workspace, terms.parent)
+                        (workspace, policy.parent)
                     {
                         self.sharing.insert(request.id, parent.request);
                     }
@@ -80,7 +81,7 @@ impl Invariant for UnavailableGetNothing {
                     WorkflowEvent::TryStarted { request, job, .. } | WorkflowEvent::JobReady { request, job },
                 ) => {
                     let is_bound = self.is_beside_workspace(committed, *request);
-                    if self.claims.terms(*request).part(*job).is_none() {
+                    if self.claims.policy(*request).part(*job).is_none() {
                         self.given(committed.index, *request, self.owners.get(request), is_bound)?;
                     } else if let Some(host) = self.claims.host(*request, *job) {
                         // A step may wait for the adoption of its workspace.

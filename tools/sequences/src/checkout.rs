@@ -98,7 +98,8 @@ impl Checkout {
 
     /// Returns what it has done. Local files that containers have mounted only grow.
     pub(crate) fn edit(&mut self, dice: &mut Dice, is_mounted: bool) -> io::Result<String> {
-        let (value, file) = (dice.below(100_000), dice.pick(&["dir/f", "dir/sub/f", "dir/code", "conf"]));
+        let value = dice.below(100_000);
+        let file = dice.pick(&["dir/f", "dir/sub/f", "dir/code", "conf"]);
         match dice.below(8) {
             0..=2 => {
                 let slot = dice.pick(&[0, 1, 1, 1, 2, 3]);
@@ -129,8 +130,9 @@ impl Checkout {
 
     pub(crate) fn save(&self, image: &str) -> io::Result<()> {
         let services = ["db", "web", "cache"].map(|name| {
-            let (spec, mounts, profile) =
-                (self.spec(name), self.mounts_of(name), if name == self.optional { "extra" } else { "" });
+            let spec = self.spec(name);
+            let mounts = self.mounts_of(name);
+            let profile = if name == self.optional { "extra" } else { "" };
             let constraint = if name == "cache" { "node.labels.tier == on" } else { "" };
             let needs = if name == "web" { "db" } else { "" };
             format!(

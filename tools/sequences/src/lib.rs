@@ -154,7 +154,9 @@ fn next_action(
     oracle: &Oracle,
     dice: &mut Dice,
 ) -> Action {
-    let (checkout, has_profile, machine) = (&checkouts[chosen], dice.below(2) == 0, dice.below(2));
+    let checkout = &checkouts[chosen];
+    let has_profile = dice.below(2) == 0;
+    let machine = dice.below(2);
     let call = |of: &Checkout, verb| Call {
         project: of.project,
         dir: of.dir.clone(),

@@ -92,8 +92,8 @@ impl Oracle {
         let calls = if let Action::Compose(calls) = action { &calls[..] } else { &[] };
         for (name, project) in &mut self.projects {
             let before = mem::replace(&mut project.running, engine.views(name)?);
-            let (drains, is_partial) =
-                (matches!(action, Action::Drain(_)), !has_succeeded || calls.len() > 1);
+            let drains = matches!(action, Action::Drain(_));
+            let is_partial = !has_succeeded || calls.len() > 1;
             let mut licence = Licence { drains, is_partial, ..Licence::default() };
             for call in calls.iter().filter(|call| call.project == *name) {
                 for checkout in checkouts.iter().filter(|it| it.dir == call.dir) {
@@ -142,8 +142,9 @@ impl Project {
         );
         match &call.verb {
             Verb::Up { yes, replace_data } => {
-                (licence.deploys, licence.hides, licence.replaces) =
-                    (true, *yes || is_docker, *replace_data && !is_docker);
+                licence.deploys = true;
+                licence.hides = *yes || is_docker;
+                licence.replaces = *replace_data && !is_docker;
                 self.secrets.insert(checkout.secret.to_string());
                 self.has_open_consent = licence.replaces && call.killed_at.is_some();
                 if !licence.is_partial {
@@ -152,7 +153,8 @@ impl Project {
             }
             Verb::Run { service, path, line } => {
                 // Docker recreates the dependencies.
-                (licence.deploys, licence.hides) = (is_docker, is_docker);
+                licence.deploys = is_docker;
+                licence.hides = is_docker;
                 self.secrets.extend(is_docker.then(|| checkout.secret.to_string()));
                 if let Some((location, _)) =
                     locate(service, &checkout.spec(service), path).filter(|_| !licence.is_partial)
@@ -233,7 +235,8 @@ impl Project {
 
     /// Each service has all marks of the files that it mounts. Returns their number.
     fn check_marks(&mut self, licence: &Licence) -> io::Result<usize> {
-        let (mut found, mut seen) = (0, BTreeSet::new());
+        let mut found = 0;
+        let mut seen = BTreeSet::new();
         for (service, view) in &self.running {
             // A reader has a copy of a directory until an `up` finds a writer for it.
             for (path, location, _) in locations(service, &view.spec)

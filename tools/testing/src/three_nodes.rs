@@ -137,7 +137,8 @@ impl Net {
 
     /// Connects two nodes, unless they are connected.
     fn connect(&self, from: &Station, to: &Station) -> Result<(), PeerRefusal> {
-        let (caller, called) = (from.introduction(), to.introduction());
+        let caller = from.introduction();
+        let called = to.introduction();
         let pair = [caller.identity.incarnation, called.identity.incarnation];
         if self.connected.lock().expect("no holder panics").contains(&pair) {
             return Ok(());
@@ -181,7 +182,9 @@ impl Transport for Wire {
         request: PeerRequest,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<PeerReply, PeerError>> {
-        let (net, from, wire) = (Arc::clone(&self.net), self.from, self.clone());
+        let net = Arc::clone(&self.net);
+        let from = self.from;
+        let wire = self.clone();
         Box::pin(async move {
             let unreachable = |reason: String| Err(PeerError::Unreachable { node: to, reason });
             let frame = postcard::to_stdvec(&request).expect("requests are serialisable").len();
@@ -218,7 +221,9 @@ impl Transport for Wire {
     }
 
     fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, SeedError>> {
-        let (net, from, address) = (Arc::clone(&self.net), self.from, address.to_owned());
+        let net = Arc::clone(&self.net);
+        let from = self.from;
+        let address = address.to_owned();
         let wire = self.clone();
         Box::pin(async move {
             let (Some(here), Some(there)) = (wire.here(), net.at(&address)) else {
@@ -475,7 +480,9 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        self.up.values().for_each(|(_, admitting)| admitting.abort());
+        for (_, admitting) in self.up.values() {
+            admitting.abort();
+        }
     }
 }
 

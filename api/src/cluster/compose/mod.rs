@@ -47,7 +47,8 @@ pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Respon
 }
 
 pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, name: &str) -> Result<Response, ApiError> {
-    let (name, view) = (decode_segment(name)?.into_owned(), read::view(&api.parts.cluster, head).await?);
+    let name = decode_segment(name)?.into_owned();
+    let view = read::view(&api.parts.cluster, head).await?;
     let shown = api.build(head, ONE_STACK_BYTES, move || {
         let project = project(view.state(), &name)?.detail();
         Ok::<_, Rejection>(at_index(response::json(StatusCode::OK, &project), view.index()))

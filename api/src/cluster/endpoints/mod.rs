@@ -56,7 +56,8 @@ fn all(table: &EndpointTable, visible: &VisibleObjects, stale_for: Option<u64>, 
     let response = match format {
         Format::Own => {
             let names = lists.iter().map(|(name, list)| ((*name).to_owned(), endpoints(table, list)));
-            let (index, names) = (table.index(), names.collect());
+            let index = table.index();
+            let names = names.collect();
             response::json(StatusCode::OK, &EndpointLists { index, stale_for, names })
         }
         Format::Traefik => response::json(StatusCode::OK, &formats::traefik(table, &lists)),
@@ -74,7 +75,8 @@ pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, name: &str) -> Re
     let lists = [(&*name, list)];
     let response = match wanted.format {
         Format::Own => {
-            let (index, endpoints) = (list.index(), endpoints(&table, list));
+            let index = list.index();
+            let endpoints = endpoints(&table, list);
             response::json(StatusCode::OK, &EndpointList { index, stale_for, endpoints })
         }
         Format::Traefik => response::json(StatusCode::OK, &formats::traefik(&table, &lists)),

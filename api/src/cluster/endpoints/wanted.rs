@@ -65,7 +65,9 @@ mod tests {
     #[test]
     fn waits_have_a_default_and_a_bound() {
         let of = |query| EndpointsQuery::of(query).unwrap();
-        let (after, max_stale, format) = (None, None, Format::Own);
+        let after = None;
+        let max_stale = None;
+        let format = Format::Own;
         assert_eq!(of(""), EndpointsQuery { after, wait: WAIT, max_stale, format });
         let query = "after=90112&wait=1h&max_stale=5s&format=prometheus";
         let expected = EndpointsQuery {

@@ -35,7 +35,8 @@ const MAJORITY_WAIT: Duration = Duration::from_secs(1);
 
 /// Traefik keeps its configuration after an error, so an error is better than an old or partial one.
 pub(crate) async fn configuration(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
-    let (cluster, index) = (&api.parts.cluster, query::index(head.query)?);
+    let cluster = &api.parts.cluster;
+    let index = query::index(head.query)?;
     let is_managed = index.is_some();
     let view = if is_managed && head.headers.contains_key(HAS_ROUTES) {
         // These proxies ask the servers in turn, and must never go back in time.
@@ -113,7 +114,8 @@ pub(crate) async fn list_routes(api: &Context, head: &RequestHead<'_>) -> Result
     let view = read::view(&api.parts.cluster, head).await?;
     let visible = VisibleObjects::objects(&view, head);
     let response = api.build(head, bytes_to_show(view.state(), StatePart::Lrps), move || {
-        let (state, sites) = (view.state(), Sites::of(view.state()));
+        let state = view.state();
+        let sites = Sites::of(view.state());
         let all = routes::all(&state.lrps)
             .filter(|(desired, _)| visible.has(ObjectKind::Lrp, desired.guid.as_str()))
             .map(|(desired, route)| {

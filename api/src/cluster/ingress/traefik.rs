@@ -161,7 +161,8 @@ fn http<'a>(inputs: &'a ProxyInputs, sites: &'a Sites, is_managed: bool) -> Http
     for (site, target) in sites.iter() {
         let name = format!("site-{site}");
         let (middleware, service) = if let Some(host) = &target.redirect {
-            let (regex, replacement) = ("^[a-z]+://[^/]+(.*)$", config.origin(host) + "${1}");
+            let regex = "^[a-z]+://[^/]+(.*)$";
+            let replacement = config.origin(host) + "${1}";
             http.middlewares.set(
                 &name,
                 json!({ "redirectRegex": { "regex": regex, "replacement": replacement, "permanent": true } }),
@@ -173,7 +174,8 @@ fn http<'a>(inputs: &'a ProxyInputs, sites: &'a Sites, is_managed: bool) -> Http
             http.servers_transports.extend(transports);
             ("retry".to_owned(), name.clone())
         };
-        let (rank, allow) = (site.path.len(), sites.allow_lists(site));
+        let rank = site.path.len();
+        let allow = sites.allow_lists(site);
         let mut middlewares = vec![middleware];
         if is_managed {
             middlewares.insert(0, "no-forwarded".to_owned());
@@ -315,8 +317,8 @@ fn add_own_routers<'a>(http: &mut Http<'a>, inputs: &'a ProxyInputs) {
     let hooks = " && Method(`POST`) && PathRegexp(`^/cluster/v1/hooks/[^/]+/[^/]+$`)";
     for (name, host, paths) in [("hooks", &config.hooks_host, hooks), ("ui", &config.ui_host, "")] {
         if !host.is_empty() {
-            let (rule, middlewares) =
-                (format!("Host(`{host}`){paths}"), ["via-ingress", "retry"].map(String::from).into());
+            let rule = format!("Host(`{host}`){paths}");
+            let middlewares = ["via-ingress", "retry"].map(String::from).into();
             http.services
                 .set("api", balancer(&inputs.server_urls.iter().cloned().collect(), "api@file", true));
             http.middlewares.set("via-ingress", setting_header(VIA_INGRESS.as_str(), "true"));

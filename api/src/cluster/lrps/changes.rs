@@ -124,7 +124,8 @@ async fn propose(
     key: Option<Idempotency>,
     command: LrpCommand,
 ) -> Result<Response, ApiError> {
-    let (command, options) = (Command::Lrp(command), auth::options_for(head, key, None));
+    let command = Command::Lrp(command);
+    let options = auth::options_for(head, key, None);
     auth::commands::check(api, head, &command, None).await?;
     let CommittedReply { reply, index } = api.parts.cluster.propose(command, options).await?;
     Ok(respond(api, guid, reply, index))

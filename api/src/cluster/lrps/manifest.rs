@@ -42,7 +42,8 @@ pub(super) fn read(guid: &str, body: &[u8]) -> Result<Extended<LrpManifest>, Inp
     if named.is_empty() {
         guid.clone_into(named);
     } else if *named != guid {
-        let (named, guid) = (quoted(&excerpt(named)), quoted(&excerpt(guid)));
+        let named = quoted(&excerpt(named));
+        let guid = quoted(&excerpt(guid));
         let reason = format!("the manifest has the process_guid {named}, but the path names {guid}");
         return Err(InputError::Body { reason });
     }

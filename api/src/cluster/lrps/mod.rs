@@ -32,7 +32,8 @@ use crate::{
 const PAGE_MAX: usize = 1_000;
 
 pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
-    let (only_problems, after) = (query::flag(head.query, "problem")?, query::first(head.query, "after"));
+    let only_problems = query::flag(head.query, "problem")?;
+    let after = query::first(head.query, "after");
     let limit = query::limit(head.query, PAGE_MAX)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let visible = VisibleObjects::objects(&view, head);

@@ -26,8 +26,10 @@ use crate::{
 
 /// Responds with the selected lines. With `follow` the response continues until the LRP is gone.
 pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, guid: &str) -> Result<Response, ApiError> {
-    let (wanted, cursor) = (wanted(process_guid(guid)?, head.query)?, cursor(head.query)?);
-    let (guid, follow) = (wanted.guid.clone(), wanted.follow);
+    let wanted = wanted(process_guid(guid)?, head.query)?;
+    let cursor = cursor(head.query)?;
+    let guid = wanted.guid.clone();
+    let follow = wanted.follow;
     let open = api.open_stream(head)?;
     if follow {
         open.may_begin()?;

@@ -27,7 +27,8 @@ pub(super) async fn plan(
     image: Option<ImageDefaults>,
 ) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
-    let (version, index) = (view.state().version(), view.index());
+    let version = view.state().version();
+    let index = view.index();
     let since = if apply.definition.sandbox.extras.is_some() { versions::V5 } else { versions::UPDATES };
     if version < since {
         return Err(ProposeError::NotYet { since, version }.into());

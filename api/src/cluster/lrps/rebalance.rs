@@ -41,7 +41,8 @@ pub(crate) async fn rebalance(
             .map(|desired| desired.guid.clone())
             .ok_or(LrpRefusal::NoSuchLrp { guid })
     };
-    let (only, index) = (process_guid.map(known).transpose()?, view.index());
+    let only = process_guid.map(known).transpose()?;
+    let index = view.index();
     // The plan compares every instance with the cells.
     let planned = busy::run_blocking(move || auction::rebalance(view.state(), only.as_ref())).await?;
     if planned.is_empty() {

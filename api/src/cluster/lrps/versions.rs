@@ -18,9 +18,11 @@ use crate::{
 const PAGE_MAX: usize = 1_000;
 
 pub(crate) async fn list(api: &Context, head: &RequestHead<'_>, guid: &str) -> Result<Response, ApiError> {
-    let (guid, limit) = (process_guid(guid)?, query::limit(head.query, PAGE_MAX)?);
+    let guid = process_guid(guid)?;
+    let limit = query::limit(head.query, PAGE_MAX)?;
     let view = read::view(&api.parts.cluster, head).await?;
-    let (state, index) = (view.state(), view.index());
+    let state = view.state();
+    let index = view.index();
     let Some(found) = versions(state, &guid, limit) else {
         let guid = guid.to_string();
         let error = match state.lrps.desired(&guid) {

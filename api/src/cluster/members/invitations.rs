@@ -57,8 +57,11 @@ pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
 
 fn command(state: &State, create: InvitationCreate, token: &JoinToken) -> Result<Command, ApiError> {
     let InvitationCreate { uses, expires_in_seconds, learner, replaces, worker, labels, reserved } = create;
-    let (id, hash, replaces) = (token.id, token.hash(), replaces.map(NodeId));
-    let (lifetime_secs, uses) = (expires_in_seconds.unwrap_or(LIFETIME_SECS), uses.unwrap_or(1));
+    let id = token.id;
+    let hash = token.hash();
+    let replaces = replaces.map(NodeId);
+    let lifetime_secs = expires_in_seconds.unwrap_or(LIFETIME_SECS);
+    let uses = uses.unwrap_or(1);
     if worker {
         if learner || replaces.is_some() {
             return Err(MemberRefusal::OnlyFor { fields: "learner and replaces", kind: "servers" }.into());

@@ -30,8 +30,10 @@ use crate::{
 };
 
 pub(crate) async fn remove(api: &Context, head: &RequestHead<'_>, id: &str) -> Result<Response, ApiError> {
-    let (node, lost) = (resolve(api, id).await?, query::flag(head.query, "lost")?);
-    let (now, lose_volumes) = (query::flag(head.query, "now")?, query::flag(head.query, "lose_volumes")?);
+    let node = resolve(api, id).await?;
+    let lost = query::flag(head.query, "lost")?;
+    let now = query::flag(head.query, "now")?;
+    let lose_volumes = query::flag(head.query, "lose_volumes")?;
     let seen = headers::seen_members(head.headers)?;
     let cluster = &api.parts.cluster;
     let view = cluster.read(Consistency::Linearizable).await?;

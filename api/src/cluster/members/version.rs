@@ -24,7 +24,7 @@ use crate::{
 /// Stores the choice at this node. The leader learns of it within a second, and then changes the version.
 pub(crate) async fn change(api: &Context, body: &[u8]) -> Result<Response, ApiError> {
     let VersionChange { finalize, hold, without } = json_body::read(body)?;
-    let wish = match (finalize, hold) {
+    let choice = match (finalize, hold) {
         (true, false) => UpgradeChoice::Now,
         (false, true) if without.is_empty() => UpgradeChoice::Hold,
         _ => {
@@ -39,13 +39,13 @@ pub(crate) async fn change(api: &Context, body: &[u8]) -> Result<Response, ApiEr
     if version < versions::NEWEST {
         check_lost(view.state(), &without)?;
     }
-    let to = next(version, cluster.upgrade().as_ref(), wish, &without, &api.names())?;
+    let to = next(version, cluster.upgrade().as_ref(), choice, &without, &api.names())?;
     if to > version {
         cluster.leave_out(without);
-        let stored = runtime::spawn_blocking(move || cluster.set_choice(wish)).await.flatten();
+        let stored = runtime::spawn_blocking(move || cluster.set_choice(choice)).await.flatten();
         stored.map_err(MemberRefusal::ChoiceNotStored)?;
     }
-    let changed = VersionChanged { version, to, held: wish == UpgradeChoice::Hold && to > version };
+    let changed = VersionChanged { version, to, held: choice == UpgradeChoice::Hold && to > version };
     Ok(response::json(StatusCode::ACCEPTED, &changed))
 }
 
@@ -66,7 +66,7 @@ fn check_lost(state: &State, without: &[NodeId]) -> Result<(), ApiError> {
 fn next(
     version: u32,
     upgrade: Option<&Upgrade>,
-    wish: UpgradeChoice,
+    choice: UpgradeChoice,
     without: &[NodeId],
     names: &MachineNames,
 ) -> Result<u32, MemberRefusal> {
@@ -74,7 +74,7 @@ fn next(
         return Ok(version);
     }
     match upgrade {
-        Some(Upgrade { to, missing, .. }) if wish == UpgradeChoice::Now => {
+        Some(Upgrade { to, missing, .. }) if choice == UpgradeChoice::Now => {
             let missing: Vec<String> =
                 missing.iter().filter(|node| !without.contains(node)).map(|node| names.node(*node)).collect();
             if missing.is_empty() {
@@ -84,7 +84,9 @@ fn next(
             }
         }
         Some(upgrade) => Ok(upgrade.to),
-        None if wish == UpgradeChoice::Now => Err(MemberRefusal::VersionUnconfirmed { to: versions::NEWEST }),
+        None if choice == UpgradeChoice::Now => {
+            Err(MemberRefusal::VersionUnconfirmed { to: versions::NEWEST })
+        }
         None => Ok(versions::NEWEST),
     }
 }
@@ -95,8 +97,8 @@ mod tests {
 
     #[test]
     fn only_a_version_that_all_nodes_support_is_finalized() {
-        let next = |version, upgrade: Option<&Upgrade>, wish, without: &[NodeId]| {
-            next(version, upgrade, wish, without, &MachineNames::default())
+        let next = |version, upgrade: Option<&Upgrade>, choice, without: &[NodeId]| {
+            next(version, upgrade, choice, without, &MachineNames::default())
         };
         let upgrade = |missing: &[u64]| Upgrade {
             to: 2,

@@ -43,7 +43,8 @@ pub(crate) async fn get(
     let view = read::view(&api.parts.cluster, head).await?;
     let job = tries::find_job(&view, request, &percent_decode_str(job).decode_utf8_lossy()).await?;
     let try_no = tries::find(&view, request, job, wanted.try_no).await?;
-    let (is_search, is_download) = (wanted.filter.is_search(), wanted.download);
+    let is_search = wanted.filter.is_search();
+    let is_download = wanted.download;
     let mut response = if let Some(open) = open {
         // A job that has not run yet begins with its first try.
         let reader = TryReader::new(api, request, job, try_no.max(TryNo(1)), wanted.reach()).patient();

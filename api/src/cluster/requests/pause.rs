@@ -24,7 +24,8 @@ pub(crate) async fn pause(
     id: &str,
     paused: bool,
 ) -> Result<Response, ApiError> {
-    let (request, by) = (request_id(id)?, head.caller().name);
+    let request = request_id(id)?;
+    let by = head.caller().name;
     let acl = auth::requests::may_change(api, head, Operation::Stop, request).await?;
     let command = if paused {
         Command::PauseRequest(PauseRequest { request, by })

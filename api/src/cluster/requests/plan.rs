@@ -11,8 +11,8 @@ use capstan_model::{
             request_retry::{ArchivedRequest, RequestRetry},
         },
         command::RequestArg,
+        policy::RequestPolicy,
         spec::Specs,
-        terms::RequestPolicy,
     },
 };
 use capstan_types::cluster::{PlannedJob, RequestPlan};
@@ -21,7 +21,7 @@ use crate::ops::requests::shapes::arg;
 
 pub(super) fn of_built(built: &BuiltRequest) -> RequestPlan {
     let jobs = preview::of_built(built);
-    plan(&built.request_type, &built.args, &built.terms, jobs)
+    plan(&built.request_type, &built.args, &built.policy, jobs)
 }
 
 /// `specs` are those from which its `request` steps would build their children.
@@ -32,10 +32,10 @@ pub(super) fn of_retry(
     retry: &RequestRetry,
 ) -> Result<RequestPlan, LoadError> {
     let jobs = preview::of_retry(rows, specs, finished, retry)?;
-    Ok(plan(&finished.detail.summary.request_type, &retry.args, &retry.terms, jobs))
+    Ok(plan(&finished.detail.summary.request_type, &retry.args, &retry.policy, jobs))
 }
 
-fn plan(kind: &str, args: &[RequestArg], terms: &RequestPolicy, jobs: Vec<PlannedJob>) -> RequestPlan {
+fn plan(kind: &str, args: &[RequestArg], policy: &RequestPolicy, jobs: Vec<PlannedJob>) -> RequestPlan {
     let mut types = BTreeMap::new();
     for job in jobs.iter().filter(|job| !job.kept) {
         *types.entry(job.kind.clone()).or_insert(0) += 1;
@@ -44,8 +44,8 @@ fn plan(kind: &str, args: &[RequestArg], terms: &RequestPolicy, jobs: Vec<Planne
     RequestPlan {
         kind: kind.to_owned(),
         args: args.iter().map(arg).collect(),
-        timeout: terms.request_timeout().map(ToString::to_string),
-        retry_of: terms.retry_of.as_ref().map(|retry_of| retry_of.request.to_string()),
+        timeout: policy.request_timeout().map(ToString::to_string),
+        retry_of: policy.retry_of.as_ref().map(|retry_of| retry_of.request.to_string()),
         total_jobs: count(jobs.len()),
         kept_jobs: count(jobs.iter().filter(|job| job.kept).count()),
         types,

@@ -45,11 +45,12 @@ pub(crate) async fn retry(
     auth::requests::may_change(api, head, Operation::Start, request).await?;
     let idempotency = headers::idempotency(head, sent)?;
     let finished = find(api.parts.cluster.read(Consistency::Linearizable).await?, request).await?;
-    if let Some(parent) = finished.terms.parent {
+    if let Some(parent) = finished.policy.parent {
         return Err(RequestRefusal::Child { request, root: parent.root }.into());
     }
     let given = create::args_of(&args);
-    let (mut drawn, mut rebuilds) = (None, Rebuilds::default());
+    let mut drawn = None;
+    let mut rebuilds = Rebuilds::default();
     let committed = loop {
         let (retry, acl) = plan_retry(api, head, &finished, &given, started).await?;
         if preview {
@@ -98,7 +99,7 @@ async fn plan_retry(
     given: &JsonMap,
     started: Instant,
 ) -> Result<(RequestRetry, Option<Acl>), ApiError> {
-    let (planned, acl) = if finished.has_args(given) || finished.terms.frame.is_some() {
+    let (planned, acl) = if finished.has_args(given) || finished.policy.frame.is_some() {
         let acl = auth::requests::may_change(api, head, Operation::Start, finished.detail.summary.id).await?;
         let other_args = RetryRefusal::ArgsOfSteps(finished.detail.summary.id);
         (if finished.has_args(given) { finished.retry() } else { Err(other_args) }, acl)

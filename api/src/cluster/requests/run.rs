@@ -59,7 +59,8 @@ pub(crate) async fn run(api: &Context, head: &RequestHead<'_>, body: Bytes) -> R
     auth::requests::decide(api, head, Operation::WriteLrps, None, (&sequence.name, project.as_deref()))?;
     sequence.check_rights(api.parts.cluster.view().state()).map_err(InputError::from)?;
     secrets::require(api, [sequence].into_iter()).await?;
-    let (started, args) = (Instant::now(), create::args_of(&args));
+    let started = Instant::now();
+    let args = create::args_of(&args);
     let built = create::build_in_time(
         &api.parts,
         VersionedSpecs { specs: own.clone(), version: None },
@@ -68,7 +69,9 @@ pub(crate) async fn run(api: &Context, head: &RequestHead<'_>, body: Bytes) -> R
     );
     let mut built = built.await?;
     built.request_type = format!("{PREFIX}{}", built.request_type).into();
-    built.terms.frame.iter_mut().for_each(|frame| Arc::make_mut(frame).is_ad_hoc = true);
+    if let Some(frame) = &mut built.policy.frame {
+        Arc::make_mut(frame).is_ad_hoc = true;
+    }
     let id = create::generate_request_id(&*api.parts.clock, &*api.parts.entropy);
     let mut rebuilds = Rebuilds::default();
     loop {
@@ -115,11 +118,11 @@ async fn allow_children(
     built: &mut BuiltRequest,
 ) -> Result<(), ApiError> {
     let needs_rights = |step: &Step| step.is_compose() || matches!(step.action, Action::Request { .. });
-    let Some(frame) = built.terms.frame.as_ref().filter(|frame| frame.all_steps().any(needs_rights)) else {
+    let Some(frame) = built.policy.frame.as_ref().filter(|frame| frame.all_steps().any(needs_rights)) else {
         return Ok(());
     };
     let in_use = api.specs_in_use(read::newest_or_local(&api.parts.cluster).await.state()).await?;
-    let own = (&*built.request_type, built.terms.project.as_deref());
+    let own = (&*built.request_type, built.policy.project.as_deref());
     if let Some((step, request_type)) =
         auth::requests::may_start_children(api, head, &in_use.specs, frame, own)?
     {

@@ -24,7 +24,8 @@ const AGO_MAX: Duration = Duration::from_secs(60);
 pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -> Result<Response, ApiError> {
     create::check_open(api).map_err(InputError::from)?;
     let ScheduleRequest { kind, args, at } = json_body::read(body)?;
-    let (start, now) = (timestamp(at), api.parts.clock.wall());
+    let start = timestamp(at);
+    let now = api.parts.clock.wall();
     if !(now.before(AGO_MAX)..now.after(AHEAD_MAX)).contains(&start) {
         return Err(InputError::Body {
             reason: format!("at is {at}: expected a time within the next ten years"),
@@ -39,7 +40,8 @@ pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
         );
         return Err(InputError::Body { reason }.into());
     }
-    let (args, idempotency) = (create::args_of(&args), headers::idempotency(head, body)?);
+    let args = create::args_of(&args);
+    let idempotency = headers::idempotency(head, body)?;
     let (_, committed) = create::build_and_store(api, head, (&kind, &args), Some(start), idempotency).await?;
     super::created(api, committed).await
 }

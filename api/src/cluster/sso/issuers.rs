@@ -38,7 +38,8 @@ pub(crate) async fn set(api: &Context, head: &RequestHead<'_>, body: &[u8]) -> R
     check_secrets(api, &issuers).await?;
     let command = Command::Auth(AuthCommand::SetIssuers(issuers.clone()));
     let index = api.commit(command, auth::options(head, body)?).await?;
-    let (view, mut warnings) = (api.parts.cluster.view(), Vec::new());
+    let view = api.parts.cluster.view();
+    let mut warnings = Vec::new();
     for issuer in &issuers {
         for (at, grant) in issuer.grants.iter().enumerate() {
             let found = role_warnings(view.state().auth.policy(), &grant.roles);

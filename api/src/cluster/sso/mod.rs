@@ -68,7 +68,8 @@ async fn sign_in(api: &Context, sent: TokenExchange, caller: &mut Arc<str>) -> R
     }
     let mut claims = claims.map_err(|error| with_claims(&id_token, error))?;
     // An address from UserInfo must not rename a caller.
-    let (own_name, mut lacking) = (id_token.caller(issuer), String::new());
+    let own_name = id_token.caller(issuer);
+    let mut lacking = String::new();
     if let Some(token) = access_token.filter(|_| issuer.claims_read().any(|name| !claims.contains_key(name)))
     {
         let found = flow::user_info(api, issuer, &token).await.map_err(|error| error.to_string());
@@ -98,7 +99,8 @@ async fn sign_in(api: &Context, sent: TokenExchange, caller: &mut Arc<str>) -> R
         ApiError::Refused(Rejection::InvalidAuth { reason, .. }) => with_claims(reason),
         other => other,
     })?;
-    let (id, token) = (drawn.id.to_string(), drawn.text());
+    let id = drawn.id.to_string();
+    let token = drawn.text();
     let created = TokenCreated { id, token, secret: drawn.secret, expires_at: Some(expires_at) };
     Ok(at_index(response::json(StatusCode::CREATED, &created), index))
 }

@@ -37,7 +37,8 @@ impl Credentials {
         let decoded = given.strip_prefix(b"Basic ").and_then(|text| BASE64_STANDARD.decode(text).ok());
         let Some(decoded) = decoded else { return false };
         let mut parts = decoded.splitn(2, |b| *b == b':');
-        let (username, password) = (parts.next().unwrap_or_default(), parts.next());
+        let username = parts.next().unwrap_or_default();
+        let password = parts.next();
         // Both comparisons always run, so that the time reveals nothing.
         let same = same(username, self.username.as_bytes())
             & same(password.unwrap_or_default(), self.password.as_bytes());

@@ -47,7 +47,8 @@ pub(crate) fn check(
     permission: Permission,
     scoped: ProjectAccess,
 ) -> Result<(), InputError> {
-    let (policy, accepts_scoped) = (state.auth.policy(), scoped != ProjectAccess::Denied);
+    let policy = state.auth.policy();
+    let accepts_scoped = scoped != ProjectAccess::Denied;
     match permission {
         Permission::Granted(operation) if accepts_scoped => {
             Ok(authorise_somewhere(policy, caller, operation)?)

@@ -58,7 +58,8 @@ mod tests {
 
     #[test]
     fn after_a_burst_each_key_gets_one_call_in_each_interval() {
-        let (rate, start) = (Rates::default().denials, Instant::now());
+        let rate = Rates::default().denials;
+        let start = Instant::now();
         let admitted = |(key, after): (&str, u32)| {
             (0..100).map(|_| u32::from(rate.admits(key, start + rate.interval * after))).sum::<u32>()
         };

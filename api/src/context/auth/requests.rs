@@ -10,9 +10,9 @@ use capstan_model::{
     },
     ids::RequestId,
     requests::{
+        policy::RequestPolicy,
         spec::Specs,
         steps::{Action, Frame},
-        terms::RequestPolicy,
     },
 };
 use capstan_raft_store::handle::{Consistency, View};
@@ -98,10 +98,10 @@ pub(crate) async fn may_change(
         // This node may not have applied the request yet.
         None => type_in(api.parts.cluster.read(Consistency::Linearizable).await?, request).await?,
     };
-    let (request_type, terms) =
+    let (request_type, request_policy) =
         request_type.ok_or_else(|| InputError::NoSuchRequest { id: request.to_string() })?;
-    let (own, ad_hoc) =
-        ((&*request_type, terms.project.as_deref()), terms.frame.as_ref().filter(|frame| frame.is_ad_hoc));
+    let own = (&*request_type, request_policy.project.as_deref());
+    let ad_hoc = request_policy.frame.as_ref().filter(|frame| frame.is_ad_hoc);
     let acl = if ad_hoc.is_some() { Acl::of_ad_hoc(policy) } else { acl_of(&specs, &request_type, policy) };
     let acl = decide(api, head, operation, acl, own)?;
     if let Some(frame) = ad_hoc.filter(|_| operation == Operation::Start) {
@@ -117,8 +117,10 @@ pub(crate) fn decide(
     acl: Option<Acl>,
     (request_type, project): TypeInProject<'_>,
 ) -> Result<Option<Acl>, InputError> {
-    let (view, caller) = (api.parts.cluster.view(), head.caller());
-    let (policy, object) = (view.state().auth.policy(), ObjectKind::RequestType.named(request_type));
+    let view = api.parts.cluster.view();
+    let caller = head.caller();
+    let policy = view.state().auth.policy();
+    let object = ObjectKind::RequestType.named(request_type);
     if policy.has_scoped_role(&caller) {
         authorise_in(policy, &caller, operation, acl.as_ref(), &object, project)?;
     } else {
@@ -148,16 +150,16 @@ pub(crate) fn acl_of(specs: &Specs, request_type: &str, policy: &AuthPolicy) -> 
     spec.map(|spec| Acl::of_request(spec, policy))
 }
 
-/// The type and the terms of a request. A child has the rights of its root.
+/// The type and the policy of a request. A child has the rights of its root.
 async fn type_in(view: View, request: RequestId) -> Result<Option<(Arc<str>, Arc<RequestPolicy>)>, ApiError> {
     let requests = &view.state().requests;
     if let Some(root) = requests.get(&request).and_then(|live| requests.get(&live.root())) {
-        return Ok(Some((root.created.request_type.clone(), root.terms.clone())));
+        return Ok(Some((root.created.request_type.clone(), root.policy.clone())));
     }
     let find = move |view: &View| {
-        let terms = capstan_model::requests::archive::terms(view.state(), view, request)?;
+        let policy = capstan_model::requests::archive::policy(view.state(), view, request)?;
         Ok(capstan_model::requests::archive::finished_request(view, request)?
-            .map(|detail| (detail.summary.request_type, terms)))
+            .map(|detail| (detail.summary.request_type, policy)))
     };
     Ok(archive::read(view, find).await?)
 }

@@ -82,7 +82,8 @@ pub(crate) async fn check_object(
     kind: ObjectKind,
     name: &str,
 ) -> Result<(), ApiError> {
-    let (policy, object) = (view.state().auth.policy(), kind.named(name));
+    let policy = view.state().auth.policy();
+    let object = kind.named(name);
     if authorise(policy, caller, operation, None).is_ok() {
         return Ok(());
     }
@@ -90,7 +91,7 @@ pub(crate) async fn check_object(
         ObjectKind::Request => {
             let id = request_id(name)?;
             let find = move |view: &View| {
-                let project = model::terms(view.state(), view, id)?.project.clone();
+                let project = model::policy(view.state(), view, id)?.project.clone();
                 let exists = project.is_some() || model::request(view.state(), view, id)?.is_some();
                 Ok(exists.then_some(project))
             };

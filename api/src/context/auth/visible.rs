@@ -67,8 +67,8 @@ impl VisibleObjects {
     /// Reads the archive. A request that it no longer has belongs to no project.
     pub(crate) fn has_request(&self, view: &View, request: RequestId) -> bool {
         self.is_all()
-            || archive::terms(view.state(), view, request)
-                .is_ok_and(|terms| self.has_project(terms.project.as_deref()))
+            || archive::policy(view.state(), view, request)
+                .is_ok_and(|policy| self.has_project(policy.project.as_deref()))
     }
 
     pub(crate) fn narrow(&self, filter: Filter) -> Filter {

@@ -101,10 +101,13 @@ where
 
     /// Reads the next events. At least one exists. The piece is empty if `show` selects none of them.
     async fn read(&mut self, view: View) -> Result<Vec<u8>, StreamError> {
-        let (from, show, visible) = (self.next, self.show.clone(), self.visible.clone());
+        let from = self.next;
+        let show = self.show.clone();
+        let visible = self.visible.clone();
         let limit = if buggify!("buggify: few events are read at a time") { FEW_ROWS } else { ROWS_MAX };
         let (piece, next) = archive::read(view, move |view| {
-            let (mut piece, mut next) = (Vec::new(), from);
+            let mut piece = Vec::new();
+            let mut next = from;
             let rows = events_from(view, from, limit)?;
             let is_full = rows.len() == limit;
             for recorded in rows {

@@ -22,7 +22,8 @@ pub(crate) fn to_wire(event: &LrpEvent, at: Option<UtcTime>) -> Option<EventFram
             frame(wire::DESIRED_LRP_REMOVED, &DesiredLrpEvent { at, desired_lrp: shapes::desired(desired) })
         }
         LrpEvent::DesiredChanged { before, after } => {
-            let (desired_lrp_before, desired_lrp_after) = (shapes::desired(before), shapes::desired(after));
+            let desired_lrp_before = shapes::desired(before);
+            let desired_lrp_after = shapes::desired(after);
             frame(wire::DESIRED_LRP_CHANGED, &DesiredLrpChange { at, desired_lrp_before, desired_lrp_after })
         }
         LrpEvent::ActualCreated { key, presence, actual } => {

@@ -41,7 +41,8 @@ pub(super) async fn find(cluster: &ClusterHandle, head: &RequestHead<'_>) -> Res
     };
     let mut view = reach(cluster, id).await?;
     loop {
-        let (index, history) = (view.index(), view.state().history);
+        let index = view.index();
+        let history = view.state().history;
         let found = archive::read(view, move |view| first_after(history, view, id)).await;
         view = cluster.view();
         match found {

@@ -44,8 +44,10 @@ pub(crate) fn to_wire(recorded: &RecordedEvent) -> Option<EventFrame> {
         PublicEvent::Trigger(news) => of_trigger(at, news),
         PublicEvent::VolumeLeft(news) => {
             let mut event = VolumeLeftEvent::default();
-            (event.at, event.process_guid) = (Some(at), news.guid.to_string());
-            (event.volume, event.cell_id) = (news.volume.to_string(), cell_id(news.node));
+            event.at = Some(at);
+            event.process_guid = news.guid.to_string();
+            event.volume = news.volume.to_string();
+            event.cell_id = cell_id(news.node);
             frame("lrp_volume_left", &event)
         }
         PublicEvent::Secret(SecretNews { name, revision }) => {
@@ -56,7 +58,11 @@ pub(crate) fn to_wire(recorded: &RecordedEvent) -> Option<EventFrame> {
 
 fn of_request(at: UtcTime, news: &RequestNews) -> EventFrame {
     let bare = |id: &RequestId| {
-        let (request_type, user, state, by, node) = (None, None, None, None, None);
+        let request_type = None;
+        let user = None;
+        let state = None;
+        let by = None;
+        let node = None;
         RequestEvent {
             at,
             id: id.to_string(),
@@ -76,7 +82,8 @@ fn of_request(at: UtcTime, news: &RequestNews) -> EventFrame {
     let by = |id: &RequestId, by: &str| RequestEvent { by: Some(by.to_owned()), ..bare(id) };
     match news {
         RequestNews::Created { request, request_type, user, title } => {
-            let (request_type, user) = (Some(request_type.to_string()), Some(user.to_string()));
+            let request_type = Some(request_type.to_string());
+            let user = Some(user.to_string());
             let created = event(request, RequestState::Pending);
             let title = title.as_deref().map(str::to_owned);
             frame("request_created", &RequestEvent { request_type, title, user, ..created })
@@ -116,7 +123,8 @@ fn of_job(at: UtcTime, news: &JobNews) -> EventFrame {
             frame("job_ended", &JobEvent { reason, ..event(job, *state) })
         }
         JobNews::Decided { job, approved, by, comment } => {
-            let (by, comment) = (by.to_string(), comment.to_string());
+            let by = by.to_string();
+            let comment = comment.to_string();
             let decision = Some(JobDecision { approved: *approved, by, comment });
             frame("job_decided", &JobEvent { decision, ..event(job, JobState::Running) })
         }
@@ -161,7 +169,8 @@ fn of_trigger(at: UtcTime, news: &TriggerNews) -> EventFrame {
             frame("trigger_fired", &TriggerEvent { request_id: Some(request.to_string()), ..bare(trigger) })
         }
         TriggerNews::Missed { trigger, missed } => {
-            let (count, reason) = (Some(missed.count), Some(missed.reason.to_string()));
+            let count = Some(missed.count);
+            let reason = Some(missed.reason.to_string());
             frame("trigger_missed", &TriggerEvent { count, reason, ..bare(trigger) })
         }
     }

@@ -160,7 +160,8 @@ impl Merge {
     }
 
     async fn find(&mut self, view: &View) -> Result<BTreeMap<SourceId, Placement>, ArchiveError> {
-        let (state, indices) = (view.state(), self.query.indices.clone());
+        let state = view.state();
+        let indices = self.query.indices.clone();
         self.names = state.names();
         let all = state.lrps.groups_of(&self.query.guid).map(|(key, _)| key.index);
         let left_out = all.filter(|index| indices.contains(index)).nth(INSTANCES_MAX);
@@ -232,7 +233,8 @@ impl Merge {
 
     /// One round. It may return nothing although the merge has not caught up.
     pub(crate) async fn next(&mut self) -> Vec<LrpOutputRecord> {
-        let (mut ids, mut reads) = (Vec::new(), Vec::new());
+        let mut ids = Vec::new();
+        let mut reads = Vec::new();
         for (id, source) in &self.sources {
             if let Some(from) = source.wanted() {
                 let end = source.end(self.query.follow);

@@ -72,7 +72,8 @@ mod tests {
             (1, "A!bc!D", "A!!D"),
         ];
         for (context, output, expected) in cases {
-            let (mut excerpts, mut found) = (Excerpts::new(context), Vec::new());
+            let mut excerpts = Excerpts::new(context);
+            let mut found = Vec::new();
             for text in output.chars() {
                 let line = JobOutputLine { is_note: text == '!', ..JobOutputLine::new(Stdout, text.into()) };
                 excerpts.take(line, text.is_uppercase(), &mut found);

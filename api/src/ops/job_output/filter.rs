@@ -90,7 +90,8 @@ impl LineFilter {
         let mut excerpts = mem::take(&mut self.excerpts);
         let search = move || {
             let _permit = permit;
-            let (mut found, begun) = (Vec::new(), Instant::now());
+            let mut found = Vec::new();
+            let begun = Instant::now();
             for line in lines {
                 if spent + begun.elapsed() > allowed {
                     found.push(JobOutputLine::note(line.stream, TOO_LONG.to_owned()));

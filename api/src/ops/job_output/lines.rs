@@ -211,7 +211,8 @@ mod tests {
     /// The lines of a standard output that is read up to `place` while the try runs, and then from the
     /// archive.
     fn read_in_two(output: &[u8], place: usize) -> Vec<String> {
-        let (mut lines, mut found) = (Lines::default(), Vec::new());
+        let mut lines = Lines::default();
+        let mut found = Vec::new();
         lines.take(&[piece(OutputStream::Stdout, 0, &output[..place])], &mut found);
         lines.take_rest(&kept(output), &kept(b""), &mut found);
         texts(&found).into_iter().map(str::to_owned).collect()
@@ -237,7 +238,8 @@ mod tests {
 
     #[test]
     fn lines_have_the_time_at_which_they_ended_until_the_try_has() {
-        let (mut lines, mut found) = (Lines::default(), Vec::new());
+        let mut lines = Lines::default();
+        let mut found = Vec::new();
         let pieces = [
             piece(OutputStream::Stdout, 0, b"on"),
             piece(OutputStream::Stderr, 0, b"oh\n"),
@@ -253,7 +255,8 @@ mod tests {
 
     #[test]
     fn a_mark_stands_for_dropped_bytes() {
-        let (mut lines, mut found) = (Lines::default(), Vec::new());
+        let mut lines = Lines::default();
+        let mut found = Vec::new();
         lines.take(&[piece(OutputStream::Stdout, 0, b"one\nhal")], &mut found);
         // The first byte ends a character.
         lines.take(&[piece(OutputStream::Stdout, 100, b"\xbcnext\n")], &mut found);
@@ -269,7 +272,8 @@ mod tests {
 
     #[test]
     fn a_line_without_an_end_is_cut_between_characters() {
-        let (mut lines, mut found) = (Lines::default(), Vec::new());
+        let mut lines = Lines::default();
+        let mut found = Vec::new();
         let output = "x".to_owned() + &"é".repeat(LINE_BYTES_MAX);
         lines.take(&[piece(OutputStream::Stdout, 0, output.as_bytes())], &mut found);
         assert!(found.len() == 2 && lines.stdout.line.len() <= LINE_BYTES_MAX);

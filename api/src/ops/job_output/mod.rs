@@ -56,7 +56,8 @@ pub(crate) async fn first_lines(
 ) -> Result<Vec<JobOutputLine>, ApiError> {
     let try_no = tries::find(view, request, job, try_no).await?;
     let mut reader = TryReader::new(api, request, job, try_no, ReadRange::Whole);
-    let (mut found, begun) = (Vec::new(), Instant::now());
+    let mut found = Vec::new();
+    let begun = Instant::now();
     loop {
         let mut page = Vec::new();
         let is_last = reader.look_fresh(view, &mut page).await? != PollOutcome::Behind;

@@ -114,7 +114,9 @@ impl TryReader {
         if let Some((tail, read_at)) = self.backlog.take() {
             return Ok(self.catch_up(tail, read_at, view, to).await);
         }
-        let (request, job, try_no) = (self.request, self.job, self.try_no);
+        let request = self.request;
+        let job = self.job;
+        let try_no = self.try_no;
         match tries::stage(view.state(), request, job, try_no) {
             TryStage::ToCome => {
                 // All its lines will be new.

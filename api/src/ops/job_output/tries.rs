@@ -64,7 +64,8 @@ pub(crate) async fn find_job(view: &View, request: RequestId, text: &str) -> Res
         }
     }
     let outline = archive::read(view.clone(), move |view| outline(view, request)).await?.unwrap_or_default();
-    let (named, job) = (outline.jobs().filter(|job| job.name == text).collect::<Vec<_>>(), excerpt(text));
+    let named = outline.jobs().filter(|job| job.name == text).collect::<Vec<_>>();
+    let job = excerpt(text);
     let error = match named[..] {
         [] => InputError::NoSuchJobLog { id: request.to_string(), job },
         [only] => match only.id.parse::<JobId>() {

@@ -37,7 +37,8 @@ pub(crate) fn command(
 ) -> Result<Apply, InputError> {
     let valid = validate::extended_manifest(manifest, &manifest.extras).map_err(LrpRefusal::Lrp)?;
     let ValidManifest { process_guid: guid, definition, health, changeable, rules, label } = valid;
-    let (by, draw) = (author(api, head)?, generate(&*api.parts.entropy));
+    let by = author(api, head)?;
+    let draw = generate(&*api.parts.entropy);
     Ok(Apply {
         guid,
         definition: Arc::new(definition),
@@ -62,7 +63,8 @@ pub(crate) fn author(api: &Context, head: &RequestHead<'_>) -> Result<Arc<str>, 
     let node = view.state().nodes.keys().find(|node| caller_of(**node) == caller);
     let caller = node.map_or(caller, |node| format!("node {}", view.state().names().node(*node)).into());
     let named = |word, name: &str| if name.is_empty() { String::new() } else { format!(" {word} {name}") };
-    let (of, via) = (named("of", user.as_deref().unwrap_or("")), named("via", &caller));
+    let of = named("of", user.as_deref().unwrap_or(""));
+    let via = named("via", &caller);
     Ok(format!("request {request}{of}{via}").into())
 }
 
@@ -82,7 +84,8 @@ pub(crate) async fn key_of_job(
     // The key of a header has no spaces, so it never equals this one.
     let key = retries.fold(format!("{request} {job}"), |key, used| format!("{key} {used}"));
     // Another node has another token, and may render `request.url` differently. So caller and body do not count.
-    let (method, path) = (head.method.as_str().into(), head.path.into());
+    let method = head.method.as_str().into();
+    let path = head.path.into();
     let scope = IdempotencyScope { caller: "lrp/apply".into(), method, path, key: key.into() };
     Ok(Some(Idempotency { scope, body_hash: 0 }))
 }

@@ -13,7 +13,8 @@ pub(crate) async fn add_defaults(
     known: Option<&ImageDefaults>,
     is_plan: bool,
 ) -> Result<bool, InputError> {
-    let (view, lrp) = (api.parts.cluster.view(), &manifest.base.lrp);
+    let view = api.parts.cluster.view();
+    let lrp = &manifest.base.lrp;
     let state = view.state();
     // Manifests of earlier releases may have that key for another router. None of them has `like_docker`.
     let is_ours = state.certificates.config().is_some() || manifest.extras.like_docker;

@@ -57,7 +57,9 @@ pub(crate) async fn add_volumes(
     manifest: &mut Extended<LrpManifest>,
     is_plan: bool,
 ) -> Result<Option<ImageDefaults>, InputError> {
-    let (lrp, extras, view) = (&manifest.base.lrp, &mut manifest.extras, api.parts.cluster.view());
+    let lrp = &manifest.base.lrp;
+    let extras = &mut manifest.extras;
+    let view = api.parts.cluster.view();
     let is_needed = extras.like_docker && extras.image_volumes.is_none() && view.state().allows(versions::V5);
     let Some(Ok(image)) = Image::from_rootfs(&lrp.rootfs).filter(|_| is_needed) else { return Ok(None) };
     // An unchanged image needs no registry.
@@ -67,7 +69,8 @@ pub(crate) async fn add_volumes(
     if extras.image_volumes.is_some() {
         return Ok(None);
     }
-    let (is_stored, image) = (image.is_stored(), image.to_string());
+    let is_stored = image.is_stored();
+    let image = image.to_string();
     match timeout(RESOLVE_TIME_MAX, api.parts.image_tags.inspect(image.clone())).await.map_err(late).flatten()
     {
         Ok(defaults) => {

@@ -26,7 +26,8 @@ pub(crate) fn summaries(
     after: Option<&str>,
     limit: usize,
 ) -> Vec<LrpSummary> {
-    let (lrps, now) = (&state.lrps, state.log_time().max(wall));
+    let lrps = &state.lrps;
+    let now = state.log_time().max(wall);
     let summary = |desired: &Arc<DesiredRecord>| to_wire(state, desired, &lrps.summary(desired, now));
     let is_visible = |desired: &&Arc<DesiredRecord>| visible.has(ObjectKind::Lrp, desired.guid.as_str());
     if only_problems {
@@ -102,7 +103,8 @@ mod tests {
     #[test]
     fn a_slow_start_becomes_a_problem_without_a_write() {
         let incarnation = Incarnation { node: NodeId(1), boot: 1, nonce: 7 };
-        let (peer_address, http_address) = ("p".into(), "h".into());
+        let peer_address = "p".into();
+        let http_address = "h".into();
         let joined = NodeJoined {
             incarnation,
             disk: DiskId(1),

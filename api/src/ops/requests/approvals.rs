@@ -20,7 +20,7 @@ pub(crate) fn pending(
     let mut rest = state
         .requests
         .awaiting_after(after)
-        .filter(|(_, live, _)| visible.has_project(live.terms.project.as_deref()))
+        .filter(|(_, live, _)| visible.has_project(live.policy.project.as_deref()))
         .peekable();
     let page: Vec<_> = rest.by_ref().take(limit).collect();
     let next = rest.peek().and(page.last()).map(|(place, ..)| place.to_string());

@@ -94,7 +94,7 @@ pub(crate) async fn build_and_store(
             Err(_) if Box::pin(rebuilds.is_due_after_refusal(api, version)).await => continue,
             built => built?,
         };
-        built.terms.not_before = not_before;
+        built.policy.not_before = not_before;
         let deadline = CLIENT_DEADLINE.saturating_sub(started.elapsed());
         let options = ProposeOptions { deadline, ..auth::options_for(head, idempotency.clone(), acl) };
         let id = *drawn.get_or_insert_with(|| generate_request_id(&*api.parts.clock, &*api.parts.entropy));
@@ -186,7 +186,9 @@ pub async fn build(
     specs.sequence(kind).map_or(Ok(()), |spec| spec.check_rights(state))?;
     // Each step of their builder evaluates expressions. The other builder takes many small steps.
     let has_steps = specs.sequence(kind).is_some_and(|spec| spec.frame.is_some());
-    let (entropy, kind, args) = (Arc::clone(entropy), kind.to_owned(), args.clone());
+    let entropy = Arc::clone(entropy);
+    let kind = kind.to_owned();
+    let args = args.clone();
     let begin = move || Builder::new(specs, &kind, &args, move || generate_job_id(&*entropy));
     let mut builder = if has_steps { runtime::compute(begin).await } else { begin() }.with_machines(state);
     if state.allows(versions::MEMBERS) {

@@ -22,14 +22,15 @@ pub(crate) fn detail(
     superseded_by: Option<RequestId>,
     state: &State,
 ) -> RequestDetail {
-    let (summary, requests) = (&detail.summary, &state.requests);
+    let summary = &detail.summary;
+    let requests = &state.requests;
     let live = requests.get(&summary.id);
     let turn = |live: &LiveRequest| {
         live.starts_at().map(Waits::Start).or_else(|| Some(Waits::Limit(live.awaited_limit()?.name.clone())))
     };
     // A pause ends with its request.
     let paused = extras.control.paused.as_ref().filter(|_| live.is_some());
-    let retry_of = extras.terms.retry_of.as_ref();
+    let retry_of = extras.policy.retry_of.as_ref();
     RequestDetail {
         id: summary.id.to_string(),
         kind: summary.request_type.to_string(),
@@ -44,7 +45,7 @@ pub(crate) fn detail(
         specs: detail.created.specs.map(|version| version.to_string()),
         total_jobs: summary.total_jobs,
         finished_jobs: summary.finished_jobs,
-        timeout: extras.terms.request_timeout().map(ToString::to_string),
+        timeout: extras.policy.request_timeout().map(ToString::to_string),
         deadline: live.and_then(|live| requests.deadline_of(live)).map(utc),
         timed_out_at: extras.control.timed_out_at.map(utc),
         paused: paused.map(|pause| RequestPause { by: pause.by.to_string(), since: utc(pause.since) }),
@@ -56,8 +57,8 @@ pub(crate) fn detail(
             .flat_map(LiveRequest::awaiting)
             .map(|awaited| awaiting(&awaited))
             .collect(),
-        trigger: extras.terms.origin.as_ref().and_then(|origin| Some(origin.triggers.last()?.to_string())),
-        priority: extras.terms.priority,
+        trigger: extras.policy.origin.as_ref().and_then(|origin| Some(origin.triggers.last()?.to_string())),
+        priority: extras.policy.priority,
         waits: live.and_then(turn).map(|wait| super::outline::of_wait(wait, None, requests)),
         closing: live.is_some_and(|live| live.control.is_closing),
         decisions: extras.decisions.iter().map(decision).collect(),
@@ -96,7 +97,7 @@ fn job(detail: &view::RequestDetail, extras: &Extras, place: JobPlace) -> JobSta
         kind: spec.job_type.to_string(),
         state: now.state.name().to_owned(),
         try_no: now.try_no.0,
-        timeout: extras.terms.try_timeout(place).map(ToString::to_string),
-        kept: extras.terms.keeps(place),
+        timeout: extras.policy.try_timeout(place).map(ToString::to_string),
+        kept: extras.policy.keeps(place),
     }
 }

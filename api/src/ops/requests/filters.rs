@@ -46,7 +46,8 @@ pub(crate) fn read(query: &str) -> Result<RequestQuery, InputError> {
         None => None,
     };
     let after = given("after").map(|text| place(&text)).transpose()?;
-    let (kind, user) = (given("type").map(Into::into), given("user").map(Into::into));
+    let kind = given("type").map(Into::into);
+    let user = given("user").map(Into::into);
     let wanted = RequestFilter { kind, user, states, args, since, until, ..RequestFilter::default() };
     Ok(RequestQuery { filter: of_model(wanted), page: page(after, limit, offset) })
 }
@@ -93,7 +94,8 @@ fn page(after: Option<ArchiveCursor>, limit: Option<u64>, offset: Option<u64>) -
 
 fn place(text: &str) -> Result<ArchiveCursor, InputError> {
     text.parse().map_err(|error| {
-        let (shown, header) = (quoted(&excerpt(text)), capstan_types::NEXT_HEADER);
+        let shown = quoted(&excerpt(text));
+        let header = capstan_types::NEXT_HEADER;
         refused("after", format!("{shown}: {error}, as the {header} of the page before has it"))
     })
 }
@@ -113,7 +115,8 @@ fn moment(name: &str, text: &str) -> Result<UtcTime, InputError> {
     UtcTime::parse(text).ok_or_else(|| {
         let (rest, element) = go_time::first_mismatch(text);
         let [text, rest] = [text, rest].map(quoted);
-        let (layout, kind) = (go_time::LAYOUT, "time.Time using RFC3339Nano format");
+        let layout = go_time::LAYOUT;
+        let kind = "time.Time using RFC3339Nano format";
         let cause = format!("parsing time {text} as \"{layout}\": cannot parse {rest} as \"{element}\"");
         refused(name, format!("{text} cannot be parsed to {kind}: {cause}"))
     })

@@ -14,8 +14,8 @@ use capstan_model::{
         job::{JobState, Mark},
         outline::{Outline, Step, StepKind, Waits},
         placement::parts::HostNeeds,
+        policy::RequestPolicy,
         request::LiveRequest,
-        terms::RequestPolicy,
     },
 };
 use capstan_raft_store::handle::View;
@@ -29,25 +29,27 @@ const DEPTH_MAX: usize = 32;
 
 /// The outline of a request. `None` for an unknown request.
 pub(crate) fn outline(view: &View, request: RequestId) -> Result<Option<RequestOutline>, LoadError> {
-    let terms = archive::terms(view.state(), view, request)?;
-    if terms.frame.is_some() {
-        return steps::outline(view, request, &terms).map(Some);
+    let policy = archive::policy(view.state(), view, request)?;
+    if policy.frame.is_some() {
+        return steps::outline(view, request, &policy).map(Some);
     }
-    of_chain(view, request, &terms)
+    of_chain(view, request, &policy)
 }
 
 /// The outline of one request, without its children.
 pub(super) fn of_chain(
     view: &View,
     request: RequestId,
-    terms: &RequestPolicy,
+    policy: &RequestPolicy,
 ) -> Result<Option<RequestOutline>, LoadError> {
     let Some(detail) = archive::request(view.state(), view, request)? else { return Ok(None) };
-    let (state, chain) = (view.state(), &detail.created.chain);
+    let state = view.state();
+    let chain = &detail.created.chain;
     let live = state.requests.get(&request);
-    let ran_on = if terms.parts.is_empty() { BTreeMap::new() } else { archive::ran_on(view, request)? };
+    let ran_on = if policy.parts.is_empty() { BTreeMap::new() } else { archive::ran_on(view, request)? };
     let machine = |job: JobPlace| {
-        let (part, host) = (terms.part(job)?, live.and_then(|live| live.runs_on(job)));
+        let part = policy.part(job)?;
+        let host = live.and_then(|live| live.runs_on(job));
         let node = host.map(|host| host.node).or_else(|| *ran_on.get(&chain.job(job).id)?);
         part.needs.name.clone().or_else(|| node.map(|node| state.name(node)))
     };
@@ -57,9 +59,9 @@ pub(super) fn of_chain(
 /// The outline of a request that was not started.
 pub(crate) fn outline_of_plan(built: &BuiltRequest) -> RequestOutline {
     let pending = FinishedJob { state: JobState::Pending, try_no: TryNo(0), mark: None };
-    let machine = |job| built.terms.part(job)?.needs.name.clone();
+    let machine = |job| built.policy.part(job)?.needs.name.clone();
     let outline = to_wire(&built.chain, &vec![pending; built.chain.len()], None, &State::default(), &machine);
-    match &built.terms.frame {
+    match &built.policy.frame {
         Some(frame) => steps::of_plan(frame, outline),
         None => outline,
     }
@@ -87,7 +89,8 @@ fn to_wire(
     let mut inside = vec![RequestOutline::default(); outline.steps.len()];
     let mut whole = RequestOutline::default();
     for (at, step) in outline.steps.iter().enumerate().rev() {
-        let (own, wait) = (std::mem::take(&mut inside[at]), waits[at].take());
+        let own = std::mem::take(&mut inside[at]);
+        let wait = waits[at].take();
         let mut item = items.item(step, own, wait);
         if let Some(reason) = live.and_then(|live| state.why_detached(live, step.first)) {
             item.waits = Some(JobWait { detail: Some(reason), ..JobWait::new(WaitReason::Machine) });

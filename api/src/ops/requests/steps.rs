@@ -9,8 +9,8 @@ use capstan_model::{
         ChildRow, archive,
         build::chain::JobPlace,
         job::{JobState, Mark},
+        policy::{RequestPolicy, StepEnds},
         steps::{Frame, FrameShape, Step},
-        terms::{RequestPolicy, StepEnds},
     },
 };
 use capstan_raft_store::handle::View;
@@ -24,17 +24,19 @@ type Children = BTreeMap<String, ChildRow>;
 pub(super) fn outline(
     view: &View,
     request: RequestId,
-    terms: &RequestPolicy,
+    policy: &RequestPolicy,
 ) -> Result<RequestOutline, LoadError> {
-    let children = archive::descendants(view, terms.parent.map_or(request, |parent| parent.root))?;
+    let children = archive::descendants(view, policy.parent.map_or(request, |parent| parent.root))?;
     let children = children.into_iter().map(|child| (child.job.to_string(), child)).collect();
-    Ok(counted(items(view, request, terms, &children)?))
+    Ok(counted(items(view, request, policy, &children)?))
 }
 
 /// `outline` is that of the frame's chain.
 pub(super) fn of_plan(frame: &Frame, mut outline: RequestOutline) -> RequestOutline {
     for (place, item) in (1..).map(JobPlace).zip(&mut outline.items) {
-        frame.step(place).into_iter().for_each(|step| describe(item, step, &StepEnds::new()));
+        if let Some(step) = frame.step(place) {
+            describe(item, step, &StepEnds::new());
+        }
     }
     counted(unguarded(frame, outline.items))
 }
@@ -42,26 +44,28 @@ pub(super) fn of_plan(frame: &Frame, mut outline: RequestOutline) -> RequestOutl
 fn items(
     view: &View,
     request: RequestId,
-    terms: &RequestPolicy,
+    policy: &RequestPolicy,
     children: &Children,
 ) -> Result<Vec<OutlineItem>, LoadError> {
-    let mut items = of_chain(view, request, terms)?.unwrap_or_default().items;
-    let Some(frame) = &terms.frame else { return Ok(items) };
+    let mut items = of_chain(view, request, policy)?.unwrap_or_default().items;
+    let Some(frame) = &policy.frame else { return Ok(items) };
     // The ids of the jobs that stand in the place of their parents.
     let mut replaced = BTreeMap::new();
     for (place, item) in (1..).map(JobPlace).zip(&mut items) {
         let Some(step) = frame.step(place) else { continue };
-        let ends = terms.retry_of.as_ref().and_then(|retry_of| retry_of.ends.get(&place));
+        let ends = policy.retry_of.as_ref().and_then(|retry_of| retry_of.ends.get(&place));
         describe(item, step, ends.unwrap_or(&StepEnds::new()));
         if let (FrameShape::Each { .. }, Some(element)) = (&frame.shape, frame.item(place)) {
             item.element
                 .insert("item".to_owned(), element.to_plain().chars().take(100).collect::<String>().into());
         }
-        item.after.iter_mut().for_each(|id| *id = replaced.get(id).unwrap_or(id).clone());
+        for id in &mut item.after {
+            *id = replaced.get(id).unwrap_or(id).clone();
+        }
         let Some(child) = children.get(&item.id).filter(|child| child.try_no.0 == item.try_no) else {
             continue;
         };
-        let of_child = archive::terms(view.state(), view, child.id)?;
+        let of_child = archive::policy(view.state(), view, child.id)?;
         let mut inner = self::items(view, child.id, &of_child, children)?;
         match of_child.frame.as_ref().map(|frame| &frame.shape) {
             Some(FrameShape::Single) if !inner.is_empty() => {
@@ -73,7 +77,9 @@ fn items(
                 };
             }
             Some(FrameShape::Each { parallel, .. }) => {
-                (item.kind, item.parallel, item.items) = (OutlineKind::Repeat, *parallel, inner);
+                item.kind = OutlineKind::Repeat;
+                item.parallel = *parallel;
+                item.items = inner;
             }
             _ => (item.kind, item.items) = (OutlineKind::Sequence, inner),
         }
@@ -87,7 +93,8 @@ fn describe(item: &mut OutlineItem, step: &Step, ends: &StepEnds) {
     step.called().clone_into(&mut item.called);
     if let Some(end) = ends.get(&step.name) {
         end.real_state().name().clone_into(&mut item.state);
-        (item.skipped, item.continued) = (end.mark == Some(Mark::Skipped), end.mark > Some(Mark::Skipped));
+        item.skipped = end.mark == Some(Mark::Skipped);
+        item.continued = end.mark > Some(Mark::Skipped);
     }
     if step.inner().is_empty() || step.each.is_some() {
         return;
@@ -112,7 +119,8 @@ fn describe(item: &mut OutlineItem, step: &Step, ends: &StepEnds) {
         describe(&mut inner, step, ends);
         inner
     });
-    (item.kind, item.items) = (OutlineKind::Sequence, inner.collect());
+    item.items = inner.collect();
+    item.kind = OutlineKind::Sequence;
 }
 
 /// Shows the steps before `finally` as those of the request itself.
@@ -123,9 +131,9 @@ fn unguarded(frame: &Frame, mut items: Vec<OutlineItem>) -> Vec<OutlineItem> {
     last.after = items.iter().filter(is_last).map(|item| item.id.clone()).collect();
     let names: Vec<String> = items.iter().filter(is_last).take(3).map(|item| item.name.clone()).collect();
     let waits = last.items.iter_mut().filter_map(|item| item.waits.as_mut());
-    waits
-        .filter(|wait| wait.jobs == [capstan_model::requests::steps::GUARDED])
-        .for_each(|wait| wait.jobs.clone_from(&names));
+    for wait in waits.filter(|wait| wait.jobs == [capstan_model::requests::steps::GUARDED]) {
+        wait.jobs.clone_from(&names);
+    }
     items.push(last);
     items
 }
@@ -144,7 +152,9 @@ fn counted(mut items: Vec<OutlineItem>) -> RequestOutline {
                 counted(std::mem::take(&mut item.items));
         }
         item.waits = None;
-        item.counts.iter().for_each(|(state, count)| *counts.entry(state.clone()).or_default() += count);
+        for (state, count) in &item.counts {
+            *counts.entry(state.clone()).or_default() += count;
+        }
     }
     RequestOutline { counts, items }
 }

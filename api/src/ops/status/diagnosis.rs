@@ -109,9 +109,12 @@ pub(crate) fn of(api: &Context, state: &State) -> Diagnosis {
 
 /// For the status and the metrics.
 pub fn blob_store(state: &State, voters: &[NodeId]) -> BlobStoreStatus {
-    let (blobs, mut status) = (&state.blobs, BlobStoreStatus::default());
-    (status.used_bytes, status.quota_bytes) = (blobs.bytes(), state.settings.blob_quota_bytes());
-    (status.count, status.count_max) = (blobs.count() as u64, BLOBS_MAX as u64);
+    let blobs = &state.blobs;
+    let mut status = BlobStoreStatus::default();
+    status.used_bytes = blobs.bytes();
+    status.quota_bytes = state.settings.blob_quota_bytes();
+    status.count = blobs.count() as u64;
+    status.count_max = BLOBS_MAX as u64;
     status.underreplicated = blobs.underreplicated(&voters.iter().copied().collect()).count() as u64;
     status.lost = blobs.iter().filter(|(_, blob)| blob.is_lost()).count() as u64;
     status.lost_of_images =
@@ -121,7 +124,8 @@ pub fn blob_store(state: &State, voters: &[NodeId]) -> BlobStoreStatus {
 }
 
 fn state_budget(state: &State) -> Option<StateBudget> {
-    let (budget, parts) = (state.budget()?, state.usage().largest());
+    let budget = state.budget()?;
+    let parts = state.usage().largest();
     Some(StateBudget {
         used_bytes: state.usage().total(),
         budget_bytes: budget.bytes,

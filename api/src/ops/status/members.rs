@@ -151,9 +151,10 @@ mod tests {
     fn a_member_without_a_vote_has_a_reason() {
         let unfit =
             |node| Err(MembershipObstacle::NotFit { node: NodeId(node), reason: "it has not caught up" });
-        let (lost, drained) =
-            (NodeRecord { lost: true, ..record() }, NodeRecord { draining: true, ..record() });
-        let (up, names) = (record(), MachineNames::default());
+        let lost = NodeRecord { lost: true, ..record() };
+        let drained = NodeRecord { draining: true, ..record() };
+        let up = record();
+        let names = MachineNames::default();
         let cases = [
             (Role::Learner, Some(&up), None, Some("it joined as a learner")),
             (Role::Leaving, Some(&up), None, Some("it is leaving the cluster")),

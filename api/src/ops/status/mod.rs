@@ -15,7 +15,8 @@ use crate::{
 pub(crate) fn not_ready(api: &Context) -> Vec<String> {
     let mut reasons = of_store(&api.parts.cluster.readiness());
     reasons.extend(api.parts.health.not_ready());
-    let (view, me) = (api.parts.cluster.view(), api.parts.cluster.node_id());
+    let view = api.parts.cluster.view();
+    let me = api.parts.cluster.node_id();
     if view.state().nodes.get(&me).is_some_and(|record| record.draining) {
         let reason = if view.state().is_held() {
             "the cluster was restored from a backup: it runs nothing before capstan cluster release"
@@ -44,7 +45,9 @@ fn of_store(readiness: &Readiness) -> Vec<String> {
 /// The cluster as this node sees it.
 pub(crate) fn seen(api: &Context) -> ClusterStatus {
     let cluster = &api.parts.cluster;
-    let (raft, view, seen) = (cluster.status(), cluster.view(), cluster.heartbeats());
+    let raft = cluster.status();
+    let view = cluster.view();
+    let seen = cluster.heartbeats();
     let state = view.state();
     let mut nodes: Vec<_> = state.nodes.iter().filter(|(id, _)| !state.is_gone(**id)).collect();
     capstan_model::mutant!("removed-nodes-listed", nodes = state.nodes.iter().collect());

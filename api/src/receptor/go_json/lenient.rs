@@ -233,7 +233,9 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Object<'_, V> {
         let Self { fields, is_strict, visitor, notes } = self;
         // The field that contains an inner object was counted before its content.
         let is_inner = notes.members.get() > 0;
-        let (earlier, field, number) = (BTreeMap::new(), 0, 0);
+        let earlier = BTreeMap::new();
+        let field = 0;
+        let number = 0;
         visitor.visit_map(Members { map, is_inner, is_strict, fields, notes, earlier, field, number })
     }
 }
@@ -290,7 +292,8 @@ impl<'de, M: MapAccess<'de>> MapAccess<'de> for Members<'_, 'de, M> {
                 self.map.next_value::<IgnoredAny>()?;
                 continue;
             };
-            (self.field, self.number) = (field, self.notes.members.get());
+            self.field = field;
+            self.number = self.notes.members.get();
             let replaced = self.notes.replaced.borrow().get(&self.number).copied();
             self.notes.members.set(replaced.unwrap_or(self.number + 1));
             if replaced.is_some() {

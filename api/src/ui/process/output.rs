@@ -90,7 +90,8 @@ pub(in crate::ui) async fn newest(
     grep: Option<String>,
     lines_max: usize,
 ) -> Result<(Vec<InstanceLine>, Vec<String>), ArchiveError> {
-    let (guid, tail) = (guid.clone(), Some(lines_max as u64));
+    let guid = guid.clone();
+    let tail = Some(lines_max as u64);
     let query =
         MergeQuery { guid: guid.clone(), indices, since: None, tail, stream: None, grep, follow: true };
     let shared = reading.ui.tails.of(&query);

@@ -80,7 +80,8 @@ pub(super) async fn read(
     let subject = Subject { guid: guid.clone(), indices: indices.clone() };
     let known = reading.ui.pasts.of(&subject);
     let mut known = known.lock().await;
-    let (mut earlier, now) = (std::mem::take(&mut *known), timestamp(reading.now));
+    let mut earlier = std::mem::take(&mut *known);
+    let now = timestamp(reading.now);
     let (later, past) = archive::read(reading.view.clone(), move |view| {
         let known_since = earlier.read_on(view, &subject, now)?;
         let past = InstanceHistory { news: earlier.news.iter().cloned().collect(), known_since };
@@ -109,7 +110,8 @@ impl PageHistory {
     /// Reads the events since the last call, and some of the older ones. Returns the time from which on all
     /// events are known.
     fn read_on(&mut self, view: &View, subject: &Subject, now: Timestamp) -> Result<UtcTime, LoadError> {
-        let (all, day) = (view.state().history.range(), now.before(DAY));
+        let all = view.state().history.range();
+        let day = now.before(DAY);
         let first = history::first_since(view, &all, day)?;
         let search = |range: Range<u64>, place: EventPlace| {
             history::find_events(view, range, place, NEWS_MAX, |event| subject.has(event))
@@ -122,8 +124,11 @@ impl PageHistory {
             *self = Self { older: newest.older, ..Self::default() };
         } else if let Some(older) = self.older.filter(|_| self.may_search()) {
             let found = search(first..all.end, EventPlace::Before(older))?;
-            steps(&found.events).into_iter().rev().for_each(|news| self.news.push_front(news));
-            (self.older, self.searches) = (found.older, self.searches + 1);
+            for news in steps(&found.events).into_iter().rev() {
+                self.news.push_front(news);
+            }
+            self.older = found.older;
+            self.searches += 1;
         }
         self.next = self.next.max(Some(all.end));
         self.news.extend(steps(&newest.events));
@@ -262,7 +267,8 @@ mod tests {
     }
 
     fn changed(before: (InstancePhase, u32), after: (InstancePhase, u32)) -> LrpEvent {
-        let (before, after) = (record(before.0, before.1), record(after.0, after.1));
+        let before = record(before.0, before.1);
+        let after = record(after.0, after.1);
         LrpEvent::ActualChanged { key: key(), presence: Presence::Ordinary, before, after }
     }
 
@@ -281,7 +287,8 @@ mod tests {
 
     #[test]
     fn the_life_of_an_instance_has_steps() {
-        let (presence, actual) = (Presence::Ordinary, record(waits(), 0));
+        let presence = Presence::Ordinary;
+        let actual = record(waits(), 0);
         let events = vec![
             LrpEvent::ActualCreated { key: key(), presence, actual },
             changed((waits(), 0), (starts(), 0)),

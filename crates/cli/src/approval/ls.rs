@@ -29,7 +29,8 @@ pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<
 }
 
 async fn all(client: &Client) -> Result<Vec<PendingApproval>, Failure> {
-    let (mut approvals, mut after) = (Vec::new(), None::<String>);
+    let mut approvals = Vec::new();
+    let mut after = None::<String>;
     loop {
         let page = client.approvals(after.as_deref(), ReadOptions::default()).await?;
         approvals.extend(page.approvals);

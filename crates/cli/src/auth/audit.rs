@@ -44,7 +44,8 @@ pub(crate) async fn run(audit: Audit, options: &CallOptions, console: &mut Conso
         query.limit = Some((limit - found.records.len() as u64).min(PAGE_MAX));
         let page = client.audit(&query).await?;
         found.records.extend(page.records);
-        (found.next, query.after) = (page.next, page.next);
+        found.next = page.next;
+        query.after = page.next;
         if page.next.is_none() {
             break;
         }

@@ -22,7 +22,8 @@ pub(super) fn run(source: &Source, options: &CallOptions, console: &mut Console)
     match options.output {
         Output::Json => console.json(&json!({ "valid": true, "header": header, "rows": rows }))?,
         Output::Table => {
-            let (cluster, time) = (escape::line(&header.cluster), shown(&header.time, console));
+            let cluster = escape::line(&header.cluster);
+            let time = shown(&header.time, console);
             console.line(format!("valid: {rows} rows of cluster {cluster} at {time}"))?;
         }
     }

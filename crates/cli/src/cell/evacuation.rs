@@ -61,7 +61,8 @@ impl<'a> Evacuation<'a> {
 
     /// The failure for a cell that is not empty after this wait.
     pub(crate) fn unfinished(&self, waited: Duration) -> Failure {
-        let (cell, node) = (self.node.cell(), self.node);
+        let cell = self.node.cell();
+        let node = self.node;
         let left = self.left.map_or_else(|| "instances or tasks".to_owned(), counted);
         let message = format!("{cell} still has {left} after {}", humantime::format_duration(waited));
         if self.without_cell.is_empty() {

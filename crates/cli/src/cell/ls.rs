@@ -16,7 +16,8 @@ pub(super) async fn run(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let (client, query) = (options.client()?, filter.query());
+    let client = options.client()?;
+    let query = filter.query();
     if !filter.selects_all() {
         // This call also fails at a node of an older release, which would ignore the filter.
         let first = client.machine_page(&query, None, 1, ReadOptions::default()).await?;

@@ -74,7 +74,8 @@ fn restart(cell: &CellStatus, now: UtcTime) -> String {
 
 /// The use of memory, disk and containers, as in `100 of 1024 MiB`.
 fn used(cell: &CellStatus) -> [String; 3] {
-    let (used, all) = (&cell.used, &cell.capacity);
+    let used = &cell.used;
+    let all = &cell.capacity;
     [
         format!("{} of {} MiB", used.memory_mb, all.memory_mb),
         format!("{} of {} MiB", used.disk_mb, all.disk_mb),

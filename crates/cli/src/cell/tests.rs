@@ -102,7 +102,8 @@ async fn a_cell_shows_whether_its_node_has_kept_its_work_over_a_restart() {
     ];
     for (mut cell, expected) in cases {
         let list = ok("GET /cluster/v1/cells?", json!([cell]).to_string());
-        (cell["hosted"], cell["task_guids"]) = (json!([]), json!([]));
+        cell["hosted"] = json!([]);
+        cell["task_guids"] = json!([]);
         let node = node(vec![list, ok(CELL, cell.to_string())]).await;
         let listed = run(&node, &["cell", "ls"]).await.out;
         assert!(listed.ends_with(&format!("  {expected}\n")), "{listed}");

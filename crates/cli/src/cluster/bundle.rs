@@ -45,7 +45,8 @@ pub(super) async fn run(
     let responses =
         answers::of_all_nodes(options, |client| async move { client.node_bundle().await }).await?;
     // By node id and by address.
-    let (mut nodes, mut failures) = (BTreeMap::new(), BTreeMap::new());
+    let mut nodes = BTreeMap::new();
+    let mut failures = BTreeMap::new();
     for NodeResponse { address, result, .. } in responses {
         match result {
             Ok(bundle) => drop(nodes.insert(bundle.status.node_id, bundle)),

@@ -28,7 +28,9 @@ pub(super) async fn run(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let (client, hold, mut without) = (options.client()?, finalize.hold, Vec::new());
+    let client = options.client()?;
+    let hold = finalize.hold;
+    let mut without = Vec::new();
     for node in &finalize.without {
         without.push(NamedNode::resolve(&client, node).await?.id);
     }

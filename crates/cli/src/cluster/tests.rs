@@ -132,7 +132,8 @@ async fn finalize_waits_for_the_next_version_and_hold_does_not() {
         Reply { call, status: "202 Accepted", body }
     };
     let finalized = || answer(r#"{"finalize":true,"hold":false}"#, false);
-    let (before, after) = (with_version(1, &json!(null)), with_version(2, &json!(null)));
+    let before = with_version(1, &json!(null));
+    let after = with_version(2, &json!(null));
     let without = answer(r#"{"finalize":true,"hold":false,"without":[3,4]}"#, false);
     let line = ["cluster", "finalize", "--without", "3,4"];
     let ran = run(&node(vec![without, after.clone()]).await, &line).await;
@@ -207,7 +208,9 @@ async fn nodes_that_cannot_be_called_are_asked_through_another_or_named_as_unche
     let of = |id: u64| {
         let state = if id == 1 { "leader" } else { "follower" };
         let mut status: Value = serde_json::from_str(&status(id, state, &json!(nodes))).unwrap();
-        (status["ready"], status["not_ready"], status["alarms"]) = (json!(true), json!([]), json!([]));
+        status["ready"] = json!(true);
+        status["not_ready"] = json!([]);
+        status["alarms"] = json!([]);
         if id == 1 {
             status["nodes"][2]["draining"] = json!(true);
         }

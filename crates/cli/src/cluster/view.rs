@@ -37,7 +37,8 @@ pub(crate) async fn until(
     patience: Duration,
     mut is_done: impl FnMut(&ClusterStatus) -> Result<bool, Failure>,
 ) -> Result<bool, Failure> {
-    let (client, started) = (options.client()?, Instant::now());
+    let client = options.client()?;
+    let started = Instant::now();
     let mut others = Vec::new();
     loop {
         if let Some(status) = poll(&client, &others, options).await? {

@@ -75,9 +75,12 @@ async fn candidates(words: &[String], definitions: clap::Command, store: &Store)
     let line = ["capstan"].into_iter().chain(before.iter().map(String::as_str)).chain([cursor.as_str()]);
     let matches = definitions.try_get_matches_from_mut(line).ok()?;
 
-    let (mut command, mut matches, mut path) = (&definitions, &matches, Vec::new());
+    let mut command = &definitions;
+    let mut matches = &matches;
+    let mut path = Vec::new();
     while let Some((name, below)) = matches.subcommand() {
-        (command, matches) = (command.find_subcommand(name)?, below);
+        command = command.find_subcommand(name)?;
+        matches = below;
         path.push(name);
     }
     let arg = command.get_arguments().find(|arg| has_cursor(matches, arg))?;

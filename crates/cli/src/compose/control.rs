@@ -54,7 +54,8 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let Stop { common: Start { services, patience, consent }, timeout } = args;
     let reporter = &mut Reporter::with_consent(console, consent);
-    let (project, client) = (files::project_name(selection, reporter)?, options.client()?);
+    let project = files::project_name(selection, reporter)?;
+    let client = options.client()?;
     let targets = Targets {
         services,
         profiles: selection.profiles.clone(),

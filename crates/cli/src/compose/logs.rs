@@ -108,7 +108,8 @@ pub(super) async fn run(
     let mut window = LineWindow::new(until, logs.tail.flatten());
     let writers = writers(&client, project, &logs.services, since).await?;
     let mut width = writers.iter().map(|writer| writer.label(Some(0)).len()).max().unwrap_or(0);
-    let (mut reads, mut outcome) = (FuturesUnordered::new(), Ok(()));
+    let mut reads = FuturesUnordered::new();
+    let mut outcome = Ok(());
     // Without `--follow`, the lines of one service stay together.
     for batch in writers.chunks(if logs.follow { usize::MAX } else { 1 }) {
         reads.extend(batch.iter().map(|writer| receive(&client, writer, logs, None)));

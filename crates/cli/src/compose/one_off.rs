@@ -142,7 +142,8 @@ pub(super) async fn run(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let (client, invocation) = (options.client()?, &args.invocation);
+    let client = options.client()?;
+    let invocation = &args.invocation;
     let wanted = RunOptions {
         service: invocation.words[0].clone(),
         command: invocation.command().to_vec(),
@@ -163,7 +164,8 @@ pub(super) async fn run(
         container.detach(reporter).await?;
         return Ok(console.line(guid)?);
     }
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
     let started = tokio::select! {
         started = container.start(reporter) => started.map_err(Failure::from),
         _ = interrupt.recv() => Err(Failure::Shown(Exit::Code(130))),

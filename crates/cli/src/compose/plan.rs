@@ -84,7 +84,8 @@ pub(super) async fn run(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let (client, wanted) = (options.client()?, UpOptions::from(args));
+    let client = options.client()?;
+    let wanted = UpOptions::from(args);
     let plan = preview(&wanted, selection, &client, &mut Reporter::new(console)).await?;
     if options.output == Output::Json {
         return Ok(console.json(&as_json(&plan))?);
@@ -119,7 +120,9 @@ pub(super) async fn run(
 }
 
 fn as_json(plan: &Preview) -> Value {
-    let (mut services, mut tasks, mut restarts) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
+    let mut services = BTreeMap::new();
+    let mut tasks = BTreeSet::new();
+    let mut restarts = BTreeSet::new();
     for PlannedService { name, effect, action, .. } in &plan.services {
         services.extend(effect.iter().map(|effect| (name, effect)));
         tasks.extend((effect.is_none() && *action == ServiceAction::Renew).then_some(name));

@@ -117,7 +117,8 @@ pub(super) async fn port(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let (client, Port { service, port, index, protocol }) = (options.client()?, args);
+    let client = options.client()?;
+    let Port { service, port, index, protocol } = args;
     let lrp = deployed::named(&client, project, slice::from_ref(service)).await?.remove(0).lrp;
     let instances = client.instances_of(&lrp.process_guid).await?;
     let chosen = instances.iter().filter(|it| index.is_none_or(|number| it.index + 1 == number));
@@ -150,8 +151,8 @@ fn open_ports(lrp: &DesiredLrpCreate, instance: &ActualLrp) -> Vec<(String, u16,
 impl ServiceStatus {
     /// Adds the fields that scripts read from `docker compose ps --format json`.
     fn like_docker(&self, project: &str) -> serde_json::Value {
-        let (mut all, image) =
-            (json!(self), Image::from_rootfs(&self.rootfs).and_then(Result::ok).map(|it| it.to_string()));
+        let mut all = json!(self);
+        let image = Image::from_rootfs(&self.rootfs).and_then(Result::ok).map(|it| it.to_string());
         let (state, health) = match self.shade {
             _ if self.has_ended => ("exited", ""),
             Shade::Good => ("running", "healthy"),
@@ -276,9 +277,11 @@ async fn of_lrp(
 }
 
 fn of_task((service, task): (String, Task)) -> ServiceStatus {
-    let (has_ended, mut run) = (deployed::has_ended(&task), ComposeTask::default());
-    (run.rootfs, run.cell_id, run.failure) =
-        (task.manifest.rootfs, task.cell_id, task.failed.then_some(task.failure_reason));
+    let has_ended = deployed::has_ended(&task);
+    let mut run = ComposeTask::default();
+    run.rootfs = task.manifest.rootfs;
+    run.cell_id = task.cell_id;
+    run.failure = task.failed.then_some(task.failure_reason);
     of_run(service, task.manifest.task_guid, run, has_ended)
 }
 

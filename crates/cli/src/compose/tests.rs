@@ -31,8 +31,9 @@ fn assert_end(result: Result<(), Failure>, exit: Exit, part: &str) {
 
 #[tokio::test]
 async fn up_succeeds_only_once_its_hosts_have_certificates() {
-    let (past, soon, later) =
-        (Some("2026-11-20T14:00:00Z"), Some("2026-11-20T14:17:15Z"), Some("2026-11-20T14:19:00Z"));
+    let past = Some("2026-11-20T14:00:00Z");
+    let soon = Some("2026-11-20T14:17:15Z");
+    let later = Some("2026-11-20T14:19:00Z");
     let list = |expires_at: Option<&str>, retry_at: Option<&str>| {
         json!([
             { "host": "a.test", "issuer": "acme", "waits_for_proxy": false, "expires_at": expires_at,
@@ -50,7 +51,8 @@ async fn up_succeeds_only_once_its_hosts_have_certificates() {
         (vec![list(past, soon)], 0, Exit::Refused, refused),
         (vec![list(None, None)], 0, Exit::Unknown, "its order is pending"),
     ] {
-        let (hosts, client) = (["a.test".to_owned()].into(), responding(lists).await);
+        let hosts = ["a.test".to_owned()].into();
+        let client = responding(lists).await;
         assert_end(
             until_issued(&hosts, Duration::from_secs(secs), clock, &client, &mut Reporter::new(console))
                 .await
@@ -71,7 +73,8 @@ services:
 volumes: {data: }
 ";
     let dir = tempfile::tempdir().unwrap();
-    let (path, script) = (dir.path().join("shop.yaml"), dir.path().join("migrate"));
+    let path = dir.path().join("shop.yaml");
+    let script = dir.path().join("migrate");
     fs::write(&path, file).unwrap();
     fs::write(&script, "#!/bin/sh\n").unwrap();
     fs::set_permissions(&script, fs::Permissions::from_mode(0o750)).unwrap();
@@ -127,8 +130,8 @@ async fn compose_and_lrp_commands_come_to_the_common_verdict() {
             ok("/explain", &before),
         ];
         let client = Client::new(vec![node([project, polls].concat()).await]).unwrap();
-        let (targets, console) =
-            (Targets { wait_max: Duration::from_secs(60), ..Targets::default() }, &mut Console::of_process());
+        let targets = Targets { wait_max: Duration::from_secs(60), ..Targets::default() };
+        let console = &mut Console::of_process();
         let ended = control::start(&targets, true, "shop", &client, &mut Reporter::new(console)).await;
         // A stack has no numbers of versions.
         let in_words_of_lrps = |text: String| {

@@ -69,7 +69,8 @@ pub(super) async fn run(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let Up { plan, atomic, message, replace_data, patience, consent, .. } = args;
-    let (client, wait_max) = (options.client()?, patience.limit());
+    let client = options.client()?;
+    let wait_max = patience.limit();
     let wanted =
         UpOptions { atomic, replace_data, message: message.unwrap_or_default(), wait_max, ..plan.into() };
     let reporter = &mut Reporter::with_consent(console, consent);

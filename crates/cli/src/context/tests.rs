@@ -46,8 +46,9 @@ async fn capstan(store: &Store, line: &[&str]) -> Ran {
 #[tokio::test]
 async fn flags_win_over_the_context_and_its_token_stays_with_its_addresses() {
     let (_directory, store) = store();
-    let (test, prod, other) =
-        (telling_node("test").await, telling_node("prod").await, telling_node("other").await);
+    let test = telling_node("test").await;
+    let prod = telling_node("prod").await;
+    let other = telling_node("other").await;
     add(&store, "test", &test);
     add(&store, "prod", &prod);
     let cases: [(&[&str], &str); 8] = [
@@ -75,7 +76,8 @@ async fn a_node_that_the_cluster_names_gets_the_token_only_if_the_context_has_it
         options: CallOptions,
     }
     let (_directory, store) = store();
-    let (own, named) = (telling_node("own").await, telling_node("named").await);
+    let own = telling_node("own").await;
+    let named = telling_node("named").await;
     add(&store, "prod", &own);
     let mut options = Line::parse_from(["capstan"]).options;
     options.select_context(&store);

@@ -71,7 +71,8 @@ mod tests {
     #[test]
     fn a_file_keeps_its_mode_and_a_link_its_target() {
         let directory = tempfile::tempdir().unwrap();
-        let (file, link) = (directory.path().join("web.conf"), directory.path().join("link"));
+        let file = directory.path().join("web.conf");
+        let link = directory.path().join("link");
         assert!(replace(&file, "a").unwrap());
         fs::set_permissions(&file, fs::Permissions::from_mode(0o640)).unwrap();
         symlink(&file, &link).unwrap();
@@ -81,7 +82,8 @@ mod tests {
         assert_eq!(file.metadata().unwrap().mode() & 0o777, 0o640);
         assert!(link.is_symlink() && !part_of(&file).exists());
 
-        let (missing, early) = (directory.path().join("api.conf"), directory.path().join("early"));
+        let missing = directory.path().join("api.conf");
+        let early = directory.path().join("early");
         symlink("api.conf", &early).unwrap();
         assert!(replace(&early, "c").unwrap());
         assert!(early.is_symlink() && fs::read_to_string(missing).unwrap() == "c");

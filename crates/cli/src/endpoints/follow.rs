@@ -43,10 +43,12 @@ pub(super) async fn follow(
     text: impl Fn(Vec<Endpoint>) -> Result<String, Failure>,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let (name, command) = (&*wanted.name, wanted.run.as_deref());
+    let name = &*wanted.name;
+    let command = wanted.run.as_deref();
     let mut known: Option<EndpointList> = None;
     // An earlier run may have ended between a change of the file and its command.
-    let (mut is_cut_off, mut must_run) = (false, true);
+    let mut is_cut_off = false;
+    let mut must_run = true;
     loop {
         let list = match &known {
             None => first(client, name).await,

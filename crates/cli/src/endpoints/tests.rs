@@ -53,7 +53,8 @@ async fn templates_become_configuration_files() {
     let own = directory.path().join("own.html");
     fs::write(&own, "{% for endpoint in endpoints %}\n{{ name }}&{{ endpoint.zone }}\n{% endfor %}\n")
         .unwrap();
-    let (busy, idle) = (node(vec![list(5, &[1, 2])]).await, node(vec![list(5, &[])]).await);
+    let busy = node(vec![list(5, &[1, 2])]).await;
+    let idle = node(vec![list(5, &[])]).await;
     let head = "# Written by capstan endpoints.\n";
     for (node, template, expected) in [
         (
@@ -93,7 +94,8 @@ async fn templates_become_configuration_files() {
 /// `before` is the first content of the file.
 async fn written(before: &str, replies: Vec<Reply>, file: &str, notes: &str) {
     let directory = tempfile::tempdir().unwrap();
-    let (path, log) = (directory.path().join("web.txt"), directory.path().join("log"));
+    let path = directory.path().join("web.txt");
+    let log = directory.path().join("log");
     fs::write(&path, before).unwrap();
     let command = format!("wc -l < {} >> {}", path.display(), log.display());
     let node = node(replies).await;

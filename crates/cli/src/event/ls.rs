@@ -69,7 +69,8 @@ pub(super) async fn run(ls: Ls, options: &CallOptions, console: &mut Console) ->
         Some(node) => Some(NamedNode::resolve(&client, &node).await?.id),
         None => None,
     };
-    let (since, at) = (since.map(|when| when.from(now)), around.map(|when| when.from(now)));
+    let since = since.map(|when| when.from(now));
+    let at = around.map(|when| when.from(now));
     let before = match until.filter(|_| before.is_none()) {
         Some(until) => first_event_from(&client, until).await?,
         None => before,
@@ -82,7 +83,8 @@ pub(super) async fn run(ls: Ls, options: &CallOptions, console: &mut Console) ->
         let left = limit.saturating_sub(found.events.len() as u64);
         // A page around a time comes alone, because the next one would have only older events.
         let Some(next) = found.next.clone().filter(|_| left > 0 && at.is_none()) else { break };
-        (query.before, query.limit) = (Some(next), limited(left));
+        query.before = Some(next);
+        query.limit = limited(left);
         let page = client.past_events(&query, ReadOptions::default()).await?;
         found.events.extend(page.events);
         found.next = page.next;

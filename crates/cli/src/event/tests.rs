@@ -19,7 +19,8 @@ fn page(events: &[Value], next: Option<&str>) -> String {
 #[tokio::test]
 async fn events_are_listed_in_words() {
     let of_job = |decision: Value| {
-        let (request, name) = ("dc05ckhcgadbs7q56bgg", "release-it");
+        let request = "dc05ckhcgadbs7q56bgg";
+        let name = "release-it";
         json!({
             "request_id": request, "id": "aB3x", "name": name, "try": 2, "state": "RUNNING",
             "decision": decision,

@@ -52,7 +52,8 @@ pub(super) fn size() -> TerminalSize {
 pub(super) fn read_input(for_terminal: bool) -> mpsc::Receiver<io::Result<Vec<u8>>> {
     let (sender, pieces) = mpsc::channel(4);
     thread::spawn(move || {
-        let (mut buffer, mut is_in_line) = (vec![0; PIECE_BYTES_MAX], false);
+        let mut buffer = vec![0; PIECE_BYTES_MAX];
+        let mut is_in_line = false;
         let last = loop {
             match stdin().read(&mut buffer) {
                 Ok(0) if for_terminal => break Ok(vec![CTRL_D; 1 + usize::from(is_in_line)]),

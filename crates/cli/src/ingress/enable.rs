@@ -95,13 +95,17 @@ impl Enable {
             return Err(Failure::new(Exit::Usage, "--http-port equals --https-port", "choose two ports"));
         }
         let mut config = IngressConfig::default();
-        (config.email, config.acme_ca) = (self.email.unwrap_or_default(), self.acme_ca.unwrap_or_default());
-        (config.internal_domains, config.acme_domains) = (self.internal_domain, self.acme_domain);
-        (config.http_port, config.https_port) = (self.http_port, self.https_port);
+        config.email = self.email.unwrap_or_default();
+        config.acme_ca = self.acme_ca.unwrap_or_default();
+        config.internal_domains = self.internal_domain;
+        config.acme_domains = self.acme_domain;
+        config.http_port = self.http_port;
+        config.https_port = self.https_port;
         config.acme_directory = self.acme_directory;
-        (config.trusted_proxies, config.tls_offload) = (self.trusted_proxy, self.tls_offload);
-        (config.hooks_host, config.ui_host) =
-            (self.hooks_host.unwrap_or_default(), self.ui_host.unwrap_or_default());
+        config.trusted_proxies = self.trusted_proxy;
+        config.tls_offload = self.tls_offload;
+        config.hooks_host = self.hooks_host.unwrap_or_default();
+        config.ui_host = self.ui_host.unwrap_or_default();
         config.tcp_ports = self.tcp_port.into_iter().flatten().collect();
         config.close_plain_ports = self.close_plain_ports;
         let before = client.ingress_config().await?;
@@ -201,7 +205,8 @@ async fn ensure_token(client: &Client, present: Option<String>) -> Result<String
     {
         return Ok(secret);
     }
-    let (name, roles) = (PROXY.to_owned(), vec![Operation::Ingress.name().to_owned()]);
+    let name = PROXY.to_owned();
+    let roles = vec![Operation::Ingress.name().to_owned()];
     let created = client.create_token(&TokenCreate { name, roles, expires_in_seconds: None }).await?;
     let secret = token_secret(&created.id);
     client.put_secret(&secret, format!("Bearer {}", created.token)).await?;

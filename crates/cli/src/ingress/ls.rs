@@ -21,7 +21,8 @@ use crate::{
 };
 
 pub(super) async fn run(client: &Client, output: Output, console: &mut Console) -> Result<(), Failure> {
-    let (config, mut routes) = (client.ingress_config().await?, client.ingress_routes().await?);
+    let config = client.ingress_config().await?;
+    let mut routes = client.ingress_routes().await?;
     let certificates = client.ingress_certificates().await?;
     // Scoped roles read neither the proxies nor the nodes.
     let (instances, is_scoped) = match client.instances_of(PROXY).await {
@@ -45,8 +46,10 @@ pub(super) async fn run(client: &Client, output: Output, console: &mut Console) 
         _ if is_scoped => "only the routes of your projects are listed".to_owned(),
         (_, Some(problem)) => format!("warning: {problem}; see capstan cluster doctor"),
         (Some(config), None) => {
-            let (http, https, ready, all) =
-                (config.http_port, config.https_port, proxies.len(), instances.len());
+            let http = config.http_port;
+            let https = config.https_port;
+            let ready = proxies.len();
+            let all = instances.len();
             format!("{ready} of {all} proxies serve the ports {http} and {https}, at {}", proxies.join(", "))
         }
     }))?;
@@ -93,7 +96,8 @@ fn own_routes(config: &IngressConfig) -> Vec<IngressRoute> {
     let all = [(&stored.hooks_host, "/cluster/v1/hooks"), (&stored.ui_host, "/ui")].into_iter();
     let route = |(host, path): (&String, &str)| {
         let mut route = IngressRoute::default();
-        (route.host, route.url) = (Some(host.clone()), Some(stored.origin(host) + path));
+        route.host = Some(host.clone());
+        route.url = Some(stored.origin(host) + path);
         route
     };
     all.filter(|(host, _)| !host.is_empty()).map(route).collect()

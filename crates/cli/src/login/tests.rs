@@ -21,7 +21,8 @@ async fn the_token_comes_from_a_prompt_standard_input_or_a_flag() {
         ("", Terminal::default(), &["--token", "a.b"], ""),
     ];
     for (input, terminal, flags, prompt) in cases {
-        let ((_directory, store), node) = (store(), guarded_node().await);
+        let (_directory, store) = store();
+        let node = guarded_node().await;
         let line = [&["login", &node, "--name", "prod"], flags].concat();
         let ran = run_with_contexts(&store, input, terminal, &line).await;
         let shown = format!("CONTEXT  prod\nSERVERS  http://{node}\nYOU      ann (operator)\n");
@@ -36,8 +37,8 @@ async fn the_token_comes_from_a_prompt_standard_input_or_a_flag() {
 async fn of_several_contexts_with_an_address_a_login_renews_the_current_one() {
     let caller = json!({ "name": "", "roles": [], "token": null });
     let status = json!({ "required": false, "strict": false, "admin_roles": [], "caller": caller });
-    let ((_directory, store), node) =
-        (store(), node(vec![ok("GET /cluster/v1/auth ", status.to_string())]).await);
+    let (_directory, store) = store();
+    let node = node(vec![ok("GET /cluster/v1/auth ", status.to_string())]).await;
     for name in ["a", "c", "b"] {
         run_with_contexts(&store, "", Terminal::default(), &["login", &node, "--name", name]).await;
     }
@@ -47,7 +48,8 @@ async fn of_several_contexts_with_an_address_a_login_renews_the_current_one() {
 
 #[tokio::test]
 async fn a_login_does_not_replace_the_context_of_another_cluster_by_its_default_name() {
-    let ((_directory, store), [one, other]) = (store(), [guarded_node().await, guarded_node().await]);
+    let (_directory, store) = store();
+    let [one, other] = [guarded_node().await, guarded_node().await];
     let name = name_of(&other);
     run_with_contexts(&store, "a.b", Terminal::default(), &["login", &one, "--name", &name]).await;
     let ran = run_with_contexts(&store, "a.b", Terminal::default(), &["login", &other]).await;
@@ -57,8 +59,10 @@ async fn a_login_does_not_replace_the_context_of_another_cluster_by_its_default_
 
 #[tokio::test]
 async fn a_failed_login_stores_nothing() {
-    let ((_directory, store), node) = (store(), guarded_node().await);
-    let (plain, hash) = (format!("http://{node}"), "ab".repeat(32));
+    let (_directory, store) = store();
+    let node = guarded_node().await;
+    let plain = format!("http://{node}");
+    let hash = "ab".repeat(32);
     let cases: [(_, &[&str], _); 7] = [
         ("", &[&node], "the cluster requires a token, and none was given"),
         ("a.wrong", &[&node], "next: ask an admin for a new token"),

@@ -51,7 +51,8 @@ const INDEXES_MAX: usize = 12;
 
 /// Applies the manifests in their order, each after the previous one runs.
 pub(super) async fn apply(args: &Apply, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
-    let (lrps, client) = (args.given.read(console)?, options.client()?);
+    let lrps = args.given.read(console)?;
+    let client = options.client()?;
     // One manifest is applied wholly or not at all. With several, a refusal must come before the first change.
     if lrps.len() > 1 {
         plan_all(&lrps, None, &client).await?;
@@ -71,7 +72,8 @@ pub(super) async fn apply(args: &Apply, options: &CallOptions, console: &mut Con
 }
 
 pub(super) async fn plan(args: &Plan, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
-    let (lrps, client) = (args.given.read(console)?, options.client()?);
+    let lrps = args.given.read(console)?;
+    let client = options.client()?;
     let plans = plan_all(&lrps, args.given.if_version, &client).await?;
     for plan in &plans {
         match options.output {
@@ -130,7 +132,8 @@ pub(crate) fn check_room(plan: &LrpPlan) -> Result<(), Failure> {
         true => (" beside its old copy", MORE_ROOM),
         false => ("", ROOM),
     };
-    let (guid, error) = (&plan.process_guid, &plan.placement_error);
+    let guid = &plan.process_guid;
+    let error = &plan.placement_error;
     Err(Failure::new(Exit::Refused, format!("{guid}/{index} finds no cell{place}: {error}"), next))
 }
 

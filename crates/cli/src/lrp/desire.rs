@@ -30,7 +30,8 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let create = Manifest::open(&args.file, console)?.read_lrp()?;
     note_misspelt_routes(&create.process_guid, &create.routes, console)?;
-    let (client, guid) = (options.client()?, &create.process_guid);
+    let client = options.client()?;
+    let guid = &create.process_guid;
     let next = format!(
         "capstan lrp update {guid} {file} to change instances, routes or annotation; capstan lrp apply \
          {file} for any other change",
@@ -96,7 +97,8 @@ pub(super) async fn wait_and_show(
         if wait.no_wait { None } else { Some(wait::until_running(&client, guid, wait, console).await?) };
     match (options.output, reached) {
         (Output::Json, _) => {
-            let (desired, actual) = (client.desired_lrp(guid).await?, client.instances_of(guid).await?);
+            let desired = client.desired_lrp(guid).await?;
+            let actual = client.instances_of(guid).await?;
             console.json(&serde_json::json!({ "desired": desired, "actual": actual }))?;
         }
         (Output::Table, Some(rollout)) => console.line(format!("{guid}: {rollout}"))?,

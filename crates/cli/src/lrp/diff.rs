@@ -31,7 +31,8 @@ pub(super) async fn run(diff: &Diff, options: &CallOptions, console: &mut Consol
     let found = options.client()?.lrp_versions(&diff.guid, None).await;
     let found = found.map_err(|error| about_update(error, &diff.guid))?;
     let to = diff.to.unwrap_or(found.update.version);
-    let (older, newer) = (version(&found, diff.from)?, version(&found, to)?);
+    let older = version(&found, diff.from)?;
+    let newer = version(&found, to)?;
     let differences = differences::of(&older.extended(), &newer.extended());
     match options.output {
         Output::Json => {

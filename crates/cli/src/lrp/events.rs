@@ -31,7 +31,8 @@ pub(super) async fn run(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let (client, mut names) = (options.client()?, BTreeMap::<String, String>::new());
+    let client = options.client()?;
+    let mut names = BTreeMap::<String, String>::new();
     let opened = client.lrp_events(events.after.as_deref()).await;
     let hint = "capstan lrp ls to see the current LRPs, then follow without --after";
     let mut stream = opened.map_err(suggest_on(410, hint))?;
@@ -82,6 +83,7 @@ async fn next(stream: &mut EventStream, last: Option<&str>) -> Result<Notice, Fa
 }
 
 fn line(notice: &Notice, sentence: &Sentence) -> String {
-    let (id, name) = (escape::line(&notice.id), escape::line(&notice.name));
+    let id = escape::line(&notice.id);
+    let name = escape::line(&notice.name);
     escape::line(&format!("{id:<10} {name:<20} {sentence}"))
 }

@@ -82,7 +82,8 @@ async fn advise_on_volumes(
 
 fn show(explanation: &LrpExplanation, console: &mut Console) -> Result<(), Failure> {
     let now = (console.now)();
-    let (guid, update) = (&explanation.process_guid, explanation.update.as_ref());
+    let guid = &explanation.process_guid;
+    let update = explanation.update.as_ref();
     console.line(escape::line(&words::desire(explanation)))?;
     for line in explanation.desired.iter().flat_map(words::constraints) {
         console.line(escape::line(&line))?;

@@ -20,7 +20,8 @@ pub struct Kill {
 }
 
 pub(super) async fn run(kill: &Kill, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
-    let (guid, index) = (&kill.guid, kill.index);
+    let guid = &kill.guid;
+    let index = kill.index;
     options.client()?.kill_instance(guid, index).await.map_err(|error| {
         let missing = error.is_not_found();
         let text = format!("LRP {guid} does not exist or has no instance at index {index}");

@@ -82,7 +82,8 @@ pub(super) async fn run(logs: &Logs, options: &CallOptions, console: &mut Consol
         tail: logs.tail.filter(|_| until.is_none()),
         version: logs.version,
     };
-    let (client, guid) = (options.client()?, &logs.guid);
+    let client = options.client()?;
+    let guid = &logs.guid;
     if logs.all {
         let LogQuery { follow, since, stream, tail, .. } = query;
         let query =

@@ -31,13 +31,15 @@ pub struct Ls {
 }
 
 pub(super) async fn run(ls: &Ls, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
-    let (client, domain) = (options.client()?, ls.domain.as_deref());
+    let client = options.client()?;
+    let domain = ls.domain.as_deref();
     if ls.problems {
         let mut summaries = client.lrp_summaries(true).await?;
         summaries.retain(|lrp| domain.is_none_or(|domain| lrp.domain == domain));
         return show_problems(&summaries, options.output, console);
     }
-    let (desired, actual) = (client.desired_lrps(domain).await?, client.actual_lrps(domain).await?);
+    let desired = client.desired_lrps(domain).await?;
+    let actual = client.actual_lrps(domain).await?;
     match options.output {
         Output::Json => console.json(&json!({ "desired": desired, "actual": actual }))?,
         Output::Table if desired.is_empty() => console.note_dim("no LRPs")?,

@@ -33,7 +33,8 @@ pub(super) async fn run(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let (client, mut all) = (options.client()?, Rebalanced::default());
+    let client = options.client()?;
+    let mut all = Rebalanced::default();
     loop {
         let Rebalanced { moves } = client.rebalance(args.guid.as_deref()).await.map_err(about_lrp)?;
         if options.output == Output::Table {
@@ -73,7 +74,9 @@ async fn until_moved(
     wait: Wait,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let (mut poller, mut progress, mut done) = (Poller::new(wait.wait_max), Progress::new(console), 0);
+    let mut poller = Poller::new(wait.wait_max);
+    let mut progress = Progress::new(console);
+    let mut done = 0;
     while let Some(InstanceMove { process_guid: guid, .. }) = moves.get(done) {
         let [count, of] = [done, moves.len()].map(|count| u32::try_from(count).unwrap_or(u32::MAX));
         progress.show(

@@ -18,7 +18,8 @@ pub struct Rm {
 }
 
 pub(super) async fn run(rm: &Rm, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
-    let (client, guid) = (options.client()?, &rm.guid);
+    let client = options.client()?;
+    let guid = &rm.guid;
     client.remove_lrp(guid).await.map_err(about_desired(guid))?;
     let stop =
         if rm.wait.no_wait { None } else { Some(wait::until_gone(&client, guid, rm.wait, console).await?) };

@@ -33,7 +33,8 @@ pub(super) async fn wait_and_show(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let (client, guid) = (options.client()?, &applied.process_guid);
+    let client = options.client()?;
+    let guid = &applied.process_guid;
     let update = if wait.no_wait {
         client.lrp_versions(guid, Some(1)).await.map_err(|error| about_update(error, guid))?.update
     } else {
@@ -91,8 +92,10 @@ pub(crate) async fn until_settled(
     wait: Wait,
     console: &mut Console,
 ) -> Result<LrpUpdate, Failure> {
-    let (guid, version) = (&applied.process_guid, applied.version);
-    let (mut poller, mut progress) = (Poller::new(wait.wait_max), Progress::new(console));
+    let guid = &applied.process_guid;
+    let version = applied.version;
+    let mut poller = Poller::new(wait.wait_max);
+    let mut progress = Progress::new(console);
     while poller.tick().await {
         let read = poller.read(client.deployment(guid, version)).await;
         let Some(deployment) = read.map_err(|error| about_update(error, guid))? else {
@@ -120,7 +123,8 @@ pub(crate) async fn until_settled(
             progress.say_once(format!("{guid}/{index} {}", pull_progress(pull)), console)?;
         }
     }
-    let (waited, reached) = (humantime::format_duration(wait.wait_max), progress.reached());
+    let waited = humantime::format_duration(wait.wait_max);
+    let reached = progress.reached();
     Err(Failure::new(
         Exit::Unknown,
         format!("{guid}: timed out after {waited} with {reached}; the cluster continues"),

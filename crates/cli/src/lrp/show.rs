@@ -130,7 +130,8 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
     CellNames::replace(&client, pinned_to.as_mut_slice()).await;
     let now = (console.now)();
     let next = update.and_then(|update| update.failed.as_ref()).and_then(|failed| {
-        let (guid, index) = (escape::line(&show.guid), failed.index(&show.guid)?);
+        let guid = escape::line(&show.guid);
+        let index = failed.index(&show.guid)?;
         Some(("next", format!("capstan lrp logs {guid} --index {index} --version {}", failed.version)))
     });
     let update = update.map_or_else(|| "-".to_owned(), |update| escape::line(&words::update(update, now)));

@@ -75,7 +75,8 @@ async fn until(
     wait: Wait,
     console: &mut Console,
 ) -> Result<Rollout, Failure> {
-    let (mut poller, mut progress) = (Poller::new(wait.wait_max), Progress::new(console));
+    let mut poller = Poller::new(wait.wait_max);
+    let mut progress = Progress::new(console);
     while poller.tick().await {
         let read = poller.read(poll(goal, client, guid)).await.map_err(about_desired(guid))?;
         let Some((lrp, instances)) = read else {
@@ -101,7 +102,8 @@ async fn until(
             progress.say_once(format!("index {index} finds no cell: {placement_error}"), console)?;
         }
     }
-    let (waited, reached) = (humantime::format_duration(wait.wait_max), progress.reached());
+    let waited = humantime::format_duration(wait.wait_max);
+    let reached = progress.reached();
     Err(Failure::new(
         Exit::Unknown,
         format!("{guid}: timed out after {waited} with {reached}; the cluster keeps trying"),
@@ -125,7 +127,8 @@ async fn poll(
 async fn check_crashes(client: &Client, instances: &[ActualLrp]) -> Result<(), Failure> {
     let crashed = instances.iter().find(|instance| instance.state == ActualLrpState::Crashed);
     let Some(crashed) = crashed else { return Ok(()) };
-    let (guid, index) = (&crashed.process_guid, crashed.index);
+    let guid = &crashed.process_guid;
+    let index = crashed.index;
     let mut message = words::crashes(guid, index, crashed.crash_count, &crashed.crash_reason);
     last_lines::append(&mut message, client.instance_logs(guid, index, last_lines::query(None))).await;
     Err(Failure::new(Exit::Refused, message, format!("capstan lrp logs {guid} --index {index}")))

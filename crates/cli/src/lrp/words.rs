@@ -133,7 +133,8 @@ pub(super) fn record(guid: &str, record: &ExplainedRecord, has_versions: bool, n
         ActualLrpState::Claimed => match &record.pull {
             Some(running) => {
                 let colon = if running.progress.is_empty() { "" } else { ": " };
-                let (began, progress) = (ago(running.since, now), &running.progress);
+                let began = ago(running.since, now);
+                let progress = &running.progress;
                 format!("index {index} {place} {}; the pull began {began}{colon}{progress}", pull(running))
             }
             None => format!(

@@ -107,9 +107,11 @@ async fn wait_until_empty(
     wait_max: Duration,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let (started, mut left) = (Instant::now(), None);
+    let started = Instant::now();
+    let mut left = None;
     let Ok(handed_over) = timeout(wait_max, until_handed_over(client, node, &mut left, console)).await else {
-        let (what, waited) = (left.map_or("request", |(_, what)| what), humantime::format_duration(wait_max));
+        let what = left.map_or("request", |(_, what)| what);
+        let waited = humantime::format_duration(wait_max);
         return Err(Failure::new(
             Exit::Unknown,
             format!("node {node} still has {what}s after {waited}; the drain continues"),

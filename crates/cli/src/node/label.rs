@@ -82,7 +82,8 @@ async fn note_staying(
         if lrp.manifest.selector.0.iter().any(|(key, values)| {
             changed.get(key).is_some_and(|value| value.iter().all(|it| !values.contains(it)))
         }) {
-            let (name, node) = (&volume.name, &machine.name);
+            let name = &volume.name;
+            let node = &machine.name;
             console.note(&escape::line(&format!(
                 "warning: {guid} no longer matches {node}, which has its volume {name}; from cluster version 6 on \
                  it stays there, until a drain or capstan volume move"

@@ -58,7 +58,8 @@ pub(super) async fn run(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let (client, status) = (options.client()?, view::of_leader(options).await?);
+    let client = options.client()?;
+    let status = view::of_leader(options).await?;
     let node = &NamedNode::resolve(&client, &remove.node).await?;
     let is_member = status.members.iter().any(|member| member.id == node.id);
     let is_worker =
@@ -217,7 +218,8 @@ fn confirm(
 
 /// Reads one line.
 fn line(input: &mut dyn Read) -> io::Result<String> {
-    let (mut line, mut byte) = (Vec::new(), [0]);
+    let mut line = Vec::new();
+    let mut byte = [0];
     while input.read(&mut byte)? == 1 && byte[0] != b'\n' {
         line.push(byte[0]);
     }

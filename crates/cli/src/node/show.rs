@@ -55,7 +55,8 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
 }
 
 fn describe(disk: &DiskUsage) -> String {
-    let (space, path) = (&disk.space, escape::line(&disk.space.path));
+    let space = &disk.space;
+    let path = escape::line(&disk.space.path);
     if let Some(inodes) = disk.scarce_inodes {
         let bound = if disk.is_partial { "at least " } else { "" };
         let rows = largest_first(disk.files.clone(), |files| files.to_string());

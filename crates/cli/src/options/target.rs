@@ -93,7 +93,8 @@ impl CallOptions {
     /// Exchanges the given ID token for the token of this command. Returns a client with that token.
     pub(crate) async fn exchange_id_token(&mut self) -> Option<capstan_client::Client> {
         // The command itself reports why it has no client.
-        let (id_token, client) = (self.given_id_token()?, self.client().ok()?);
+        let id_token = self.given_id_token()?;
+        let client = self.client().ok()?;
         let exchanged = client.exchange_id_token(id_token).await;
         match exchanged.map_err(Failure::from) {
             Ok(created) => self.token = Some(Password(created.token)),

@@ -60,7 +60,9 @@ fn describe(command: &mut Command, mut globals: Vec<Id>, printed: &mut BTreeSet<
     let options: Vec<_> = command.get_arguments().filter(own).collect();
     if !options.is_empty() {
         page.push('\n');
-        options.iter().for_each(|arg| option(page, arg));
+        for arg in &options {
+            option(page, arg);
+        }
     }
     globals.extend(options.iter().filter(|arg| arg.is_global_set()).map(|arg| arg.get_id().clone()));
     let notes = command.get_after_help().map(ToString::to_string);

@@ -46,7 +46,8 @@ pub(super) async fn run(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let (client, id) = (options.client()?, &download.id);
+    let client = options.client()?;
+    let id = &download.id;
     let all = client.artifacts(id, ReadOptions::default()).await.map_err(about_request(id))?;
     let chosen = download.choose(&all)?;
     let targets = chosen.iter().map(|artifact| download.target(artifact)).collect::<Result<Vec<_>, _>>()?;

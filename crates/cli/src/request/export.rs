@@ -22,12 +22,14 @@ pub(super) async fn run(export: Export, options: &CallOptions, console: &mut Con
     let filter = RequestFilter { limit: export.limit, ..export.filters.at((console.now)()) };
     let client = options.client()?;
     let mut lines = client.export_requests(&filter, export.with_logs, ReadOptions::default()).await?;
-    let (mut last, mut count) = (None, 0_u64);
+    let mut last = None;
+    let mut count = 0_u64;
     loop {
         match lines.next().await {
             Ok(Some(line)) => {
                 console.line(String::from_utf8_lossy(&line))?;
-                (last, count) = (Some(line), count + 1);
+                last = Some(line);
+                count += 1;
             }
             Ok(None) => break,
             Err(error) => return Err(broken(error, last.as_deref())),

@@ -120,7 +120,9 @@ pub(super) async fn run(
         steps: Steps::default(),
     };
     follower.show_ended(console).await?;
-    let (mut look_at, mut pause, mut is_over) = (Instant::now(), FIRST_POLL_INTERVAL, false);
+    let mut look_at = Instant::now();
+    let mut pause = FIRST_POLL_INTERVAL;
+    let mut is_over = false;
     loop {
         console.flush()?;
         tokio::select! {
@@ -202,9 +204,9 @@ impl Follower<'_> {
             }
             return Ok(request.state.is_final());
         };
-        let standing =
+        let job_state =
             |job: &JobStatus| ((job.job_id.clone(), job.try_no), job.status.starts_with(NO_MACHINE));
-        let running = (request.finished_jobs, status.jobs.iter().map(standing).collect::<Vec<_>>());
+        let running = (request.finished_jobs, status.jobs.iter().map(job_state).collect::<Vec<_>>());
         self.is_log_old |= running != self.running;
         self.running = running;
         if self.is_log_old && Instant::now() >= self.log_at {

@@ -149,7 +149,8 @@ async fn show_running(
     format: Output,
     console: &mut Console,
 ) -> Result<bool, Failure> {
-    let (mut is_whole, try_no) = (true, u64::from(job.try_no));
+    let mut is_whole = true;
+    let try_no = u64::from(job.try_no);
     let mut head = (format == Output::Table && !log.raw)
         .then(|| head(steps, &job.name, &job.id, &job.called, try_no, console));
     let show = |line: JobOutputLine| {

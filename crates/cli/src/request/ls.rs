@@ -45,7 +45,8 @@ pub(super) async fn run(ls: Ls, options: &CallOptions, console: &mut Console) ->
         if page.next.is_none() || left == 0 {
             break page.next;
         }
-        (filter.after, filter.offset) = (page.next, 0);
+        filter.after = page.next;
+        filter.offset = 0;
     };
     match options.output {
         Output::Json => console.json(&requests)?,

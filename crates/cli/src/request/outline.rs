@@ -93,7 +93,8 @@ pub(super) async fn kept(client: &Client, retry: &RequestDetail) -> Result<(usiz
     let kept: BTreeSet<&str> = retry.jobs.iter().filter(|job| job.kept).map(|job| &*job.id).collect();
     let Some(steps) = steps(client, &retry.id).await? else { return Ok((kept.len(), retry.total_jobs)) };
     let has_children = retry.jobs.iter().any(|job| is_child(&job.kind));
-    let (mut count, mut left) = (0, Vec::from_iter(&steps.items));
+    let mut count = 0;
+    let mut left = Vec::from_iter(&steps.items);
     while let Some(item) = left.pop() {
         // `retry` lacks the jobs of child requests. Only a kept job is complete without a try.
         let is_kept_inside =
@@ -123,8 +124,8 @@ impl Outline {
         now: UtcTime,
         all: bool,
     ) -> (Table, u32) {
-        let (head, has_nodes) =
-            (["JOB", "STEP", "TYPE", "STATE", "TRY", "FOR", "STATUS", "NODE"], self.has_nodes());
+        let head = ["JOB", "STEP", "TYPE", "STATE", "TRY", "FOR", "STATUS", "NODE"];
+        let has_nodes = self.has_nodes();
         let mut rows = Rows {
             table: Table::new(&head[..head.len() - usize::from(!has_nodes)]),
             has_nodes,
@@ -136,7 +137,9 @@ impl Outline {
             chain,
             now,
         };
-        self.steps.items.iter().for_each(|item| rows.step(item, &item.name, 0));
+        for item in &self.steps.items {
+            rows.step(item, &item.name, 0);
+        }
         (rows.table, rows.hidden)
     }
 }
@@ -156,7 +159,9 @@ impl Rows<'_> {
         } else if is_list {
             self.elements(&item.items, depth + 1);
         } else {
-            item.items.iter().for_each(|item| self.step(item, &item.name, depth + 1));
+            for item in &item.items {
+                self.step(item, &item.name, depth + 1);
+            }
         }
     }
 

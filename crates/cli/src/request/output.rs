@@ -24,7 +24,8 @@ pub(super) struct SeenLines {
 impl SeenLines {
     pub(super) fn is_new(&mut self, line: &JobOutputLine) -> bool {
         let stream = usize::from(line.stream == OutputStream::Stderr);
-        let (shown, read) = (&mut self.shown[stream], &mut self.read[stream]);
+        let shown = &mut self.shown[stream];
+        let read = &mut self.read[stream];
         if line.is_note {
             // A gap has an unknown number of lines. Repeating some is better than skipping new ones.
             *shown = *read;

@@ -26,10 +26,11 @@ pub(super) fn print(plan: &RequestPlan, options: &CallOptions, console: &mut Con
     let jobs: Vec<&PlannedJob> =
         rows.iter().copied().filter(|job| !job.added && job.steps.is_empty()).collect();
     let mut types = BTreeMap::<&str, usize>::new();
-    jobs.iter()
-        .filter(|job| !job.kept && !job.skipped)
-        .for_each(|job| *types.entry(&job.kind).or_default() += 1);
-    let (all, run) = (jobs.len(), types.values().sum::<usize>());
+    for job in jobs.iter().filter(|job| !job.kept && !job.skipped) {
+        *types.entry(&job.kind).or_default() += 1;
+    }
+    let all = jobs.len();
+    let run = types.values().sum::<usize>();
     let types: Vec<String> = types.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
     let kept = jobs.iter().filter(|job| job.kept).count();
     let skipped = if all > kept + run { format!("{} skipped, ", all - kept - run) } else { String::new() };

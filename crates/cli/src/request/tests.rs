@@ -180,7 +180,8 @@ bbbb  end    noop   PENDING   -       -
 fn outline() -> String {
     let job = |id: &str, name: &str, state: &str| json!({"id": id, "kind": "job", "name": name, "called": "sleep", "state": state});
     let host = |number: u32| {
-        let (id, name) = (format!("h{number:03}"), format!("db-{number}"));
+        let id = format!("h{number:03}");
+        let name = format!("db-{number}");
         let mut host = json!({"id": id, "kind": "sequence", "name": "hosts", "called": "host",
             "element": {"host": name}, "state": "COMPLETE", "counts": {"COMPLETE": 3}});
         if number == 13 {

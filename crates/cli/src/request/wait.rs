@@ -200,7 +200,9 @@ pub(super) fn summary(request: &Request, console: &Console) -> String {
     let took = request.started_at.zip(request.finished_at).and_then(|(start, end)| between(start, end));
     let took = took.map_or(Cow::Borrowed("never ran"), |took| Cow::Owned(duration(took)));
     let state = console.painted(shade_of(request.state), request.state.name());
-    let (id, done, all) = (escape::line(&request.id), request.finished_jobs, request.total_jobs);
+    let id = escape::line(&request.id);
+    let done = request.finished_jobs;
+    let all = request.total_jobs;
     format!("{id} {state}, {done} of {all} jobs, {took}")
 }
 

@@ -91,7 +91,8 @@ pub(super) fn show_changes(
         let name = |files: &Files, side: &str| {
             if files.contains_key(path) { format!("{side}/{path}") } else { "/dev/null".to_owned() }
         };
-        let (old, new) = (text(from), text(to));
+        let old = text(from);
+        let new = text(to);
         let diff = TextDiff::from_lines(&old, &new);
         let mut unified = diff.unified_diff();
         let unified = unified.context_radius(CONTEXT_LINES).header(&name(from, "a"), &name(to, "b"));

@@ -30,7 +30,8 @@ pub(super) async fn run(
     let Some(current) = cluster::current(&client).await? else {
         return Err(Failure::new(Exit::NotFound, "the cluster has no specs yet", "capstan spec push DIR"));
     };
-    let (from, to_version) = (current.version.version, to.version.version);
+    let from = current.version.version;
+    let to_version = to.version.version;
     if options.output == Output::Table {
         cluster::show_changes(
             &cluster::files(current.files),

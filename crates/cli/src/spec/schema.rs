@@ -50,7 +50,8 @@ mod tests {
             ("/$defs/service", &SERVICE_KEYS),
         ] {
             let properties = schema.pointer(&format!("{part}/properties")).unwrap().as_object().unwrap();
-            let (mut described, mut keys) = (Vec::from_iter(properties.keys()), keys.to_vec());
+            let mut described = Vec::from_iter(properties.keys());
+            let mut keys = keys.to_vec();
             described.sort_unstable();
             keys.sort_unstable();
             assert_eq!(described, keys, "{part}");

@@ -198,7 +198,8 @@ impl Processes {
 
 impl Requests {
     fn of(unfinished: &UnfinishedRequests) -> Self {
-        let (mut running, mut types) = (0, Vec::new());
+        let mut running = 0;
+        let mut types = Vec::new();
         for (kind, _) in unfinished.requests.iter().filter(|(_, state)| *state == State::Running) {
             running += 1;
             if !types.contains(kind) {

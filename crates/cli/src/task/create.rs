@@ -63,7 +63,8 @@ pub(super) async fn run(
             "correct the manifest",
         ));
     }
-    let (client, guid) = (options.client()?, &draft.task_guid);
+    let client = options.client()?;
+    let guid = &draft.task_guid;
     client
         .create_extended_task(&draft)
         .await
@@ -100,7 +101,8 @@ fn conclude(task: &Task, options: &CallOptions, console: &mut Console) -> Result
         Output::Json => console.json(task)?,
         Output::Table => {
             let (name, shade) = state_of(task);
-            let (guid, state) = (escape::line(&task.manifest.task_guid), console.painted(shade, name));
+            let guid = escape::line(&task.manifest.task_guid);
+            let state = console.painted(shade, name);
             let result = if task.failed { &task.failure_reason } else { &task.result };
             let result =
                 if result.is_empty() { String::new() } else { format!(": {}", escape::line(result)) };

@@ -129,12 +129,12 @@ pub(super) async fn import(
 }
 
 pub(super) async fn relocate(
-    wish: Move,
+    options: Move,
     client: &Client,
     output: Output,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let Move { mut names, cell, copy, empty } = wish;
+    let Move { mut names, cell, copy, empty } = options;
     if copy {
         names.extend(companions(client, &names).await?);
     }

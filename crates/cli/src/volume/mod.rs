@@ -59,14 +59,15 @@ pub(crate) async fn run(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let (client, output) = (options.client()?, options.output);
+    let client = options.client()?;
+    let output = options.output;
     match command {
         VolumeCommand::Create(Location { name, cell }) => {
             show(&client.create_volume(&name, &cell).await.map_err(about(&name))?, "", output, console)
         }
         VolumeCommand::Ls => output.print_list(&client.volumes().await?, table, "no volumes", console),
         VolumeCommand::Rm(rm) => remove(&rm, &client, output, console).await,
-        VolumeCommand::Move(wish) => data::relocate(wish, &client, output, console).await,
+        VolumeCommand::Move(options) => data::relocate(options, &client, output, console).await,
         VolumeCommand::Export(export) => data::export(export, &client, console).await,
         VolumeCommand::Import(import) => data::import(import, &client, output, console).await,
     }

@@ -60,7 +60,8 @@ pub(super) async fn run(
     local: LocalEnd,
     console: &mut Console,
 ) -> Result<VolumeEntry, Failure> {
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupted = async || {
         select(pin!(interrupt.recv()), pin!(terminate.recv())).await;
         failed("interrupted")
@@ -155,7 +156,8 @@ impl Transfer<'_> {
         to: Option<&mpsc::Sender<io::Result<Vec<u8>>>>,
     ) -> Result<(), Failure> {
         let Some(session) = session else { return Ok(()) };
-        let (mut offset, mut errors) = (0, Vec::new());
+        let mut offset = 0;
+        let mut errors = Vec::new();
         loop {
             let output = self.client.read_exec(session, offset).await.map_err(lost)?;
             offset = output.offset;
@@ -183,7 +185,8 @@ impl Transfer<'_> {
         may_be_stored: &mut bool,
         console: &mut Console,
     ) -> Result<(), Failure> {
-        let (mut offset, mut shown_at) = (0, Instant::now());
+        let mut offset = 0;
+        let mut shown_at = Instant::now();
         let (every, end) =
             if console.terminal.err { (POLL_EVERY, "\x1b[K\r") } else { (Duration::from_secs(10), "\n") };
         while let Some(piece) = pieces.recv().await {

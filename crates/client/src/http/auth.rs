@@ -60,7 +60,8 @@ impl Client {
 
     /// Lists all tokens.
     pub async fn tokens(&self) -> Result<Vec<TokenEntry>, CallError> {
-        let (mut tokens, mut after) = (Vec::new(), None::<String>);
+        let mut tokens = Vec::new();
+        let mut after = None::<String>;
         loop {
             let query = after.map(|after| ("after", after)).into_iter().collect();
             let page: TokenList = self.read_json(TOKENS.to_owned(), query, ReadOptions::default()).await?;

@@ -64,7 +64,8 @@ impl Client {
 
     /// Counts the instances of all LRPs, or only of those with problems, by guid.
     pub async fn lrp_summaries(&self, only_problems: bool) -> Result<Vec<LrpSummary>, CallError> {
-        let (mut summaries, mut after) = (Vec::new(), None::<String>);
+        let mut summaries = Vec::new();
+        let mut after = None::<String>;
         loop {
             let mut call = HttpRequest::read("/cluster/v1/lrps".to_owned(), ReadOptions::default());
             call.query.extend(only_problems.then(|| ("problem", "true".to_owned())));

@@ -76,7 +76,8 @@ impl Client {
     /// # Errors
     /// [`CallError::Unreachable`].
     pub async fn presented_ca(&self) -> Result<String, CallError> {
-        let (seen, mut tried) = (Arc::new(OnceLock::new()), Vec::new());
+        let seen = Arc::new(OnceLock::new());
+        let mut tried = Vec::new();
         for node in self.nodes.in_order().filter(|node| node.url.scheme() == "https") {
             let config = Arc::new(tls::recording(Arc::clone(&seen)));
             let connected = timeout(self.options.attempt_timeout, connect_to(node.url, config)).await;
@@ -96,8 +97,8 @@ impl Client {
 /// # Errors
 /// The handshake fails before the server has sent one.
 pub async fn presented_certificate(stream: TcpStream, host: &str) -> io::Result<String> {
-    let (seen, name) =
-        (Arc::new(OnceLock::new()), ServerName::try_from(host.to_owned()).map_err(io::Error::other)?);
+    let seen = Arc::new(OnceLock::new());
+    let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
     let refused =
         TlsConnector::from(Arc::new(tls::recording(Arc::clone(&seen)))).connect(name, stream).await.err();
     seen.get()

@@ -73,13 +73,15 @@ impl Client {
         let mut patient = self.clone();
         patient.options.timeout += 2 * CHUNK_TIME;
         patient.options.connect_patience += CHUNK_TIME;
-        let (mut sent, total) = (0, blobs.iter().map(|(bytes, ..)| bytes).sum());
+        let mut sent = 0;
+        let total = blobs.iter().map(|(bytes, ..)| bytes).sum();
         for (bytes, file, path) in blobs {
             let mut next = BlobUpload::default();
             while !next.stored {
                 let mut call = HttpRequest::new(Method::PUT, path.clone(), Repeat::Harmless);
                 call.query.push(("offset", next.offset.to_string()));
-                (call.body, call.extra_time) = (at(&file, |file| read_chunk(file, next))?.into(), CHUNK_TIME);
+                call.body = at(&file, |file| read_chunk(file, next))?.into();
+                call.extra_time = CHUNK_TIME;
                 next = patient.call(&call).await?.json()?;
                 progress(sent + if next.bytes == 0 { bytes } else { next.offset }, total);
             }
@@ -90,7 +92,8 @@ impl Client {
 }
 
 fn read_chunk(path: &Path, wanted: BlobUpload) -> io::Result<Vec<u8>> {
-    let (mut file, mut chunk) = (File::open(path)?, Vec::new());
+    let mut file = File::open(path)?;
+    let mut chunk = Vec::new();
     file.seek(SeekFrom::Start(wanted.offset))?;
     if (file.take(wanted.bytes).read_to_end(&mut chunk)? as u64) < wanted.bytes {
         return Err(io::Error::other("it is shorter than the manifest says"));

@@ -64,7 +64,8 @@ impl Lines {
     }
 
     fn end(&mut self) {
-        (self.ended, self.part) = (true, Vec::new());
+        self.ended = true;
+        self.part = Vec::new();
     }
 
     fn take(&mut self, piece: &[u8]) {

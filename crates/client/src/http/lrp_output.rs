@@ -54,7 +54,9 @@ impl Client {
     pub async fn lrp_output(&self, guid: &str, query: LrpOutputQuery) -> Result<LrpOutputStream, CallError> {
         let path = format!("/cluster/v1/lrps/{}/output", segment(guid)?);
         let connection = self.connect_to_output(&path, &query, None, None).await?;
-        let (client, ready, held) = (self.clone(), VecDeque::new(), Vec::new());
+        let client = self.clone();
+        let ready = VecDeque::new();
+        let held = Vec::new();
         Ok(LrpOutputStream { client, path, query, connection, cursor: None, ready, held, failed_resumes: 0 })
     }
 
@@ -94,13 +96,15 @@ impl LrpOutputStream {
             match self.read().await {
                 Ok(Some(LrpOutputRecord::Cursor { cursor })) => {
                     self.ready.extend(self.held.drain(..));
-                    (self.cursor, self.failed_resumes) = (Some(cursor), 0);
+                    self.cursor = Some(cursor);
+                    self.failed_resumes = 0;
                 }
                 Ok(Some(record)) if self.query.follow => self.held.push(record),
                 Err(_) if self.query.follow && self.failed_resumes < FAILED_RESUMES_MAX => {
                     self.held.clear();
                     self.failed_resumes += 1;
-                    let (cursor, last_node) = (self.cursor.clone(), Some(self.connection.1));
+                    let cursor = self.cursor.clone();
+                    let last_node = Some(self.connection.1);
                     self.connection =
                         self.client.connect_to_output(&self.path, &self.query, cursor, last_node).await?;
                 }

@@ -78,7 +78,8 @@ impl Client {
 
     /// Lists the cells of some machines. Nodes of older releases ignore the query.
     pub async fn cells_of(&self, query: &MachineQuery) -> Result<Vec<CellStatus>, CallError> {
-        let (mut cells, mut after) = (Vec::new(), None);
+        let mut cells = Vec::new();
+        let mut after = None;
         loop {
             let mut call = HttpRequest::read("/cluster/v1/cells".to_owned(), ReadOptions::default());
             call.query.extend(query.page(after, PAGE));

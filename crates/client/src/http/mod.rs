@@ -166,7 +166,8 @@ impl Client {
             .user_agent(concat!("capstan/", env!("CARGO_PKG_VERSION")))
             .build()
             .expect("a client without proxies builds from constants");
-        let (nodes, tls) = (Arc::new(nodes), Arc::new(tls));
+        let nodes = Arc::new(nodes);
+        let tls = Arc::new(tls);
         Ok(Self {
             nodes,
             http,

@@ -134,7 +134,8 @@ impl Client {
 
 /// Reads a refusal. The body is empty if it does not arrive in time.
 async fn refusal(response: Incoming, address: String, patience: Duration) -> HttpResponse {
-    let (status, headers) = (response.status(), response.headers().clone());
+    let status = response.status();
+    let headers = response.headers().clone();
     let body = tokio::time::timeout(patience, response.body()).await;
     let body = body.ok().and_then(Result::ok).unwrap_or_default();
     HttpResponse { status, headers, body, address }

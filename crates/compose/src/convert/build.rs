@@ -63,7 +63,8 @@ impl Converter<'_> {
             service.manifest.lrp.rootfs = name.rootfs();
         }
         let context = self.context(keys.get("context").and_then(|it| it.text().ok()).unwrap_or("."));
-        let (at, recipe) = (keys.at.clone(), Recipe { context, ..Recipe::default() });
+        let at = keys.at.clone();
+        let recipe = Recipe { context, ..Recipe::default() };
         let mut build =
             Build { at, tag, name, is_optional, platforms: Vec::new(), recipe, faults: Vec::new() };
         let fields = keys.entries().unwrap_or_default().iter();
@@ -105,11 +106,19 @@ impl Converter<'_> {
             "shm_size" => add("shm-size", &format!("{}m", values::mebibytes(field)?)),
             key @ ("target" | "network") => add(key, field.text()?),
             key @ ("cache_from" | "cache_to") => {
-                field.strings()?.iter().for_each(|it| add(&key.replace('_', "-"), it));
+                for it in &field.strings()? {
+                    add(&key.replace('_', "-"), it);
+                }
             }
-            "tags" => field.strings()?.iter().for_each(|tag| add("tag", tag)),
+            "tags" => {
+                for tag in &field.strings()? {
+                    add("tag", tag);
+                }
+            }
             "extra_hosts" => {
-                field.strings()?.iter().for_each(|host| add("add-host", &host.replacen('=', ":", 1)));
+                for host in &field.strings()? {
+                    add("add-host", &host.replacen('=', ":", 1));
+                }
             }
             key @ ("args" | "labels" | "ssh" | "additional_contexts" | "ulimits") => {
                 for entry in field.entries()? {
@@ -146,10 +155,8 @@ impl Converter<'_> {
                             .error("builders do not take this", "set it in RUN --mount=type=secret"));
                     }
                     let key = item.get("source").unwrap_or(item).text()?;
-                    let (id, declared) = (
-                        item.get("target").map_or(Ok(key), Node::text)?,
-                        self.declared("secrets", key, item)?,
-                    );
+                    let id = item.get("target").map_or(Ok(key), Node::text)?;
+                    let declared = self.declared("secrets", key, item)?;
                     let source = match ["file", "environment"].map(|key| declared.get(key)) {
                         [Some(file), None] => format!("src={}", self.loader.path(file.text()?).display()),
                         [None, Some(name)] => {

@@ -160,7 +160,9 @@ impl Converter<'_> {
                         .error("contradicts deploy.update_config.order", "remove one of them"));
                 }
                 manifest.extras.overlap = true;
-                manifest.own.update.iter_mut().for_each(|rules| rules.order = None);
+                for rules in manifest.own.update.iter_mut() {
+                    rules.order = None;
+                }
                 Ok(())
             }
             (_, Some(order)) if has_fixed_port => Err(order.at.note(FIXED_PORT_STOPS_FIRST)),

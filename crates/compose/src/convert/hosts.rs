@@ -28,7 +28,8 @@ impl Converter<'_> {
         } else if service.is_task {
             return Err(hosts.at.error("a service that runs to completion has no hosts", "remove them"));
         }
-        let (mut entries, mut named) = (Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut named = Vec::new();
         let mut needs_main = false;
         for item in hosts.items()? {
             let (entry, route) = self.entry(item)?;
@@ -73,7 +74,8 @@ impl Converter<'_> {
 
     /// An item of `hosts`, as `routes.hosts` has it.
     fn entry(&self, item: &Node) -> KeyResult<(serde_json::Value, Route)> {
-        let (mut host, mut fields) = (item, serde_json::Map::new());
+        let mut host = item;
+        let mut fields = serde_json::Map::new();
         if let Value::Mapping(_) = item.value {
             host = item.required("host")?;
             // Elsewhere a key without a value counts as absent, but `allow` must not vanish with its last address.

@@ -250,7 +250,8 @@ impl<'a> Converter<'a> {
         let mut manifest = Extended::from(manifest);
         manifest.extras.like_docker = true;
         "dnsrr".clone_into(&mut manifest.extras.endpoint_mode);
-        let (name, at) = (node.name.clone(), node.at.clone());
+        let name = node.name.clone();
+        let at = node.at.clone();
         let mut service = Service {
             name,
             at,
@@ -405,11 +406,13 @@ impl Service {
             let text = "its variables and files do not fit into the 256 KiB of a manifest";
             return Err(at.error(text, "put large files into the image"));
         }
-        let (mut task, mut manifest) = (self.task(), self.manifest.clone());
+        let mut task = self.task();
+        let mut manifest = self.manifest.clone();
         lrp::cell::assume_known(if self.is_task { &mut task.cell } else { &mut manifest.lrp.cell });
         // A build has no digest yet.
         if let Some(build) = &self.build {
-            (task.rootfs, manifest.lrp.rootfs) = (build.tag.rootfs(), build.tag.rootfs());
+            task.rootfs = build.tag.rootfs();
+            manifest.lrp.rootfs = build.tag.rootfs();
         }
         let faults = match self.is_task {
             // The missing image has been reported.
@@ -427,7 +430,9 @@ impl Service {
 pub(crate) fn as_task(manifest: &Extended<LrpManifest>) -> Extended<TaskCreate> {
     let lrp = manifest.lrp.clone();
     let mut extras = manifest.extras.clone();
-    (extras.image_volumes, extras.max_restarts, extras.endpoint_mode) = (None, None, String::new());
+    extras.image_volumes = None;
+    extras.max_restarts = None;
+    extras.endpoint_mode = String::new();
     let task = TaskCreate {
         task_guid: lrp.process_guid,
         domain: lrp.domain,

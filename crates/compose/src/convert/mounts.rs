@@ -102,7 +102,9 @@ impl<'a> Converter<'a> {
     }
 
     fn long(&self, node: &'a Node) -> KeyResult<MountItem<'a>> {
-        let (mut read_only, mut may_be_missing, mut options) = (false, false, Vec::new());
+        let mut read_only = false;
+        let mut may_be_missing = false;
+        let mut options = Vec::new();
         let mut of_volume = PathOptions::default();
         self.fields(node, |key, field| match key {
             "type" | "source" | "target" | "consistency" => Ok(()),
@@ -149,7 +151,8 @@ impl<'a> Converter<'a> {
 
     /// An absolute path within the stack's directory, as from `${PWD}`, is local too.
     fn bind(&self, written: &str, may_be_missing: bool) -> MountSource {
-        let (path, dir) = (self.loader.path(written), &self.loader.dir);
+        let path = self.loader.path(written);
+        let dir = &self.loader.dir;
         let is_in_project = path.starts_with(dir) && dir.parent().is_some();
         if self.is_listed(&path) || (written.starts_with('/') && !is_in_project) {
             MountSource::Host(path, may_be_missing)

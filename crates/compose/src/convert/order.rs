@@ -64,8 +64,11 @@ impl Converter<'_> {
             Ok(())
         });
         self.each(&entries, |entry| {
-            let (name, at) = (&entry.name, &entry.at);
-            let (mut condition, mut restarts, mut is_required) = (StartCondition::Started, false, true);
+            let name = &entry.name;
+            let at = &entry.at;
+            let mut condition = StartCondition::Started;
+            let mut restarts = false;
+            let mut is_required = true;
             self.fields(entry, |key, field| {
                 match (key, field.text()?) {
                     ("condition", "service_started") => {}
@@ -123,7 +126,8 @@ impl Converter<'_> {
 
     /// Each of the services waits for another one of them, so any walk ends in a cycle.
     fn report_cycle(&self, waiting: &[Service]) {
-        let (mut walk, mut next) = (Vec::new(), waiting.first());
+        let mut walk = Vec::new();
+        let mut next = waiting.first();
         while let Some(service) = next {
             walk.push(service.name.as_str());
             let find = |on: &Dependency| waiting.iter().find(|other| other.name == on.service);

@@ -181,7 +181,11 @@ impl Converter<'_> {
             "hostname" => container.hostname = field.string()?,
             "init" => container.init = field.flag()?,
             "read_only" => container.read_only = field.flag()?,
-            "tmpfs" => field.strings()?.into_iter().for_each(|path| push_new(&mut container.tmpfs, path)),
+            "tmpfs" => {
+                for path in field.strings()? {
+                    push_new(&mut container.tmpfs, path);
+                }
+            }
             "shm_size" => container.shm_mb = Some(mebibytes(field)?),
             "cap_add" => container.cap_add = field.strings()?,
             "cap_drop" => container.cap_drop = field.strings()?,
@@ -239,7 +243,9 @@ impl Converter<'_> {
     fn environment(&self, service: &Node) -> Vec<EnvironmentVariable> {
         let mut variables = Variables::new();
         self.each(self.items_of(service, "env_file"), |item| {
-            let (mut path, mut is_required, mut raw) = (item, true, false);
+            let mut path = item;
+            let mut is_required = true;
+            let mut raw = false;
             if let Value::Mapping(_) = item.value {
                 self.only(item, &["path", "required", "format"])?;
                 path = item.required("path")?;
@@ -274,7 +280,8 @@ impl Converter<'_> {
     /// `None` leaves the check of the image.
     fn health(&self, node: &Node) -> KeyResult<Option<Health>> {
         // The default of compose files. Those of `timeout` and `retries` equal Capstan's.
-        let (mut health, mut is_off) = (Health { every: Some("30s".to_owned()), ..Health::default() }, false);
+        let mut health = Health { every: Some("30s".to_owned()), ..Health::default() };
+        let mut is_off = false;
         self.fields(node, |key, field| {
             match key {
                 "disable" => is_off |= field.flag()?,

@@ -37,7 +37,10 @@ impl Converter<'_> {
 
     /// One item of `ports`. A range gives several ports.
     pub(super) fn ports(&self, node: &Node) -> KeyResult<Vec<Port>> {
-        let (mut address, mut published, mut target, mut protocol) = ("", "", "", "tcp");
+        let mut address = "";
+        let mut published = "";
+        let mut target = "";
+        let mut protocol = "tcp";
         if let Value::Text(text) = &node.value {
             let ports;
             (ports, protocol) = text.split_once('/').unwrap_or((text, protocol));
@@ -90,8 +93,11 @@ impl Converter<'_> {
 
 /// The words of a command, and the operator of a shell at which they end. `None` if a quote is not closed.
 pub fn split_words(line: &str) -> Option<(Vec<String>, Option<char>)> {
-    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
-    let (mut chars, mut operator) = (line.chars(), None);
+    let mut words = Vec::new();
+    let mut word = None::<String>;
+    let mut quote = None;
+    let mut chars = line.chars();
+    let mut operator = None;
     while let Some(c) = chars.next() {
         match (quote, c) {
             (Some(open), _) if c == open => quote = None,

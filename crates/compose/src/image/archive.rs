@@ -24,7 +24,8 @@ struct ImageArchive<R> {
 pub(super) fn read(input: impl Read + Seek) -> io::Result<PackedImage> {
     let mut archive = ImageArchive::index(input)?;
     let (config_name, layers) = archive.parts()?;
-    let (config, mut image) = (archive.bytes(&config_name, JSON_BYTES_MAX)?, PackedImage::new()?);
+    let config = archive.bytes(&config_name, JSON_BYTES_MAX)?;
+    let mut image = PackedImage::new()?;
     // The name of a blob has its digest, except for the uncompressed layers of an old Docker.
     let check = |name: &str, digest: &str, hex: String| match digest.contains(&hex) {
         true => Ok(()),
@@ -56,7 +57,9 @@ pub fn is_image_archive(bytes: &[u8]) -> bool {
 impl<R: Read + Seek> ImageArchive<R> {
     fn index(mut input: R) -> io::Result<Self> {
         input.rewind()?;
-        let (mut tar, mut files, mut links) = (tar::Archive::new(input), BTreeMap::new(), Vec::new());
+        let mut tar = tar::Archive::new(input);
+        let mut files = BTreeMap::new();
+        let mut links = Vec::new();
         for entry in tar.entries_with_seek()? {
             // The error would quote binary data.
             let entry = entry.map_err(|_| io::Error::other("it is damaged, or no tar archive"))?;

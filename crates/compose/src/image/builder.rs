@@ -72,8 +72,10 @@ impl Builder {
         platform: &str,
         observer: &mut dyn Observer,
     ) -> Result<String, Error> {
-        let (dir, is_docker) = (private_dir()?, self == Self::Docker);
-        let (id, inline) = (dir.path().join("id"), dir.path().join("Dockerfile"));
+        let dir = private_dir()?;
+        let is_docker = self == Self::Docker;
+        let id = dir.path().join("id");
+        let inline = dir.path().join("Dockerfile");
         let mut command = self.command(&["build", "--tag", tag, "--platform", platform]);
         if !is_docker {
             command.args(["--layers", "--force-rm", "--iidfile"]).arg(&id);

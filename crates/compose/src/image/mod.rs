@@ -18,7 +18,8 @@ use crate::Error;
 
 /// The manifest comes last in an archive, so this needs a copy.
 pub fn read_stream(input: impl Read) -> io::Result<PackedImage> {
-    let (mut input, mut copy) = (BufReader::new(input), tempfile::tempfile()?);
+    let mut input = BufReader::new(input);
+    let mut copy = tempfile::tempfile()?;
     match input.fill_buf()?.starts_with(&[0x1f, 0x8b]) {
         true => io::copy(&mut MultiGzDecoder::new(input), &mut copy),
         false => io::copy(&mut input, &mut copy),

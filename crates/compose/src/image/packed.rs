@@ -110,7 +110,8 @@ impl PackedImage {
     ) -> io::Result<(String, Value)> {
         let path = self.dir.path().join("partial");
         let hex = hashed(&mut File::create(&path)?, write)?;
-        let (digest, size) = (format!("sha256:{hex}"), path.metadata()?.len());
+        let digest = format!("sha256:{hex}");
+        let size = path.metadata()?.len();
         fs::rename(path, self.dir.path().join(&hex))?;
         Ok((hex, json!({ "digest": digest, "mediaType": format!("{MEDIA}.{kind}"), "size": size })))
     }
@@ -146,7 +147,8 @@ impl PackedImage {
         client: &Client,
         observer: &mut dyn Observer,
     ) -> Result<ImageEntry, Error> {
-        let (name, mut uploaded) = (&name.repository, 0);
+        let name = &name.repository;
+        let mut uploaded = 0;
         let progress = |sent: u64, total: u64| {
             uploaded = total;
             observer.event(Event::Upload { name: name.clone(), sent, total });

@@ -29,7 +29,8 @@ fn blob(bytes: impl Into<Vec<u8>>) -> (String, Vec<u8>) {
 }
 
 fn archive_of(files: &[(String, Vec<u8>)]) -> Vec<u8> {
-    let (mut tar, mut header) = (tar::Builder::new(Vec::new()), tar::Header::new_gnu());
+    let mut tar = tar::Builder::new(Vec::new());
+    let mut header = tar::Header::new_gnu();
     header.set_size(0);
     let mut link = header.clone();
     link.set_entry_type(tar::EntryType::Symlink);
@@ -121,8 +122,8 @@ fn bind_mounts_in_a_dockerfile_are_found() {
 #[test]
 fn only_an_argument_that_a_cached_instruction_reads_changes_the_dockerfile() {
     let keyed = |last: &str, arg: &str| {
-        let (inline, flags) =
-            (Some(format!("FROM a\nARG V=1\nARG W\n{last}")), vec![format!("--build-arg={arg}")]);
+        let inline = Some(format!("FROM a\nARG V=1\nARG W\n{last}"));
+        let flags = vec![format!("--build-arg={arg}")];
         Recipe { inline, flags, ..Default::default() }.with_cache_keys()
     };
     assert_eq!(keyed("RUN echo $V", "V=2"), None);

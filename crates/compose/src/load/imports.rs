@@ -127,17 +127,25 @@ impl Loader<'_> {
             None => item.text().is_ok_and(|text| text.starts_with('.')),
         };
         for service in file.children_of("services") {
-            service.children_of("env_file").for_each(|item| rebase(item, "path"));
-            service.children_of("volumes").filter(is_bind).for_each(|item| rebase(item, "source"));
+            for item in service.children_of("env_file") {
+                rebase(item, "path");
+            }
+            for item in service.children_of("volumes").filter(is_bind) {
+                rebase(item, "source");
+            }
             if let Some(build) = service.entry_mut("build") {
                 rebase(build, "context");
                 for key in ["additional_contexts", "ssh"] {
-                    build.children_of(key).for_each(|item| rebase(item, ""));
+                    for item in build.children_of(key) {
+                        rebase(item, "");
+                    }
                 }
             }
         }
         for kind in ["secrets", "configs"] {
-            file.children_of(kind).for_each(|declared| rebase(declared, "file"));
+            for declared in file.children_of(kind) {
+                rebase(declared, "file");
+            }
         }
     }
 }

@@ -89,7 +89,8 @@ impl<'a> Loader<'a> {
         env: Variables,
         working_dir: &Path,
     ) -> Self {
-        let (dir, expansion_left) = (working_dir.to_owned(), Cell::new(variables::EXPANDED_BYTES_MAX));
+        let dir = working_dir.to_owned();
+        let expansion_left = Cell::new(variables::EXPANDED_BYTES_MAX);
         Self {
             disk,
             findings,
@@ -147,8 +148,8 @@ impl<'a> Loader<'a> {
         let linked =
             read(top.join(".git")).and_then(|text| Some(PathBuf::from(text.strip_prefix("gitdir: ")?)));
         let git = joined(top, linked.as_deref().unwrap_or(Path::new(".git")));
-        let (head, common) =
-            (read(git.join("HEAD"))?, joined(&git, read(git.join("commondir")).unwrap_or_default().as_ref()));
+        let head = read(git.join("HEAD"))?;
+        let common = joined(&git, read(git.join("commondir")).unwrap_or_default().as_ref());
         let packed = |name: &str| {
             read(common.join("packed-refs"))?
                 .lines()

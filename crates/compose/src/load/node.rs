@@ -69,8 +69,8 @@ impl ParseState {
                 for (key, tree) in entries {
                     let node = self.node(tree, below(format!("{}{dot}{}", at.key, key.value), key.at.line));
                     let tag = self.tags.get(&key.at).map(String::as_str);
-                    let (is_reset, replaces) =
-                        (tag == Some("!reset"), matches!(tag, Some("!reset" | "!override")));
+                    let is_reset = tag == Some("!reset");
+                    let replaces = matches!(tag, Some("!reset" | "!override"));
                     if replaces {
                         self.tags.remove(&key.at);
                     }

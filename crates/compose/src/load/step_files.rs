@@ -27,7 +27,8 @@ pub(crate) struct StepFiles {
 impl StepFiles {
     /// `Some(true)` if the stack has used a relative path, or one below it.
     pub(crate) fn select(&self, path: &Path) -> Option<bool> {
-        let (used, path) = (self.used(), self.top.join(path));
+        let used = self.used();
+        let path = self.top.join(path);
         used.range(path.clone()..).next().is_some_and(|next| next.starts_with(&path)).then_some(true)
     }
 

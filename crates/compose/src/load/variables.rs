@@ -114,7 +114,9 @@ impl Loader<'_> {
             };
             *text = self.findings.keep(interpolation.expand(text, 0)).unwrap_or_default();
         }
-        node.children_mut().iter_mut().for_each(|child| self.interpolate(child));
+        for child in node.children_mut().iter_mut() {
+            self.interpolate(child);
+        }
     }
 
     /// Adds the variables of a file such as `.env`. A `raw` file has no quotes and no interpolation.
@@ -125,8 +127,10 @@ impl Loader<'_> {
         raw: bool,
         into: &mut Variables,
     ) -> KeyResult {
-        let (file, text) = (self.shown(path), self.read_text(path, named)?.replace("\r\n", "\n"));
-        let (mut rest, mut line) = (text.as_str(), 1);
+        let file = self.shown(path);
+        let text = self.read_text(path, named)?.replace("\r\n", "\n");
+        let mut rest = text.as_str();
+        let mut line = 1;
         while !rest.is_empty() {
             let at = KeyLocation::of_file(&file, line);
             let (assignment, after) = next_assignment(rest, raw)
@@ -185,7 +189,8 @@ fn next_assignment(text: &str, raw: bool) -> Result<(Option<Assignment<'_>>, &st
 /// The template in the quotes that begin the string, and the rest of the string.
 fn unquote(text: &str) -> Option<(String, &str)> {
     let mut chars = text.chars();
-    let (quote, mut template) = (chars.next()?, String::new());
+    let quote = chars.next()?;
+    let mut template = String::new();
     loop {
         match chars.next()? {
             c if c == quote => break,

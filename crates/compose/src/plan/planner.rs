@@ -96,7 +96,8 @@ impl Planner<'_> {
         if self.pull && !self.digests.contains_key(&tag) {
             self.digests.insert(tag.clone(), read_tag(self.client, service).await?);
         }
-        let (deployed, lrp) = (self.survey.lrp(service.guid()), &mut service.manifest.lrp);
+        let deployed = self.survey.lrp(service.guid());
+        let lrp = &mut service.manifest.lrp;
         let mut own = deployed.into_iter().flat_map(|old| old.marker.pulled.iter().chain([&old.lrp.rootfs]));
         let own = own.find(|own| !self.pull && without_digest(own).as_ref() == Some(&tag));
         lrp.rootfs.clone_from(own.or_else(|| self.digests.get(&tag)).unwrap_or(&tag));
@@ -112,7 +113,8 @@ impl Planner<'_> {
     /// The cluster refuses a manifest with a missing volume or secret, so it plans one without them. It plans a
     /// task as an LRP too, for the digest.
     async fn ask_cluster(&self, service: &Service) -> Result<LrpPlan, Error> {
-        let (mut probe, real) = (service.manifest.clone(), &service.manifest.lrp);
+        let mut probe = service.manifest.clone();
+        let real = &service.manifest.lrp;
         probe.lrp.volumes.retain(|mount| !self.placement.new_volumes.contains_key(&mount.name));
         probe.lrp.secret_files.retain(|_, name| !self.new_secrets.contains(name));
         if probe.lrp.volumes != real.volumes {
@@ -130,8 +132,9 @@ impl Planner<'_> {
         if is_partial {
             plan.after_extras.paths.clone_from(&service.manifest.extras.paths);
             let after = &mut plan.after.lrp;
-            (after.volumes, after.secret_files, after.cell) =
-                (real.volumes.clone(), real.secret_files.clone(), real.cell.clone());
+            after.volumes = real.volumes.clone();
+            after.secret_files = real.secret_files.clone();
+            after.cell = real.cell.clone();
             plan.version += u32::from(plan.replaces == Some(plan.version));
         }
         Ok(plan)

@@ -93,7 +93,9 @@ impl ComposeStep {
         };
         let observer: &mut dyn Observer = &mut StepLog::new(log, self.volumes);
         let report = runtime()?.block_on(down(&options, &selection, client, observer))?;
-        report.lines().into_iter().for_each(|line| observer.status(line));
+        for line in report.lines() {
+            observer.status(line);
+        }
         if report.removed.is_empty() {
             observer.note(format!("{} has no services", report.project));
         }

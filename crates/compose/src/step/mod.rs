@@ -128,7 +128,8 @@ impl ComposeStep {
     /// # Errors
     /// The stack has errors, or a file cannot be packed.
     pub fn pack(&self, top: &Path, archive: &Path, log: &mut dyn Write) -> Result<(), ComposeStepError> {
-        let (files, findings) = (self.files(top)?, Findings::default());
+        let files = self.files(top)?;
+        let findings = Findings::default();
         let selection = self.selection(&files);
         files::converted(files::local_loader(&selection, &findings)?, &selection, false);
         // The server prints the notes.
@@ -155,7 +156,8 @@ impl ComposeStep {
         client: &Client,
         log: &mut dyn Write,
     ) -> Result<BTreeMap<String, Vec<String>>, ComposeStepError> {
-        let (options, selection) = (self.options(), self.selection(&self.files(top)?));
+        let options = self.options();
+        let selection = self.selection(&self.files(top)?);
         let observer: &mut dyn Observer = &mut StepLog::new(log, self.hide_data).with_signals(client);
         let deploy = async {
             let sites = up::up(&options, &selection, client, observer).await?.sites;
@@ -216,7 +218,8 @@ impl ComposeStep {
 
     fn files(&self, top: &Path) -> Result<Arc<StepFiles>, ComposeStepError> {
         let top = top.canonicalize()?;
-        let (dir, mut variables) = (joined(&top, &self.dir), self.variables.clone());
+        let dir = joined(&top, &self.dir);
+        let mut variables = self.variables.clone();
         variables.insert("PWD".to_owned(), dir.display().to_string());
         let files = StepFiles { top, dir, variables, images: self.images()?, ..StepFiles::default() };
         match files.entry(&files.dir) {
@@ -261,7 +264,8 @@ pub(crate) fn replace_builds(
         }
     }
     for service in &mut project.services {
-        let (name, build) = (&service.name, service.build.take());
+        let name = &service.name;
+        let build = service.build.take();
         let shared = build.as_ref().and_then(|build| by_tag.get(&build.tag).copied());
         match (images.get(name).or(shared), build.filter(|build| !build.is_optional)) {
             (Some(image), _) => service.manifest.lrp.rootfs = image.rootfs(),

@@ -65,8 +65,8 @@ fn services_that_name_a_built_image_share_its_build() {
 
 #[test]
 fn an_unsupported_key_counts_only_for_a_build_that_runs() {
-    let (built, pulled) =
-        ("services: {a: {build: {sbom: true}}}", "services: {a: {image: a, build: {sbom: true}}}");
+    let built = "services: {a: {build: {sbom: true}}}";
+    let pulled = "services: {a: {image: a, build: {sbom: true}}}";
     assert_eq!(
         sample(built, &[]).errors(),
         ["compose.yaml:1: services.a.build.sbom: Capstan does not support this"]

@@ -201,8 +201,8 @@ fn no_key_is_dropped_silently() {
         ("depends_on: [db]", "error", ".depends_on[0]: there is no service db"),
     ];
     for (keys, level, expected) in cases {
-        let (lines, expected) =
-            (web(keys, &[]).lines, format!("{level}: compose.yaml:4: services.web{expected}"));
+        let lines = web(keys, &[]).lines;
+        let expected = format!("{level}: compose.yaml:4: services.web{expected}");
         assert!(lines.iter().any(|line| line.starts_with(&expected)), "{keys}: {lines:#?}");
     }
 }
@@ -278,7 +278,8 @@ fn nested_local_paths_are_the_same_files_in_all_services() {
   backup: {image: b, volumes: [./data:/all:ro]}
   viewer: {image: v, volumes: [./data/up/a:/a:ro]}";
     let sample = web(keys, &[("data/up/a", "a")]);
-    let (backup, viewer) = (sample.manifest("backup"), sample.manifest("viewer"));
+    let backup = sample.manifest("backup");
+    let viewer = sample.manifest("viewer");
     assert_eq!(
         backup["volumes"],
         json!([{ "name": "shop-dir-data-up", "path": "/all/up", "read_only": true }])
@@ -294,7 +295,8 @@ fn local_files_travel_in_the_manifest_and_writable_directories_become_volumes() 
   writer: {image: w, volumes: [/home/ann/shop/shared:/out, ./new:/new]}";
     let files = [("conf/sub/a", "a\r\n"), ("conf/b", "hidden"), ("b.conf", "\0"), ("shared/seed", "s")];
     let found = web(keys, &files);
-    let (reader, writer) = (found.manifest("web"), found.manifest("writer"));
+    let reader = found.manifest("web");
+    let writer = found.manifest("writer");
     assert_eq!(
         reader["files"],
         json!([{ "path": "/conf/b", "base64": "AA==" }, { "path": "/conf/sub/a", "text": "a\r\n" }, { "path": "/in/seed", "text": "s" }])

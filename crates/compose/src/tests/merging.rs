@@ -12,10 +12,19 @@ use capstan_container::{
 fn after(steps: &str, volume: &Path) -> String {
     for step in steps.split("; ") {
         let mut words = step.split(' ');
-        let (verb, files) = (words.next().unwrap(), words.map(|word| word.split_once('=').unwrap()));
+        let verb = words.next().unwrap();
+        let files = words.map(|word| word.split_once('=').unwrap());
         match verb {
-            "write" => files.for_each(|(name, text)| fs::write(volume.join(name), text).unwrap()),
-            "take" => files.for_each(|(name, _)| fs::remove_file(volume.join(name)).unwrap()),
+            "write" => {
+                for (name, text) in files {
+                    fs::write(volume.join(name), text).unwrap();
+                }
+            }
+            "take" => {
+                for (name, _) in files {
+                    fs::remove_file(volume.join(name)).unwrap();
+                }
+            }
             "import" => {
                 fs::write(record_of(volume), record_after_import(b"", &fs::read(record_of(volume)).unwrap()))
                     .unwrap();

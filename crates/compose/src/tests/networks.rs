@@ -39,7 +39,8 @@ fn only_the_caller_sees_the_alias_of_a_link() {
 
 #[test]
 fn a_classic_stack_has_no_new_fields_and_keeps_its_network() {
-    let (classic, mut project) = (classic_sample(FILE), sample(FILE, &[]).project);
+    let classic = classic_sample(FILE);
+    let mut project = sample(FILE, &[]).project;
     assert_eq!(classic.errors(), [""; 0]);
     assert!(
         classic.notes().contains(&"compose.yaml:2: services.db.cpus: has no effect before cluster version 5")

@@ -65,8 +65,8 @@ fn with_volume(cell: &str, state: VolumeState) -> Survey {
 
 /// The cells of the pinned services, or the first error.
 fn cells(later: &str, survey: &Survey) -> Value {
-    let (mut project, findings) =
-        (sample(FILE, &[("compose.override.yaml", later)]).project, Findings::default());
+    let mut project = sample(FILE, &[("compose.override.yaml", later)]).project;
+    let findings = Findings::default();
     let placement = place(&mut project, survey, &findings);
     let cells =
         project.services.iter().filter_map(|service| Some((&service.name, placement.cell_of(service)?)));

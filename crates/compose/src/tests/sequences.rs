@@ -144,7 +144,8 @@ impl Cluster {
 
     fn up(&mut self, call: &Call, options: &UpOptions, may_hide: bool) -> io::Result<Option<Project>> {
         let Some(mut project) = load(call, &options.services, self.existing()) else { return Ok(None) };
-        let (survey, selected) = (self.survey(call.project), options.select(&mut project).unwrap());
+        let survey = self.survey(call.project);
+        let selected = options.select(&mut project).unwrap();
         let selected = &selected - &options.untouched(&project, &selected, &survey);
         let chosen = || project.services.iter().filter(|it| selected.contains(&it.name));
         let planned = Vec::from_iter(chosen().filter(|it| !options.services.contains(&it.name)));
@@ -187,8 +188,10 @@ impl Cluster {
     }
 
     fn deploy(&mut self, service: &Service) -> io::Result<()> {
-        let (guid, marker) = (service.guid(), Marker { service: service.name.clone(), ..Marker::default() });
-        let (lrp, extras) = (service.manifest.lrp.clone(), service.manifest.extras.clone());
+        let guid = service.guid();
+        let marker = Marker { service: service.name.clone(), ..Marker::default() };
+        let lrp = service.manifest.lrp.clone();
+        let extras = service.manifest.extras.clone();
         if self.lrps.insert(guid.to_owned(), DeployedLrp { marker, lrp, extras, is_classic: false }).is_none()
         {
             self.serial += 1;
@@ -205,8 +208,8 @@ impl Cluster {
             ..UpOptions::default()
         };
         let Some(project) = self.up(call, &options, false)? else { return Ok(false) };
-        let (mut manifest, survey) =
-            (project.service(service).unwrap().manifest.clone(), self.survey(call.project));
+        let mut manifest = project.service(service).unwrap().manifest.clone();
+        let survey = self.survey(call.project);
         let anonymous = project
             .volumes
             .into_iter()
@@ -220,10 +223,12 @@ impl Cluster {
     }
 
     fn down(&mut self, call: &Call, volumes: bool) -> io::Result<bool> {
-        let (existing, options) = (&self.existing(), &DownOptions { volumes, ..DownOptions::default() });
+        let existing = &self.existing();
+        let options = &DownOptions { volumes, ..DownOptions::default() };
         let file = load(call, &[], ExistingData { claims: BTreeMap::new(), ..existing.clone() }).unwrap();
         let Survey { lrps, record, volumes, .. } = &self.survey(call.project);
-        let (name, projects) = (call.project, &Default::default());
+        let name = call.project;
+        let projects = &Default::default();
         let removal = Inventory {
             options,
             name,
@@ -266,8 +271,8 @@ impl Cluster {
 
 /// `None` if the stack has errors.
 fn load(call: &Call, named: &[String], existing: ExistingData) -> Option<Project> {
-    let (profiles, findings) =
-        (Vec::from_iter(call.has_profile.then(|| "extra".to_owned())), Findings::default());
+    let profiles = Vec::from_iter(call.has_profile.then(|| "extra".to_owned()));
+    let findings = Findings::default();
     let selection = Selection { profiles, named: named.to_vec(), existing, ..Selection::default() };
     let mut project =
         files::converted(Loader::new(&LocalDisk, &findings, BTreeMap::new(), &call.dir), &selection, false);
@@ -329,7 +334,8 @@ const RARE_SEEDS: [u64; 4] = [765, 880, 2152, 2733];
 #[test]
 fn no_sequence_of_actions_loses_data() {
     let count = env::var("CAPSTAN_SEQUENCES").map_or(100, |count| count.parse().unwrap());
-    let (mut found, mut failures) = (0, Vec::new());
+    let mut found = 0;
+    let mut failures = Vec::new();
     for seed in (0..count).chain(RARE_SEEDS) {
         // The merge syncs each file.
         let dir = tempfile::tempdir_in("/dev/shm").unwrap();

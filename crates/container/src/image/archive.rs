@@ -97,7 +97,8 @@ impl<R: BufRead> Archive<R> {
         if let (GNUSparse, Some(gnu)) = (header.entry_type(), header.as_gnu()) {
             entry.size = gnu.real_size()?;
             entry.add_extents(&gnu.sparse)?;
-            let (mut next, mut has_next) = (GnuExtSparseHeader::new(), gnu.is_extended());
+            let mut next = GnuExtSparseHeader::new();
+            let mut has_next = gnu.is_extended();
             while has_next {
                 next.as_mut_bytes().copy_from_slice(&entry.read(self.input.get_mut(), BLOCK_BYTES)?);
                 entry.add_extents(next.sparse())?;

@@ -39,7 +39,8 @@ fn fetch(
     name: &str,
     progress: &mut impl FnMut() -> io::Result<u64>,
 ) -> Result<(), ImageError> {
-    let (path, part) = (blobs.join(name), blobs.join(format!("{name}.part")));
+    let path = blobs.join(name);
+    let part = blobs.join(format!("{name}.part"));
     if path.try_exists()? {
         return Ok(());
     }
@@ -71,7 +72,8 @@ fn read_chunk(store: &Store, request: &ChunkRequest) -> Result<Vec<u8>, ImageErr
         stream.set_read_timeout(Some(2 * ChunkRequest::TIMEOUT))?;
         stream.write_all(&serde_json::to_vec(request)?)?;
         stream.shutdown(Shutdown::Write)?;
-        let (mut stream, mut line) = (BufReader::new(stream), String::new());
+        let mut stream = BufReader::new(stream);
+        let mut line = String::new();
         stream.read_line(&mut line)?;
         Ok(match serde_json::from_str(&line)? {
             ChunkResponse::Bytes(bytes) => {
@@ -89,7 +91,8 @@ fn read_chunk(store: &Store, request: &ChunkRequest) -> Result<Vec<u8>, ImageErr
 }
 
 fn hash(mut file: File) -> io::Result<String> {
-    let (mut context, mut buffer) = (Context::new(&SHA256), vec![0; 1 << 16]);
+    let mut context = Context::new(&SHA256);
+    let mut buffer = vec![0; 1 << 16];
     file.rewind()?;
     while let read @ 1.. = file.read(&mut buffer)? {
         context.update(&buffer[..read]);

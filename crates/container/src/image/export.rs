@@ -18,7 +18,9 @@ use crate::{failure::report, request::Store};
 /// Keeps the image in `dir`, unless that has its present digest. Returns the digest, and a directory for the transport
 /// `dir:` of containers-transports(5).
 pub(crate) fn export(store: &Store, reference: &str, dir: &Path) -> Result<(String, PathBuf), ImageError> {
-    let (image, blobs, note) = (parse(reference)?, dir.join("blobs/sha256"), dir.join("digest"));
+    let image = parse(reference)?;
+    let blobs = dir.join("blobs/sha256");
+    let note = dir.join("digest");
     let last = fs::read_to_string(&note).ok();
     let resolved = image.digest.clone().map_or_else(|| tag::resolve(store, &image, last.is_some()), Ok);
     let digest = match (resolved, &last) {

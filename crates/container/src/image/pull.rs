@@ -152,10 +152,13 @@ impl<'a> Pull<'a> {
 
     /// Returns the hash of the manifest for this machine, in hex.
     pub(super) fn download(&mut self, digest: &str, dir: &Path) -> Result<String, ImageError> {
-        let (store, image, progress) = (self.store, &self.image, &mut self.progress);
+        let store = self.store;
+        let image = &self.image;
+        let progress = &mut self.progress;
         say(progress, format!("pulling {image}"));
         // skopeo writes a blob into `layout`, and moves it to `blobs` when it has checked the digest.
-        let (layout, blobs) = (dir.join("layout"), dir.join("blobs/sha256"));
+        let layout = dir.join("layout");
+        let blobs = dir.join("blobs/sha256");
         remove_all(&layout)?;
         remove_all(&dir.join("unpacked"))?;
         let mut reported = Instant::now();
@@ -178,7 +181,9 @@ impl<'a> Pull<'a> {
     /// Unpacks the missing layers, and moves them into the store if all are sound.
     fn add_layers(&self, layers: &[String], dir: &Path) -> Result<Vec<Layer>, ImageError> {
         let store = self.store;
-        let (mut in_use, mut new, mut total) = (Vec::new(), Vec::new(), 0_u64);
+        let mut in_use = Vec::new();
+        let mut new = Vec::new();
+        let mut total = 0_u64;
         for (_, hex) in layers.iter().enumerate().filter(|(index, hex)| !layers[..*index].contains(hex)) {
             if let Some(layer) = Layer::open(&store.layer_dir(hex))? {
                 total = total.saturating_add(layer_bytes(&store.layer_dir(hex))?);
@@ -186,7 +191,8 @@ impl<'a> Pull<'a> {
                 in_use.push(layer);
                 continue;
             }
-            let (blob, layer) = (dir.join("blobs/sha256").join(hex), dir.join("unpacked").join(hex));
+            let blob = dir.join("blobs/sha256").join(hex);
+            let layer = dir.join("unpacked").join(hex);
             if blob.is_symlink() {
                 return Err(deleted_meanwhile());
             }
@@ -289,7 +295,8 @@ pub(super) fn config_of(blobs: &Path, manifest: &str) -> io::Result<String> {
 pub(super) fn read_download(blobs: &Path, manifest: &str) -> io::Result<ImageRecord> {
     let manifest: Manifest = read(&blobs.join(manifest))?;
     let Configuration { os, architecture, config } = read(&blobs.join(manifest.config.hex()?))?;
-    let (found, wanted) = (format!("{os}/{architecture}"), format!("linux/{}", go_architecture()));
+    let found = format!("{os}/{architecture}");
+    let wanted = format!("linux/{}", go_architecture());
     if os != "linux" || !Image::runs_on(&architecture, go_architecture()) {
         let found = found.escape_debug().to_string();
         return Err(io::Error::other(format!(

@@ -158,10 +158,12 @@ pub(super) fn run(
     mut progress: impl FnMut() -> io::Result<u64>,
 ) -> Result<Vec<u8>, ImageError> {
     let buffer = || io::Result::Ok(File::from(memfd_create("skopeo", MemfdFlags::CLOEXEC)?));
-    let (stdout, stderr) = (buffer()?, buffer()?);
+    let stdout = buffer()?;
+    let stderr = buffer()?;
     command.stdout(stdout.try_clone()?).stderr(stderr.try_clone()?);
     let mut child = command.spawn().map_err(at(Path::new("skopeo")))?;
-    let (mut bytes, mut since) = (0, Instant::now());
+    let mut bytes = 0;
+    let mut since = Instant::now();
     let status = loop {
         if let Some(status) = child.try_wait()? {
             break status;
@@ -170,7 +172,8 @@ pub(super) fn run(
         let is_limited = || last_line(&stderr).is_some_and(|line| line.contains(RATE_LIMITED));
         let error = match progress() {
             Ok(now) if now != bytes => {
-                (bytes, since) = (now, Instant::now());
+                bytes = now;
+                since = Instant::now();
                 continue;
             }
             Ok(_) if !has_mirrors && since.elapsed() >= RATE_LIMIT_TIME_MAX && is_limited() => {

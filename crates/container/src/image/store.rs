@@ -110,7 +110,9 @@ impl Store {
     /// `None` unless the whole image is present.
     pub(super) fn open(&self, digest: &str) -> io::Result<Option<LocalImage>> {
         let Some(record) = read_record(&self.record_file(digest))? else { return Ok(None) };
-        let (mut layers, mut in_use, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let mut layers = Vec::new();
+        let mut in_use = Vec::new();
+        let mut seen = BTreeSet::new();
         // The highest copy of a layer hides all that a lower copy would add.
         for hex in record.layers.iter().rev().filter(|hex| seen.insert(*hex)) {
             let Some(layer) = Layer::open(&self.layer_dir(hex))? else { return Ok(None) };

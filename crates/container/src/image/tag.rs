@@ -30,7 +30,8 @@ const HUB_API: &str = "registry-1.docker.io";
 
 /// This starts threads, so the process can enter no user namespace afterwards.
 pub(super) fn resolve(store: &Store, image: &Image, has_fallback: bool) -> Result<String, ImageError> {
-    let (begun, limit) = (Instant::now(), if has_fallback { TIME_WITH_FALLBACK_MAX } else { TIME_MAX });
+    let begun = Instant::now();
+    let limit = if has_fallback { TIME_WITH_FALLBACK_MAX } else { TIME_MAX };
     let lookup = TagLookup { store, image, logins: skopeo::logins(store)?, deadline: begun + limit };
     match (!is_redirected(image)).then(|| lookup.head()) {
         Some(Ok(response)) => match (response.status().as_u16(), digest_of(&response)) {

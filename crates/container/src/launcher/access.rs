@@ -63,8 +63,8 @@ pub(super) fn warn(staged: &Path, path: &Path, user: (u32, u32), read_only: bool
             .and_then(|mut test| test.arg(flag).arg(staged).uid(user.0).gid(user.1).status());
         status.is_ok_and(|status| !status.success())
     };
-    let (shown, is_foreign) =
-        (quoted(path), fs::metadata(staged).is_ok_and(|found| [0, UNMAPPED].contains(&found.uid())));
+    let shown = quoted(path);
+    let is_foreign = fs::metadata(staged).is_ok_and(|found| [0, UNMAPPED].contains(&found.uid()));
     if SYSTEM_PATHS.split(' ').any(|system| path == Path::new(system)) {
         if is_denied() {
             report(format_args!(
@@ -78,7 +78,8 @@ pub(super) fn warn(staged: &Path, path: &Path, user: (u32, u32), read_only: bool
             "{HOST_PATH_WARNING} {shown} is read-only; next: add it to ReadWritePaths with systemctl edit capstan-guardian"
         ));
     } else if is_foreign && is_denied() {
-        let (uid, chown) = (on_machine("uid", user.0), chown_command(path, user));
+        let uid = on_machine("uid", user.0);
+        let chown = chown_command(path, user);
         report(format_args!(
             "{HOST_PATH_WARNING} {shown} has an owner outside the container, whose user cannot {verb} it; next: on the \
              cell, share it with `setfacl -R -m u:{uid}:{rights},d:u:{uid}:{rights} {shown}`, or hand it over with `{chown}`"

@@ -199,7 +199,8 @@ impl<'a> Bundle<'a> {
     }
 
     fn volume(&mut self, dir: &Path, mount: &Bind) -> io::Result<()> {
-        let (launch, options) = (self.launch, self.launch.options(&mount.path));
+        let launch = self.launch;
+        let options = self.launch.options(&mount.path);
         let subpath = Path::new(&options.subpath);
         let in_image = path_in_image(&mount.path)?;
         // A local directory belongs to the user who runs in it. Only root can use one with the owner from the image.

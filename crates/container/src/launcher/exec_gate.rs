@@ -44,7 +44,9 @@ fn follow(crun: &mut Command, prepare: impl FnOnce(Pid)) -> io::Result<ExitStatu
     };
     // SAFETY: the closure makes one system call.
     let root = Pid::from_raw(unsafe { crun.pre_exec(begin) }.spawn()?.id().cast_signed());
-    let (mut status, mut program, mut known) = (None, None, BTreeSet::new());
+    let mut status = None;
+    let mut program = None;
+    let mut known = BTreeSet::new();
     while status.is_none() || status == Some(0) && program.is_none() {
         match waitpid(None, Some(WaitPidFlag::__WALL | WaitPidFlag::__WNOTHREAD)) {
             Ok(WaitStatus::Exited(pid, code)) if pid == root => status = Some(code << 8),

@@ -53,7 +53,8 @@ mod tests {
     #[test]
     fn each_profile_gets_its_own_filter_and_the_cache_is_bounded() {
         let dir = tempfile::tempdir().unwrap();
-        let (cache, compiled) = (dir.path().join("cache"), dir.path().join("compiled"));
+        let cache = dir.path().join("cache");
+        let compiled = dir.path().join("compiled");
         for number in 0..2 * FILTERS_MAX {
             let mut config = json!({"linux": {"seccomp": number}});
             fs::write(&compiled, number.to_string()).unwrap();

@@ -103,7 +103,8 @@ pub(crate) fn launch(launch: Launch) -> io::Result<u8> {
             "note: the image's --start-period has no effect; failed checks count only after the first success"
         ));
     }
-    let (mut plan, mut in_use) = (Plan::new(launch, &image.config, image.layers.clone())?, Vec::new());
+    let mut plan = Plan::new(launch, &image.config, image.layers.clone())?;
+    let mut in_use = Vec::new();
     for (path, options) in plan.launch.extras.paths.iter().filter(|(_, it)| !it.image.is_empty()) {
         let files = image::acquire(&plan.launch.store, &options.image).map_err(io::Error::other)?;
         let [layer] = &files.layers[..] else {

@@ -28,10 +28,12 @@ fn add(source: &Path, path: &str, given: &Launch, launch: &mut Launch) -> io::Re
         return Ok(());
     }
     let found = fs::symlink_metadata(source)?;
-    let (mode, mut options) = (found.mode() & 0o1777, PathOptions::default());
+    let mode = found.mode() & 0o1777;
+    let mut options = PathOptions::default();
     if found.uid() != CONTAINER_ROOT {
         let inside = |id: u32| u16::try_from(id.checked_sub(CONTAINER_ROOT)?).ok();
-        (options.uid, options.gid) = (inside(found.uid()), inside(found.gid()));
+        options.uid = inside(found.uid());
+        options.gid = inside(found.gid());
     }
     if found.is_file() {
         let source = Some(source.to_owned());

@@ -187,7 +187,8 @@ pub(super) fn capabilities(add: &[String], drop: &[String]) -> io::Result<Vec<St
             }
         })
     }
-    let ((added, adds_all), (dropped, drops_all)) = (parse(add)?, parse(drop)?);
+    let (added, adds_all) = parse(add)?;
+    let (dropped, drops_all) = parse(drop)?;
     let base = match (adds_all, drops_all) {
         (true, _) => CapabilitySet::all(),
         (false, true) => CapabilitySet::empty(),
@@ -238,7 +239,8 @@ fn find_user(spec: &str, passwd: &str, group: &str) -> io::Result<Identity> {
             Vec::new(),
         )
     };
-    let (uid, gid) = (id("user", uid)?, id("group", gid)?);
+    let uid = id("user", uid)?;
+    let gid = id("group", gid)?;
     let groups = [gid].into_iter().chain(groups.into_iter().filter(|group| *group != gid)).collect();
     Ok(Identity { uid, gid, groups, home: home.to_owned(), dir: PathBuf::new() })
 }

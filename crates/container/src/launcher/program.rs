@@ -26,15 +26,18 @@ pub(super) fn failure(container: Pid, process: &Value) -> Option<u8> {
         process["args"][2].as_str().filter(|_| process["args"][0] == INIT && process["args"][1] == "--")?;
     let path =
         process["env"].as_array()?.iter().find_map(|variable| variable.as_str()?.strip_prefix("PATH="))?;
-    let (cwd, user) = (Path::new(process["cwd"].as_str()?), process["user"]["uid"].as_u64()?);
+    let cwd = Path::new(process["cwd"].as_str()?);
+    let user = process["user"]["uid"].as_u64()?;
     let root = File::open(format!("/proc/{container}/root")).ok()?;
-    let (mut code, mut reason) = (EXIT_NOT_FOUND, format!("executable file `{program}` not found"));
+    let mut code = EXIT_NOT_FOUND;
+    let mut reason = format!("executable file `{program}` not found");
     for dir in if program.contains('/') { "" } else { path }.split(':') {
         let Some(file) = open(&root, &cwd.join(dir).join(program)).ok()? else { continue };
         let metadata = file.metadata().ok()?;
         let is_owner = user == 0 || u64::from(metadata.uid()) == user + u64::from(CONTAINER_ROOT);
         if !metadata.is_file() || metadata.mode() & if is_owner { 0o111 } else { 0o011 } == 0 {
-            (code, reason) = (EXIT_NOT_EXECUTABLE, format!("`{program}` is not executable"));
+            code = EXIT_NOT_EXECUTABLE;
+            reason = format!("`{program}` is not executable");
         } else {
             let missing =
                 interpreter(&file).filter(|name| matches!(open(&root, &cwd.join(name)), Ok(None)))?;

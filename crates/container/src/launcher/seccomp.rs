@@ -72,7 +72,8 @@ fn convert(profile: Profile, arch: &str, capabilities: &[String]) -> Value {
         "aarch64" => "arm64",
         other => other,
     };
-    let (is_native, is_held) = (|name: &String| name == arch, |name: &String| capabilities.contains(name));
+    let is_native = |name: &String| name == arch;
+    let is_held = |name: &String| capabilities.contains(name);
     let applies = |Rule { includes, excludes, .. }: &Rule| {
         (includes.arches.is_empty() || includes.arches.iter().any(is_native))
             && includes.caps.iter().all(is_held)

@@ -71,11 +71,13 @@ pub(super) fn give(dir: &Path, (uid, gid): (u32, u32)) -> io::Result<()> {
         // This namespace has no rights to a file whose group it lacks. The owner may change that group.
         Ok(to_user().or_else(|_| chown(None, Gid::ROOT).and_then(|()| to_user()))?)
     };
-    let (turn, top, record) =
-        (File::create(dir.with_extension("lock"))?, File::open(dir)?, dir.with_extension("user"));
+    let turn = File::create(dir.with_extension("lock"))?;
+    let top = File::open(dir)?;
+    let record = dir.with_extension("user");
     turn.lock()?;
     let users = File::options().create(true).append(true).open(&record)?;
-    let (is_given, is_own) = (top.metadata()?.uid() != 0, fs::read_to_string(&record)? == uid.to_string());
+    let is_given = top.metadata()?.uid() != 0;
+    let is_own = fs::read_to_string(&record)? == uid.to_string();
     let has_new_files = fs::remove_file(dir.with_extension("new")).is_ok();
     // `give` fails for the files of other users of the machine.
     if is_given && is_own {
@@ -114,7 +116,8 @@ pub(super) struct LentDirectory {
 impl LentDirectory {
     /// The parent of `dir` has to keep the other users of the machine out.
     pub(super) fn new(dir: &Path) -> io::Result<Self> {
-        let (parent, dir) = (File::open(dir.join(".."))?, File::open(dir)?);
+        let parent = File::open(dir.join(".."))?;
+        let dir = File::open(dir)?;
         parent.lock_shared()?;
         parent.set_permissions(Permissions::from_mode(parent.metadata()?.mode() | LENT))?;
         open_to_all(&dir)?;
@@ -208,7 +211,9 @@ fn revoke(file: &File, metadata: &Metadata) -> io::Result<()> {
 
 /// The format of `linux/posix_acl_xattr.h`: a version, and then tag, permissions and id of each entry.
 fn acl(mode: u32) -> Vec<u8> {
-    let (owner, group, others) = (mode >> 6 & 0o7, mode >> 3 & 0o7, mode & 0o7);
+    let owner = mode >> 6 & 0o7;
+    let group = mode >> 3 & 0o7;
+    let others = mode & 0o7;
     let entries = [
         (0x01, owner, 0),
         (0x02, owner, 0),

@@ -124,7 +124,8 @@ impl Supervisor {
         let is_member = |pid: &Pid| {
             *pid != self.container && namespace(*pid, "mnt").is_some() && namespace(*pid, "pid") != outside
         };
-        let (members, begun) = (Vec::from_iter(processes().filter(is_member)), Instant::now());
+        let members = Vec::from_iter(processes().filter(is_member));
+        let begun = Instant::now();
         // Some may have ended by now.
         members.iter().for_each(|member| _ = kill(*member, Signal::SIGTERM));
         while !members.is_empty() && begun.elapsed() < wait && processes().any(|pid| is_member(&pid)) {

@@ -20,7 +20,8 @@ pub(super) fn walk(top: &File, mut visit: impl FnMut(&File, &Metadata)) -> io::R
 /// As [`walk`], but it first replaces each file that also has a name elsewhere by a copy. `git clone` and pnpm link the
 /// files of other directories, and their owners and modes must stay.
 pub(super) fn walk_unlinked(top: &File, mut visit: impl FnMut(&File, &Metadata)) -> io::Result<()> {
-    let (id, mut names_elsewhere) = (|metadata: &Metadata| (metadata.dev(), metadata.ino()), BTreeMap::new());
+    let id = |metadata: &Metadata| (metadata.dev(), metadata.ino());
+    let mut names_elsewhere = BTreeMap::new();
     walk(top, |file, metadata| {
         if metadata.is_dir() || metadata.nlink() <= 1 {
             return visit(file, metadata);
@@ -35,9 +36,9 @@ pub(super) fn walk_unlinked(top: &File, mut visit: impl FnMut(&File, &Metadata))
         Some(0) => visit(file, metadata),
         // A file that cannot be copied stays as it is.
         Some(_) if metadata.is_file() => {
-            replace_by_copy(file, metadata, &path_of(dir).join(name))
-                .iter()
-                .for_each(|copy| visit(copy, metadata));
+            if let Ok(copy) = &replace_by_copy(file, metadata, &path_of(dir).join(name)) {
+                visit(copy, metadata);
+            }
         }
         _ => {}
     })
@@ -58,7 +59,8 @@ fn replace_by_copy(file: &File, metadata: &Metadata, path: &Path) -> io::Result<
 /// `visit` also gets the directory and the name of each file.
 fn walk_names(top: &File, mut visit: impl FnMut(&File, &Metadata, &File, &OsStr)) -> io::Result<()> {
     let entries = |dir: File| -> Vec<(Rc<File>, OsString)> {
-        let (entries, dir) = (fs::read_dir(path_of(&dir)), Rc::new(dir));
+        let entries = fs::read_dir(path_of(&dir));
+        let dir = Rc::new(dir);
         entries.into_iter().flatten().flatten().map(|entry| (Rc::clone(&dir), entry.file_name())).collect()
     };
     let mut pending = entries(top.try_clone()?);

@@ -59,7 +59,8 @@ impl Bridges {
         DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
         let turn = File::open(&dir)?;
         turn.lock()?;
-        let (mut user, mut found) = (None, BTreeMap::new());
+        let mut user = None;
+        let mut found = BTreeMap::new();
         for entry in fs::read_dir(&dir)? {
             let path = entry?.path();
             match open_namespaces(&path, &networks) {

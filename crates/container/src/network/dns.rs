@@ -83,14 +83,16 @@ impl Resolver {
     }
 
     async fn serve_udp(self: Arc<Self>, socket: Arc<UdpSocket>) {
-        let (permits, mut buffer) = (Arc::new(Semaphore::new(QUERIES_MAX)), vec![0; UDP_BYTES_MAX]);
+        let permits = Arc::new(Semaphore::new(QUERIES_MAX));
+        let mut buffer = vec![0; UDP_BYTES_MAX];
         while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
             let Ok((length, client)) = socket.recv_from(&mut buffer).await else {
                 sleep(ACCEPT_PAUSE).await;
                 continue;
             };
-            let (resolver, socket, query) =
-                (Arc::clone(&self), Arc::clone(&socket), buffer[..length].to_vec());
+            let resolver = Arc::clone(&self);
+            let socket = Arc::clone(&socket);
+            let query = buffer[..length].to_vec();
             tokio::spawn(async move {
                 if let Some(response) = resolver.respond(&query, false).await {
                     // The client asks again.
@@ -244,10 +246,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_query_that_no_server_takes_is_refused_and_a_response_is_ignored() {
-        let (own_servers, inside) = (Some(Vec::new()), NetworkNamespace::closed());
+        let own_servers = Some(Vec::new());
+        let inside = NetworkNamespace::closed();
         let resolver = Resolver { router: None, suffixes: Vec::new(), cluster: None, own_servers, inside };
         let header = |flags: u8| [0, 7, flags, 0, 0, 1, 0, 0, 0, 0, 0, 0];
-        let (without_question, update, response) = (header(0), header(5 << 3), header(0x80));
+        let without_question = header(0);
+        let update = header(5 << 3);
+        let response = header(0x80);
         for (query, code) in [(without_question, ResponseCode::FormErr), (update, ResponseCode::NotImp)] {
             let refusal = resolver.respond(&query, false).await.unwrap();
             assert_eq!(refusal[..4], [0, 7, 0x80 | query[2], code.low()]);

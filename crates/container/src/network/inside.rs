@@ -51,7 +51,8 @@ pub(super) struct NetworkNamespace {
 
 impl NetworkNamespace {
     pub(super) fn join(namespace: &str, launch: &Launch) -> io::Result<Self> {
-        let (namespace, (orders, ordered)) = (File::open(namespace)?, mpsc::channel());
+        let namespace = File::open(namespace)?;
+        let (orders, ordered) = mpsc::channel();
         let inside = Self { orders, address: launch.address(), range: launch.range };
         thread::Builder::new().spawn(move || ordered.into_iter().for_each(|order| order()))?;
         inside.run(|| setns(namespace, CloneFlags::CLONE_NEWNET).cannot("join the container's network"))?;
@@ -132,7 +133,8 @@ impl NetworkNamespace {
         };
         let flow = |line: &str| {
             let mut columns = line.split_whitespace().skip(1);
-            let ((_, own), (remote, port)) = (end(columns.next()?)?, end(columns.next()?)?);
+            let (_, own) = end(columns.next()?)?;
+            let (remote, port) = end(columns.next()?)?;
             states.contains(&columns.next()?).then_some(Flow { remote, ports: [own, port], is_tcp: true })
         };
         tables.lines().filter_map(flow).collect()

@@ -93,7 +93,8 @@ impl Launch {
 
 /// The paths and the contents of the container's files for name resolution.
 pub(crate) fn files(launch: &Launch) -> [(&'static str, String); 3] {
-    let (name, extras) = (launch.hostname(), &launch.extras);
+    let name = launch.hostname();
+    let extras = &launch.extras;
     if launch.sockets.is_some() {
         let of_machine = |path| (path, fs::read_to_string(path).unwrap_or_default());
         return [("/etc/hostname", format!("{name}\n")), of_machine("/etc/hosts"), of_machine(RESOLV_CONF)];

@@ -58,7 +58,9 @@ impl Names {
         for NetworkFile::V1 { mut names, mut instances } in files {
             let is_visible = |name: &String| !self.is_ranked || !self.tunnel_ports.contains_key(name);
             names.retain(|name, _| is_visible(name));
-            instances.iter_mut().for_each(|instance| instance.names.retain(is_visible));
+            for instance in &mut instances {
+                instance.names.retain(is_visible);
+            }
             for (name, tunnel_ports) in names {
                 self.tunnel_ports.entry(name.to_ascii_lowercase()).or_default().extend(tunnel_ports);
             }
@@ -101,7 +103,8 @@ impl Names {
 
     /// Empty unless a network has the name, which must be in lower case.
     pub(super) fn resolve(&mut self, name: &str) -> Vec<Ipv4Addr> {
-        let (is_of_lrp, mut found) = (self.tunnel_ports.contains_key(name), self.named(name));
+        let is_of_lrp = self.tunnel_ports.contains_key(name);
+        let mut found = self.named(name);
         let is_listed =
             !is_of_lrp || found.iter().all(|it| it.is_listed) && !self.behind_tunnel_ports.contains(name);
         found.retain(|_| is_listed);

@@ -62,14 +62,18 @@ impl PrivateNetwork {
         // No instance has the address of a guest.
         let taken = guest.address();
         let addresses = (1..).map(|number| range.of_guest(number)).filter(|address| *address != taken);
-        let (mut ports, mut instances) = (Vec::new(), Vec::new());
+        let mut ports = Vec::new();
+        let mut instances = Vec::new();
         for (member, address) in members.zip(addresses) {
-            let (name, (port, tunnel_port)) = (member.name.clone(), reserve_tunnel_port()?);
+            let name = member.name.clone();
+            let (port, tunnel_port) = reserve_tunnel_port()?;
             member.network = Some(membership(address, Some(tunnel_port)));
             guest.extras.extra_hosts.insert(name.clone(), vec![address.to_string()]);
             ports.push(port);
             // The alias hides an LRP with this name in the guest's other networks.
-            let (names, host, alias) = (vec![name.clone()], name.clone(), name);
+            let names = vec![name.clone()];
+            let host = name.clone();
+            let alias = name;
             instances.push(Instance {
                 address,
                 tunnel_port,
@@ -132,7 +136,8 @@ impl Launch {
     /// # Errors
     /// The container is not running.
     pub fn join_network(&self) -> io::Result<()> {
-        let (uid, gid) = (geteuid(), getegid());
+        let uid = geteuid();
+        let gid = getegid();
         let [user, network] = enter::network_namespaces(&self.dir)?;
         setns(user, CloneFlags::CLONE_NEWUSER)?;
         setns(network, CloneFlags::CLONE_NEWNET)?;

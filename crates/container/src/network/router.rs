@@ -182,7 +182,8 @@ impl Router {
         let wanted = Rules { paths: far.chain(near).collect(), relayed: routes.names.relayed() };
         if let Err(error) = rules.change_to(wanted, &self.inside) {
             report(error);
-            (state.is_dirty, state.retry_at) = (true, Instant::now() + RETRY_PAUSE);
+            state.is_dirty = true;
+            state.retry_at = Instant::now() + RETRY_PAUSE;
         }
     }
 
@@ -208,7 +209,9 @@ impl Router {
             state.routes.note_sent(flow, kind, id, packet);
             state.routes.bind(flow, id);
         } else if Instant::now() < deadline {
-            peer.into_iter().for_each(|id| self.dial(state, id));
+            if let Some(id) = peer {
+                self.dial(state, id);
+            }
             if state.waiting_bytes < WAITING_BYTES {
                 state.waiting_bytes += packet.len();
                 state.waiting.push((deadline, packet.to_vec()));

@@ -48,7 +48,8 @@ pub(super) enum Path {
 
 impl Rules {
     pub(super) fn change_to(&mut self, wanted: Self, inside: &NetworkNamespace) -> io::Result<()> {
-        let (own, mut lines) = (inside.address, Vec::new());
+        let own = inside.address;
+        let mut lines = Vec::new();
         // An earlier attempt may have deleted the route.
         let gone = self.paths.keys().filter(|address| !wanted.paths.contains_key(address));
         lines
@@ -83,8 +84,9 @@ impl Rules {
 
 /// Starts nft, which is slow enough to run beside the other programs.
 pub(super) fn start_nft(launch: &Launch, inside: &NetworkNamespace, sockets: &Sockets) -> io::Result<Child> {
-    let (udp, tcp, calls) =
-        (sockets.dns_udp.local_addr()?, sockets.dns_tcp.local_addr()?, sockets.calls.local_addr()?);
+    let udp = sockets.dns_udp.local_addr()?;
+    let tcp = sockets.dns_tcp.local_addr()?;
+    let calls = sockets.calls.local_addr()?;
     // The gateway has a filter that the container cannot change. slirp4netns has only these rules.
     let limit = match (launch.extras.internal, launch.link_local) {
         _ if !launch.egress.uses_slirp => "",
@@ -121,7 +123,9 @@ pub(super) fn start_nft(launch: &Launch, inside: &NetworkNamespace, sockets: &So
 
 /// Call it when all devices exist. Only `eth0` has the address, so that programs find it in any of the usual ways.
 pub(super) fn set_routes(inside: &NetworkNamespace, is_member: bool, bridges: usize) -> io::Result<()> {
-    let (own, range, gateway) = (inside.address, inside.range.0, inside.range.gateway());
+    let own = inside.address;
+    let range = inside.range.0;
+    let gateway = inside.range.gateway();
     let mut lines = vec![
         "link set lo up".to_owned(),
         format!("link set eth0 mtu {MTU} up"),

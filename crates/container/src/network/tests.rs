@@ -71,7 +71,8 @@ fn call(routes: &mut Routes, flow: Flow, listening: &[u8]) -> Option<u8> {
 
 #[test]
 fn others_take_the_calls_of_a_moved_instance_until_it_has_accepted_one() {
-    let (mut routes, cached) = (routes_of("proxy"), address(1));
+    let mut routes = routes_of("proxy");
+    let cached = address(1);
     routes.linked.extend([1, 2, 3].map(|number| (id(number), address(number))));
     load(&mut routes, &[(1, 1, true)], true);
     assert_eq!(routes.names.resolve("web"), [cached]);
@@ -106,7 +107,8 @@ fn a_member_opens_flows_only_from_its_own_address_and_replies_from_any_that_was_
 
 #[test]
 fn a_cached_address_follows_its_index_and_open_connections_stay() {
-    let (mut routes, cached) = (routes_of("proxy"), address(1));
+    let mut routes = routes_of("proxy");
+    let cached = address(1);
     load(&mut routes, &[(1, 1, true), (2, 2, true), (3, 1, false)], true);
     assert_eq!(BTreeSet::from_iter(routes.names.resolve("web")), [cached, address(2)].into());
     assert_eq!([reached(&routes, cached), reached(&routes, address(3))], [[1], [3]]);

@@ -70,8 +70,8 @@ fn receive(
     socket: &UdpSocket,
     buffer: &mut [u8],
 ) -> io::Result<(usize, SocketAddr, Option<ControlMessageOwned>)> {
-    let (mut control, mut parts) =
-        (cmsg_space!(libc::in6_pktinfo, libc::in_pktinfo), [IoSliceMut::new(buffer)]);
+    let mut control = cmsg_space!(libc::in6_pktinfo, libc::in_pktinfo);
+    let mut parts = [IoSliceMut::new(buffer)];
     let message =
         recvmsg::<SockaddrStorage>(socket.as_raw_fd(), &mut parts, Some(&mut control), MsgFlags::empty())?;
     let from = message.address.and_then(|from| {
@@ -106,7 +106,8 @@ async fn pass_replies(
             Some(ControlMessageOwned::Ipv6PacketInfo(info)) => Some(ControlMessage::Ipv6PacketInfo(info)),
             _ => None,
         };
-        let (mut reply, to) = (Vec::with_capacity(DATAGRAM_BYTES), SockaddrStorage::from(to));
+        let mut reply = Vec::with_capacity(DATAGRAM_BYTES);
+        let to = SockaddrStorage::from(to);
         if client.socket.try_recv_buf(&mut reply).is_ok() {
             let _ = sendmsg(
                 outside.as_raw_fd(),

@@ -55,7 +55,8 @@ pub(crate) async fn accept_all<F: Future<Output = ()> + Send + 'static>(
     permits: Arc<Semaphore>,
     serve: impl Fn(TcpStream, IpAddr) -> F,
 ) -> Infallible {
-    let (bound, mut was_full) = (permits.available_permits(), false);
+    let bound = permits.available_permits();
+    let mut was_full = false;
     loop {
         match listener.accept().await {
             Ok((stream, caller)) => {
@@ -113,7 +114,8 @@ mod tests {
     async fn relayed(connections: usize) -> (SocketAddr, TcpListener) {
         let inside = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let outside = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-        let (address, target) = (outside.local_addr().unwrap(), inside.local_addr().unwrap());
+        let address = outside.local_addr().unwrap();
+        let target = inside.local_addr().unwrap();
         tokio::spawn(accept_all(
             outside,
             Arc::new(Semaphore::new(connections)),

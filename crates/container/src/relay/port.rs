@@ -49,8 +49,9 @@ impl RelayedPort {
     ) -> Infallible {
         let refused = Arc::new(Notify::new());
         let relay = |mut outside: TcpStream, caller| {
-            let (server, connect, refused) =
-                (Arc::clone(&self.server), connect.clone(), Arc::clone(&refused));
+            let server = Arc::clone(&self.server);
+            let connect = connect.clone();
+            let refused = Arc::clone(&refused);
             async move {
                 for address in server.iter() {
                     if let Ok(mut inside) = connect(caller, *address).await {
@@ -104,9 +105,11 @@ mod tests {
 
     #[tokio::test]
     async fn the_port_refuses_connections_while_its_server_does() {
-        let (outside, inside) = (Ipv4Addr::new(127, 0, 0, 78), Ipv4Addr::new(127, 0, 0, 79));
+        let outside = Ipv4Addr::new(127, 0, 0, 78);
+        let inside = Ipv4Addr::new(127, 0, 0, 79);
         // Below the ephemeral ports, because a socket keeps only a port that it has named.
-        let (address, server) = (SocketAddr::from((outside, 20_120)), SocketAddrV4::new(inside, 20_120));
+        let address = SocketAddr::from((outside, 20_120));
+        let server = SocketAddrV4::new(inside, 20_120);
         let mut listener = TcpListener::bind(server).await.unwrap();
         let port = RelayedPort::new(net::TcpListener::bind(address).unwrap(), vec![server]).unwrap();
         tokio::spawn(port.serve(Arc::new(Semaphore::new(9)), |_, server| TcpStream::connect(server)));

@@ -31,7 +31,8 @@ impl Owners {
             owners.containers = Some([range_start("uid", user)?, range_start("gid", user)?]);
         } else if has_images {
             enter_image_namespace()?;
-            (owners.work, owners.containers) = ([IDS; 2], Some([0; 2]));
+            owners.work = [IDS; 2];
+            owners.containers = Some([0; 2]);
         }
         Ok(owners)
     }

@@ -193,7 +193,8 @@ impl Packer<'_> {
         let file = self.open_with_attributes(found)?;
         let extents = extents(&file, metadata.len())?;
         let bytes: u64 = extents.iter().map(|(_, bytes)| bytes).sum();
-        let (mut map, mut path) = (Vec::new(), path.to_owned());
+        let mut map = Vec::new();
+        let mut path = path.to_owned();
         if bytes < metadata.len() {
             self.record("GNU.sparse.major", "1");
             self.record("GNU.sparse.minor", "0");
@@ -202,7 +203,8 @@ impl Packer<'_> {
             writeln!(map, "{}", extents.len())?;
             extents.iter().try_for_each(|(offset, bytes)| writeln!(map, "{offset}\n{bytes}"))?;
             // A program that does not know this format must not take the content for the file.
-            (map, path) = (padded(map), format!("./GNUSparseFile.0/{}", metadata.ino()).into());
+            map = padded(map);
+            path = format!("./GNUSparseFile.0/{}", metadata.ino()).into();
         }
         self.header(EntryType::Regular, &path, b"", metadata, map.len() as u64 + bytes)?;
         self.output.write_all(&map)?;
@@ -262,7 +264,8 @@ fn extents(file: &File, size: u64) -> io::Result<Vec<(u64, u64)>> {
         Err(Errno::NXIO) => Ok(size),
         found => found.map(|offset| offset.min(size)),
     };
-    let (mut extents, mut end) = (Vec::new(), 0);
+    let mut extents = Vec::new();
+    let mut end = 0;
     while end < size {
         let start = next(SeekFrom::Data(end))?;
         end = if extents.len() < EXTENTS_MAX { next(SeekFrom::Hole(start))? } else { size };

@@ -57,7 +57,8 @@ fn a_tree_survives_and_gnu_tar_agrees_in_both_directions() {
 
 #[test]
 fn the_empty_archive_is_accepted() {
-    let (top, archive) = (tempfile::tempdir().unwrap(), capstan_os::volume_archive::empty());
+    let top = tempfile::tempdir().unwrap();
+    let archive = capstan_os::volume_archive::empty();
     unpack(&mut archive.as_slice(), &File::open(top.path()).unwrap(), owners(), false).unwrap();
 }
 

@@ -115,7 +115,8 @@ impl NewFile<'_> {
 
     /// Opens the parent of a path, and creates it if the archive has not listed it. As tar does, it ignores a leading `/`.
     fn locate(&self, path: &[u8]) -> io::Result<(File, PathBuf)> {
-        let (mut parent, mut last) = (self.top.try_clone()?, None::<&OsStr>);
+        let mut parent = self.top.try_clone()?;
+        let mut last = None::<&OsStr>;
         for component in Path::new(OsStr::from_bytes(path)).components() {
             let directory = match component {
                 Component::Normal(name) => last.replace(name),
@@ -161,7 +162,8 @@ impl NewFile<'_> {
             }
             _ => return Err(io::Error::other("it is not a file, a directory, a link or a FIFO")),
         };
-        let (user, group) = (Uid::from_raw(self.owner[0]), Gid::from_raw(self.owner[1]));
+        let user = Uid::from_raw(self.owner[0]);
+        let group = Gid::from_raw(self.owner[1]);
         chownat(parent, name, Some(user), Some(group), AtFlags::SYMLINK_NOFOLLOW)?;
         opened.map_or(Ok(()), |file| self.set_attributes(&file))?;
         Ok(utimensat(parent, name, &modified_at(self.entry.modified()), AtFlags::SYMLINK_NOFOLLOW)?)

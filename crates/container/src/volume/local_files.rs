@@ -113,7 +113,8 @@ impl Merge<'_> {
     /// conflicts by overwriting. Without it, such a consent is withdrawn.
     pub fn compare(mut self, backup: Option<&Path>) -> io::Result<VolumeComparison> {
         let mut found = VolumeComparison::default();
-        (found.path, found.is_written) = (self.offer.path.clone(), self.is_written()?);
+        found.path = self.offer.path.clone();
+        found.is_written = self.is_written()?;
         found.conflicts = self.offer.named(&self.conflicts()?);
         if found.is_written || self.offer.files.is_empty() {
             found.surplus = self.offer.named(&self.surplus()?);
@@ -134,7 +135,9 @@ impl Merge<'_> {
     /// Copies the changed files, or none. A restart or a one-off container changes only a volume that no program has
     /// written to. Returns whether nothing was left out.
     pub fn copy(mut self) -> io::Result<bool> {
-        let (offer, key, backup) = (self.offer, self.new_key(), self.backup().cloned());
+        let offer = self.offer;
+        let key = self.new_key();
+        let backup = self.backup().cloned();
         let has_changes =
             offer.files.iter().zip(&self.hashes).any(|(file, hash)| self.copied(&file.path) != Some(hash));
         if key.is_none()
@@ -214,8 +217,8 @@ impl Merge<'_> {
 
     /// The untouched copies of files that the offer no longer has.
     fn surplus(&self) -> io::Result<Vec<String>> {
-        let (offered, mut found) =
-            (BTreeSet::from_iter(self.offer.files.iter().map(|file| &file.path)), Vec::new());
+        let offered = BTreeSet::from_iter(self.offer.files.iter().map(|file| &file.path));
+        let mut found = Vec::new();
         for path in self.record.files.keys().filter(|path| !offered.contains(path)) {
             if Path::new(path).starts_with(&self.offer.subpath)
                 && !self.offer.is_covered(path.as_ref())
@@ -248,7 +251,8 @@ impl Merge<'_> {
     }
 
     fn write(&mut self, file: &FileContent, hash: &str) -> io::Result<()> {
-        let (path, version) = (&file.path, format!("{:o} {hash}", file.mode));
+        let path = &file.path;
+        let version = format!("{:o} {hash}", file.mode);
         if self.copied(path) != Some(hash) {
             let is_present = self.offer.content(path)? == Content::File(hash.to_owned());
             if let Some(imported) = &mut self.record.imported {
@@ -282,7 +286,8 @@ impl Merge<'_> {
             fs::remove_dir_all(&kept)?;
         }
         for path in paths {
-            let ((parent, name), copy) = (open_parent(volume, path.as_ref())?, kept.join(&path));
+            let (parent, name) = open_parent(volume, path.as_ref())?;
+            let copy = kept.join(&path);
             fs::create_dir_all(copy.parent().unwrap_or(&kept))?;
             match renameat(parent, name, CWD, &copy) {
                 // The volume is a disk of its own, so the file stays.

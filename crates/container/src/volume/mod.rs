@@ -134,7 +134,8 @@ impl Seed<'_> {
     pub(crate) fn apply(self, volume: &Path, dir: &Path) -> io::Result<()> {
         let Self { source, user, read_only, options } = self;
         let (lock, mut record) = open_record(volume)?;
-        let (is_blank, is_ours) = (is_empty(dir)?, fs::metadata(dir)?.uid() == geteuid().as_raw());
+        let is_blank = is_empty(dir)?;
+        let is_ours = fs::metadata(dir)?.uid() == geteuid().as_raw();
         let has_files = !source.map_or(Ok(true), is_empty)?;
         // With `nocopy`, a reader may have brought the files of its manifest.
         let takes_owner =
@@ -147,7 +148,8 @@ impl Seed<'_> {
         }
         match source {
             Some(source) if !options.nocopy && (takes_owner || has_files && (is_blank || was_cut_off)) => {
-                (record.is_seeding, record.subpath) = (true, options.subpath.clone());
+                record.is_seeding = true;
+                record.subpath = options.subpath.clone();
                 save(&lock, &record)?;
                 let mut copy = tools::command("cp")?;
                 copy.args(["-a", "--remove-destination"]).arg(source.join(".")).arg(dir);
@@ -187,7 +189,8 @@ impl FileContent {
 }
 
 fn hash(mut content: impl Read) -> io::Result<String> {
-    let (mut hash, mut buffer) = (digest::Context::new(&SHA256), [0; 1 << 14]);
+    let mut hash = digest::Context::new(&SHA256);
+    let mut buffer = [0; 1 << 14];
     while let count @ 1.. = content.read(&mut buffer)? {
         hash.update(&buffer[..count]);
     }
@@ -309,7 +312,8 @@ mod tests {
     #[test]
     fn a_file_is_copied_again_only_if_it_changed() {
         let top = tempfile::tempdir().unwrap();
-        let (volume, file) = (top.path().join("v"), top.path().join("v/conf/a"));
+        let volume = top.path().join("v");
+        let file = top.path().join("v/conf/a");
         fs::create_dir(&volume).unwrap();
         let after = |text| copy(&volume, "conf/a", text).and_then(|()| fs::read_to_string(&file)).unwrap();
         assert_eq!(after("one"), "one");
@@ -325,7 +329,8 @@ mod tests {
     #[test]
     fn a_new_mode_keeps_the_changes_of_the_program() {
         let top = tempfile::tempdir().unwrap();
-        let (volume, file) = (top.path().join("v"), top.path().join("v/a"));
+        let volume = top.path().join("v");
+        let file = top.path().join("v/a");
         fs::create_dir(&volume).unwrap();
         copy(&volume, "a", "one").unwrap();
         fs::write(&file, "edited").unwrap();
@@ -341,7 +346,8 @@ mod tests {
     #[test]
     fn no_path_leaves_the_volume() {
         let top = tempfile::tempdir().unwrap();
-        let (volume, outside) = (top.path().join("v"), top.path().join("outside"));
+        let volume = top.path().join("v");
+        let outside = top.path().join("outside");
         fs::create_dir(&volume).unwrap();
         fs::create_dir(&outside).unwrap();
         symlink(&outside, volume.join("dir")).unwrap();

@@ -62,7 +62,8 @@ fn whiteouts_hide_the_files_of_lower_layers() {
     let image = cell.acquire(&cell.push("app", &layers));
 
     let dirs: Vec<_> = image.layers.iter().rev().map(|dir| dir.display().to_string()).collect();
-    let (root, options) = (cell.dir.path().join("root"), format!("userxattr,lowerdir={}", dirs.join(":")));
+    let root = cell.dir.path().join("root");
+    let options = format!("userxattr,lowerdir={}", dirs.join(":"));
     fs::create_dir(&root).unwrap();
     mount(Some("overlay"), &root, Some("overlay"), MsFlags::MS_RDONLY, Some(&*options)).unwrap();
     let files = tree(&root, "");
@@ -141,7 +142,8 @@ fn a_layer_cannot_reach_outside_its_directory() {
         std::os::unix::fs::chown(path, Some(super::NOBODY), Some(super::NOBODY)).unwrap();
     }
     // A layer is unpacked in `images/scratch/NAME/unpacked/HEX/fs`.
-    let (absolute, relative) = (outside.to_str().unwrap(), "../../../../../../outside");
+    let absolute = outside.to_str().unwrap();
+    let relative = "../../../../../../outside";
     let link = |target: &str| Tar::new().link(Symlink, "link", target);
     let escaping = [
         Tar::new().file(&format!("{relative}/new"), ""),
@@ -237,7 +239,9 @@ fn a_sparse_file_with_a_long_name_survives_each_format_of_gnu_tar() {
     let name = "n".repeat(120);
     let file = fs::File::create(cell.dir.path().join(&name)).unwrap();
     file.set_len(1 << 20).unwrap();
-    (1..60).for_each(|index| file.write_all_at(b"data", index << 14).unwrap());
+    for index in 1..60 {
+        file.write_all_at(b"data", index << 14).unwrap();
+    }
     let formats = ["-Hgnu --bzip2", "-Hpax --xz", "-Hpax --sparse-version=0.0", "-Hpax --sparse-version=0.1"];
     let layers = formats.map(|format| {
         Command::new("tar")

@@ -57,7 +57,9 @@ fn a_tag_is_read_each_time_and_its_last_digest_serves_while_the_registry_fails()
     assert!(progress.starts_with("using the last digest") && progress.contains("503"), "{progress}");
 
     // A tag that was deleted is not a failure of the registry.
-    (0..2).for_each(|_| proxy.spoil("/manifests/", Fault::Status("404 Not Found")));
+    for _ in 0..2 {
+        proxy.spoil("/manifests/", Fault::Status("404 Not Found"));
+    }
     cell.assert_refused(&image, "404");
 }
 
@@ -76,8 +78,8 @@ fn a_pull_waits_for_a_registry_that_is_overloaded_cuts_or_stalls() {
         (None, vec![Fault::Stall(forever)], "the registry sent no data for 5 s"),
     ];
     let pulls = cases.into_iter().enumerate().map(|(index, (path, faults, reason))| {
-        let (proxy, layer) =
-            (Proxy::start(&cell.registry), Tar::new().file("index", index.to_string()).bytes());
+        let proxy = Proxy::start(&cell.registry);
+        let layer = Tar::new().file("index", index.to_string()).bytes();
         for fault in faults {
             proxy.spoil(path.unwrap_or(&blob_path(&layer)), fault);
         }
@@ -112,7 +114,8 @@ fn an_unknown_damaged_or_foreign_image_is_refused_with_the_reason() {
     cell.assert_refused(&unknown, "manifest unknown");
     cell.assert_refused("Not an image", "the name may have only");
 
-    let (proxy, layers) = (Proxy::start(&cell.registry), [Tar::new().file("a", "a").bytes()]);
+    let proxy = Proxy::start(&cell.registry);
+    let layers = [Tar::new().file("a", "a").bytes()];
     let native = cell.push("app", &layers);
     proxy.spoil(&blob_path(&layers[0]), Fault::Damage);
     cell.assert_refused(&proxy.route(&native), "Digest did not match");
@@ -123,10 +126,12 @@ fn an_unknown_damaged_or_foreign_image_is_refused_with_the_reason() {
     cell.assert_refused(&foreign, "select them with 'where'");
     let index = |tag: &str, members: &[(&str, &serde_json::Value)]| {
         let manifests = members.iter().map(|(image, platform)| {
-            let (kind, digest) = ("application/vnd.oci.image.manifest.v1+json", cell.registry.digest(image));
+            let kind = "application/vnd.oci.image.manifest.v1+json";
+            let digest = cell.registry.digest(image);
             json!({"mediaType": kind, "size": 1, "digest": digest, "platform": platform})
         });
-        let (kind, manifests) = ("application/vnd.oci.image.index.v1+json", manifests.collect::<Vec<_>>());
+        let kind = "application/vnd.oci.image.index.v1+json";
+        let manifests = manifests.collect::<Vec<_>>();
         let index = json!({"schemaVersion": 2, "mediaType": kind, "manifests": manifests});
         cell.registry.publish(tag, index.to_string().as_bytes())
     };

@@ -28,7 +28,8 @@ fn a_layer_is_downloaded_once_and_a_slow_pull_delays_no_other_image() {
     let Some(cell) = Cell::new() else { return };
     let proxy = Proxy::start(&cell.registry);
     let push = |name: &str, layers: &[Vec<u8>]| proxy.route(&cell.push(name, layers));
-    let (base, top) = (layer("base", 1), layer("top", 1));
+    let base = layer("base", 1);
+    let top = layer("top", 1);
     let slow = push("slow", std::slice::from_ref(&base));
     let (release, released) = mpsc::channel();
     proxy.spoil(&blob_path(&base), Fault::Stall(released));

@@ -31,7 +31,8 @@ fn shell(cell: &Cell, script: &str) {
 fn a_present_image_costs_no_pull_with_a_login_or_a_credential_helper() {
     let Some(mut cell) = Cell::new() else { return };
     cell.registry = Registry::start_with_login();
-    let (home, (proxy, host, image)) = (cell.dir.path().to_owned(), serve(&cell));
+    let home = cell.dir.path().to_owned();
+    let (proxy, host, image) = serve(&cell);
     fs::write(home.join("login"), r#"{"Username": "user", "Secret": "secret"}"#).unwrap();
     shell(&cell, r"printf '#!/bin/sh\ncat ~/login' >docker-credential-test; chmod 755 docker-*");
     cell.store.auth_file = Some(home.join("auth.json"));

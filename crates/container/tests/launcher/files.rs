@@ -46,7 +46,9 @@ fn the_upper_of_127_layers_hide_the_lower_ones() {
 #[test]
 fn a_volume_gets_the_files_of_the_image_and_of_the_manifest() {
     let Some(cell) = Cell::new(NOBODY) else { return };
-    let (data, fresh, secrets) = (cell.dir("data"), cell.dir("fresh"), cell.dir("secrets"));
+    let data = cell.dir("data");
+    let fresh = cell.dir("fresh");
+    let secrets = cell.dir("secrets");
     fs::write(secrets.join("key"), "secret\n").unwrap();
     let run = |conf: &str, script: &str| {
         let mut launch = cell.launch("box", script);
@@ -80,7 +82,8 @@ fn a_volume_gets_the_files_of_the_image_and_of_the_manifest() {
 #[test]
 fn a_mount_hides_what_is_below_it_and_changes_nothing_there() {
     let Some(cell) = Cell::new(NOBODY) else { return };
-    let (data, secrets) = (cell.dir("data"), cell.dir("secrets"));
+    let data = cell.dir("data");
+    let secrets = cell.dir("secrets");
     fs::write(secrets.join("key"), "secret\n").unwrap();
     let script =
         "cat /data/seed /www/conf/a && ls /www && stat -c '%a %u' /www/conf/a /www/empty /key /scratch &&
@@ -158,7 +161,9 @@ fn a_container_gets_its_sysctls_groups_devices_and_limit_of_processes() {
 fn root_in_a_container_cannot_read_the_files_of_the_cell() {
     for user in [ROOT, NOBODY] {
         let Some(cell) = Cell::new(user) else { return };
-        let (host, own, other) = (cell.dir("host"), cell.dir("own"), cell.dir("other"));
+        let host = cell.dir("host");
+        let own = cell.dir("own");
+        let other = cell.dir("other");
         fs::set_permissions(&host, Permissions::from_mode(0o777)).unwrap();
         for (name, mode) in [("key", 0o660), ("public", 0o644)] {
             fs::write(host.join(name), "text").unwrap();

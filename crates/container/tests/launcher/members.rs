@@ -93,7 +93,8 @@ pub(super) fn connect(caller: &Process, address: Ipv4Addr, listener: &TcpListene
 /// Sends a megabyte each way.
 pub(super) fn talk([a, b]: &[TcpStream; 2]) {
     for (mut from, mut to) in [(a, b), (b, a)] {
-        let (sent, mut received) = (Vec::from_iter((0..=250).cycle().take(1 << 20)), vec![0; 1 << 20]);
+        let sent = Vec::from_iter((0..=250).cycle().take(1 << 20));
+        let mut received = vec![0; 1 << 20];
         to.set_read_timeout(Some(PATIENCE)).and_then(|()| from.set_write_timeout(Some(PATIENCE))).unwrap();
         thread::scope(|scope| {
             scope.spawn(|| from.write_all(&sent).unwrap());
@@ -117,7 +118,8 @@ fn members_reach_each_other_at_their_own_addresses_before_they_are_healthy() {
     let caller = cell.start(&launch(&cell, &web, &["net"]));
     assert_eq!(cell.run("web1", "hostname -i"), "172.17.2.1\n");
     for member in [near, far] {
-        let (callee, address) = (cell.start(&launch(&cell, &member, &["net"])), member.address);
+        let callee = cell.start(&launch(&cell, &member, &["net"]));
+        let address = member.address;
         assert_eq!(
             [&member.names[0], &member.host].map(|name| resolve(&cell, "web1", name)),
             [Some(address); 2]
@@ -146,7 +148,8 @@ fn a_cached_address_leads_to_each_successor_and_open_connections_stay() {
     let Some(cell) = Cell::new(NOBODY) else { return };
     let proxy = instance("proxy", 1);
     let caller = cell.start(&launch(&cell, &proxy, &["net"]));
-    let (cached, mut old) = (instance("web", 2).address, None::<([TcpStream; 2], Process)>);
+    let cached = instance("web", 2).address;
+    let mut old = None::<([TcpStream; 2], Process)>;
     for number in [2, 3, 10, 4] {
         let web = instance("web", number);
         let callee = cell.start(&launch(&cell, &web, &["net"]));
@@ -155,7 +158,9 @@ fn a_cached_address_leads_to_each_successor_and_open_connections_stay() {
         // Any query makes the launcher read the file.
         assert_eq!(resolve(&cell, "proxy1", "web"), Some(web.address));
         let first = connect(&caller, cached, &listener);
-        old.take().into_iter().for_each(|(ends, _launcher)| talk(&ends));
+        for (ends, _launcher) in old.take() {
+            talk(&ends);
+        }
         if number < 10 {
             await_bridge(&cell, "proxy1", cached);
         }
@@ -237,15 +242,20 @@ fn ten_thousand_connections_reach_a_member_and_as_many_as_descriptors_allow_its_
     let caller = cell.start(&launch(&cell, &web, &["net"]));
     let callee = cell.start(&Launch { ports: ports.into(), ..launch(&cell, &db, &["net"]) });
     let listeners = inside(&callee, || ports.map(|port| TcpListener::bind(port.listen).unwrap()));
-    listeners.iter().for_each(|listener| rustix::net::listen(listener, 4096).unwrap());
-    listeners.iter().for_each(|listener| listener.set_nonblocking(true).unwrap());
+    for listener in listeners.iter() {
+        rustix::net::listen(listener, 4096).unwrap();
+    }
+    for listener in listeners.iter() {
+        listener.set_nonblocking(true).unwrap();
+    }
     let hold = |to: Ipv4Addr, count| {
         let clients = Vec::from_iter((0..count).map(|n| TcpStream::connect((to, PORTS[n % 3])).unwrap()));
-        (0..count)
-            .for_each(|n| until("the call", || listeners[n % 3].accept().ok()).0.write_all(b"!").unwrap());
-        clients.iter().for_each(|mut client| {
+        for n in 0..count {
+            until("the call", || listeners[n % 3].accept().ok()).0.write_all(b"!").unwrap();
+        }
+        for mut client in clients.iter() {
             client.set_read_timeout(Some(PATIENCE)).and_then(|()| client.read_exact(&mut [0])).unwrap();
-        });
+        }
     };
     inside(&caller, || hold(db.address, 10_000));
     hold(ADDRESS.parse().unwrap(), relayed);

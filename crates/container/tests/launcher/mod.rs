@@ -68,7 +68,8 @@ fn a_stop_sends_the_stop_signal_and_keeps_the_network() {
     let script =
         "trap 'ip -o link show eth0 | cut -d: -f2 | cut -d@ -f1; exit 3' USR2; echo ready; read -r never";
     let mut launch = cell.launch("box", script);
-    (launch.container.stop_signal, launch.container.stdin) = ("SIGUSR2".into(), true);
+    launch.container.stop_signal = "SIGUSR2".into();
+    launch.container.stdin = true;
     let mut launcher = cell.start(&launch);
     assert_eq!(launcher.line(), "ready");
     for signal in [Signal::SIGUSR1, Signal::SIGTERM] {

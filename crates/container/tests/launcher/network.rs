@@ -26,8 +26,8 @@ const REQUEST: &[u8] = b"GET /cgi-bin/who HTTP/1.0\r\n\r\n";
 
 /// The last line of the response.
 fn call(address: (&str, u16), request: &[u8]) -> Result<String, ErrorKind> {
-    let (mut stream, mut response) =
-        (TcpStream::connect(address).map_err(|error| error.kind())?, String::new());
+    let mut stream = TcpStream::connect(address).map_err(|error| error.kind())?;
+    let mut response = String::new();
     stream
         .write_all(request)
         .and_then(|()| stream.read_to_string(&mut response))
@@ -118,7 +118,8 @@ fn a_container_reaches_neither_loopback_nor_link_local_addresses() {
 
 /// Starts a DNS server that has one address for all names. With 0.0.0.0 it fails.
 fn resolver(listen: &str, address: Ipv4Addr) -> SocketAddr {
-    let (socket, mut buffer) = (UdpSocket::bind(listen).unwrap(), [0; 512]);
+    let socket = UdpSocket::bind(listen).unwrap();
+    let mut buffer = [0; 512];
     let listening = socket.local_addr().unwrap();
     thread::spawn(move || {
         while let Ok((length, client)) = socket.recv_from(&mut buffer) {

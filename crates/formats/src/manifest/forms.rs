@@ -34,7 +34,8 @@ pub fn task(tree: &Tree) -> Result<Extended<TaskCreate>, ParseError> {
 }
 
 pub fn versioned_lrp(tree: &Tree) -> Result<Extended<LrpManifest>, ParseError> {
-    let (of_own, of_extras) = (member_names::<OwnMembers>(), member_names::<Extras>());
+    let of_own = member_names::<OwnMembers>();
+    let of_extras = member_names::<Extras>();
     let lrp = expanded(tree, &[of_own, of_extras].concat(), ShortForms::expand_lrp)?;
     let known = lrp_fields();
     let own = value::read(tree, &known)?;

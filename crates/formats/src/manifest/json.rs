@@ -77,7 +77,8 @@ fn wants_string(text: &str, mut path: &Path<'_>) -> bool {
             }
             Path::Item(parent, _) => (parent, Value::List(vec![tree])),
         };
-        (path, tree) = (parent, Tree::new(value, OUTSIDE));
+        path = parent;
+        tree = Tree::new(value, OUTSIDE);
     }
 }
 

@@ -71,7 +71,8 @@ impl SpecReader {
     }
 
     pub(super) fn note_rule(&mut self, level: Level, rule: Rule, at: Position, message: String) {
-        let (sequence, node) = (self.sequence.clone(), self.node.clone());
+        let sequence = self.sequence.clone();
+        let node = self.node.clone();
         self.errors += usize::from(level == Level::Error);
         self.problems.push(Problem { level, rule, at, sequence, node, message });
     }

@@ -102,7 +102,9 @@ pub(super) fn find_lists(
         let expanded = node.args.iter().filter(|arg| taken.contains(&*arg.to)).chain(&node.each);
         lists.extend(expanded.map(|arg| &*arg.from).filter(|arg| !node.setters.contains_key(*arg)));
     }
-    built.args.iter_mut().for_each(|arg| arg.is_list = lists.contains(&*arg.name));
+    for arg in &mut built.args {
+        arg.is_list = lists.contains(&*arg.name);
+    }
     let Some(args) = &body.args else { return };
     // All callers of a sequence that is not a request may pass its optional arg.
     let optional = items(args.optional.as_ref()).filter(|_| built.is_request);

@@ -95,7 +95,8 @@ fn check_inputs(
     findings: &mut SequenceFindings<'_>,
 ) {
     if let Some(condition) = node.condition.as_ref().filter(|arg| !inputs.has(place, &arg.value)) {
-        let (arg, help) = (&condition.value, inputs.help(place, &condition.value));
+        let arg = &condition.value;
+        let help = inputs.help(place, &condition.value);
         let message = format!("'if: {arg}': job arg {arg} is not set{help}");
         findings.error(Rule::G1, condition.at, message);
     }

@@ -60,17 +60,19 @@ pub(super) fn check(
                 Some(called) if knows_all => wrong_args(call, called),
                 _ => unknown(&call.called).into_iter().collect(),
             };
-            problems.into_iter().for_each(|problem| add(level_for(&call.called), Rule::P4, call.at, problem));
+            for problem in problems {
+                add(level_for(&call.called), Rule::P4, call.at, problem);
+            }
         }
         for awaited in &mentions.awaited {
-            unknown(&awaited.value)
-                .into_iter()
-                .for_each(|problem| add(level_for(&awaited.value), Rule::P4, awaited.at, problem));
+            if let Some(problem) = unknown(&awaited.value) {
+                add(level_for(&awaited.value), Rule::P4, awaited.at, problem);
+            }
         }
         for call in &mentions.job_types {
-            wrong_job(call, jobs)
-                .into_iter()
-                .for_each(|(rule, problem)| add(Level::Error, rule, call.at, problem));
+            for (rule, problem) in wrong_job(call, jobs) {
+                add(Level::Error, rule, call.at, problem);
+            }
         }
         for lock in &mentions.locks {
             let (max, first) = locks.entry(&lock.value.name).or_insert((lock.value.max, file));
@@ -84,7 +86,8 @@ pub(super) fn check(
 }
 
 fn leads_to(calls: &BTreeMap<&str, BTreeSet<&str>>, from: &str, to: &str) -> bool {
-    let (mut seen, mut left) = (BTreeSet::new(), vec![from]);
+    let mut seen = BTreeSet::new();
+    let mut left = vec![from];
     while let Some(name) = left.pop() {
         if seen.insert(name) {
             left.extend(calls.get(name).into_iter().flatten());

@@ -36,7 +36,9 @@ pub(super) fn order_nodes<'a>(
     let before: Vec<Vec<usize>> = nodes.iter().map(known).collect();
     let mut after = vec![Vec::new(); nodes.len()];
     for (place, deps) in before.iter().enumerate() {
-        deps.iter().for_each(|dep| after[*dep].push(place));
+        for dep in deps {
+            after[*dep].push(place);
+        }
     }
     let order = sorted(&before, &after);
     if order.len() == nodes.len() {

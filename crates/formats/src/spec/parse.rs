@@ -234,7 +234,8 @@ fn quoting_hint(line: &str) -> &'static str {
 
 fn read_sequences(tree: &Tree, file: &Arc<str>, parsed: &mut ParsedSpecs, reader: &mut SpecReader) {
     for (name, tree) in sequences(tree, reader) {
-        let (at, name) = (name.at, Arc::<str>::from(name.value.as_str()));
+        let at = name.at;
+        let name = Arc::<str>::from(name.value.as_str());
         // Specs that an older release accepted keep their meaning.
         if parsed.strict_level == Level::Warning {
             parsed.steps.remove(&name);

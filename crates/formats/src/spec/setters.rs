@@ -14,7 +14,9 @@ use super::{Node, NodeWork};
 pub(super) fn by_arg(nodes: &[Node]) -> BTreeMap<Arc<str>, Vec<usize>> {
     let mut setters = BTreeMap::<_, Vec<_>>::new();
     for (place, node) in nodes.iter().enumerate() {
-        node.sets.iter().for_each(|set| setters.entry(set.to.clone()).or_default().push(place));
+        for set in &node.sets {
+            setters.entry(set.to.clone()).or_default().push(place);
+        }
     }
     setters
 }

@@ -225,7 +225,9 @@ impl SpecReader {
         });
         let template =
             Template::parse(&text).inspect_err(|reason| self.fail(Rule::P3, tree.at, reason)).ok()?;
-        template.expressions().flat_map(check).for_each(|problem| self.fail(Rule::P4, tree.at, problem));
+        for problem in template.expressions().flat_map(check) {
+            self.fail(Rule::P4, tree.at, problem);
+        }
         Some(template)
     }
 

@@ -11,7 +11,8 @@ pub fn describe(text: &[u8], error: &Error) -> String {
     if text.trim_ascii().is_empty() {
         return "the text is empty".to_owned();
     }
-    let (line, column) = (error.line(), error.column());
+    let line = error.line();
+    let column = error.column();
     let message = error.to_string();
     let Some(reason) = message.strip_suffix(&format!(" at line {line} column {column}")) else {
         return message;
@@ -49,7 +50,8 @@ enum PathSegment<'a> {
 /// The path of the last field in `read`, such as `env[0].name`.
 fn member_after(read: &[u8]) -> String {
     let mut places = Vec::new();
-    let (mut string, mut at) = (&read[..0], 0);
+    let mut string = &read[..0];
+    let mut at = 0;
     while let Some(byte) = read.get(at) {
         at += 1;
         match byte {

@@ -109,7 +109,9 @@ impl TreeBuilder<'_> {
         depth: usize,
         alias: Option<Position>,
     ) -> Result<Vec<(Text, Tree)>, ParseError> {
-        let (mut entries, mut merged, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let mut entries = Vec::new();
+        let mut merged = Vec::new();
+        let mut seen = BTreeSet::new();
         while let Some(key) = self.tree(next, depth, alias)? {
             let name = match (key.literal(), &key.value) {
                 (Some(name), _) => Text { value: name.to_owned(), at: key.at },
@@ -188,7 +190,8 @@ fn merge(value: Tree, merged: &mut Vec<(Text, Tree)>) -> Result<(), ParseError> 
         Value::Null => {}
         Value::List(items) => items.into_iter().try_for_each(|item| merge(item, merged))?,
         Value::Mapping(entries) => {
-            let (start, mut seen) = (merged.len(), BTreeSet::new());
+            let start = merged.len();
+            let mut seen = BTreeSet::new();
             merged.extend(entries.into_iter().rev().filter(|(key, _)| seen.insert(key.value.clone())));
             merged[start..].reverse();
         }
@@ -207,7 +210,8 @@ pub(crate) fn alias_bytes(text: &str) -> usize {
     let mut anchored = BTreeMap::new();
     // The anchor of each open list or mapping, and the size of the text before it.
     let mut open = Vec::new();
-    let (mut size, mut of_aliases) = (0_usize, 0_usize);
+    let mut size = 0_usize;
+    let mut of_aliases = 0_usize;
     for (event, _) in Parser::new_from_str(text.trim_start_matches('\u{feff}')).map_while(Result::ok) {
         let bytes = match event {
             Event::Scalar(value, _, anchor, _) => {

@@ -25,7 +25,8 @@ pub(crate) struct Style {
 
 impl Style {
     pub(super) fn of(source: &str, bytes: Range<usize>) -> Option<Self> {
-        let (before, after) = (source.get(..bytes.start)?, source.get(bytes.end..)?);
+        let before = source.get(..bytes.start)?;
+        let after = source.get(bytes.end..)?;
         let written = source.get(bytes)?;
         let has_lines = written.trim().contains('\n');
         let comment = after.trim_start_matches([' ', '\t']).strip_prefix('#').filter(|_| !has_lines);

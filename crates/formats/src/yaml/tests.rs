@@ -46,7 +46,9 @@ fn scalars_of_stored_specs_keep_their_types() {
     let words = "True yEs N off ~ NULL 1.10 010 0XfF .inf -.Inf .nan inf nan 1e999 1:30 '1' \"no\" YQ== \
                  18446744073709551615 18446744073709551616 -0x8000000000000001 [a]";
     for tag in ["", "!", "!!str", "!str", "!!int", "!!float", "!!bool", "!!null", "!!binary", "!own"] {
-        words.split(' ').for_each(|word| assert_read_as_in_0_3(&format!("{tag} {word}")));
+        for word in words.split(' ') {
+            assert_read_as_in_0_3(&format!("{tag} {word}"));
+        }
     }
 }
 

@@ -46,11 +46,14 @@ impl EventLoop {
         let instances = Instances::restore(&defaults, state.instances, &mut files)?;
         let mut event_loop = Self::new(defaults, lock, instances, None, Some(service))?;
         if let Some(SavedTries { kept, kept_in, running, ended }) = state.tries {
-            (event_loop.kept, event_loop.kept_in) = (kept, kept_in);
+            event_loop.kept = kept;
+            event_loop.kept_in = kept_in;
             for (key, child) in running {
                 event_loop.register.enter(key, Child::restore(child, &mut files)?);
             }
-            ended.into_iter().for_each(|key| event_loop.register.enter_ended(key));
+            for key in ended {
+                event_loop.register.enter_ended(key);
+            }
         }
         event_loop.serve(UnixStream::from(files.take(state.node)?));
         log_line(format_args!("continuing with a new binary"));
@@ -61,8 +64,9 @@ impl EventLoop {
     pub(super) fn await_successor(&mut self) {
         match Service::listen(&self.defaults.data, SUCCESSOR_WAIT) {
             Ok(service) => {
-                (self.service, self.awaits_successor, self.kept) =
-                    (Some(service), true, KeptTries::default());
+                self.service = Some(service);
+                self.awaits_successor = true;
+                self.kept = KeptTries::default();
             }
             Err(error) => {
                 log_line(format_args!("cannot keep the instances for the next incarnation: {error}"));

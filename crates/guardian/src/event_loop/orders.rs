@@ -27,7 +27,11 @@ impl EventLoop {
         let Some(link) = &mut self.link else { return };
         link.flush();
         match link.receive(buffer) {
-            Ok(messages) => messages.into_iter().for_each(|message| self.handle(message)),
+            Ok(messages) => {
+                for message in messages {
+                    self.handle(message);
+                }
+            }
             Err(error) => log_line(format_args!("cannot decode a message of the node: {error}")),
         }
     }
@@ -205,7 +209,9 @@ impl EventLoop {
             service.note_instance_run();
         }
         let (response, events) = self.instances.start(&mut self.keepers, &self.defaults, &incarnation, spec);
-        events.iter().for_each(|event| self.send(event));
+        for event in &events {
+            self.send(event);
+        }
         response
     }
 

@@ -115,7 +115,9 @@ impl EventLoop {
             self.keepers = KeeperPool::default();
             self.kept.detach(&self.lease, BootTime::now());
             let ended = self.register.all_running_mut().filter(|(key, _)| !self.kept.contains(key));
-            ended.for_each(|(_, child)| child.condemn());
+            for (_, child) in ended {
+                child.condemn();
+            }
         }
         if self.purge.is_none_or(|purge| purge.spared < spared) {
             self.purge = Some(Purge { spared, next_sweep: BootTime(0) });

@@ -340,7 +340,9 @@ impl Instance {
     pub(crate) fn stop(&mut self, question: QuestionId, kill_at: BootTime) {
         if self.ended_for.is_none() {
             self.kill_at = Some(kill_at);
-            self.running_inside().for_each(|keeper| KeeperOrder::Stop.send(keeper));
+            for keeper in self.running_inside() {
+                KeeperOrder::Stop.send(keeper);
+            }
         }
         self.ended_for.get_or_insert_default().push(question);
     }
@@ -359,7 +361,9 @@ impl Instance {
 
     fn kill(&mut self) {
         self.kill_at = None;
-        self.keepers().for_each(|keeper| KeeperOrder::EndAll.send(keeper));
+        for keeper in self.keepers() {
+            KeeperOrder::EndAll.send(keeper);
+        }
     }
 
     /// The keepers of its own processes that run.
@@ -391,7 +395,9 @@ impl Instance {
     /// response.
     pub(crate) fn close(self, recorder: &Recorder) -> Vec<QuestionId> {
         drop(self.streams);
-        self.outputs.into_iter().for_each(|directory| recorder.close(directory));
+        for directory in self.outputs {
+            recorder.close(directory);
+        }
         if let Some(cgroup) = self.cgroup {
             cgroup.remove();
         }

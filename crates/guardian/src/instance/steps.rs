@@ -56,7 +56,8 @@ mod tests {
     #[test]
     fn time_counts_from_the_first_question() {
         let mut steps = Steps::default();
-        let (one, other) = (StepId::ROOT.child(1), StepId::ROOT.child(2));
+        let one = StepId::ROOT.child(1);
+        let other = StepId::ROOT.child(2);
         let asked = [(one, 5), (one, 8), (other, 9), (one, 25)];
         let times = asked.map(|(step, now)| steps.since(step, BootTime(now)).as_nanos());
         assert_eq!(times, [0, 3, 0, 20]);

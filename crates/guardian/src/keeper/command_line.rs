@@ -50,7 +50,8 @@ impl CommandLine {
             vec![c_string(&words[0])?]
         };
         let assignments = environment.iter().map(|(name, value)| [*name, *value].join(OsStr::new("=")));
-        let (arguments, environment) = (CStrings::of(words.iter().cloned())?, CStrings::of(assignments)?);
+        let arguments = CStrings::of(words.iter().cloned())?;
+        let environment = CStrings::of(assignments)?;
         Ok(Self { paths, is_searched, arguments, environment })
     }
 

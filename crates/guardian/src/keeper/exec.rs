@@ -211,7 +211,8 @@ impl<'a> PreparedProgram<'a> {
 
     /// Turns this process into the program. Nothing below this function may allocate.
     fn execute(&self, failures: &PipeWriter) -> Result<Infallible, StartFailure> {
-        let (plan, Files { streams, network }) = (self.plan, self.files);
+        let plan = self.plan;
+        let Files { streams, network } = self.files;
         let setup = failed(StartStep::Setup);
         set_streams(streams.each_ref().map(AsFd::as_fd)).map_err(&setup)?;
         setsid().map_err(&setup)?;

@@ -125,7 +125,8 @@ fn serve() -> io::Result<Option<UnixStream>> {
 /// on this process.
 #[expect(unsafe_code, reason = "the C library has no fork with flags")]
 fn fork_sibling() -> nix::Result<i32> {
-    let (flags, none) = (libc::c_long::from(libc::CLONE_PARENT | libc::SIGCHLD), std::ptr::null::<u8>());
+    let flags = libc::c_long::from(libc::CLONE_PARENT | libc::SIGCHLD);
+    let none = std::ptr::null::<u8>();
     // SAFETY: without a new stack and `CLONE_VM`, this is a fork. The process has one thread, so no lock is
     // held. The C library keeps the old thread id, which matters only to locks that several threads share.
     let pid = unsafe { libc::syscall(libc::SYS_clone, flags, none, none, none, none) };

@@ -101,7 +101,8 @@ impl Launcher {
         if fs::read_dir("/proc/self/task").ok()?.count() != 1 {
             return None;
         }
-        let ((socket, its_end), keeper) = (UnixStream::pair().ok()?, Pid::this());
+        let (socket, its_end) = UnixStream::pair().ok()?;
+        let keeper = Pid::this();
         let ForkResult::Parent { child } = exec::fork_keeper().ok()? else {
             if confine(plan, user.as_ref(), keeper).is_err() {
                 process::exit(1);

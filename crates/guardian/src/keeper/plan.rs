@@ -87,7 +87,8 @@ impl ProgramPlan {
 
 /// Gives the scratch directory and the result of an isolated job to the node, whatever modes the job has set.
 fn hand_back(directory: &Path) -> io::Result<()> {
-    let (job, node) = (fs::metadata(directory)?.uid(), Some(geteuid().as_raw()));
+    let job = fs::metadata(directory)?.uid();
+    let node = Some(geteuid().as_raw());
     chown(directory, node, None)?;
     fs::set_permissions(directory, Permissions::from_mode(0o700))?;
     let flags = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK;

@@ -58,7 +58,8 @@ impl Task {
         let Some(files) = socket_files::receive(socket)? else { return Ok(None) };
         let mut files = files.into_iter();
         let mut next = || files.next().ok_or(io::ErrorKind::InvalidData);
-        let (report, mut plan) = (File::from(next()?), Vec::new());
+        let report = File::from(next()?);
+        let mut plan = Vec::new();
         File::from(next()?).read_to_end(&mut plan)?;
         let (survivors, plan) = postcard::from_bytes(&plan).map_err(io::Error::other)?;
         let files = Files { streams: [next()?, next()?, next()?], network: next().ok().map(File::from) };

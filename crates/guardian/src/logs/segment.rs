@@ -65,7 +65,8 @@ fn decode(mut records: &[u8]) -> impl Iterator<Item = (Timestamp, &[u8])> {
 pub(super) fn read(log: &Path, stream: Stream, after: u64, wanted: usize) -> io::Result<Vec<OutputPiece>> {
     let starts = list(log, stream)?;
     let first = starts.partition_point(|start| *start <= after).saturating_sub(1);
-    let (mut pieces, mut found) = (Vec::new(), 0);
+    let mut pieces = Vec::new();
+    let mut found = 0;
     for mut offset in starts.into_iter().skip(first) {
         let records = ignore_missing(fs::read(path(log, stream, offset)))?;
         for (at, bytes) in decode(&records) {

@@ -68,7 +68,8 @@ impl Spool {
         if bytes as u64 == total {
             self.push(move |store| store.begin(key));
         }
-        let (size, queued) = (bytes + size_of_val(&*pieces), Arc::clone(&self.queued_bytes));
+        let size = bytes + size_of_val(&*pieces);
+        let queued = Arc::clone(&self.queued_bytes);
         queued.fetch_add(size, Ordering::Relaxed);
         let forwarding = self.forwarding.clone();
         self.push(move |store| {

@@ -37,12 +37,14 @@ pub(super) struct LogStore {
 impl LogStore {
     /// Until the node sets a budget, only the disk limits it.
     pub(super) fn new(directory: LogDirectory) -> Self {
-        let (budget, open) = (u64::MAX, BTreeMap::new());
+        let budget = u64::MAX;
+        let open = BTreeMap::new();
         Self { directory, stream_bytes_max: LOG_BYTES_MAX, budget, room: 0, open, is_failing: false }
     }
 
     pub(super) fn set_budget(&mut self, bytes: u64) {
-        (self.budget, self.room) = (bytes, 0);
+        self.budget = bytes;
+        self.room = 0;
     }
 
     /// Removes an older log of this name. A cluster that was restored from a backup may repeat a try.
@@ -67,7 +69,9 @@ impl LogStore {
     }
 
     fn write(&mut self, log: &Path, pieces: &[OutputPiece]) -> io::Result<()> {
-        let (stream, offset, records) = (pieces[0].stream, pieces[0].start, segment::encode(pieces));
+        let stream = pieces[0].stream;
+        let offset = pieces[0].start;
+        let records = segment::encode(pieces);
         // After a failure it stays taken, so that the next write begins a segment at its own offset.
         let current = self.current(log, stream).take();
         let start =
@@ -106,7 +110,8 @@ impl LogStore {
     fn reserve(&mut self, bytes: u64) -> io::Result<()> {
         let disk = Space::at(&self.directory.0)?;
         // Logs give way well before the node refuses writes.
-        let (free, free_min) = (disk.free, 2 * disk.reserve());
+        let free = disk.free;
+        let free_min = 2 * disk.reserve();
         if bytes > self.room.min(free.saturating_sub(free_min)) {
             let logs = self.measure()?;
             let mut used: u64 = logs.iter().map(|(_, bytes, _)| bytes).sum();

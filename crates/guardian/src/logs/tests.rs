@@ -26,11 +26,14 @@ fn empty() -> (TempDir, LogDirectory, LogStore) {
 }
 
 fn write(store: &mut LogStore, request: u8, numbers: Range<u64>) {
-    numbers.for_each(|number| store.append(key(request), &[piece(Stream::Stdout, number)]));
+    for number in numbers {
+        store.append(key(request), &[piece(Stream::Stdout, number)]);
+    }
 }
 
 fn read_all(logs: &LogDirectory, request: u8) -> Vec<OutputPiece> {
-    let (mut all, mut after) = (Vec::new(), OutputPlace::default());
+    let mut all = Vec::new();
+    let mut after = OutputPlace::default();
     loop {
         let page = logs.read(key(request), after).unwrap();
         if page.is_empty() {
@@ -78,8 +81,12 @@ fn a_long_stream_keeps_its_start_and_its_end_also_across_writers() {
 fn the_budget_evicts_the_oldest_ended_log_and_then_drops_output() {
     let (_data, logs, mut store) = empty();
     store.set_budget(100 * segment::stored_bytes(&piece(Stream::Stdout, 0)) as u64);
-    (1..=3).for_each(|request| write(&mut store, request, 0..30));
-    (2..=3).for_each(|request| store.close(key(request)));
+    for request in 1..=3 {
+        write(&mut store, request, 0..30);
+    }
+    for request in 2..=3 {
+        store.close(key(request));
+    }
     let sizes = || [1, 2, 3, 4].map(|request| kept(&logs, request).len());
     write(&mut store, 4, 0..30);
     assert_eq!(sizes(), [30, 0, 30, 30]);
@@ -107,7 +114,9 @@ fn a_torn_record_is_a_gap() {
 #[test]
 fn pruning_removes_only_the_named_requests() {
     let (_data, logs, mut store) = empty();
-    (1..=2).for_each(|request| write(&mut store, request, 0..1));
+    for request in 1..=2 {
+        write(&mut store, request, 0..1);
+    }
     assert_eq!(logs.prune(&[key(1).0].into()).unwrap(), BTreeSet::from([key(2).0]));
     assert_eq!([1, 2].map(|request| kept(&logs, request).len()), [0, 1]);
 }

@@ -214,7 +214,9 @@ mod tests {
     fn lines_are_read_back_by_time_and_number() {
         let directory = tempfile::tempdir().unwrap();
         let mut writer = Writer::open(directory.path(), bounds(100)).unwrap();
-        (10..40).for_each(|number| writer.append(&record(number)).unwrap());
+        for number in 10..40 {
+            writer.append(&record(number)).unwrap();
+        }
         let read = |since: Option<u64>, tail| {
             let query = Query { since: since.map(Timestamp), tail, stream: None };
             let from = find(directory.path(), &query).unwrap();
@@ -250,13 +252,18 @@ mod tests {
     fn pages_are_bounded_and_meet() {
         let directory = tempfile::tempdir().unwrap();
         let mut writer = Writer::open(directory.path(), bounds(100)).unwrap();
-        (10..40).for_each(|number| writer.append(&record(number)).unwrap());
-        let (mut seen, mut next, mut pages) = (Vec::new(), Cursor::default(), 0);
+        for number in 10..40 {
+            writer.append(&record(number)).unwrap();
+        }
+        let mut seen = Vec::new();
+        let mut next = Cursor::default();
+        let mut pages = 0;
         loop {
             let page = read_from(directory.path(), next, 40).unwrap();
             assert!((1..=3).contains(&page.records.len()), "{page:?}");
             seen.extend(numbers(&page.records));
-            (next, pages) = (page.next, pages + 1);
+            next = page.next;
+            pages += 1;
             if page.is_last {
                 break;
             }
@@ -271,7 +278,9 @@ mod tests {
     fn the_oldest_files_go_first() {
         let directory = tempfile::tempdir().unwrap();
         let mut writer = Writer::open(directory.path(), bounds(3)).unwrap();
-        (10..40).for_each(|number| writer.append(&record(number)).unwrap());
+        for number in 10..40 {
+            writer.append(&record(number)).unwrap();
+        }
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 3);
         assert_eq!(numbers(&all(directory.path()).records), (25..40).collect::<Vec<_>>());
     }
@@ -281,7 +290,9 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let mut writer =
             Writer::open(directory.path(), Bounds { age_max: Duration::ZERO, ..bounds(100) }).unwrap();
-        (10..40).for_each(|number| writer.append(&record(number)).unwrap());
+        for number in 10..40 {
+            writer.append(&record(number)).unwrap();
+        }
         let left = numbers(&all(directory.path()).records);
         assert_eq!(left.last(), Some(&39));
         assert!(left.len() < 30, "{left:?}");

@@ -128,7 +128,8 @@ mod tests {
             ("5 err,7,x,%20y A b c", Some(7), Some("x, y")),
         ];
         for (line, version, event) in cases {
-            let (record, mut encoded) = (OutputRecord::decode(line).unwrap(), Vec::new());
+            let record = OutputRecord::decode(line).unwrap();
+            let mut encoded = Vec::new();
             assert_eq!((record.version, record.event.as_deref(), &*record.text), (version, event, "b c"));
             record.encode(&mut encoded);
             assert_eq!(encoded, format!("{line}\n").as_bytes());

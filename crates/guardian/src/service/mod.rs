@@ -88,8 +88,8 @@ impl Service {
     /// # Errors
     /// The directory cannot be used.
     pub(crate) fn listen(data: &Path, node_wait: Duration) -> io::Result<Self> {
-        let (origin, node_listener) =
-            (GuardianCommand::of_this_process()?, NodeListener::new(socket::listen(data)?));
+        let origin = GuardianCommand::of_this_process()?;
+        let node_listener = NodeListener::new(socket::listen(data)?);
         Ok(Self { node_listener, data: data.to_owned(), origin, node_wait, wait_until: None, rest: None })
     }
 

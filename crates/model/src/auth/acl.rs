@@ -55,7 +55,8 @@ impl Acl {
     pub fn of(rules: &[AclRule]) -> Self {
         let entry = |rule: &AclRule| {
             let grants = |operation: &str| rule.ops.iter().any(|granted| **granted == *operation);
-            let (start, stop) = (grants(AclRule::START), grants(AclRule::STOP));
+            let start = grants(AclRule::START);
+            let stop = grants(AclRule::STOP);
             AclEntry { role: Arc::clone(&rule.role), admin: rule.admin, start, stop }
         };
         Self(rules.iter().map(entry).collect())

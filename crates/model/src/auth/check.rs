@@ -23,7 +23,8 @@ fn check_all(auth: &Auth) -> Result<(), String> {
         }
     }
     for (id, origin) in auth.origins() {
-        let (child, parent) = (auth.token(id), auth.token(origin.parent));
+        let child = auth.token(id);
+        let parent = auth.token(origin.parent);
         let (Some(child), Some(parent)) = (child, parent) else {
             return Err(format!("token {id} or its parent {} is missing", origin.parent));
         };

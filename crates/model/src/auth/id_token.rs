@@ -90,17 +90,16 @@ impl<'a> IdToken<'a> {
             let kind = kind.as_str().unwrap_or_default().to_ascii_lowercase();
             OTHER_TYPES.contains(&kind.trim_start_matches("application/"))
         };
-        let (kinds, events) = (
-            [&token.header["typ"], &token.payload["typ"], &token.payload["token_use"]],
-            &token.payload["events"],
-        );
+        let kinds = [&token.header["typ"], &token.payload["typ"], &token.payload["token_use"]];
+        let events = &token.payload["events"];
         let other = kinds.into_iter().find(is_other).or(events.is_object().then_some(events)).map(shown);
         other.map_or(Ok(token), |kind| Err(IdTokenError::Type(kind)))
     }
 
     /// The issuer that has its `iss` and `aud`.
     pub fn issuer<'i>(&self, issuers: &'i [Issuer]) -> Result<&'i Issuer, IdTokenError> {
-        let (url, audience) = (&self.payload["iss"], &self.payload["aud"]);
+        let url = &self.payload["iss"];
+        let audience = &self.payload["aud"];
         let audiences = audience.as_array().map_or(std::slice::from_ref(audience), Vec::as_slice);
         let mut named = issuers.iter().filter(|issuer| *url == issuer.url).peekable();
         named.peek().ok_or_else(|| IdTokenError::Issuer(shown(url)))?;
@@ -234,7 +233,8 @@ impl<'a> IdToken<'a> {
             let digits = number(name)?;
             Some([vec![0; 32_usize.checked_sub(digits.len())?], digits].concat())
         };
-        let (message, signature) = (self.signed.as_bytes(), self.signature.as_slice());
+        let message = self.signed.as_bytes();
+        let signature = self.signature.as_slice();
         let verified = match (self.header["alg"].as_str()?, key["kty"].as_str()?, key["crv"].as_str()) {
             ("RS256", "RSA", _) => {
                 let key = RsaPublicKeyComponents { n: number("n")?, e: number("e")? };
@@ -260,10 +260,14 @@ fn flatten(name: &str, value: &Value, claims: &mut Claims) {
         Value::Null => {}
         // A grant must not combine the fields of different objects in a list.
         Value::Array(items) => {
-            items.iter().filter(|item| !item.is_object()).for_each(|item| flatten(name, item, claims));
+            for item in items.iter().filter(|item| !item.is_object()) {
+                flatten(name, item, claims);
+            }
         }
         Value::Object(fields) => {
-            fields.iter().for_each(|(field, value)| flatten(&format!("{name}.{field}"), value, claims));
+            for (field, value) in fields {
+                flatten(&format!("{name}.{field}"), value, claims);
+            }
         }
         Value::Bool(_) | Value::Number(_) | Value::String(_) => {
             let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);

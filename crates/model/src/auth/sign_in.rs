@@ -75,7 +75,8 @@ pub(super) fn create_code(auth: &Auth, now: Timestamp, create: &CreateCode) -> D
     let latest = by.expires_at.map(|end| end.before(Duration::from_nanos(1)));
     let ends_at = |wait| latest.map_or(now.after(wait), |latest| latest.min(now.after(wait)));
 
-    let (count, first) = (auth.children(parent).count(), auth.children(parent).min_by_key(|t| t.expires_at));
+    let count = auth.children(parent).count();
+    let first = auth.children(parent).min_by_key(|t| t.expires_at);
     let replaced =
         first.filter(|_| count >= CHILDREN_MAX).map(|token| AuthEvent::TokenRemoved { id: token.id });
     if replaced.is_none() && auth.tokens_len() >= TOKENS_MAX {
@@ -157,7 +158,9 @@ mod tests {
             let state = State { auth: self.auth.clone(), ..State::default() };
             let (response, events) = handle(&state, self.now, command)?;
             let mut sink = RowSink::new(1);
-            events.iter().for_each(|event| self.auth.evolve(event, &mut sink));
+            for event in &events {
+                self.auth.evolve(event, &mut sink);
+            }
             crate::auth::check(&self.auth).unwrap();
             Ok(response)
         }

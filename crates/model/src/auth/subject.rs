@@ -25,7 +25,7 @@ use crate::{
 pub(crate) fn request_of(command: &Command) -> Option<RequestId> {
     match command {
         Command::CreateRequest(create) => Some(create.id),
-        Command::CreateWithTerms(with_terms) => Some(with_terms.create.id),
+        Command::CreateWithTerms(with_policy) => Some(with_policy.create.id),
         Command::DecideApproval(decide) => Some(decide.request),
         Command::PauseRequest(pause) => Some(pause.request),
         Command::ResumeRequest(resume) => Some(resume.request),
@@ -42,9 +42,9 @@ pub(crate) fn subject(command: &Command, names: &MachineNames) -> String {
         Command::DeleteVariable { name, .. } => format!("removed variable {name}"),
         Command::SetSetting(setting) => format!("set {} to {}", setting.name(), setting.value()),
         Command::CreateRequest(create) => format!("started request {} ({})", create.id, create.request_type),
-        Command::CreateWithTerms(CreateWithTerms { create, terms, .. }) => {
+        Command::CreateWithTerms(CreateWithTerms { create, policy, .. }) => {
             let retried =
-                terms.retry_of.as_ref().map(|retry_of| format!(", which goes on with {}", retry_of.request));
+                policy.retry_of.as_ref().map(|retry_of| format!(", which goes on with {}", retry_of.request));
             format!("started request {} ({}){}", create.id, create.request_type, retried.unwrap_or_default())
         }
         Command::DecideApproval(decide) => {

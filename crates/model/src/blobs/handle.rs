@@ -115,7 +115,8 @@ fn check_room(state: &State, id: BlobId) -> Result<(), Rejection> {
     if id.bytes > BLOB_BYTES_MAX {
         return too_large("a blob", id.bytes, BLOB_BYTES_MAX);
     }
-    let (bytes, mut quota) = (state.blobs.bytes() + id.bytes, state.settings.blob_quota_bytes());
+    let bytes = state.blobs.bytes() + id.bytes;
+    let mut quota = state.settings.blob_quota_bytes();
     mutant!("blob-quota-ignored", quota = u64::MAX);
     if bytes > quota {
         sometimes!("the quota refuses a blob");

@@ -22,7 +22,8 @@ const BATCH_IMAGES: usize = 256;
 
 /// Adds the image, and reserves those of its blobs that no other image has, or that are lost.
 pub(super) fn declare(state: &State, at: Timestamp, new: &NewImage) -> Result<Vec<BlobEvent>, Rejection> {
-    let (store, known) = (&state.blobs, state.blobs.image(&new.id).ok());
+    let store = &state.blobs;
+    let known = state.blobs.image(&new.id).ok();
     let shared = store.iter().filter(|(_, blob)| blob.is_of_image());
     let shared: BTreeMap<_, _> = shared.map(|(id, _)| ((id.sha256, id.bytes), id)).collect();
     // The id of a removed blob never returns, so a late command cannot count its deleted files.
@@ -66,7 +67,9 @@ pub(super) fn remove(state: &State, id: &ImageId) -> Result<Vec<BlobEvent>, Blob
 
 /// Notes which images have no user, and removes those that have had none for long enough.
 pub fn sweep_images(state: &State, at: Timestamp) -> Vec<BlobEvent> {
-    let (users, mut events, mut expired) = (image_users::all(state), Vec::new(), BTreeSet::new());
+    let users = image_users::all(state);
+    let mut events = Vec::new();
+    let mut expired = BTreeSet::new();
     for (id, image) in state.blobs.images() {
         let is_used = users.contains_key(id);
         let least = if state.blobs.missing(image).next().is_some() { PUSH_TIME } else { Duration::ZERO };

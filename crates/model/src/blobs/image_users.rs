@@ -43,7 +43,7 @@ fn hashes_of(live: &LiveRequest) -> BTreeSet<[u8; 32]> {
     let values = maps.filter(|map| seen.insert(std::ptr::from_ref(*map))).flat_map(|map| map.values());
     let values = values.chain(live.created.args.iter().map(|arg| &arg.value));
     let mut hashes: BTreeSet<_> = values.flat_map(|value| hashes_in(value.as_str().as_bytes())).collect();
-    hashes.extend(hashes_in(&encoding::encode(&live.terms)));
+    hashes.extend(hashes_in(&encoding::encode(&live.policy)));
     hashes
 }
 
@@ -101,7 +101,7 @@ fn find(state: &State, counts: impl Fn(&Stack) -> bool) -> BTreeMap<ImageId, Vec
     for live in state.requests.iter() {
         mutant!("used-image-removed", break);
         for image in hashes_of(live).iter().filter_map(|hash| by_hash.get(hash)).flatten() {
-            add(image, live.terms.project.as_deref(), format!("request {}", live.root()));
+            add(image, live.policy.project.as_deref(), format!("request {}", live.root()));
         }
     }
     for (path, text) in state.specs.current().into_iter().flat_map(|version| state.specs.files(version)) {

@@ -166,9 +166,9 @@ impl Blobs {
     /// A retry inherits the blobs of its request. The end of a request starts their retention.
     pub(crate) fn follow_request(&mut self, event: &WorkflowEvent, sink: &mut RowSink) {
         match event {
-            WorkflowEvent::RequestCreated { request, terms, .. } if terms.parent.is_none() => {
+            WorkflowEvent::RequestCreated { request, policy, .. } if policy.parent.is_none() => {
                 mutant!("retry-keeps-no-artifacts", return);
-                if let Some(retry_of) = &terms.retry_of {
+                if let Some(retry_of) = &policy.retry_of {
                     self.change(self.of_request(retry_of.request), sink, |blob| {
                         blob.requests.insert(request.id);
                     });
@@ -240,8 +240,12 @@ impl Blobs {
 
     /// Writes every row as if it were new.
     pub(crate) fn dump(&self, sink: &mut RowSink) {
-        self.iter().for_each(|(id, blob)| sink.replace(&row_key(id), None, Some(blob)));
-        self.images().for_each(|(id, image)| sink.replace(&image_key(id), None, Some(image)));
+        for (id, blob) in self.iter() {
+            sink.replace(&row_key(id), None, Some(blob));
+        }
+        for (id, image) in self.images() {
+            sink.replace(&image_key(id), None, Some(image));
+        }
     }
 }
 

@@ -82,7 +82,8 @@ mod tests {
         ] {
             let candidate = |text: &str| {
                 let words = Vec::from_iter(text.split(' ').map(String::from));
-                let (is_own, expires_at) = (words.len() > 2, Timestamp(words[1].parse().unwrap()));
+                let is_own = words.len() > 2;
+                let expires_at = Timestamp(words[1].parse().unwrap());
                 let names = if is_own { &words[2..] } else { &words[..1] }.iter().cloned().collect();
                 Candidate { host: words[0].clone(), names, expires_at, is_own }
             };

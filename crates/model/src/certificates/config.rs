@@ -101,8 +101,8 @@ impl Config {
         } else if given.tls_offload && trusted.is_empty() {
             return Err("tls_offload needs the address of the load balancer in trusted_proxies".to_owned());
         }
-        let (hooks_host, ui_host) =
-            (host("hooks_host", &given.hooks_host)?, host("ui_host", &given.ui_host)?);
+        let hooks_host = host("hooks_host", &given.hooks_host)?;
+        let ui_host = host("ui_host", &given.ui_host)?;
         let tcp_ports = tcp_ports(&given)?;
         let closes_plain_ports = given.close_plain_ports;
         let IngressConfig { email, acme_directory, acme_ca, http_port, https_port, tls_offload, .. } = given;
@@ -138,12 +138,17 @@ impl Config {
 impl From<Config> for IngressConfig {
     fn from(config: Config) -> Self {
         let mut shown = Self::default();
-        (shown.email, shown.acme_directory, shown.acme_ca) =
-            (config.email, config.acme_directory, config.acme_ca);
-        (shown.internal_domains, shown.acme_domains) = (config.internal_domains, config.acme_domains);
-        (shown.http_port, shown.https_port) = (config.http_port, config.https_port);
-        (shown.trusted_proxies, shown.tls_offload) = (config.trusted_proxies, config.tls_offload);
-        (shown.hooks_host, shown.ui_host) = (config.hooks_host, config.ui_host);
+        shown.email = config.email;
+        shown.acme_directory = config.acme_directory;
+        shown.acme_ca = config.acme_ca;
+        shown.internal_domains = config.internal_domains;
+        shown.acme_domains = config.acme_domains;
+        shown.http_port = config.http_port;
+        shown.https_port = config.https_port;
+        shown.trusted_proxies = config.trusted_proxies;
+        shown.tls_offload = config.tls_offload;
+        shown.hooks_host = config.hooks_host;
+        shown.ui_host = config.ui_host;
         shown.tcp_ports = config.tcp_ports;
         shown.close_plain_ports = config.closes_plain_ports;
         shown

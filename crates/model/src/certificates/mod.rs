@@ -167,7 +167,9 @@ impl Certificates {
     /// Writes every row as if it were new.
     pub(crate) fn dump(&self, sink: &mut RowSink) {
         sink.replace(&Key::new(Table::Ingress), None, self.setup.as_ref());
-        self.iter().for_each(|(host, record)| sink.replace(&row_key(host), None, Some(record)));
+        for (host, record) in self.iter() {
+            sink.replace(&row_key(host), None, Some(record));
+        }
     }
 
     /// Compares the rows with the secrets of the ingress.

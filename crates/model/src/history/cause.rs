@@ -127,7 +127,8 @@ fn of_lrp(event: &LrpEvent) -> Option<LrpCommand> {
             LrpCommand::Desire(Arc::new(Desire { guid, definition, changeable, draw: 0 }))
         }
         LrpEvent::DesiredChanged { after, .. } => {
-            let (guid, update) = (after.guid.clone(), Update::default());
+            let guid = after.guid.clone();
+            let update = Update::default();
             LrpCommand::Update(Box::new(UpdateDesired { guid, update, draw: 0, if_tag: None }))
         }
         LrpEvent::DesiredRemoved(desired) => LrpCommand::Remove { guid: desired.guid.clone(), if_tag: None },
@@ -138,7 +139,8 @@ fn of_lrp(event: &LrpEvent) -> Option<LrpCommand> {
 fn of_task(news: &TaskNews) -> Option<TaskCommand> {
     Some(match news {
         TaskNews::Created(task) => {
-            let (guid, definition) = (task.guid.clone(), Arc::default());
+            let guid = task.guid.clone();
+            let definition = Arc::default();
             TaskCommand::Desire(Arc::new(DesireTask { guid, definition }))
         }
         TaskNews::Changed { task, state: TaskState::Completed, .. } => {

@@ -140,7 +140,9 @@ struct Search<'a, W> {
 impl<W: Fn(&PublicEvent) -> bool> Search<'_, W> {
     /// The next wanted events in one direction, in the order of that direction.
     fn walk(&mut self, direction: Direction, limit: usize) -> Result<Vec<RecordedEvent>, LoadError> {
-        let (mut found, mut rows_left, mut bytes_left) = (Vec::new(), ROWS_MAX, FOUND_BYTES);
+        let mut found = Vec::new();
+        let mut rows_left = ROWS_MAX;
+        let mut bytes_left = FOUND_BYTES;
         let mut read = 0;
         while found.len() < limit && rows_left > 0 && bytes_left > 0 && read < READ_BYTES {
             let rows = self.read(direction, rows_left.min(ROWS_AT_ONCE));

@@ -83,7 +83,8 @@ impl History {
 
     /// Writes the row of a public event.
     fn record(&mut self, at: Timestamp, event: PublicEvent, sink: &mut RowSink) {
-        let (ordinal, event) = (sink.next_ordinal(), event.into());
+        let ordinal = sink.next_ordinal();
+        let event = event.into();
         sink.archive(&event_key(self.next), &EventRow { ordinal, at, event });
         self.next += 1;
     }
@@ -98,7 +99,9 @@ impl History {
     }
 
     pub(crate) fn evolve_trimmed(&mut self, below: u64, sink: &mut RowSink) {
-        (self.first..below).for_each(|number| sink.remove_archived(&event_key(number)));
+        for number in self.first..below {
+            sink.remove_archived(&event_key(number));
+        }
         mutant!("event-above-floor-removed", sink.remove_archived(&event_key(below)));
         self.first = below;
     }

@@ -300,17 +300,17 @@ fn of_workflow(event: &WorkflowEvent, state: &State) -> Option<PublicEvent> {
         | WorkflowEvent::TryEnded(_)
         | WorkflowEvent::ApprovalDecided { .. } => false,
         WorkflowEvent::RequestEnded { is_child, .. } => *is_child,
-        _ => state.requests.get(&event.request()).is_some_and(|live| live.terms.parent.is_some()),
+        _ => state.requests.get(&event.request()).is_some_and(|live| live.policy.parent.is_some()),
     };
     if is_of_child {
         return None;
     }
     Some(match event {
-        WorkflowEvent::RequestCreated { request, terms, .. } => PublicEvent::Request(RequestNews::Created {
+        WorkflowEvent::RequestCreated { request, policy, .. } => PublicEvent::Request(RequestNews::Created {
             request: request.id,
             request_type: request.request_type.clone(),
             user: request.user.clone(),
-            title: terms.title.clone(),
+            title: policy.title.clone(),
         }),
         WorkflowEvent::RequestOwned { request, owner, .. } => {
             PublicEvent::Request(RequestNews::Owned { request: *request, owner: owner.node })

@@ -97,7 +97,8 @@ impl StoredEvent {
                 Self::ActualCreated(key, presence, actual).of_versions(version, version)
             }
             LrpEvent::ActualChanged { key, presence, before, after } => {
-                let (old, new) = (before.version, after.version);
+                let old = before.version;
+                let new = after.version;
                 Self::ActualChanged(key, presence, Change { before, after }).of_versions(old, new)
             }
             LrpEvent::ActualRemoved { key, presence, actual } => {
@@ -222,7 +223,8 @@ mod tests {
                 attachment: None,
             })
         };
-        let (key, presence) = (ActualKey::new(&"web".parse().unwrap(), 0), Presence::Ordinary);
+        let key = ActualKey::new(&"web".parse().unwrap(), 0);
+        let presence = Presence::Ordinary;
         let changed = |before: u32, after: u32| LrpEvent::ActualChanged {
             key: key.clone(),
             presence,

@@ -18,7 +18,8 @@ pub const TRIMMED_MAX: u64 = 4_096;
 /// The number of the first event to keep. The events below it are beyond the limits in the settings, and one
 /// command may remove them. `None` if there are none.
 pub fn trim_below(state: &State, rows: &dyn RowReader, at: Timestamp) -> Result<Option<u64>, LoadError> {
-    let (first, next) = (state.history.first(), state.history.next());
+    let first = state.history.first();
+    let next = state.history.next();
     let too_many_below = next.saturating_sub(state.settings.events_max()).max(first);
     // Events are in the order of their times.
     let age_max = state.settings.event_age_max();
@@ -31,7 +32,8 @@ pub fn trim_below(state: &State, rows: &dyn RowReader, at: Timestamp) -> Result<
 
 /// Decides on `TrimEvents`. Events that were removed already are left out.
 pub(crate) fn trim(state: &State, below: u64) -> Result<Vec<Event>, Rejection> {
-    let (first, next) = (state.history.first(), state.history.next());
+    let first = state.history.first();
+    let next = state.history.next();
     if below > next.min(first + TRIMMED_MAX) {
         let what = "events that are kept and that one command removes".to_owned();
         return Err(Rejection::TooMany { what, count_max: TRIMMED_MAX.min(next - first) });

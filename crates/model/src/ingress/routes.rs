@@ -140,7 +140,8 @@ fn admit(
     let stays = |other: &DesiredRecord| other.guid != *guid || other.definition.domain == definition.domain;
     let owner = claimants(lrps, &route.site.host).find(|(_, other)| stays(other));
     if let Some((_, owner)) = owner.filter(|(_, owner)| owner.definition.domain != definition.domain) {
-        let (lrp, domain) = (owner.guid.to_string(), owner.definition.domain.clone());
+        let lrp = owner.guid.to_string();
+        let domain = owner.definition.domain.clone();
         return Err(RouteError::Taken { host: route.site.host, lrp, domain });
     }
     let fixed: BTreeSet<u16> =
@@ -157,7 +158,8 @@ fn admit(
 
 /// Refuses a manifest with a wrong entry in `routes.hosts`, or with a TCP port that it cannot get.
 pub(crate) fn check(state: &State, apply: &Apply) -> Result<(), Rejection> {
-    let (lrps, Apply { guid, definition, changeable, .. }) = (&state.lrps, apply);
+    let lrps = &state.lrps;
+    let Apply { guid, definition, changeable, .. } = apply;
     let check = |route: Result<Route, RouteError>| {
         // Another proxy may serve it, as with 0.3.0. The ingress leaves it out, and says so.
         if matches!(route, Err(RouteError::Wildcard(_))) && state.allows(versions::V6) {

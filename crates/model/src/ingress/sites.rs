@@ -33,7 +33,8 @@ pub struct Sites(BTreeMap<Site, SiteTarget>);
 impl Sites {
     pub fn of(state: &State) -> Self {
         let ui_host = state.certificates.config().map_or("", |config| &config.ui_host);
-        let (mut sites, mut owners) = (BTreeMap::<Site, SiteTarget>::new(), BTreeMap::new());
+        let mut sites = BTreeMap::<Site, SiteTarget>::new();
+        let mut owners = BTreeMap::new();
         let mut with_wrong_route = BTreeMap::new();
         for (desired, route) in routes::all(&state.lrps) {
             let Some(route) = route.ok().filter(|route| *route.site.host != *ui_host) else {

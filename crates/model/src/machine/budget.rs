@@ -296,7 +296,8 @@ fn grows_lrp(event: &LrpEvent) -> bool {
     match event {
         LrpEvent::DesiredCreated(_) => true,
         LrpEvent::DesiredChanged { before, after } => {
-            let (old, new) = (&before.changeable, &after.changeable);
+            let old = &before.changeable;
+            let new = &after.changeable;
             before.definition != after.definition || old.instances < new.instances || bytes(old) < bytes(new)
         }
         _ => false,

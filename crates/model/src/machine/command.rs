@@ -38,8 +38,8 @@ use crate::{
             PauseRequest, ResumeRequest, StartChild, StartRetry, StopRequest, TryId,
         },
         placement::adoption::AdoptionCommand,
+        policy::RequestPolicy,
         spec_store::{PushSpecs, RevertSpecs},
-        terms::RequestPolicy,
         triggers::TriggerCommand,
     },
     secrets::SecretsCommand,
@@ -463,8 +463,8 @@ impl Command {
             Self::Lrp(LrpCommand::Apply(apply)) => of_lrp(&apply.definition),
             Self::Lrp(LrpCommand::Desire(desire)) => of_lrp(&desire.definition),
             Self::Task(TaskCommand::Desire(desire)) => of_action(&desire.definition.action),
-            Self::CreateWithTerms(create) => of_policy(&create.terms),
-            Self::StartChild(start) => of_policy(&start.child.terms),
+            Self::CreateWithTerms(create) => of_policy(&create.policy),
+            Self::StartChild(start) => of_policy(&start.child.policy),
             _ => versions::FIRST,
         }
     }

@@ -153,7 +153,8 @@ impl IdempotencyKeys {
     fn forget(&mut self, first: Timestamp, scope: Arc<IdempotencyScope>, sink: &mut RowSink) {
         let remembered = self.by_scope.remove(&scope).expect("the time index holds remembered keys");
         sink.replace(&key(&scope), Some(&remembered), None);
-        let (caller, by_time) = (scope.caller.clone(), (first, scope));
+        let caller = scope.caller.clone();
+        let by_time = (first, scope);
         self.by_time.remove(&by_time);
         let own = self.by_caller.get_mut(&caller).expect("each key is listed under its caller");
         own.remove(&by_time);
@@ -215,7 +216,8 @@ mod tests {
 
     #[test]
     fn a_full_table_refuses_new_keys_until_the_oldest_expire() {
-        let (mut keys, mut sink) = (IdempotencyKeys::default(), RowSink::new(1));
+        let mut keys = IdempotencyKeys::default();
+        let mut sink = RowSink::new(1);
         let window = Duration::from_secs(10);
         for key in 0..KEYS_MAX {
             assert_eq!(keys.check_count(), Ok(()));
@@ -238,14 +240,16 @@ mod tests {
 
     #[test]
     fn a_full_table_drops_the_oldest_key_of_the_caller_with_the_most() {
-        let (mut keys, mut sink) = (IdempotencyKeys::default(), RowSink::new(1));
+        let mut keys = IdempotencyKeys::default();
+        let mut sink = RowSink::new(1);
         let mut of_bob = call(0);
         of_bob.scope.caller = "bob".into();
         keys.remember(of_bob.clone(), Timestamp(0), &Ok(CommandOutput::Done), &mut sink);
         for key in 1..KEYS_MAX {
             keys.remember(call(key), Timestamp(key as u64), &Ok(CommandOutput::Done), &mut sink);
         }
-        let (soon, unbounded) = (Timestamp(0).after(KEPT_MIN), (Usage::default(), None));
+        let soon = Timestamp(0).after(KEPT_MIN);
+        let unbounded = (Usage::default(), None);
         assert_eq!(keys.make_room("ann", soon, unbounded, &mut sink), Err(Rejection::KeysTooFast));
         assert_eq!(keys.len(), KEYS_MAX);
 
@@ -260,7 +264,8 @@ mod tests {
 
     #[test]
     fn replies_that_ask_for_a_retry_are_not_remembered() {
-        let (mut keys, mut sink) = (IdempotencyKeys::default(), RowSink::new(1));
+        let mut keys = IdempotencyKeys::default();
+        let mut sink = RowSink::new(1);
         let too_many = Rejection::TooMany { what: "variables".to_owned(), count_max: 1 };
         let bug = Rejection::Bug { message: String::new() };
         for (key, rejection) in [too_many, bug].into_iter().enumerate() {

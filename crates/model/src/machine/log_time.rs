@@ -108,7 +108,8 @@ mod tests {
         // stop meanwhile.
         let mut clock = LogClock::start(secs(1_030));
         for passed in 1..=3_600 {
-            let (before, wall) = (clock, secs(1_000 + passed));
+            let before = clock;
+            let wall = secs(1_000 + passed);
             assert!(
                 clock.advance(Duration::from_secs(1), wall, Some(wall)) > before.last,
                 "after {passed} s"

@@ -227,7 +227,8 @@ impl Sessions {
 
     pub(crate) fn load_replies_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
         let mut parts = KeyReader::new(key);
-        let (node, index) = (NodeId(parts.u64()?), parts.u64()?);
+        let node = NodeId(parts.u64()?);
+        let index = parts.u64()?;
         parts.end()?;
         let session = self.by_node.get_mut(&node).ok_or_else(|| LoadError::Contradiction {
             reason: format!("replies to commands of node {node}, which has no session, in entry {index}"),

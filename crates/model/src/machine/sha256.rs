@@ -9,6 +9,8 @@ pub fn of(bytes: impl AsRef<[u8]>) -> [u8; 32] {
 /// The hash of all parts, one after the other.
 pub fn of_parts(parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> [u8; 32] {
     let mut context = Context::new(&SHA256);
-    parts.into_iter().for_each(|part| context.update(part.as_ref()));
+    for part in parts {
+        context.update(part.as_ref());
+    }
     context.finish().as_ref().try_into().expect("the hash has 32 bytes")
 }

@@ -59,7 +59,8 @@ pub struct UpgradeReadiness {
     /// The wall clock of the node when a program with this `newest` first ran there, or ran there again after
     /// an older one.
     pub since: Timestamp,
-    pub wish: UpgradeChoice,
+    #[serde(rename = "wish")]
+    pub choice: UpgradeChoice,
     /// Nodes that its operators leave out, because they are lost for good.
     pub without: Vec<NodeId>,
 }
@@ -102,8 +103,8 @@ pub fn next(
     let to = required.iter().map(newest_of).min().unwrap_or(newest).max(current + 1);
     let missing: Vec<NodeId> = required.iter().copied().filter(|node| newest_of(node) < to).collect();
 
-    let with_choice = |wish| {
-        known.iter().filter(move |ready| ready.wish == wish).map(|ready| ready.node).collect::<Vec<_>>()
+    let with_choice = |choice| {
+        known.iter().filter(move |ready| ready.choice == choice).map(|ready| ready.node).collect::<Vec<_>>()
     };
     let wanted_now = with_choice(UpgradeChoice::Now);
     let held_by = if wanted_now.is_empty() { with_choice(UpgradeChoice::Hold) } else { vec![] };
@@ -130,12 +131,14 @@ mod tests {
     }
 
     /// Knows versions up to `newest`, since this second.
-    fn ready(node: u64, newest: u32, since: u64, wish: UpgradeChoice) -> UpgradeReadiness {
-        UpgradeReadiness { node: NodeId(node), newest, since: secs(since), wish, without: vec![] }
+    fn ready(node: u64, newest: u32, since: u64, choice: UpgradeChoice) -> UpgradeReadiness {
+        UpgradeReadiness { node: NodeId(node), newest, since: secs(since), choice, without: vec![] }
     }
 
     fn upgrade(to: u32, at: Option<u64>, missing: &[u64], held_by: &[u64]) -> Option<Upgrade> {
-        let (at, missing, held_by) = (at.map(secs), nodes(missing), nodes(held_by));
+        let at = at.map(secs);
+        let missing = nodes(missing);
+        let held_by = nodes(held_by);
         Some(Upgrade { to, at, missing, held_by, without: vec![] })
     }
 

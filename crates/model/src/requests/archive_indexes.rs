@@ -184,7 +184,8 @@ mod tests {
         let fits = "v".repeat(ARG_TEXT_BYTES_MAX - 1);
         assert!(matches!(ArgTerm::of("n", &fits), ArgTerm::Text(..)));
         let long = "v".repeat(ARG_TEXT_BYTES_MAX);
-        let (one, other) = (ArgTerm::of("n", &long), ArgTerm::of("m", &long));
+        let one = ArgTerm::of("n", &long);
+        let other = ArgTerm::of("m", &long);
         assert!(matches!((&one, &other), (ArgTerm::Hash(_), ArgTerm::Hash(_))));
         assert_ne!(one, other);
     }

@@ -11,9 +11,9 @@ use super::{
     event::EndedTry,
     job::{Job, JobState, Mark},
     output::Output,
+    policy::{JobData, RequestPolicy},
     request::{LiveRequest, RequestState},
     run::control::Control,
-    terms::{JobData, RequestPolicy},
 };
 use crate::{
     ids::{JobId, RequestId, TryNo},
@@ -126,7 +126,7 @@ pub(super) fn write_try(live: &LiveRequest, ended: &EndedTry, sink: &mut RowSink
     let spec = chain.job(job);
     // The first job of a sequence runs once in each try of it. A kept one has run once before.
     let begin = chain.sequence(spec.sequence).begin;
-    let sequence_try = live.job_at(begin).try_no.0 + u32::from(live.terms.keeps(begin));
+    let sequence_try = live.job_at(begin).try_no.0 + u32::from(live.policy.keeps(begin));
     let row = JobLogRow {
         name: spec.name.clone(),
         job_type: spec.job_type.clone(),
@@ -150,7 +150,8 @@ const DATA_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The archive row with the policy and the pause state of a finished request; absent if there were none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FinishedTermsRow {
-    pub(crate) terms: Arc<RequestPolicy>,
+    #[serde(rename = "terms")]
+    pub(crate) policy: Arc<RequestPolicy>,
     pub(crate) control: Control,
 }
 
@@ -167,20 +168,20 @@ pub enum FinishedDataRow {
 
 /// Adds a new request to the descendants of its root, or to the retries of its original.
 pub(super) fn write_created(live: &LiveRequest, sink: &mut RowSink) {
-    if let Some(parent) = live.terms.parent {
+    if let Some(parent) = live.policy.parent {
         let key = finished_key(Table::Child, parent.root).fixed(&live.chain().jobs()[0].id.0);
         return sink.archive(&key, &ChildRow { id: live.id(), job: parent.job_id, try_no: parent.try_no });
     }
     mutant!("retried-by-missed", return);
-    if let Some(retry_of) = &live.terms.retry_of {
+    if let Some(retry_of) = &live.policy.retry_of {
         sink.archive(&retries_key(retry_of.request).fixed(&live.id().0), &());
     }
 }
 
 /// Writes the data that a retry of this request needs, and the parts that Spin Cycle does not have.
 fn write_rest(live: &LiveRequest, state: RequestState, sink: &mut RowSink) {
-    if live.terms.row().is_some() || live.control.row().is_some() {
-        let row = FinishedTermsRow { terms: live.terms.clone(), control: live.control.clone() };
+    if live.policy.row().is_some() || live.control.row().is_some() {
+        let row = FinishedTermsRow { policy: live.policy.clone(), control: live.control.clone() };
         sink.archive(&finished_key(Table::FinishedTerms, live.id()), &row);
     }
     if state == RequestState::Complete {
@@ -197,7 +198,8 @@ fn write_rest(live: &LiveRequest, state: RequestState, sink: &mut RowSink) {
 
 /// Writes the main rows of a request that ended, and its index rows.
 pub(super) fn write_finished(live: &LiveRequest, state: RequestState, at: Timestamp, sink: &mut RowSink) {
-    let (created, progress) = (&live.created, &live.progress);
+    let created = &live.created;
+    let progress = &live.progress;
     let row = FinishedRow {
         request_type: created.request_type.clone(),
         user: created.user.clone(),
@@ -207,8 +209,8 @@ pub(super) fn write_finished(live: &LiveRequest, state: RequestState, at: Timest
         finished_at: at,
         total_jobs: live.total_jobs(),
         finished_jobs: live.tally().complete,
-        root: live.terms.parent.map(|parent| parent.root),
-        title: live.terms.title.clone(),
+        root: live.policy.parent.map(|parent| parent.root),
+        title: live.policy.title.clone(),
     };
     let jobs: Vec<FinishedJob> = live.jobs().map(|(_, job)| FinishedJob::of(job)).collect();
     sink.archive(&finished_key(Table::FinishedRequest, created.id), &row);

@@ -10,7 +10,8 @@ impl LiveRequest {
     /// in the order of the chain. It is not called for jobs that did not change.
     pub(super) fn changed_jobs(&self, before: &Self, differs: impl Fn(&Job, &Job) -> bool) -> Vec<JobPlace> {
         let mut earlier = before.jobs.focus();
-        let (mut changed, mut first) = (Vec::new(), 0);
+        let mut changed = Vec::new();
+        let mut first = 0;
         for part in self.jobs.leaves() {
             if !std::ptr::eq(earlier.chunk_at(first).1, part) {
                 for (at, now) in (first..).zip(part) {
@@ -78,7 +79,9 @@ mod tests {
         let before = live();
         let mut now = before.clone();
         let changed: [u32; 4] = [0, 64, 700, 999];
-        changed.into_iter().for_each(|at| now.jobs[at as usize].output_bytes = 1);
+        for at in changed {
+            now.jobs[at as usize].output_bytes = 1;
+        }
         let compared = Cell::new(0);
         let differs = |then: &Job, now: &Job| {
             compared.set(compared.get() + 1);

@@ -35,7 +35,8 @@ fn check_requests(state: &State) -> Result<(), String> {
         return Err(format!("request {} waits for a lock or a limit that is free", claim.request));
     }
     for record in state.records() {
-        let (incarnation, taken) = (record.incarnation, requests.slots_taken(record.incarnation));
+        let incarnation = record.incarnation;
+        let taken = requests.slots_taken(record.incarnation);
         if taken > record.slots && !may_have_adopted(state, incarnation, taken) {
             return Err(format!("incarnation {incarnation} runs {taken} jobs in {} slots", record.slots));
         }
@@ -59,13 +60,13 @@ fn check_family(requests: &LiveRequests, live: &LiveRequest) -> Result<(), Strin
     let delegated =
         live.chain().places().filter(|job| matches!(live.job_at(*job).phase, JobPhase::Delegated { .. }));
     let delegated: Vec<_> = delegated.map(|job| (job, live.job_at(job).try_no)).collect();
-    let parents = requests.children(live.id()).filter_map(|child| child.terms.parent);
+    let parents = requests.children(live.id()).filter_map(|child| child.policy.parent);
     let mut served: Vec<_> = parents.map(|parent| (parent.job, parent.try_no)).collect();
     served.sort_unstable();
     if delegated != served {
         return Err(format!("it has delegated {delegated:?}, and has children for {served:?}"));
     }
-    match live.terms.parent.map(|parent| requests.get(&parent.request)) {
+    match live.policy.parent.map(|parent| requests.get(&parent.request)) {
         Some(None) => Err("it has outlived its parent".into()),
         Some(Some(parent))
             if parent.progress.stopped_at.is_some()
@@ -96,7 +97,7 @@ fn check_request(live: &LiveRequest, state: &State) -> Result<(), String> {
         ));
     }
     check_parallels(live)?;
-    check_terms(live)?;
+    check_policy(live)?;
     check_hosts(live, state)?;
     if live.state() == RequestState::Running && live.is_over() {
         return Err("it has an owner and nothing to do".into());
@@ -123,7 +124,7 @@ fn check_request(live: &LiveRequest, state: &State) -> Result<(), String> {
         if job.phase.runs() && live.runs_on(place).is_none() {
             return Err(format!("job {} runs nowhere", spec.id));
         }
-        check_phase(live, may_start && live.terms.lock(place).is_none(), &spec.job_type, job.phase)
+        check_phase(live, may_start && live.policy.lock(place).is_none(), &spec.job_type, job.phase)
             .map_err(|reason| format!("job {}: {:?}: {reason}", spec.id, job.phase))?;
         if job.parents_left > 0 && job.phase != JobPhase::Pending {
             return Err(format!("job {} is {:?} before its parents are complete", spec.id, job.phase));
@@ -159,18 +160,18 @@ fn check_hosts(live: &LiveRequest, state: &State) -> Result<(), String> {
     Ok(())
 }
 
-fn check_terms(live: &LiveRequest) -> Result<(), String> {
-    live.terms.check(live.chain()).map_err(|invalid| invalid.to_string())?;
+fn check_policy(live: &LiveRequest) -> Result<(), String> {
+    live.policy.check(live.chain()).map_err(|invalid| invalid.to_string())?;
     let control = &live.control;
     if control.timed_out_at.is_some() && live.progress.stopped_at.is_none() {
         return Err("it is out of time and not being stopped".into());
     }
-    if live.terms.timeout.is_none() && (control.timed_out_at.is_some() || !control.unowned.is_zero()) {
+    if live.policy.timeout.is_none() && (control.timed_out_at.is_some() || !control.unowned.is_zero()) {
         return Err("its time is counted, and it has no timeout".into());
     }
     let overdue = |place: &JobPlace| {
         matches!(live.job_at(*place).phase, JobPhase::Overdue { .. })
-            && live.terms.try_timeout(*place).is_none()
+            && live.policy.try_timeout(*place).is_none()
     };
     if let Some(place) = live.chain().places().find(overdue) {
         return Err(format!("job {} is out of time, and has no timeout", live.chain().job(place).id));

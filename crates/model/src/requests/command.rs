@@ -9,7 +9,7 @@ use super::{
     job::JobState,
     json::{JsonMap, JsonText},
     output::Output,
-    terms::{JobData, RequestPolicy},
+    policy::{JobData, RequestPolicy},
     trace::TraceParent,
 };
 pub use crate::ids::TryId;
@@ -113,7 +113,8 @@ impl TryReport {
         started_at: Timestamp,
         finished_at: Timestamp,
     ) -> Self {
-        let (stdout, stderr) = (Output::default(), Output::default());
+        let stdout = Output::default();
+        let stderr = Output::default();
         let exit = i64::from(end == TryEnd::Failed);
         Self {
             end,
@@ -175,11 +176,12 @@ pub struct StopRequest {
     pub force: bool,
 }
 
-/// The command that stores a new request with its policy (terms), such as timeouts and locks.
+/// The command that stores a new request with its policy, such as timeouts and locks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateWithTerms {
     pub create: Arc<CreateRequest>,
-    pub terms: Arc<RequestPolicy>,
+    #[serde(rename = "terms")]
+    pub policy: Arc<RequestPolicy>,
     /// The data that its jobs take over from the request that it retries.
     pub data: Arc<JobData>,
 }

@@ -8,9 +8,9 @@ use super::{
     build::chain::{JobPlace, SequencePlace},
     command::{CreateRequest, TryReport},
     placement::hosts::{Host, HostOf},
+    policy::{JobData, RequestPolicy},
     request::RequestState,
     run::{approval::ApprovalRecord, parallel::ParallelPlace},
-    terms::{JobData, RequestPolicy},
 };
 use crate::{
     ids::{Incarnation, RequestId, TryNo},
@@ -24,7 +24,7 @@ pub enum WorkflowEvent {
     RequestCreated {
         request: Arc<CreateRequest>,
         /// The parts that Spin Cycle does not have.
-        terms: Arc<RequestPolicy>,
+        policy: Arc<RequestPolicy>,
         /// The first data of its jobs.
         data: Arc<JobData>,
         at: Timestamp,

@@ -12,9 +12,9 @@ use super::{
         locks::{Claim, Lock, Queues, Rank},
         parts::HostNeeds,
     },
+    policy::try_deadline,
     request::{LiveRequest, RequestState},
     run::approval::ApprovalPlace,
-    terms::try_deadline,
 };
 use crate::{
     ids::{Incarnation, JobId, NodeId, RequestId, TryNo},
@@ -113,14 +113,15 @@ struct PartKey {
 
 impl Indexes {
     pub(super) fn add_request(&mut self, live: &LiveRequest) {
-        let (progress, id) = (&live.progress, live.id());
+        let progress = &live.progress;
+        let id = live.id();
         self.resize_family(live.root(), 0, live.grown_bytes());
         self.deadlines.extend(live.expires_at().map(|deadline| (deadline, id, None)));
         self.by_trigger.extend(live.trigger().map(|trigger| (trigger.clone(), id)));
-        self.children.extend(live.terms.parent.map(|parent| (parent.request, id)));
+        self.children.extend(live.policy.parent.map(|parent| (parent.request, id)));
         if let Some(limit) = live.awaited_limit() {
             self.limits.wait(limit, live.claim(None));
-        } else if let Some(limit) = live.terms.limit.as_ref().filter(|_| live.control.is_admitted) {
+        } else if let Some(limit) = live.policy.limit.as_ref().filter(|_| live.control.is_admitted) {
             self.limits.hold(limit, live.claim(None));
         }
         self.workspaces.extend(live.hosts.get(&HostOf::Workspace).map(|host| (host.incarnation, id)));
@@ -135,7 +136,8 @@ impl Indexes {
     }
 
     pub(super) fn remove_request(&mut self, live: &LiveRequest) {
-        let (progress, id) = (&live.progress, live.id());
+        let progress = &live.progress;
+        let id = live.id();
         self.resize_family(live.root(), live.grown_bytes(), 0);
         if let Some(deadline) = live.expires_at() {
             self.deadlines.remove(&(deadline, id, None));
@@ -143,10 +145,10 @@ impl Indexes {
         if let Some(trigger) = live.trigger() {
             self.by_trigger.remove(&(trigger.clone(), id));
         }
-        if let Some(parent) = live.terms.parent {
+        if let Some(parent) = live.policy.parent {
             self.children.remove(&(parent.request, id));
         }
-        let mut limit = live.terms.limit.as_ref();
+        let mut limit = live.policy.limit.as_ref();
         mutant!("limit-leaks", limit.take_if(|_| live.control.is_admitted && progress.stopped_at.is_some()));
         if let Some(limit) = limit {
             self.limits.remove(limit, live.claim(None));
@@ -206,7 +208,9 @@ impl Indexes {
             (JobPhase::Running { .. } | JobPhase::Overdue { .. }, _, Some(runner)) => {
                 self.running.insert((runner, key.request, key.job));
                 self.resize_memory(runner.node, 0, key.memory_mb());
-                key.lock.iter().for_each(|lock| self.locks.hold(lock, key.claim));
+                if let Some(lock) = &key.lock {
+                    self.locks.hold(lock, key.claim);
+                }
                 if takes_slot(key.job_type) {
                     *self.slots_taken.entry(key.slot_of(runner)).or_insert(0) += 1;
                 }
@@ -267,7 +271,9 @@ impl Indexes {
         if let Some(place) = key.approval_place(job.phase) {
             self.awaiting.remove(&place);
         }
-        key.lock.iter().for_each(|lock| self.locks.remove(lock, key.claim));
+        if let Some(lock) = &key.lock {
+            self.locks.remove(lock, key.claim);
+        }
         if let Some(part) = key.part.as_ref().filter(|_| job.phase.is_active()) {
             self.remove_placed(key, part);
         }
@@ -342,7 +348,7 @@ fn dequeue<K: Ord + Clone>(queues: &mut OrdMap<K, OrdSet<SlotOrder>>, key: &K, t
 impl LiveRequest {
     /// The trigger that has started this root, or the request that it retries.
     pub(crate) fn trigger(&self) -> Option<&Arc<str>> {
-        self.terms.origin.as_ref().filter(|_| self.terms.parent.is_none())?.triggers.last()
+        self.policy.origin.as_ref().filter(|_| self.policy.parent.is_none())?.triggers.last()
     }
 
     /// When the leader has to propose [`super::command::Expire`] for it.
@@ -359,7 +365,7 @@ impl LiveRequest {
 
 impl<'a> JobKey<'a> {
     pub(super) fn new(live: &LiveRequest, place: JobPlace, spec: &'a JobSpec) -> Self {
-        let part = live.terms.part(place).map(|part| PartKey {
+        let part = live.policy.part(place).map(|part| PartKey {
             needs: part.needs.clone(),
             shared: live.shared_host(place),
             is_stopped: live.progress.stopped_at.is_some(),
@@ -374,7 +380,7 @@ impl<'a> JobKey<'a> {
             paused: live.control.paused.is_some(),
             countdown: live.countdown(place),
             claim: live.claim(Some(spec.id)),
-            lock: live.terms.lock(place).cloned(),
+            lock: live.policy.lock(place).cloned(),
         };
         mutant!("paused-waits-in-line", key.paused = false);
         key

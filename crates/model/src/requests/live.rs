@@ -140,15 +140,15 @@ impl LiveRequests {
 
     fn evolve_into(&mut self, event: &WorkflowEvent, sink: Option<&mut RowSink>) {
         match event {
-            WorkflowEvent::RequestCreated { request, terms, data, at } => {
+            WorkflowEvent::RequestCreated { request, policy, data, at } => {
                 let mut live = LiveRequest::new(request.clone(), RequestProgress::new(*at));
-                live.set_terms(terms.clone());
+                live.set_policy(policy.clone());
                 live.keep_jobs(data);
                 self.insert(live, sink);
             }
             WorkflowEvent::RequestOwned { request, owner, at } => {
-                self.change_request(*request, |LiveRequest { terms, progress, control, .. }| {
-                    if let Some(since) = progress.suspended_at.filter(|_| terms.timeout.is_some()) {
+                self.change_request(*request, |LiveRequest { policy, progress, control, .. }| {
+                    if let Some(since) = progress.suspended_at.filter(|_| policy.timeout.is_some()) {
                         control.unowned += at.since(since);
                     }
                     progress.owner = Some(*owner);
@@ -181,7 +181,8 @@ impl LiveRequests {
             }
             WorkflowEvent::RequestResumed { request, .. } => {
                 self.change_request(*request, |live| {
-                    (live.control.paused, live.control.pause_ends_at) = (None, None);
+                    live.control.paused = None;
+                    live.control.pause_ends_at = None;
                 });
             }
             WorkflowEvent::PauseLimited { request, until } => {
@@ -284,7 +285,8 @@ impl LiveRequests {
         let live = Arc::make_mut(self.by_id.get_mut(&request).expect("events are about live requests"));
         let before = live.clone();
         change(live);
-        let (from, to) = (before.state(), live.state());
+        let from = before.state();
+        let to = live.state();
         assert!(from == to || from.may_become(to), "request {request} went from {from:?} to {to:?}");
         self.indexes.remove_request(&before);
         self.indexes.add_request(live);
@@ -300,7 +302,8 @@ impl LiveRequests {
     ) {
         let live = Arc::make_mut(self.by_id.get_mut(&request).expect("events are about live requests"));
         let spec = live.created.chain.job(place);
-        let (mut key, bytes) = (JobKey::new(live, place, spec), live.grown_bytes());
+        let mut key = JobKey::new(live, place, spec);
+        let bytes = live.grown_bytes();
         let job = live.jobs.get_mut(place.0 as usize).expect("a chain has a job at each of its places");
         let before = job.clone();
         change(job, &spec.job_type);
@@ -360,7 +363,8 @@ impl LiveRequests {
         }
         if matches!(then, AfterTry::Complete) {
             // A reference to the request itself would make each change of it copy a part of its jobs.
-            let (created, data) = (live.created.clone(), live.passed_on(*place));
+            let created = live.created.clone();
+            let data = live.passed_on(*place);
             for successor in &created.chain.job(*place).successors {
                 self.change_job(*request, *successor, |job, _| job.follow_parent(&data));
             }
@@ -393,7 +397,9 @@ impl LiveRequests {
     /// Builds the indexes again from the requests.
     pub(super) fn rebuild_indexes(&self) -> Indexes {
         let mut indexes = Indexes::default();
-        self.iter().for_each(|live| indexes.add_all(live));
+        for live in self.iter() {
+            indexes.add_all(live);
+        }
         indexes
     }
 }
@@ -408,6 +414,8 @@ fn next_epoch(progress: &RequestProgress) -> Epoch {
 /// Counts the jobs of a request again.
 pub(super) fn tally(live: &LiveRequest) -> super::request::PhaseCounts {
     let mut tally = super::request::PhaseCounts::default();
-    live.chain().places().zip(&live.jobs).for_each(|(place, job)| tally.add(job, live.is_placed(place)));
+    for (place, job) in live.chain().places().zip(&live.jobs) {
+        tally.add(job, live.is_placed(place));
+    }
     tally
 }

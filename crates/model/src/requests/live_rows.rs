@@ -12,9 +12,9 @@ use super::{
     job::Job,
     live::tally,
     placement::hosts::HostOf,
+    policy::RequestPolicy,
     request::LiveRequest,
     run::{parallel::ParallelPlace, sequence},
-    terms::RequestPolicy,
 };
 use crate::{
     ids::{JobId, RequestId},
@@ -24,7 +24,9 @@ use crate::{
 impl LiveRequests {
     /// Writes every row as if it were new.
     pub(crate) fn dump(&self, sink: &mut RowSink) {
-        self.iter().for_each(|live| write_new(live, sink));
+        for live in self.iter() {
+            write_new(live, sink);
+        }
     }
 
     /// Writes the rows of these requests that differ from an earlier state. So an entry that ends a thousand
@@ -82,10 +84,10 @@ impl LiveRequests {
             }
             Some(Table::Terms) => {
                 parts.end()?;
-                let terms: RequestPolicy = rows::decode(key, value)?;
+                let policy: RequestPolicy = rows::decode(key, value)?;
                 let live = self.loaded(request)?;
-                terms.check(live.chain()).map_err(|invalid| contradiction(request, &invalid.to_string()))?;
-                live.set_terms(Arc::new(terms));
+                policy.check(live.chain()).map_err(|invalid| contradiction(request, &invalid.to_string()))?;
+                live.set_policy(Arc::new(policy));
             }
             Some(Table::Control) => {
                 parts.end()?;
@@ -148,7 +150,7 @@ fn write_changed(before: &LiveRequest, live: &LiveRequest, sink: &mut RowSink) {
     }
     replace_each(&before.sequences, &live.sequences, |place| sequence_key(request, place), sink);
     replace_each(&before.parallels, &live.parallels, |place| parallel_key(request, place), sink);
-    if !live.terms.parts.is_empty() || live.has_workspace() {
+    if !live.policy.parts.is_empty() || live.has_workspace() {
         replace_each(&before.hosts, &live.hosts, |of| host_key(request, of), sink);
     }
 }
@@ -179,7 +181,7 @@ fn replace_each<P: Ord + Copy, V: PartialEq + Serialize>(
 fn remove_all(live: &LiveRequest, sink: &mut RowSink) {
     sink.replace(&request_key(Table::Request, live.id()), Some(&live.progress), None);
     sink.replace(&request_key(Table::Chain, live.id()), Some(&*live.created), None);
-    sink.replace(&request_key(Table::Terms, live.id()), live.terms.row(), None);
+    sink.replace(&request_key(Table::Terms, live.id()), live.policy.row(), None);
     sink.replace(&request_key(Table::Control, live.id()), live.control.row(), None);
     remove_jobs(live, sink);
     for (sequence, progress) in &live.sequences {
@@ -204,7 +206,7 @@ fn remove_jobs(live: &LiveRequest, sink: &mut RowSink) {
 fn write_new(live: &LiveRequest, sink: &mut RowSink) {
     sink.replace(&request_key(Table::Request, live.id()), None, Some(&live.progress));
     sink.replace(&request_key(Table::Chain, live.id()), None, Some(&*live.created));
-    sink.replace(&request_key(Table::Terms, live.id()), None, live.terms.row());
+    sink.replace(&request_key(Table::Terms, live.id()), None, live.policy.row());
     sink.replace(&request_key(Table::Control, live.id()), None, live.control.row());
     for (spec, job) in touched(live) {
         sink.replace(&job_key(live.id(), spec.id), None, Some(job));

@@ -11,12 +11,12 @@ use super::{
     job::{Job, JobPhase},
     json::{self, SharedMap},
     placement::hosts::{Host, HostOf},
+    policy::RequestPolicy,
     run::{
         control::Control,
         parallel::{ParallelPlace, ParallelProgress},
         sequence::SequenceProgress,
     },
-    terms::RequestPolicy,
 };
 use crate::{
     ids::{Epoch, Incarnation, JobId, RequestId},
@@ -111,7 +111,10 @@ pub struct RequestProgress {
 
 impl RequestProgress {
     pub(super) fn new(created_at: Timestamp) -> Self {
-        let (started_at, owner, stopped_at, suspended_at) = (None, None, None, None);
+        let started_at = None;
+        let owner = None;
+        let stopped_at = None;
+        let suspended_at = None;
         Self { created_at, started_at, owner, epoch: Epoch(0), stopped_at, suspended_at }
     }
 
@@ -184,7 +187,7 @@ pub struct LiveRequest {
     /// The command that created it: type, user, args, chain.
     pub created: Arc<CreateRequest>,
     /// The parts that Spin Cycle does not have.
-    pub terms: Arc<RequestPolicy>,
+    pub policy: Arc<RequestPolicy>,
     pub progress: RequestProgress,
     /// Its pauses, timeouts and rejections.
     pub control: Control,
@@ -199,9 +202,9 @@ pub struct LiveRequest {
     pub(super) tally: PhaseCounts,
     /// The hosts of its shared parts, and of its placed jobs that have one.
     pub(super) hosts: OrdMap<HostOf, Host>,
-    /// Follows from chain and terms.
+    /// Follows from chain and policy.
     pub(super) owner_types: JobTypes,
-    /// The size of the chain and the terms of a child; zero for a root.
+    /// The size of the chain and the policy of a child; zero for a root.
     child_bytes: u64,
 }
 
@@ -213,7 +216,7 @@ impl LiveRequest {
             child_bytes: 0,
             hosts: OrdMap::new(),
             created,
-            terms: Arc::default(),
+            policy: Arc::default(),
             progress,
             control: Control::default(),
             jobs,
@@ -224,15 +227,15 @@ impl LiveRequest {
         }
     }
 
-    pub(super) fn set_terms(&mut self, terms: Arc<RequestPolicy>) {
-        self.owner_types = terms.owner_types(self.chain());
-        self.child_bytes = terms.parent.map_or(0, |_| terms.bytes_with(self.chain()));
-        self.terms = terms;
+    pub(super) fn set_policy(&mut self, policy: Arc<RequestPolicy>) {
+        self.owner_types = policy.owner_types(self.chain());
+        self.child_bytes = policy.parent.map_or(0, |_| policy.bytes_with(self.chain()));
+        self.policy = policy;
     }
 
     /// What it has added to its family since the start of the root.
     pub(super) fn grown_bytes(&self) -> u64 {
-        self.child_bytes + if self.terms.data_stays { self.tally.data_bytes } else { 0 }
+        self.child_bytes + if self.policy.data_stays { self.tally.data_bytes } else { 0 }
     }
 
     /// The job types that a node must offer to own it, sorted: those of the jobs that are not placed.
@@ -271,7 +274,7 @@ impl LiveRequest {
 
     /// The data that the jobs after a complete one get from it.
     pub(super) fn passed_on(&self, job: JobPlace) -> SharedMap {
-        if self.terms.data_stays { SharedMap::default() } else { self.job_at(job).data.clone() }
+        if self.policy.data_stays { SharedMap::default() } else { self.job_at(job).data.clone() }
     }
 
     pub fn job(&self, job: JobId) -> Option<(&JobSpec, &Job)> {
@@ -304,7 +307,8 @@ impl LiveRequest {
 
     /// Whether jobs that could start wait for the end of a pause, or for an owner.
     fn waits(&self) -> bool {
-        let (is_stopped, is_paused) = (self.progress.stopped_at.is_some(), self.control.paused.is_some());
+        let is_stopped = self.progress.stopped_at.is_some();
+        let is_paused = self.control.paused.is_some();
         let is_unowned = self.progress.owner.is_none();
         mutant!("pause-ends-request", return !is_stopped && is_unowned);
         !is_stopped && (is_paused || is_unowned)
@@ -324,7 +328,8 @@ impl LiveRequest {
     /// Whether a user's stop ended it, and neither a failure nor its timeout.
     fn ends_stopped(&self) -> bool {
         let is_stopped = self.progress.stopped_at.is_some();
-        let (in_time, has_failed) = (self.control.timed_out_at.is_none(), self.tally.failed > 0);
+        let in_time = self.control.timed_out_at.is_none();
+        let has_failed = self.tally.failed > 0;
         mutant!("timed-out-counts-as-stopped", return is_stopped && !has_failed);
         mutant!("stop-hides-failure", return is_stopped && in_time);
         is_stopped && in_time && !has_failed

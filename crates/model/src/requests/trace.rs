@@ -24,7 +24,10 @@ impl TraceParent {
             let field = fields.next().filter(|field| field.len() == digits && field.bytes().all(is_digit))?;
             u128::from_str_radix(field, 16).ok()
         };
-        let (version, trace, span, flags) = (hex(2)?, hex(32)?, u64::try_from(hex(16)?).ok()?, hex(2)?);
+        let version = hex(2)?;
+        let trace = hex(32)?;
+        let span = u64::try_from(hex(16)?).ok()?;
+        let flags = hex(2)?;
         // Later versions may add fields.
         let is_valid =
             version != 0xff && (version != 0 || fields.next().is_none()) && trace != 0 && span != 0;
@@ -49,7 +52,8 @@ mod tests {
 
     #[test]
     fn only_a_valid_header_of_a_recorded_span_is_a_parent() {
-        let (trace, span) = ("000000000000000000000000000000ab", "00000000000000cd");
+        let trace = "000000000000000000000000000000ab";
+        let span = "00000000000000cd";
         for valid in [
             format!("00-{trace}-{span}-01"),
             format!("00-{trace}-{span}-03"),

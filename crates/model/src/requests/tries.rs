@@ -55,7 +55,8 @@ pub(super) fn write(
     (since, runner): (Option<Timestamp>, Option<Incarnation>),
     sink: &mut RowSink,
 ) {
-    let (spec, report) = (live.chain().job(ended.job), &ended.report);
+    let spec = live.chain().job(ended.job);
+    let report = &ended.report;
     let is_quiet = is_noop(&spec.job_type) && report.end == TryEnd::Complete;
     if is_quiet || !live.chain().is_labelled() {
         return;

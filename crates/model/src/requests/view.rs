@@ -96,7 +96,7 @@ impl LiveRequest {
         RequestSummary {
             id: self.id(),
             request_type: self.created.request_type.clone(),
-            title: self.terms.title.clone(),
+            title: self.policy.title.clone(),
             user: self.created.user.clone(),
             state: self.state(),
             created_at: self.progress.created_at,
@@ -132,7 +132,8 @@ impl LiveRequest {
 /// The work of a request's owner: tries that are not placed, and all retries that wait.
 impl LiveRequest {
     pub fn has_work_for(&self, owner: Incarnation) -> bool {
-        let (tally, is_paused) = (self.tally(), self.control.paused.is_some());
+        let tally = self.tally();
+        let is_paused = self.control.paused.is_some();
         self.progress.owner == Some(owner)
             && (tally.running_on_owner() > 0 || tally.retrying > 0 && !is_paused)
     }
@@ -253,7 +254,8 @@ impl State {
     fn running(&self, (owner, request, job): OwnedJob, hands_over: bool) -> RunningTry<'_> {
         let live = self.requests.indexed(&request);
         let place = live.chain().place(job).expect("indexes name jobs of their request's chain");
-        let (spec, row) = (live.chain().job(place), live.job_at(place));
+        let spec = live.chain().job(place);
+        let row = live.job_at(place);
         let may_end = || {
             ownership::lingers(self, owner)
                 && (live.is_unrepeatable(place) || ownership::may_run(self, live, owner))

@@ -43,7 +43,8 @@ impl Key {
     /// The value; `None` if the secret was sealed with another key, or was changed.
     pub fn open(&self, name: &SecretName, secret: &Secret) -> Option<Vec<u8>> {
         let (nonce, sealed) = secret.sealed.split_first_chunk()?;
-        let (nonce, mut sealed) = (Nonce::assume_unique_for_key(*nonce), sealed.to_vec());
+        let nonce = Nonce::assume_unique_for_key(*nonce);
+        let mut sealed = sealed.to_vec();
         Some(self.cipher().open_in_place(nonce, context(name, secret.revision), &mut sealed).ok()?.to_vec())
     }
 

@@ -177,7 +177,9 @@ impl Secrets {
 
     /// Writes every row as if it were new.
     pub(crate) fn dump(&self, sink: &mut RowSink) {
-        self.iter().for_each(|(name, secret)| sink.replace(&row_key(name), None, Some(secret)));
+        for (name, secret) in self.iter() {
+            sink.replace(&row_key(name), None, Some(secret));
+        }
         sink.replace(&rows::Key::new(Table::SecretKeys), None, self.keys.as_ref());
     }
 

@@ -16,9 +16,9 @@ use capstan_model::{
         build::chain::{JobPlace, ValidChain},
         command::{CreateRequest, DecideApproval, FinishTry, RequestArg, StopRequest, TryEnd, TryId},
         json::{JsonMap, JsonText},
+        policy::{JobData, RetryOf},
         request::{LiveRequest, RequestState},
         spec::{ArgKind, Specs},
-        terms::{JobData, RetryOf},
         view::RequestSummary,
     },
     time::Timestamp,
@@ -171,7 +171,8 @@ impl World {
             specs: None,
             trace_parent: None,
         };
-        let (id, created_at) = (create.id, Timestamp(self.at));
+        let id = create.id;
+        let created_at = Timestamp(self.at);
         self.apply(Command::CreateRequest(Arc::new(create))).0.unwrap();
         self.expected.push(Expected {
             made,
@@ -199,7 +200,8 @@ impl World {
         let finish = FinishTry { id, report: report(end, Timestamp(self.at)) };
         self.apply(Command::FinishTry(Box::new(finish))).0.unwrap();
         let expected = self.expected.iter_mut().find(|expected| expected.id == request).unwrap();
-        (expected.state, expected.finished_at) = (state, Some(Timestamp(self.at)));
+        expected.state = state;
+        expected.finished_at = Some(Timestamp(self.at));
     }
 
     /// Ends the first running request.
@@ -228,7 +230,8 @@ impl World {
     }
 
     fn run(&mut self, number: u32, chain: ValidChain) {
-        let (request_type, user) = ("noops".into(), "".into());
+        let request_type = "noops".into();
+        let user = "".into();
         let create = CreateRequest {
             id: numbered(number),
             request_type,
@@ -250,11 +253,14 @@ impl World {
         let mut command = built.into_command(request, "".into());
         let Command::CreateWithTerms(create) = &mut command else { unreachable!("it has a timeout") };
         let kept = BTreeSet::new();
-        Arc::make_mut(&mut create.terms).retry_of = Some(RetryOf::new(numbered(retry_of), kept));
+        Arc::make_mut(&mut create.policy).retry_of = Some(RetryOf::new(numbered(retry_of), kept));
         let data = Arc::new(JsonMap::from([("k".into(), JsonText::string("v"))]));
         create.data = Arc::new(JobData::new([(JobPlace(0), data)]));
         self.apply(command).0.unwrap();
-        let (try_no, approved, by, comment) = (TryNo(1), false, "".into(), "no".into());
+        let try_no = TryNo(1);
+        let approved = false;
+        let by = "".into();
+        let comment = "no".into();
         let decide = DecideApproval { request, job, try_no, approved, by, comment };
         self.apply(Command::DecideApproval(decide)).0.unwrap();
     }
@@ -293,7 +299,8 @@ impl World {
 
     /// As [`Self::listed`], in steps that read about `rows_max` rows each.
     pub(crate) fn listed_in_steps(&self, filter: &Filter, page: Page, rows_max: usize) -> Vec<RequestId> {
-        let (mut listed, mut rest) = (Vec::new(), Some(page));
+        let mut listed = Vec::new();
+        let mut rest = Some(page);
         while let Some(page) = rest {
             let step = archive::find(&self.replica.state, &self.rows(), filter, page, rows_max).unwrap();
             listed.extend(step.requests.iter().map(|found| found.id));

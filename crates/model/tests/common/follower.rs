@@ -62,7 +62,8 @@ impl Follower {
     /// Behaves like a client that has missed removed events: it reads the state, and continues with the next
     /// event.
     pub(crate) fn begin_anew(&mut self, state: &State) {
-        (self.next, self.known) = (state.history.next(), Known::of(state));
+        self.next = state.history.next();
+        self.known = Known::of(state);
     }
 
     /// Reads new events, and compares the result with the state.
@@ -78,7 +79,8 @@ impl Follower {
                 }
             };
             assert_eq!(recorded.id.ordinal, ordinal, "{:?}", recorded.id);
-            (self.next, self.last) = (self.next + 1, Some(recorded.id));
+            self.next += 1;
+            self.last = Some(recorded.id);
             self.known.learn(recorded.event);
         }
         assert_eq!(self.next, state.history.next(), "every event has a row");
@@ -227,12 +229,13 @@ impl Known {
             running.map(|(spec, job)| (request.root(), spec.id, job.try_no))
         });
         // Children have no events of their own.
-        let roots = || state.requests.iter().filter(|request| request.terms.parent.is_none());
+        let roots = || state.requests.iter().filter(|request| request.policy.parent.is_none());
         let paused = roots().filter_map(|request| {
             request.control.paused.as_ref().map(|pause| (request.id(), pause.by.clone()))
         });
         let nodes = state.records().map(|record| {
-            let (incarnation, is_over) = (record.incarnation, record.lost);
+            let incarnation = record.incarnation;
+            let is_over = record.lost;
             let known =
                 KnownNode { incarnation, is_over, draining: record.draining, leaving: record.leaving };
             (incarnation.node, known)

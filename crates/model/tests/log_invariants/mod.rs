@@ -4,7 +4,8 @@ use capstan_invariants::Committed;
 use capstan_model::machine::{apply::apply, command::Entry, state::State};
 
 pub(crate) fn check(log: &[Entry]) {
-    let (mut state, mut invariants) = (State::default(), capstan_invariants::all());
+    let mut state = State::default();
+    let mut invariants = capstan_invariants::all();
     for (index, entry) in (1..).zip(log) {
         let commands = match entry {
             Entry::V1 { commands, .. } => &commands[..],

@@ -115,7 +115,8 @@ impl goldenscript::Runner for Runner {
                     ..Definition::default()
                 };
                 let changeable = MutableFields { instances: *instances, ..MutableFields::default() };
-                let (guid, draw) = (guid.parse()?, self.draw());
+                let guid = guid.parse()?;
+                let draw = self.draw();
                 let desire = Desire { guid, definition: Arc::new(definition), changeable, draw };
                 Ok(self.lrp(LrpCommand::Desire(Arc::new(desire))))
             }
@@ -125,7 +126,8 @@ impl goldenscript::Runner for Runner {
                     annotation: annotation.as_deref().map(Arc::from),
                     routes: None,
                 };
-                let (guid, draw) = (guid.parse()?, self.draw());
+                let guid = guid.parse()?;
+                let draw = self.draw();
                 let if_tag = self.desired_tag(&guid, *if_index);
                 Ok(self.lrp(LrpCommand::Update(Box::new(UpdateDesired { guid, update, draw, if_tag }))))
             }
@@ -151,7 +153,9 @@ impl goldenscript::Runner for Runner {
             }
             Command::CrashedBytes { key, instance, bytes } => {
                 let instance = self.instance(&key.0, instance, None);
-                let (key, reason, draw) = (key.0.clone(), "x".repeat(*bytes).into(), self.draw());
+                let key = key.0.clone();
+                let reason = "x".repeat(*bytes).into();
+                let draw = self.draw();
                 Ok(self.lrp(LrpCommand::Crashed { key, instance, reason, draw, cause: None }))
             }
             Command::DomainBytes(bytes) => {
@@ -169,12 +173,14 @@ impl goldenscript::Runner for Runner {
             Command::Crashed { key, instance, by, reason } => {
                 let instance = self.instance(&key.0, instance, by.as_ref());
                 let reason = Arc::from(reason.as_deref().unwrap_or("Exited with status 1"));
-                let (key, draw) = (key.0.clone(), self.draw());
+                let key = key.0.clone();
+                let draw = self.draw();
                 Ok(self.lrp(LrpCommand::Crashed { key, instance, reason, draw, cause: None }))
             }
             Command::Stopped { key, instance, by } => {
                 let instance = self.instance(&key.0, instance, by.as_ref());
-                let (key, draw) = (key.0.clone(), self.draw());
+                let key = key.0.clone();
+                let draw = self.draw();
                 Ok(self.lrp(LrpCommand::Stopped { key, instance, draw }))
             }
             Command::Run { key, cell, instance } => {
@@ -194,7 +200,8 @@ impl goldenscript::Runner for Runner {
             Command::Restart(guid) => Ok(self.lrp(LrpCommand::RestartAll(self.of_version(guid, None)?))),
             Command::Promote(guid) => Ok(self.lrp(LrpCommand::Promote(self.of_version(guid, None)?))),
             Command::Revert { guid, to, if_version } => {
-                let (of, to) = (self.of_version(guid, *if_version)?, *to);
+                let of = self.of_version(guid, *if_version)?;
+                let to = *to;
                 Ok(self.lrp(LrpCommand::Revert { of, to }))
             }
             Command::Term(term) => Ok(self.begin_term(*term)),
@@ -213,7 +220,8 @@ impl goldenscript::Runner for Runner {
                     ..TaskDefinition::default()
                 };
                 definition.sandbox.selector = placement::selector(selector.as_deref().unwrap_or("all"))?;
-                let (guid, definition) = (guid.parse()?, Arc::new(definition));
+                let guid = guid.parse()?;
+                let definition = Arc::new(definition);
                 Ok(self.task(TaskCommand::Desire(Arc::new(DesireTask { guid, definition }))))
             }
             Command::Ended { guid, result, failure, by } => {
@@ -361,7 +369,8 @@ impl Runner {
     }
 
     fn unplaced(&mut self, key: &ActualKey, error: &str, tag: Option<u64>) -> String {
-        let (key, tag) = (key.clone(), self.tag(key, tag));
+        let tag = self.tag(key, tag);
+        let key = key.clone();
         let failures = vec![PlacementFailure { key, tag, error: error.into(), cause: None }];
         self.lrp(LrpCommand::Place(Box::new(AuctionResults { failures, ..AuctionResults::default() })))
     }

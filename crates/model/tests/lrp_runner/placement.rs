@@ -38,7 +38,9 @@ impl Runner {
 
     pub(super) fn worker(&mut self) -> String {
         let number = u8::try_from(self.replica.state.workers.len()).unwrap() + 100;
-        let (id, hash, key) = (InvitationId([number; _]), SecretHash([number; 32]), KeyHash([number; 32]));
+        let id = InvitationId([number; _]);
+        let hash = SecretHash([number; 32]);
+        let key = KeyHash([number; 32]);
         let invite = InviteWorkers { id, hash, lifetime_secs: 60, uses: 1, terms: WorkerTerms::default() };
         self.apply(ModelCommand::Workers(WorkersCommand::Invite(Box::new(invite))));
         let newest = versions::V4;

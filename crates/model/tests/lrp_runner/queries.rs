@@ -107,7 +107,8 @@ impl Runner {
         let mut text = String::new();
         for desired in lrps.down_after(None) {
             let Summary { running, crashed, unplaced, problem } = lrps.summary(desired, at);
-            let (guid, wanted) = (&desired.guid, desired.instances());
+            let guid = &desired.guid;
+            let wanted = desired.instances();
             let worst = problem.map_or(String::new(), |record| format!("; look at {}", record.key));
             let counts = format!("{running} of {wanted} run, {crashed} crashed, {unplaced} unplaced");
             writeln!(text, "{guid}: {counts}{worst}").unwrap();

@@ -35,7 +35,9 @@ impl Runner {
             sandbox: sandbox(text("volumes"), text("cell").map(str::parse).transpose()?)?,
             ..Definition::default()
         };
-        let (mut health, mut instances, mut if_version) = (None, None, None);
+        let mut health = None;
+        let mut instances = None;
+        let mut if_version = None;
         let mut rules = Rules::default();
         let mut further = capstan_types::Extras::default();
         for (name, value) in members {
@@ -138,7 +140,8 @@ impl Runner {
     }
 
     fn next_command(&mut self, at: Timestamp) -> Option<ModelCommand> {
-        let (state, draw) = (&self.replica.state, self.draw());
+        let state = &self.replica.state;
+        let draw = self.draw();
         if convergence::steps(state, at).next().is_some() {
             return Some(ModelCommand::Lrp(LrpCommand::Converge { draw }));
         }
@@ -172,7 +175,9 @@ impl Runner {
             let Some(update) = state.lrps.rollout(guid.as_str()) else { continue };
             let Status { updated, replacing, waits_for, promoted_at, .. } =
                 rollout::status(state, desired, state.log_time()).unwrap();
-            let (stage, wanted, wants) = (update.stage, update.wanted, desired.instances());
+            let stage = update.stage;
+            let wanted = update.wanted;
+            let wants = desired.instances();
             let counts = format!("{updated} of {wants}, {replacing} moving");
             writeln!(text, "{guid}: version {wanted}, {stage:?}, {counts}").unwrap();
             if !waits_for.is_empty() {
@@ -185,7 +190,8 @@ impl Runner {
                 writeln!(text, "  version {} failed: {}", failed.version, failed.reason).unwrap();
             }
             for (number, version) in state.lrps.versions_of(guid) {
-                let (memory, was_complete) = (version.definition.memory_mb, version.was_complete);
+                let memory = version.definition.memory_mb;
+                let was_complete = version.was_complete;
                 let label =
                     if version.label.is_empty() { String::new() } else { format!(" ({})", version.label) };
                 writeln!(text, "  version {number}{label}: {memory} MiB, complete {was_complete}").unwrap();

@@ -39,7 +39,8 @@ impl Runner {
     pub(super) fn volume(&mut self, verb: &str, name: &str, number: Option<u64>) -> Transcript {
         let present = self.replica.state.volumes.get(name).map(|volume| volume.revision);
         let transfer = self.replica.state.volumes.get(name).and_then(|volume| volume.transfer);
-        let (name, node) = (name.parse()?, NodeId(number.unwrap_or_default()));
+        let name = name.parse()?;
+        let node = NodeId(number.unwrap_or_default());
         let revision = number.or(present).unwrap_or_default();
         let begin = |name, kind| VolumeCommand::BeginTransfer { name, kind, ticket: 7, is_for_host: false };
         let advance = |name, progress| VolumeCommand::AdvanceTransfer {
@@ -78,7 +79,8 @@ impl Runner {
     }
 
     pub(super) fn volumes(&self) -> String {
-        let (state, mut text) = (&self.replica.state, String::new());
+        let state = &self.replica.state;
+        let mut text = String::new();
         for (name, volume) in state.volumes.iter() {
             let Users { lrps, tasks, .. } = volumes::users(state, name);
             let users: Vec<&str> = lrps.iter().chain(&tasks).map(Guid::as_str).collect();

@@ -59,7 +59,8 @@ fn stored_bytes_of_members_are_as_shipped() {
 
 #[test]
 fn stored_bytes_of_workers_are_as_shipped() {
-    let (mut world, mut lines) = (World::for_workers(), vec![]);
+    let mut world = World::for_workers();
+    let mut lines = vec![];
     for command in successors(Some(invite_workers(300, 2, "gpu=a100", true)), command_of_workers_after) {
         lines.push(line(
             "command",

@@ -12,7 +12,8 @@ use super::{
 
 impl World {
     fn matching(&self, selector: &str) -> Vec<u64> {
-        let (state, selector) = (&self.replica.state, selector.parse::<Selector>().unwrap());
+        let state = &self.replica.state;
+        let selector = selector.parse::<Selector>().unwrap();
         let found: Vec<NodeId> = state.matching(&selector).collect();
         let all = state.records().map(|record| record.incarnation.node);
         assert_eq!(found, all.filter(|node| state.matches(*node, &selector)).collect::<Vec<_>>());

@@ -174,13 +174,15 @@ fn a_restored_cluster_has_the_content_but_no_node_of_the_old_one() {
     let live = state.requests.get(&RequestId([2; 12])).unwrap();
     assert_eq!((live.state(), live.tally().running), (RequestState::Suspended, 0));
 
-    let (before, after) = (old.lrps.desired("web").unwrap(), state.lrps.desired("web").unwrap());
+    let before = old.lrps.desired("web").unwrap();
+    let after = state.lrps.desired("web").unwrap();
     assert_eq!((&after.definition, &after.changeable), (&before.definition, &before.changeable));
     assert_eq!(after.tag.index, before.tag.index + RAISED_BY);
     assert_ne!(after.tag.epoch, before.tag.epoch);
     assert_eq!(state.lrps.groups().count(), 2);
     for (key, group) in state.lrps.groups() {
-        let (before, after) = (old.lrps.group(key).unwrap(), group.instance.as_ref().unwrap());
+        let before = old.lrps.group(key).unwrap();
+        let after = group.instance.as_ref().unwrap();
         assert_ne!(after.tag.epoch, before.instance.as_ref().unwrap().tag.epoch);
         assert!(matches!(after.phase, InstancePhase::Unclaimed { .. }), "{after:?}");
     }
@@ -191,7 +193,8 @@ fn a_restored_cluster_has_the_content_but_no_node_of_the_old_one() {
     let last = EventId { index: old.index(), ordinal: 0 };
     assert_eq!(first_after(state.history, &MemoryRows(&world.replica.rows), last), Ok(None));
     assert_eq!(state.history.first(), state.history.next());
-    let (name, revision) = ("a".parse().unwrap(), old.variables.revision());
+    let name = "a".parse().unwrap();
+    let revision = old.variables.revision();
     assert_eq!(state.variables.get(&name), old.variables.get(&name));
     world.add_cell(4);
     let written = CommandOutput::VariablePut { revision: revision + RAISED_BY + 1, created: true };
@@ -277,7 +280,9 @@ fn a_node_that_is_to_leave_stays_drained_after_the_release() {
 #[test]
 fn after_a_recovery_the_jobs_of_other_nodes_wait_for_the_end_of_their_leases() {
     let mut world = World::new();
-    (1..=3).for_each(|number| world.accept(1, [start(number)]));
+    for number in 1..=3 {
+        world.accept(1, [start(number)]);
+    }
     let owners = |world: &World| [1, 2, 3].map(|request| world.owner(request));
     let old = [1, 2, 3].map(|node| Some(incarnation(node, 1)));
     assert_eq!(owners(&world), old);
@@ -286,7 +291,8 @@ fn after_a_recovery_the_jobs_of_other_nodes_wait_for_the_end_of_their_leases() {
     assert!(!world.replica.state.is_held());
     assert_eq!(world.present(), [1]);
     world.accept(1, [Command::NodeJoined(joined(1, 2))]);
-    let (now, [_, second, third]) = (Some(incarnation(1, 2)), old);
+    let now = Some(incarnation(1, 2));
+    let [_, second, third] = old;
     assert_eq!(owners(&world), [now, second, third]);
     let returned = world.propose(1, None, Command::NodeJoined(joined(2, 2)));
     assert_eq!(returned.replies[0].1, removed(2));

@@ -82,7 +82,8 @@ fn only_administrators_change_members_and_the_audit_names_them() {
         acl: None,
         project: None,
     };
-    let (admin, operator) = (author(1, "admin"), author(2, "operator"));
+    let admin = author(1, "admin");
+    let operator = author(2, "operator");
     let changes = [
         MembersCommand::Invite(Invite { replaces: Some(NodeId(3)), ..invite(1, 1) }),
         MembersCommand::Withdraw { id: invitation(1) },

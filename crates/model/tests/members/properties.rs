@@ -29,7 +29,8 @@ fn any_command() -> impl Strategy<Value = Command> {
     let role = prop_oneof![Just(Role::Any), Just(Role::Learner), Just(Role::Leaving)];
     let invite = (number(), 1..3_u32, 1..4_u64, prop::option::of(node())).prop_map(
         |(number, uses, minutes, replaces)| {
-            let (lifetime_secs, replaces) = (minutes * 60, replaces.map(NodeId));
+            let lifetime_secs = minutes * 60;
+            let replaces = replaces.map(NodeId);
             MembersCommand::Invite(Invite { lifetime_secs, replaces, ..invite(number, uses) })
         },
     );

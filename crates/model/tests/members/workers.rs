@@ -64,7 +64,8 @@ impl World {
 pub(super) fn invite_workers(number: u16, uses: u32, labels: &str, is_reserved: bool) -> WorkersCommand {
     let labels = labels.split(' ').filter_map(|label| label.split_once('='));
     let labels = labels.map(|(key, value)| (key.into(), value.into())).collect();
-    let (id, terms) = (invitation(number), WorkerTerms { labels, is_reserved });
+    let id = invitation(number);
+    let terms = WorkerTerms { labels, is_reserved };
     WorkersCommand::Invite(Box::new(InviteWorkers {
         id,
         hash: SECRET,
@@ -203,7 +204,9 @@ fn absent_workers_are_forgotten_unless_they_have_volumes() {
         [Command::Volume(VolumeCommand::Create { name: "data".parse().unwrap(), node: NodeId(5) })],
     );
     world.accept(1, [invite_workers(1, 1, "", false), admit_worker(1, 21, "never")].map(Command::Workers));
-    (4..=6).for_each(|node| world.lose(node));
+    for node in 4..=6 {
+        world.lose(node);
+    }
     world.work(worker_joined(6, 2)).unwrap();
     assert_eq!(world.forget(), [4, 5, 6, 7]);
     world.secs += HOUR;
@@ -222,7 +225,8 @@ fn absent_workers_are_forgotten_unless_they_have_volumes() {
 fn workers_stay_in_a_new_cluster_and_take_work_with_their_next_incarnation() {
     for new in [NewCluster { node: NodeId(5), ..restored() }, recovered()] {
         let mut world = World::for_workers();
-        let (worker, server) = (NodeId(world.add_worker("a", "role=db", false)), new.node.0);
+        let worker = NodeId(world.add_worker("a", "role=db", false));
+        let server = new.node.0;
         world.work(label(2, "rack=r1")).unwrap();
         world.begin_anew(NewCluster { node: worker, ..new.clone() });
         assert_eq!(world.present(), [1, 2, 3], "a server cannot take the id of a worker");

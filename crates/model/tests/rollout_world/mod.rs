@@ -171,7 +171,8 @@ impl World {
 
     /// The first entry of another leader.
     pub(crate) fn begin_term(&mut self) {
-        let (index, term) = (self.state().index() + 1, self.state().term() + 1);
+        let index = self.state().index() + 1;
+        let term = self.state().term() + 1;
         let rows = apply_blank(&mut self.replica.state, index, term);
         if self.is_checked {
             self.replica.write(&rows);
@@ -279,7 +280,8 @@ impl World {
         let now = self.now();
         let lrps = &self.replica.state.lrps;
         let reports = instances.iter().filter_map(|(key, instance, actual)| {
-            let (key, instance) = (key.clone(), *instance);
+            let key = key.clone();
+            let instance = *instance;
             let behaviour = Behaviour::of(&lrps.program(&key.guid, actual.version)?.definition);
             let draw = draw(&mut self.drawn);
             let crashed = |key| LrpCommand::Crashed {

@@ -32,7 +32,8 @@ pub(crate) fn run_all<R: goldenscript::Runner + Default>(directory: &str) {
     let mut paths: Vec<_> = scripts.map(|file| file.expect("a readable folder").path()).collect();
     paths.sort();
     assert!(!paths.is_empty());
-    let (mut cases, mut failed) = (BTreeMap::<(u8, String), &str>::new(), Vec::new());
+    let mut cases = BTreeMap::<(u8, String), &str>::new();
+    let mut failed = Vec::new();
     for path in paths {
         println!("{}", path.display());
         let result = catch_unwind(AssertUnwindSafe(|| goldenscript::run(&mut R::default(), &path)));

@@ -124,7 +124,9 @@ fn lines(text: &str) -> Vec<Line> {
 
 impl Line {
     fn elsewhere(text: &str) -> Self {
-        let (key, value, above) = (String::new(), String::new(), Vec::new());
+        let key = String::new();
+        let value = String::new();
+        let above = Vec::new();
         Self { text: text.to_owned(), indent: 0, key, value, is_item: false, above }
     }
 
@@ -273,7 +275,8 @@ fn node_field(lines: &[Line], at: usize, change: &mut Change<'_>) {
 }
 
 fn node(lines: &[Line], at: usize, change: &mut Change<'_>) {
-    let (line, sequence) = (&lines[at], &lines[at].above[1]);
+    let line = &lines[at];
+    let sequence = &lines[at].above[1];
     let pad = " ".repeat(line.indent);
     let back = format!("{pad}back: {{category: sequence, type: {}}}", sequence.0);
     change("a call of itself", G5, sequence.1, &[(at, &[back, line.text.clone()])]);

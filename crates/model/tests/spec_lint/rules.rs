@@ -165,8 +165,10 @@ fn cases() -> Vec<(Rule, String, &'static [&'static str])> {
 
 /// A string without its marks, and their lines and columns.
 fn unmarked(text: &str) -> (String, Vec<(u64, u64)>) {
-    let (mut clean, mut places) = (String::new(), Vec::new());
-    let (mut line, mut column) = (1, 1);
+    let mut clean = String::new();
+    let mut places = Vec::new();
+    let mut line = 1;
+    let mut column = 1;
     for letter in text.chars() {
         if letter == '§' {
             places.push((line, column));

@@ -14,7 +14,8 @@ use crate::{
 
 /// Two instances that run, and a trigger for their crashes.
 fn watched(version: u32) -> World {
-    let (mut world, mut pusher) = (World::new(&[1_000], true), steps_world::World::new());
+    let mut world = World::new(&[1_000], true);
+    let mut pusher = steps_world::World::new();
     world.raise(version);
     let spec = "{triggers: {t: {after: lrp/web, state: [CRASHED]}}, steps: {a: x}}";
     pusher.commands.clear();
@@ -30,7 +31,8 @@ fn watched(version: u32) -> World {
 /// Returns whether the crash fires the trigger.
 fn crash(world: &mut World, (after_secs, index, reason): (u64, usize, &str)) -> bool {
     world.secs += after_secs;
-    let ((key, instance, _), draw) = (world.instances().remove(index), world.draw());
+    let (key, instance, _) = world.instances().remove(index);
+    let draw = world.draw();
     let before = world.state().triggers.pending().count();
     world.apply(Command::Lrp(LrpCommand::Crashed {
         key,

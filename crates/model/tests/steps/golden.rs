@@ -93,7 +93,8 @@ impl Lines {
 
 #[test]
 fn stored_bytes_of_steps_triggers_and_secrets_are_as_shipped() {
-    let (mut world, mut lines) = (World::new(), Lines::default());
+    let mut world = World::new();
+    let mut lines = Lines::default();
     world.join(2, 9);
     let files = [("steps.yaml", STEPS), ("old.yaml", OTHERS), ("hook.yaml", "data")];
     let hook = ("w.yaml", "triggers: {h: {webhook: s/a}}\nsteps: {a: {approve: y}}");
@@ -103,7 +104,7 @@ fn stored_bytes_of_steps_triggers_and_secrets_are_as_shipped() {
     world.commands.retain(|command| matches!(command, Command::Trigger(_)));
 
     let mut built = world.build("steps", &JsonMap::new()).unwrap();
-    built.terms.not_before = Some(world.now());
+    built.policy.not_before = Some(world.now());
     world.apply(built.into_command(request(1), "Ann".into())).unwrap();
     world.wait(1);
     for end in [TryEnd::Complete, TryEnd::Failed, TryEnd::Complete] {
@@ -143,7 +144,8 @@ fn stored_bytes_of_steps_triggers_and_secrets_are_as_shipped() {
 
     super::secrets::rotate(&mut world);
     lines.add(&mut world, &[Table::Secret, Table::SecretKeys, Table::Event]);
-    let (request, job) = (request(1), JobId(*b"0001"));
+    let request = request(1);
+    let job = JobId(*b"0001");
     let jobs = vec![WaitingTry { request, job, after: TryNo(2) }];
     world
         .apply(Command::PlaceParts(vec![PartPlacement {
@@ -161,7 +163,8 @@ fn stored_bytes_of_steps_triggers_and_secrets_are_as_shipped() {
 
 #[test]
 fn stored_bytes_of_version_5_are_as_shipped() {
-    let (mut world, mut lines) = (World::new(), Lines::default());
+    let mut world = World::new();
+    let mut lines = Lines::default();
     world.raise(versions::V5);
     world.join(2, 9);
     let files = [
@@ -210,7 +213,8 @@ fn stored_bytes_of_version_5_are_as_shipped() {
 
 #[test]
 fn stored_bytes_of_titles_limits_and_volumes_are_as_shipped() {
-    let (mut world, mut lines) = (World::new(), Lines::default());
+    let mut world = World::new();
+    let mut lines = Lines::default();
     world.raise(versions::V5);
     world.join(2, 9);
     let file = "title: t\nworkspace: true\nsteps: {a: {run: x, memory_mb: 64, cpu_millis: 500, volumes: [{name: v, path: d}]}}";
@@ -223,7 +227,8 @@ fn stored_bytes_of_titles_limits_and_volumes_are_as_shipped() {
 
 #[test]
 fn stored_bytes_of_superseded_requests_are_as_shipped() {
-    let (mut world, mut lines) = (World::new(), Lines::default());
+    let mut world = World::new();
+    let mut lines = Lines::default();
     world.raise(versions::V6);
     world.join(2, 9);
     let file = "umask: '022'\nlimit: {supersede: running}\nworkspace: true\n\
@@ -246,7 +251,9 @@ fn stored_bytes_of_superseded_requests_are_as_shipped() {
 
 #[test]
 fn stored_bytes_of_adoptions_are_as_shipped() {
-    let (mut world, mut lines, incarnation) = (World::new(), Lines::default(), incarnation(2, 1));
+    let mut world = World::new();
+    let mut lines = Lines::default();
+    let incarnation = incarnation(2, 1);
     world.raise(versions::V5);
     world.join(2, 9);
     let guardian = Some(GuardianId(incarnation));
@@ -267,7 +274,8 @@ fn stored_bytes_of_adoptions_are_as_shipped() {
 
 #[test]
 fn stored_bytes_of_artifacts_are_as_shipped() {
-    let (mut world, mut lines) = (World::new(), Lines::default());
+    let mut world = World::new();
+    let mut lines = Lines::default();
     world.raise(versions::V5);
     world.join(2, 9);
     let file = "steps: {a: {run: x, artifacts: [d, '!e']}, b: {run: x, inputs: a}}";
@@ -284,12 +292,15 @@ fn stored_bytes_of_artifacts_are_as_shipped() {
 
 #[test]
 fn stored_bytes_of_offers_and_impaired_machines_are_as_shipped() {
-    let (mut world, mut lines) = (World::new(), Lines::default());
+    let mut world = World::new();
+    let mut lines = Lines::default();
     world.raise(versions::V5);
     world.join(2, 9);
     let file = "steps: {g: {steps: {a: x, b: [x, '${{ steps.a.stdout }}']}}}";
     world.push(&[("r.yaml".into(), file.into())].into()).unwrap();
-    let (request, job, host) = (request(1), JobId(*b"0001"), incarnation(2, 1));
+    let request = request(1);
+    let job = JobId(*b"0001");
+    let host = incarnation(2, 1);
     world.apply(Command::SetImpaired { incarnation: host, is_impaired: true }).unwrap();
     world.apply(world.build("r", &JsonMap::new()).unwrap().into_command(request, "".into())).unwrap();
     world.prepare_tries();
@@ -301,7 +312,8 @@ fn stored_bytes_of_offers_and_impaired_machines_are_as_shipped() {
 
 #[test]
 fn stored_bytes_of_services_are_as_shipped() {
-    let (mut world, mut lines) = (World::new(), Lines::default());
+    let mut world = World::new();
+    let mut lines = Lines::default();
     world.raise(versions::V5);
     let file = "steps: {a: {run: x, services: {
         a: {image: a, command: [b], env: {C: d}, ports: [1], health: {http: /}, start_timeout: 1s},
@@ -315,7 +327,8 @@ fn stored_bytes_of_services_are_as_shipped() {
 
 #[test]
 fn stored_bytes_of_the_pipelines_of_projects_are_as_shipped() {
-    let (mut world, mut lines) = (super::projects::world(), Lines::default());
+    let mut world = super::projects::world();
+    let mut lines = Lines::default();
     world.commands.clear();
     super::projects::push(&mut world, "shop", &[("r.yaml", "steps: {a: {sleep: 1s}}")]);
     super::projects::start(&mut world, "shop-r", 1);

@@ -26,12 +26,14 @@ fn run(steps: &str) -> (u32, u64) {
     world.is_unchecked = true;
     world.apply(world.build("r", &JsonMap::new()).unwrap().into_command(request(1), "".into())).unwrap();
     let outputs = [("stdout".into(), JsonText::string(&"x".repeat(OUTPUT_BYTES as usize)))].into();
-    let (mut count, mut peak) = (0, 0);
+    let mut count = 0;
+    let mut peak = 0;
     loop {
         world.prepare_tries();
         let Some(id) = world.running().next().map(|running| running.id) else { return (count, peak) };
         world.end(id, TryEnd::Complete, &outputs).unwrap();
-        (count, peak) = (count + 1, peak.max(world.state().usage().total()));
+        count += 1;
+        peak = peak.max(world.state().usage().total());
     }
 }
 

@@ -92,7 +92,8 @@ enum Happening {
 }
 
 fn any_happening() -> impl Strategy<Value = Happening> {
-    let (node, index) = (|| prop::sample::select(&NODES[..]), any::<Index>);
+    let node = || prop::sample::select(&NODES[..]);
+    let index = any::<Index>;
     let end =
         prop::sample::select(&[TryEnd::Complete, TryEnd::Complete, TryEnd::Complete, TryEnd::Failed][..]);
     prop_oneof![
@@ -185,7 +186,8 @@ proptest! {
     #[test]
     #[ignore = "slow"]
     fn requests_with_parts_end_once_the_faults_do(happenings in vec(any_happening(), 40..120), is_v5: bool) {
-        let (mut world, mut started) = (world_with(&SPECS, 2), 0);
+        let mut world = world_with(&SPECS, 2);
+        let mut started = 0;
         if is_v5 {
             world.raise(versions::V5);
         }
@@ -222,7 +224,9 @@ proptest! {
 
 fn running_by_node(world: &World) -> BTreeMap<u64, usize> {
     let mut counts = BTreeMap::new();
-    world.running().for_each(|running| *counts.entry(running.id.incarnation.node.0).or_default() += 1);
+    for running in world.running() {
+        *counts.entry(running.id.incarnation.node.0).or_default() += 1;
+    }
     counts
 }
 
@@ -281,8 +285,8 @@ fn one_create_serves_all_machines_of_everywhere() {
     let text = "sequences:
   all: {request: true, nodes: {a: {category: sequence, type: two, everywhere: {role: db}}}}
   two: {nodes: {b: {category: job, type: set/k=v, sets: [{arg: k}]}, c: {category: job, type: ok, args: [{expected: k}], deps: [b]}}}";
-    let (specs, world) =
-        (Arc::new(capstan_formats::spec::load([("all.yaml", text)]).unwrap()), world_with(&SPECS, 2));
+    let specs = Arc::new(capstan_formats::spec::load([("all.yaml", text)]).unwrap());
+    let world = world_with(&SPECS, 2);
     let mut created = Vec::new();
     let builder = Builder::new(specs, "all", &JsonMap::new(), ids()).with_machines(world.state());
     let built = finish(builder, |calls| {
@@ -290,8 +294,8 @@ fn one_create_serves_all_machines_of_everywhere() {
     });
     let built = built.unwrap();
     assert_eq!(created, ["b", "c"]);
-    let placed: Vec<_> = built.chain.places().filter(|job| built.terms.part(*job).is_some()).collect();
-    assert_eq!((placed.len(), built.terms.parts.len()), (4, 2));
+    let placed: Vec<_> = built.chain.places().filter(|job| built.policy.part(*job).is_some()).collect();
+    assert_eq!((placed.len(), built.policy.parts.len()), (4, 2));
     assert!(placed.iter().all(|job| built.chain.job(*job).bytes == "made"));
 }
 
@@ -303,7 +307,8 @@ fn a_restore_ends_placed_tries_and_frees_the_jobs_that_wait_for_their_host() {
     world.apply(world.build("far", &JsonMap::new()).unwrap().into_command(request(1), "".into())).unwrap();
     world.prepare_tries();
     assert_eq!(running_by_node(&world), [(3, 1)].into());
-    let (cluster, key) = (ClusterId(2), KeyHash([9; 32]));
+    let cluster = ClusterId(2);
+    let key = KeyHash([9; 32]);
     let new = NewCluster { cluster, node: NodeId(9), key, address: "new:1".into(), is_held: true };
     let entry = Entry::V2 { time: world.now(), act: Act::NewCluster(Box::new(new)) };
     world.replica.apply(world.state().index() + 1, &entry);
@@ -315,12 +320,14 @@ fn a_restore_ends_placed_tries_and_frees_the_jobs_that_wait_for_their_host() {
 fn everywhere_reaches_as_many_workers_as_a_step_can_have_items() {
     let mut world = world_with(&[("all", "steps: {a: {run: x, everywhere: {kind: worker}}}")], 1);
     world.is_unchecked = true;
-    let (id, hash, uses) =
-        (InvitationId([1; 8]), SecretHash([1; 32]), u32::try_from(steps::ITEMS_MAX).unwrap());
+    let id = InvitationId([1; 8]);
+    let hash = SecretHash([1; 32]);
+    let uses = u32::try_from(steps::ITEMS_MAX).unwrap();
     let invite = InviteWorkers { id, hash, lifetime_secs: 600, uses, terms: WorkerTerms::default() };
     world.apply(Command::Workers(WorkersCommand::Invite(Box::new(invite)))).unwrap();
     for _ in 0..uses {
-        let (node, mut key) = (free_id(world.state()).unwrap().0, KeyHash([0; 32]));
+        let node = free_id(world.state()).unwrap().0;
+        let mut key = KeyHash([0; 32]);
         key.0[..8].copy_from_slice(&node.to_be_bytes());
         let admit = AdmitWorker {
             invitation: id,

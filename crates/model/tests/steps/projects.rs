@@ -90,7 +90,8 @@ pub(super) fn start(world: &mut World, request_type: &str, number: u8) {
 
 /// Runs all requests to their ends. Returns the jobs as their machines get them.
 fn run(world: &mut World, stdout: &str) -> Vec<AssignedJob> {
-    let (mut jobs, outputs) = (Vec::new(), JsonMap::from([("stdout".into(), JsonText::string(stdout))]));
+    let mut jobs = Vec::new();
+    let outputs = JsonMap::from([("stdout".into(), JsonText::string(stdout))]);
     while world.state().requests.iter().next().is_some() {
         world.prepare_tries();
         let (id, job) =
@@ -172,7 +173,8 @@ fn no_job_uses_the_objects_of_another_project() {
 fn the_host_needs_a_permission_also_in_a_child_and_a_retry() {
     let steps = ["x", "[x]", "{uses: plugin}", "{run: x, image: i, volumes: [{host: /srv, path: /d}]}"];
     for file in steps.map(|step| with_step(step, "")).into_iter().chain([with_job("type: plugin", "shop")]) {
-        let (mut world, files) = (world(), [("p.yaml", "steps: {c: {request: r}}"), ("r.yaml", &*file)]);
+        let mut world = world();
+        let files = [("p.yaml", "steps: {c: {request: r}}"), ("r.yaml", &*file)];
         assert!(push(&mut world, "shop", &files).unwrap().contains("--allow-host"), "{file}");
         start(&mut world, "shop-p", 1);
         assert!(run(&mut world, "").iter().find_map(refusal).unwrap().contains("--allow-host"), "{file}");
@@ -260,8 +262,8 @@ fn a_push_replaces_only_its_own_files() {
         send(&mut world, push.clone()).unwrap();
         assert!(matches!(send(&mut world, push), Err(Rejection::OtherSpecs { .. })));
     }
-    let (unscoped, to) =
-        (push_of(&world, None, &[("b", "2")]), world.state().specs.versions().next().unwrap().id);
+    let unscoped = push_of(&world, None, &[("b", "2")]);
+    let to = world.state().specs.versions().next().unwrap().id;
     world
         .apply(Command::RevertSpecs(RevertSpecs { to, expected: unscoped.expected, by: "".into() }))
         .unwrap_err();

@@ -88,7 +88,9 @@ fn run_task(world: &mut World, memory_mb: u32) {
 }
 
 fn add_worker(world: &mut World, newest: u32) -> u64 {
-    let (id, hash, key) = (InvitationId([1; 8]), SecretHash([7; 32]), KeyHash([100; 32]));
+    let id = InvitationId([1; 8]);
+    let hash = SecretHash([7; 32]);
+    let key = KeyHash([100; 32]);
     let invite = InviteWorkers { id, hash, lifetime_secs: 600, uses: 1, terms: WorkerTerms::default() };
     world.apply(Command::Workers(WorkersCommand::Invite(Box::new(invite)))).unwrap();
     let admit = AdmitWorker { invitation: id, hash, key, name: "w".into(), newest };
@@ -165,7 +167,9 @@ fn small_steps_do_not_starve_a_large_one() {
 #[test]
 fn no_step_runs_without_its_limits() {
     let mut world = cluster(&[100]);
-    (3..=5).for_each(|node| world.join(node, 9));
+    for node in 3..=5 {
+        world.join(node, 9);
+    }
     world.announce(3, 1_000, Some(Limit::Memory));
     world.announce(4, 1_000, Some(Limit::Cpu));
     start(
@@ -282,7 +286,8 @@ fn an_old_worker_gets_no_step_with_a_stored_image() {
         for (newest, registry, runs) in
             [(V4, "images.capstan", false), (V4, "a.test", true), (V5, "images.capstan", true)]
         {
-            let (mut world, image) = (cluster(&[100]), format!("{registry}/web@sha256:{}", "a".repeat(64)));
+            let mut world = cluster(&[100]);
+            let image = format!("{registry}/web@sha256:{}", "a".repeat(64));
             add_worker(&mut world, newest);
             start(&mut world, 1, &format!("where: {{name: w}}\n{}", file.replace("IMAGE", &image)));
             let push = world.running().find(|it| &*it.spec.name == "push").map(|it| it.id);

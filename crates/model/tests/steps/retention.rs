@@ -22,7 +22,8 @@ fn a_request_is_removed_together_with_its_children() {
         world.prepare_tries();
     }
     let children = |world: &World, id| archive::descendants(&world.rows(), id).unwrap().len();
-    let (all, mut commands) = (children(&world, ids[0]), 0);
+    let all = children(&world, ids[0]);
+    let mut commands = 0;
     while let Some(trim) = archive::trim_requests_to(world.state(), &world.rows(), world.now(), 0).unwrap() {
         world.apply(Command::TrimRequests(Box::new(trim))).unwrap();
         commands += 1;

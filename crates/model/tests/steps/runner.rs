@@ -19,10 +19,10 @@ use capstan_model::{
         job::JobPhase,
         json::{JsonMap, JsonText},
         placement::adoption::{AdoptionCommand, DetachedWork},
+        policy::RequestPolicy,
         request::LiveRequest,
         spec::Finding,
         steps::{BUILD, CONTAINER, Data, Scope, StepWork, Template},
-        terms::RequestPolicy,
         triggers::{Cause, TriggerCommand, TriggerEvent},
         view::RunningTry,
     },
@@ -279,7 +279,7 @@ impl Runner {
             }
             Command::Start { request, request_type, delay, args } => {
                 let mut built = world.build(request_type, &json_map(args))?;
-                built.terms.not_before = delay.map(|secs| world.now().after(Duration::from_secs(secs)));
+                built.policy.not_before = delay.map(|secs| world.now().after(Duration::from_secs(secs)));
                 built.into_command(request.0, "".into())
             }
             Command::Done { request, step, outputs } => {
@@ -290,7 +290,10 @@ impl Runner {
                 let mut family = world.state().requests.family(request.0);
                 let found = family.find_map(|live| Some((live.id(), live.awaiting().next()?)));
                 let (request, awaited) = found.ok_or("no approval waits")?;
-                let (job, try_no, by, comment) = (awaited.spec.id, awaited.try_no, "ann".into(), "".into());
+                let job = awaited.spec.id;
+                let try_no = awaited.try_no;
+                let by = "ann".into();
+                let comment = "".into();
                 ModelCommand::DecideApproval(DecideApproval {
                     request,
                     job,
@@ -334,7 +337,7 @@ impl Runner {
     fn find(&self, root: RequestId, step: &str) -> Result<RunningTry<'_>, String> {
         let is_it = |running: &RunningTry<'_>| {
             running.live.root() == root
-                && job_name(&running.live.created, &running.live.terms, running.place) == step
+                && job_name(&running.live.created, &running.live.policy, running.place) == step
         };
         self.world.running().find(is_it).ok_or_else(|| format!("{step} does not run"))
     }
@@ -375,9 +378,9 @@ impl Runner {
         }
         let tables = world.replica.rows.keys().filter_map(|key| Table::of(key));
         let mut counts = BTreeMap::<String, usize>::new();
-        tables
-            .filter(|table| !table.is_live())
-            .for_each(|table| *counts.entry(format!("{table:?}")).or_default() += 1);
+        for table in tables.filter(|table| !table.is_live()) {
+            *counts.entry(format!("{table:?}")).or_default() += 1;
+        }
         counts.retain(|table, _| !table.contains("Event") && !table.contains("Audit"));
         Ok(format!("{counts:?}"))
     }
@@ -387,13 +390,14 @@ impl Runner {
         let mut news = Vec::new();
         for event in std::mem::take(&mut self.world.events) {
             match event {
-                Event::Workflow(WorkflowEvent::RequestCreated { request, terms, .. }) => {
-                    self.created.insert(request.id, (request, terms));
+                Event::Workflow(WorkflowEvent::RequestCreated { request, policy, .. }) => {
+                    self.created.insert(request.id, (request, policy));
                 }
                 Event::Workflow(WorkflowEvent::TryEnded(ended)) => {
-                    let ((created, terms), report) = (&self.created[&ended.request], &ended.report);
+                    let (created, policy) = &self.created[&ended.request];
+                    let report = &ended.report;
                     let end = if report.skipped { "SKIPPED" } else { report.end.state().name() };
-                    let text = format!("{} {end} {}", job_name(created, terms, ended.job), report.error);
+                    let text = format!("{} {end} {}", job_name(created, policy, ended.job), report.error);
                     news.extend((end != "COMPLETE").then(|| text.trim_end().to_owned()));
                 }
                 Event::Workflow(WorkflowEvent::RequestEnded { request, state, is_child: false, .. }) => {
@@ -441,15 +445,15 @@ impl Runner {
                 (Some(running), _) if running.stop_requested => " (stopping)".to_owned(),
                 _ if self.world.state().why_detached(live, place).is_some() => " (detached)".to_owned(),
                 (Some(running), _) => format!(" on {}", running.id.incarnation.node),
-                (_, JobPhase::Ready) if live.terms.lock(place).is_some() => " (lock)".to_owned(),
+                (_, JobPhase::Ready) if live.policy.lock(place).is_some() => " (lock)".to_owned(),
                 (_, JobPhase::Ready) => " (slot)".to_owned(),
                 (_, JobPhase::RetryWait { until }) => format!(" (until {} s)", until.as_secs()),
                 (_, JobPhase::Awaiting { .. }) => format!(" asks {}", pairs(&live.chain().job(place).args)),
                 _ => return None,
             };
-            Some(job_name(&live.created, &live.terms, place) + &how)
+            Some(job_name(&live.created, &live.policy, place) + &how)
         };
-        let pause = live.control.paused.as_ref().filter(|_| live.terms.parent.is_none());
+        let pause = live.control.paused.as_ref().filter(|_| live.policy.parent.is_none());
         live.chain().places().filter_map(describe).chain(pause.map(|_| "(paused)".to_owned())).collect()
     }
 }
@@ -459,9 +463,9 @@ fn name_of(request: RequestId) -> String {
 }
 
 /// `STEP`, or `STEP/ITEM` inside an `each`.
-fn job_name(created: &CreateRequest, terms: &RequestPolicy, job: JobPlace) -> String {
+fn job_name(created: &CreateRequest, policy: &RequestPolicy, job: JobPlace) -> String {
     let item =
-        terms.frame.as_ref().and_then(|frame| frame.item(job)).map(|item| format!("/{}", item.to_plain()));
+        policy.frame.as_ref().and_then(|frame| frame.item(job)).map(|item| format!("/{}", item.to_plain()));
     format!("{}{}", created.chain.job(job).name, item.unwrap_or_default())
 }
 

@@ -13,7 +13,8 @@ fn at(text: &str) -> Timestamp {
 
 /// The starts of one day, as `02:30 CET`; only their number if there are many.
 fn starts(schedule: &Schedule, (from, hours): (&str, u64)) -> String {
-    let (from, until) = (at(from), at(from).after(Duration::from_secs(hours * 3_600)));
+    let from = at(from);
+    let until = from.after(Duration::from_secs(hours * 3_600));
     let all = successors(schedule.after(Timestamp(from.0 - 1)), |due| schedule.after(*due));
     let all: Vec<Timestamp> = all.take_while(|due| *due < until).collect();
     // A leader may ask at any moment.
@@ -27,7 +28,8 @@ fn starts(schedule: &Schedule, (from, hours): (&str, u64)) -> String {
 
 #[test]
 fn daylight_saving_follows_the_table() {
-    let (spring, autumn) = (("2027-03-28T00:00+01", 23), ("2027-10-31T00:00+02", 25));
+    let spring = ("2027-03-28T00:00+01", 23);
+    let autumn = ("2027-10-31T00:00+02", 25);
     for (cron, in_spring, in_autumn) in [
         ("30 2 * * *", "03:00 CEST", "02:30 CEST"),
         ("30 2,14 * * *", "03:00 CEST, 14:30 CEST", "02:30 CEST, 14:30 CET"),
@@ -93,7 +95,8 @@ fn days_mean_what_they_mean_in_a_crontab() {
 
 #[test]
 fn after_an_outage_only_the_newest_time_is_due() {
-    let (schedule, first) = (Schedule::new("* * * * *", "UTC").unwrap(), at("2027-01-01T00:00Z"));
+    let schedule = Schedule::new("* * * * *", "UTC").unwrap();
+    let first = at("2027-01-01T00:00Z");
     for (minute, at_least) in
         [("2027-01-01T00:00", 0), ("2027-01-01T02:00", 120), ("2037-01-01T00:00", 10_080)]
     {

@@ -14,7 +14,8 @@ use crate::steps_world::{World, request};
 
 #[test]
 fn a_title_is_one_short_line_that_the_archive_and_retries_keep() {
-    let (long, cut) = ("é".repeat(TITLE_CHARS_MAX + 1), "é".repeat(TITLE_CHARS_MAX - 1) + "…");
+    let long = "é".repeat(TITLE_CHARS_MAX + 1);
+    let cut = "é".repeat(TITLE_CHARS_MAX - 1) + "…";
     for (arg, expected) in [(" fix\r\n\u{1b}it ", Some("fix it")), ("\n", None), (&*long, Some(&*cut))] {
         let mut world = World::new();
         world.raise(V5);

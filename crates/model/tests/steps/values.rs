@@ -174,7 +174,7 @@ fn work_is_bounded_but_suffices_for_the_longest_list() {
     for text in too_much {
         assert!(render(&text, &hosts.clone()).unwrap_err().to_string().contains(" more than "), "{text}");
     }
-    let sum = |terms| render(&format!("${{{{ 0{} }}}}", "+1".repeat(terms)), &hosts);
+    let sum = |policy| render(&format!("${{{{ 0{} }}}}", "+1".repeat(policy)), &hosts);
     assert_eq!(sum(200).unwrap(), "200");
     assert!(sum(1_000).unwrap_err().to_string().contains("more than 256 operators"));
 }

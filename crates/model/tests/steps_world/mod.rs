@@ -74,9 +74,10 @@ impl World {
     /// Node 1 has no slots and no job types. It only proposes. Time begins at 60 s, because a try that began at
     /// zero counts as one that could not start.
     pub(crate) fn new() -> Self {
-        let (mut world, mut node) =
-            (Self { elapsed: Duration::from_secs(60), ..Self::default() }, joined(1, 1));
-        (node.slots, node.job_types) = (0, Vec::new());
+        let mut world = Self { elapsed: Duration::from_secs(60), ..Self::default() };
+        let mut node = joined(1, 1);
+        node.slots = 0;
+        node.job_types = Vec::new();
         world.apply(Command::NodeJoined(node)).unwrap();
         world
     }
@@ -160,7 +161,8 @@ impl World {
     /// The next incarnation of a node joins.
     pub(crate) fn restart(&mut self, node: u64) {
         let known = self.state().record(NodeId(node)).unwrap();
-        let (slots, job_types) = (known.slots, known.job_types.clone());
+        let slots = known.slots;
+        let job_types = known.job_types.clone();
         let next = NodeJoined { slots, job_types, ..joined(node, known.incarnation.boot + 1) };
         self.apply(Command::NodeJoined(next)).unwrap();
     }
@@ -312,8 +314,8 @@ impl World {
             let mut child = [1; 12];
             child[10..].copy_from_slice(&self.children.to_be_bytes());
             let child = match retry.clone() {
-                Some(retry) => retry.with_terms(RequestId(child), "".into()),
-                None => built.clone().with_terms(RequestId(child), "".into()),
+                Some(retry) => retry.with_policy(RequestId(child), "".into()),
+                None => built.clone().with_policy(RequestId(child), "".into()),
             };
             self.apply(Command::StartChild(Box::new(StartChild { id, child })))
         };
@@ -370,7 +372,7 @@ impl World {
             .map_err(|error| error.to_string())
             .and_then(|args| self.build(triggers::request_type(trigger), &args));
         let id = request(101 + self.fired);
-        let request = built.map(|built| built.with_terms(id, "".into())).map_err(Arc::from);
+        let request = built.map(|built| built.with_policy(id, "".into())).map_err(Arc::from);
         let fire = Fire { trigger: trigger.into(), cause, request };
         let reply = self.apply(Command::Trigger(TriggerCommand::Fire(Box::new(fire))));
         self.fired += u8::from(archive::request(self.state(), &self.rows(), id).unwrap().is_some());

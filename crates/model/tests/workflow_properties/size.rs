@@ -126,7 +126,8 @@ fn requests_are_taken_over_256_at_a_time() {
         })
         .collect();
     world.apply_all(ids.iter().map(|id| {
-        let (id, chain) = (*id, chain.clone());
+        let id = *id;
+        let chain = chain.clone();
         let create = CreateRequest {
             id,
             request_type: "any".into(),

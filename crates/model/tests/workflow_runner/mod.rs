@@ -101,7 +101,8 @@ impl goldenscript::Runner for Runner {
                 id.incarnation = by.as_ref().map_or(id.incarnation, |by| by.0);
                 let mut report = report(end.0, Timestamp(self.next_secs() * 1_000_000_000));
                 if *not_started == Some(true) {
-                    (report.started_at, report.finished_at) = (Timestamp::ZERO, Timestamp::ZERO);
+                    report.started_at = Timestamp::ZERO;
+                    report.finished_at = Timestamp::ZERO;
                 }
                 report.exit = exit.unwrap_or(0);
                 report.error = error.as_deref().unwrap_or("").into();
@@ -136,13 +137,15 @@ impl goldenscript::Runner for Runner {
             }
             Command::Approve { request, job, by, comment, try_no } => {
                 let TryId { request, job, try_no, .. } = self.try_id(request.0, job, *try_no)?;
-                let (by, comment) = (text(by.as_ref()), text(comment.as_ref()));
+                let by = text(by.as_ref());
+                let comment = text(comment.as_ref());
                 let decide = DecideApproval { request, job, try_no, approved: true, by, comment };
                 Ok(self.apply(ModelCommand::DecideApproval(decide)))
             }
             Command::Reject { request, job, by, comment, try_no } => {
                 let TryId { request, job, try_no, .. } = self.try_id(request.0, job, *try_no)?;
-                let (by, comment) = (text(by.as_ref()), text(comment.as_ref()));
+                let by = text(by.as_ref());
+                let comment = text(comment.as_ref());
                 let decide = DecideApproval { request, job, try_no, approved: false, by, comment };
                 Ok(self.apply(ModelCommand::DecideApproval(decide)))
             }

@@ -111,7 +111,7 @@ impl Runner {
         if let Some(Pause { by, since }) = &beyond.control.paused {
             writeln!(text, "  paused by {by:?} since {} s", since.as_secs())?;
         }
-        if let Some(retry_of) = &beyond.terms.retry_of {
+        if let Some(retry_of) = &beyond.policy.retry_of {
             writeln!(text, "  retry of {}: {} kept", name_of(retry_of.request), retry_of.kept.len())?;
         }
         for retry in beyond.retried_by {
@@ -121,11 +121,13 @@ impl Runner {
     }
 
     pub(crate) fn awaiting(&self, limit: usize) -> String {
-        let (mut text, mut after) = (String::new(), None::<ApprovalPlace>);
+        let mut text = String::new();
+        let mut after = None::<ApprovalPlace>;
         loop {
             let before = after;
             for (place, live, awaited) in self.replica.state.requests.awaiting_after(before).take(limit) {
-                let (name, since) = (&awaited.spec.name, awaited.since.as_secs());
+                let name = &awaited.spec.name;
+                let since = awaited.since.as_secs();
                 writeln!(text, "{name} of {}, since {since} s", name_of(live.id())).unwrap();
                 after = Some(place);
                 assert_eq!(place.to_string().parse(), Ok(place), "a place is read as it is shown");
@@ -186,7 +188,8 @@ impl Runner {
         }
         for wait in requests.retries_under(owner) {
             let spec = requests.get(&wait.id.request).unwrap().job(wait.id.job).unwrap().0;
-            let (name, request) = (&spec.name, name_of(wait.id.request));
+            let name = &spec.name;
+            let request = name_of(wait.id.request);
             writeln!(
                 text,
                 "wake {name} of {request} at {} s, after try {}",

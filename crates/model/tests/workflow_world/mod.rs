@@ -21,9 +21,9 @@ use capstan_model::{
             StartRetry, StopRequest, TryEnd,
         },
         json::JsonText,
+        policy::{JobPolicy, RequestPolicy},
         request::LiveRequest,
         spec::{Backoff, Factor, Wait},
-        terms::{JobTerms, RequestPolicy},
         view::AwaitingJob,
     },
     time::Timestamp,
@@ -62,8 +62,9 @@ impl World {
         world.join(3, true);
         for (number, chain) in (0..).zip(chains) {
             let id = RequestId([number; 12]);
-            let (request_type, user) = ("any".into(), "".into());
-            let terms = Arc::new(terms_of(&chain, number));
+            let request_type = "any".into();
+            let user = "".into();
+            let policy = Arc::new(policy_of(&chain, number));
             let create = Arc::new(CreateRequest {
                 id,
                 request_type,
@@ -74,10 +75,10 @@ impl World {
                 trace_parent: None,
             });
             world.requests.push(id);
-            let command = if terms.is_empty() {
+            let command = if policy.is_empty() {
                 Command::CreateRequest(create)
             } else {
-                Command::CreateWithTerms(CreateWithTerms { create, terms, data: Arc::default() })
+                Command::CreateWithTerms(CreateWithTerms { create, policy, data: Arc::default() })
             };
             world.apply(command).0.unwrap();
         }
@@ -85,7 +86,8 @@ impl World {
     }
 
     fn commit(&mut self, commands: Vec<EncodedCommand>) -> ApplyOutput {
-        let (index, entry) = (self.replica.state.index() + 1, entry(self.secs, vec![], commands));
+        let index = self.replica.state.index() + 1;
+        let entry = entry(self.secs, vec![], commands);
         let applied = self.replica.apply(index, &entry);
         self.log.push(entry);
         applied
@@ -128,7 +130,8 @@ impl World {
             address: "10.0.0.1:8741".into(),
             is_held,
         };
-        let (index, time) = (self.replica.state.index() + 1, Timestamp(self.secs * 1_000_000_000));
+        let index = self.replica.state.index() + 1;
+        let time = Timestamp(self.secs * 1_000_000_000);
         let entry = Entry::V2 { time, act: Act::NewCluster(Box::new(new)) };
         self.replica.apply(index, &entry);
         self.log.push(entry);
@@ -304,7 +307,9 @@ impl World {
     pub(crate) fn run_out(&mut self) {
         for _ in 0..1_000 {
             self.secs += 10;
-            let (running, waits, awaiting) = (self.reportable(), self.wakeable(), self.awaiting());
+            let running = self.reportable();
+            let waits = self.wakeable();
+            let awaiting = self.awaiting();
             if running.is_empty() && waits.is_empty() && awaiting.is_empty() {
                 return;
             }
@@ -335,8 +340,8 @@ impl World {
     }
 }
 
-/// Terms for every other request: a timeout, growing waits, and a timeout for each third job.
-fn terms_of(chain: &ValidChain, number: u8) -> RequestPolicy {
+/// A policy for every other request: a timeout, growing waits, and a timeout for each third job.
+fn policy_of(chain: &ValidChain, number: u8) -> RequestPolicy {
     if number % 2 == 1 {
         return RequestPolicy::default();
     }
@@ -345,7 +350,7 @@ fn terms_of(chain: &ValidChain, number: u8) -> RequestPolicy {
     let backoff = Backoff { factor, wait_max: Some(wait("7s")) };
     let job = |place: &JobPlace| {
         let timeout = place.0.is_multiple_of(3).then(|| wait("4s"));
-        JobTerms { timeout, backoff: Some(backoff.clone()), ..JobTerms::default() }
+        JobPolicy { timeout, backoff: Some(backoff.clone()), ..JobPolicy::default() }
     };
     RequestPolicy {
         timeout: Some(wait("40s")),

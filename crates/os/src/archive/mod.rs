@@ -79,7 +79,8 @@ struct Totals {
 impl Totals {
     /// Counts an entry before it is written to the disk of this directory.
     fn add(&mut self, bytes: u64, directory: &File) -> Result<(), ArchiveError> {
-        (self.entries, self.bytes) = (self.entries + 1, self.bytes.saturating_add(bytes));
+        self.entries += 1;
+        self.bytes = self.bytes.saturating_add(bytes);
         if self.entries > ENTRIES_MAX || self.bytes > CONTENT_BYTES_MAX {
             return Err(ArchiveError::TooLarge);
         }

@@ -23,7 +23,8 @@ fn unpack(top: &Path, archives: &[&[u8]]) -> Result<(), String> {
 
 /// An archive of one entry, without the checks of `tar`. The text is its content or its target.
 fn forged(kind: EntryType, path: &str, text: &str) -> Vec<u8> {
-    let (mut header, is_link) = (Header::new_gnu(), kind.is_symlink() || kind.is_hard_link());
+    let mut header = Header::new_gnu();
+    let is_link = kind.is_symlink() || kind.is_hard_link();
     let (target, content) = if is_link { (text, "") } else { ("", text) };
     header.as_old_mut().name[..path.len()].copy_from_slice(path.as_bytes());
     header.as_old_mut().linkname[..target.len()].copy_from_slice(target.as_bytes());
@@ -38,8 +39,11 @@ fn forged(kind: EntryType, path: &str, text: &str) -> Vec<u8> {
 
 #[test]
 fn files_keep_their_content_mode_and_time() {
-    let (from, to, name) = (tempdir().unwrap(), tempdir().unwrap(), "ä \n".repeat(50));
-    let (from, to) = (from.path(), to.path());
+    let from = tempdir().unwrap();
+    let to = tempdir().unwrap();
+    let name = "ä \n".repeat(50);
+    let from = from.path();
+    let to = to.path();
     fs::create_dir_all(from.join("bin/empty")).unwrap();
     fs::write(from.join(&name), "program").unwrap();
     let file = File::open(from.join(&name)).unwrap();
@@ -70,7 +74,8 @@ fn a_fifo_is_refused_without_a_wait_and_other_files_are_kept() {
     rustix::fs::mkfifoat(rustix::fs::CWD, top.path().join("pipe"), Mode::RWXU).unwrap();
     assert!(pack(top.path()).unwrap_err().starts_with("pipe: it is not a file"));
 
-    let (to, mut bytes) = (tempdir().unwrap(), Vec::new());
+    let to = tempdir().unwrap();
+    let mut bytes = Vec::new();
     fs::write(top.path().join("report"), "kept").unwrap();
     Packer::pack(top.path(), &[], &mut |_| Some(true), &mut bytes).unwrap();
     unpack(to.path(), &[&bytes]).unwrap();
@@ -95,7 +100,8 @@ fn a_file_that_vanishes_costs_no_other() {
 #[test]
 fn no_archive_changes_a_file_outside() {
     let around = tempdir().unwrap();
-    let (top, outside) = (around.path().join("top"), around.path().join("x"));
+    let top = around.path().join("top");
+    let outside = around.path().join("x");
     fs::create_dir(&top).unwrap();
     fs::write(&outside, "old").unwrap();
     symlink("..", top.join("up")).unwrap();
@@ -119,7 +125,8 @@ fn archives_may_share_a_path_only_if_they_agree() {
 
 #[test]
 fn a_cut_archive_and_a_huge_header_are_errors() {
-    let (top, whole) = (tempdir().unwrap(), forged(EntryType::Regular, "a", "text"));
+    let top = tempdir().unwrap();
+    let whole = forged(EntryType::Regular, "a", "text");
     for length in 0..whole.len() {
         assert!(unpack(top.path(), &[&whole[..length]]).is_err(), "{length}");
     }

@@ -38,7 +38,8 @@ impl Unpacker {
     /// # Errors
     /// The directory cannot be opened.
     pub fn new(top: &Path) -> io::Result<Self> {
-        let (hasher, written) = (RandomState::new(), HashMap::new());
+        let hasher = RandomState::new();
+        let written = HashMap::new();
         let draft = format!(".capstan-{:016x}", hasher.hash_one(0_u8)).into();
         Ok(Self { top: File::open(top)?, draft, hasher, written })
     }
@@ -46,7 +47,8 @@ impl Unpacker {
     /// # Errors
     /// The entries before the failure stay.
     pub fn unpack(&mut self, from: &mut dyn Read) -> Result<(), ArchiveError> {
-        let (left, mut totals) = (Cell::new(HEADER_BYTES), Totals::default());
+        let left = Cell::new(HEADER_BYTES);
+        let mut totals = Totals::default();
         let mut archive = Archive::new(LimitedReader { from: GzDecoder::new(from), left: &left });
         for entry in archive.entries()? {
             let mut entry = entry?;
@@ -89,8 +91,10 @@ impl Unpacker {
         path: &Path,
     ) -> Result<u64, EntryError> {
         let header = entry.header();
-        let (kind, mode, mtime, size) =
-            (header.entry_type(), header.mode()?, header.mtime().unwrap_or(0), entry.size());
+        let kind = header.entry_type();
+        let mode = header.mode()?;
+        let mtime = header.mtime().unwrap_or(0);
+        let size = entry.size();
         match kind {
             EntryType::Symlink => {
                 let target = entry.link_name()?.unwrap_or_default();

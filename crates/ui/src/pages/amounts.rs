@@ -28,17 +28,18 @@ pub(super) fn amount(parts: &[(StatusStyle, u64)], total: u64, label: &str, word
 pub(super) fn used(used_mib: u64, total_mib: u64) -> Markup {
     let words = format!("{} of {}", size(used_mib), size(total_mib));
     let is_full = used_mib.saturating_mul(100) >= total_mib.saturating_mul(NEARLY_FULL);
-    let look = if is_full { StatusStyle::Again } else { StatusStyle::Runs };
-    amount(&[(look, used_mib)], total_mib, &words, &words)
+    let style = if is_full { StatusStyle::Again } else { StatusStyle::Runs };
+    amount(&[(style, used_mib)], total_mib, &words, &words)
 }
 
 /// How much of a disk a node can still fill. The rest is not all in use, because file systems also keep room
 /// for other users.
 pub(super) fn free(disk: &DiskSpace) -> Markup {
-    let (free, total) = (disk.free_bytes >> 20, disk.total_bytes >> 20);
-    let look = if disk.free_bytes < disk.reserve_bytes { StatusStyle::Bad } else { StatusStyle::Good };
+    let free = disk.free_bytes >> 20;
+    let total = disk.total_bytes >> 20;
+    let style = if disk.free_bytes < disk.reserve_bytes { StatusStyle::Bad } else { StatusStyle::Good };
     let label = format!("{} of {} are free", size(free), size(total));
-    amount(&[(look, free)], total, &label, &format!("{} free", size(free)))
+    amount(&[(style, free)], total, &label, &format!("{} free", size(free)))
 }
 
 #[cfg(test)]

@@ -82,7 +82,7 @@ fn blocks(shown: &Cluster, best: &ClusterStatus) -> Vec<Block> {
 }
 
 fn top(shown: &Cluster, best: &ClusterStatus, votes: Option<&Votes>) -> Markup {
-    let (look, effect) = match votes {
+    let (style, effect) = match votes {
         Some(votes) => votes.effect_of_a_failure(best.leader_id.is_some()),
         None => (StatusStyle::Idle, "Only the leader knows which nodes are reachable.".to_owned()),
     };
@@ -96,7 +96,7 @@ fn top(shown: &Cluster, best: &ClusterStatus, votes: Option<&Votes>) -> Markup {
     );
     facts.extend(best.version.map(|version| html! { "version " (version) }));
     facts.extend(best.next_version.as_ref().map(|next| next_version(best, next, shown.now)));
-    let state = html! { span.effect { (icon(look, "state")) " " (effect) } };
+    let state = html! { span.effect { (icon(style, "state")) " " (effect) } };
     head("Cluster", state, html! {}, &facts)
 }
 
@@ -180,13 +180,14 @@ fn row(shown: &Cluster, seen: &ObservedNode<'_>) -> Row {
     let id = seen.id;
     let cell = shown.cells.iter().find(|cell| cell.node == id);
     let disk = seen.status.and_then(|status| status.diagnosis.as_ref()?.disk.as_ref());
-    let (look, word) = seen.state(cell);
-    let (last_seen, clock) = (seen.last_seen(), seen.clock());
+    let (style, word) = seen.state(cell);
+    let last_seen = seen.last_seen();
+    let clock = seen.clock();
     let row_id = format!("n-{id}");
     let markup = html! {
         tr id=(row_id) {
             td {
-                (icon(look, word)) " " a href={ "/ui/nodes/" (id) } { b { "Node " (seen.name()) } } " " (word)
+                (icon(style, word)) " " a href={ "/ui/nodes/" (id) } { b { "Node " (seen.name()) } } " " (word)
                 @if let Some(reason) = seen.reason() { " " small.dim { (reason) } }
                 (host_line(shown, id))
             }

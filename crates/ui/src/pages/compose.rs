@@ -241,7 +241,7 @@ fn service_output(shown: &StackOutput) -> Block {
         instance: Some(instance),
         text,
         is_stderr: line.stream == OutputStream::Stderr,
-        look: None,
+        style: None,
     });
     let end = html! {
         @for problem in &shown.problems { (failure(problem)) }
@@ -251,12 +251,12 @@ fn service_output(shown: &StackOutput) -> Block {
 }
 
 fn result(project: &ComposeProject, release: &ComposeRelease) -> Markup {
-    let look = match release.result {
+    let style = match release.result {
         ReleaseResult::Succeeded => StatusStyle::Good,
         ReleaseResult::Failed => StatusStyle::Bad,
         _ => StatusStyle::Runs,
     };
-    badge(look, project.result_name(release))
+    badge(style, project.result_name(release))
 }
 
 fn commit(release: &ComposeRelease) -> Markup {

@@ -22,7 +22,8 @@ pub struct VersionManifest {
 }
 
 pub fn page(VersionManifest { manifest, version, target, kept }: &VersionManifest) -> Page {
-    let (guid, yaml) = (&manifest.lrp.process_guid, yaml::of_extended_lrp(manifest));
+    let guid = &manifest.lrp.process_guid;
+    let yaml = yaml::of_extended_lrp(manifest);
     let title = format!("Manifest of {guid}, version {version}");
     let address = format!("/ui/processes/{}", encoded(guid));
     let names: Vec<(u32, String)> =

@@ -105,7 +105,7 @@ fn identity(shown: &Node) -> Vec<Markup> {
 }
 
 fn top(shown: &Node, seen: &ObservedNode<'_>, title: &str) -> Markup {
-    let (look, word) = seen.state(shown.cell.as_ref().map(|cell| &cell.status));
+    let (style, word) = seen.state(shown.cell.as_ref().map(|cell| &cell.status));
     let actions = match &shown.refused {
         None => seen.actions(),
         Some(refused) => cannot_drain(refused),
@@ -122,7 +122,7 @@ fn top(shown: &Node, seen: &ObservedNode<'_>, title: &str) -> Markup {
         }
         None => html! { "it serves this page" },
     });
-    head(title, badge(look, word), actions, &facts)
+    head(title, badge(style, word), actions, &facts)
 }
 
 /// The problems that the node reports, or the reason why it does not respond.
@@ -167,7 +167,8 @@ fn last_restart(restart: &CellRestart, now: UtcTime) -> Markup {
 
 fn cell_facts(cell: &CellDetail, now: UtcTime) -> Markup {
     let status = &cell.status;
-    let (in_use, all) = (&status.used, &status.capacity);
+    let in_use = &status.used;
+    let all = &status.capacity;
     let rootfs = status.rootfs_providers.iter().flat_map(|(scheme, names)| match &names[..] {
         [] if scheme == "preloaded" => vec![],
         [] if scheme == IMAGE_SCHEME => vec!["images".to_owned()],
@@ -222,13 +223,13 @@ fn instances(shown: &Node, cell: &CellDetail) -> Block {
 
 fn instance_row(instance: &HostedInstance, now: UtcTime) -> Row {
     let HostedInstance { process_guid: guid, index, .. } = instance;
-    let (look, word) = state(instance.state, instance.evacuating, instance.stopping);
+    let (style, word) = state(instance.state, instance.evacuating, instance.stopping);
     // An index may have two instances on a node that was drained for a moment.
     let id = format!("i-{guid}-{index}{}", if instance.evacuating { "-old" } else { "" });
     let markup = html! {
         tr id=(id) {
             td {
-                (icon(look, word)) " "
+                (icon(style, word)) " "
                 a href={ "/ui/processes/" (guid) "?index=" (index) } { (guid) "/" (index) } " " (word)
                 @if instance.pinned { " " small.dim { "pinned to this cell" } }
                 @if !instance.replacement_error.is_empty() {

@@ -146,15 +146,16 @@ fn top(shown: &Process) -> Markup {
         let state = badge(StatusStyle::Stopped, "Deleted");
         return head(guid, state, html! {}, &[html! { "Its last instances stop." }]);
     };
-    let (running, wanted) = (running(shown), desired.instances());
-    let look = if running == wanted as usize {
+    let running = running(shown);
+    let wanted = desired.instances();
+    let style = if running == wanted as usize {
         StatusStyle::Good
     } else if has_problems(shown) {
         StatusStyle::Bad
     } else {
         StatusStyle::Runs
     };
-    let state = badge(look, &format!("{running} of {wanted} running"));
+    let state = badge(style, &format!("{running} of {wanted} running"));
     head(guid, state, actions(shown, wanted), &facts(shown, desired))
 }
 
@@ -188,7 +189,8 @@ enum Move {
 fn moving(shown: &Process) -> BTreeMap<u32, Move> {
     let by_index = shown.explanation.records.chunk_by(|one, next| one.index == next.index);
     let moving = by_index.filter_map(|records| {
-        let (new, old) = (records.first()?, records.last().filter(|record| record.evacuating)?);
+        let new = records.first()?;
+        let old = records.last().filter(|record| record.evacuating)?;
         Some((new.index, if new.version == old.version { Move::Drain } else { Move::Update }))
     });
     moving.collect()
@@ -241,7 +243,8 @@ fn restart(shown: &Process, wanted: u32) -> Option<Action> {
 }
 
 fn facts(shown: &Process, desired: &DesiredLrp) -> Vec<Markup> {
-    let (lrp, update) = (&desired.manifest, shown.explanation.update.as_ref());
+    let lrp = &desired.manifest;
+    let update = shown.explanation.update.as_ref();
     let each = |mib: i64, what: &str| {
         let mib = u64::try_from(mib).ok().filter(|mib| *mib > 0)?;
         Some(html! { (size(mib)) " of " (what) " each" })

@@ -142,9 +142,9 @@ impl Filter {
 
 fn top(shown: &Processes) -> Markup {
     let Processes { filter, running, wanted, .. } = shown;
-    let look = if running >= wanted { StatusStyle::Good } else { StatusStyle::Again };
+    let style = if running >= wanted { StatusStyle::Good } else { StatusStyle::Again };
     let state = html! {
-        @if *wanted > 0 { (badge(look, &format!("{running} of {wanted} instances running"))) }
+        @if *wanted > 0 { (badge(style, &format!("{running} of {wanted} instances running"))) }
     };
     let tasks =
         html! { @if shown.tasks > 0 { a.go href="/ui/tasks" { (count(shown.tasks as u64, "task")) } } };
@@ -246,7 +246,7 @@ fn heading(shown: &Processes, name: &str) -> Row {
 /// `after` comes behind the name. `prefix` makes the id of the row unique in the page.
 fn row(shown: &Processes, prefix: &str, lrp: &LrpSummary, after: Markup) -> Row {
     let LrpSummary { process_guid: guid, wanted, running, crashed, unplaced, problem, .. } = lrp;
-    let (look, word) = if *unplaced > 0 {
+    let (style, word) = if *unplaced > 0 {
         (StatusStyle::Bad, "has no cell for all instances")
     } else if *crashed > 0 {
         (StatusStyle::Again, "crashes")
@@ -268,8 +268,8 @@ fn row(shown: &Processes, prefix: &str, lrp: &LrpSummary, after: Markup) -> Row 
     let markup = html! {
         tr id=(id) {
             td {
-                (icon(look, word)) " " a href={ "/ui/processes/" (guid) } { (guid) } (after)
-                @if let Some((look, word)) = update { " " (badge(look, word)) }
+                (icon(style, word)) " " a href={ "/ui/processes/" (guid) } { (guid) } (after)
+                @if let Some((style, word)) = update { " " (badge(style, word)) }
             }
             td data-name="Running" { (amount(&parts, (*wanted).into(), &words, &words)) }
             @for (name, cell) in shown.columns() {

@@ -81,7 +81,8 @@ pub(super) fn output_link(guid: &str, update: &LrpUpdate) -> Markup {
 
 /// The buttons that fit the stage of an update. `refused` is the reason why the reader cannot use them.
 pub(super) fn buttons(guid: &str, update: &LrpUpdate, refused: Option<&String>) -> Markup {
-    let (version, stage) = (update.version, update.stage);
+    let version = update.version;
+    let stage = update.stage;
     let may_revert = matches!(
         stage,
         UpdateStage::Canaries | UpdateStage::Waiting | UpdateStage::Rolling | UpdateStage::Halted
@@ -165,7 +166,8 @@ pub(super) mod tests {
     #[test]
     fn a_failure_matters_until_its_version_is_tried_again() {
         use UpdateStage::{Canaries, Complete, Halted, Reverting, Rolling, Unknown, Waiting};
-        let (bad, runs) = (Some((StatusStyle::Bad, "update failed")), Some((StatusStyle::Runs, "updating")));
+        let bad = Some((StatusStyle::Bad, "update failed"));
+        let runs = Some((StatusStyle::Runs, "updating"));
         let asks = Some((StatusStyle::Asks, "waits for promotion"));
         // The stage, and the states: without a failure, after that of this version, and of another one.
         let cases = [

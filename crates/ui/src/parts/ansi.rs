@@ -88,7 +88,8 @@ fn extended<'a>(values: &mut impl Iterator<Item = &'a str>) -> Option<usize> {
 
 /// The visible text in pieces of one style each. It begins in the default style.
 pub(super) fn pieces(text: &str) -> Vec<(TextStyle, String)> {
-    let (mut pieces, mut style) = (Vec::<(TextStyle, String)>::new(), TextStyle::default());
+    let mut pieces = Vec::<(TextStyle, String)>::new();
+    let mut style = TextStyle::default();
     let mut chars = text.chars().peekable();
     while let Some(c) = chars.next() {
         if c == ESCAPE {

@@ -15,8 +15,8 @@ pub fn bar(parts: &[(StatusStyle, u64)], total: u64, label: &str) -> Markup {
     html! {
         svg.bar viewBox={ "0 0 " (WIDTH) " 6" } preserveAspectRatio="none" role="img" aria-label=(label) {
             title { (label) }
-            @for (look, from, width) in placed(parts, total) {
-                rect class=(look.class()) x=(from) width=(width) height="6" {}
+            @for (style, from, width) in placed(parts, total) {
+                rect class=(style.class()) x=(from) width=(width) height="6" {}
             }
         }
     }
@@ -28,7 +28,7 @@ fn placed(parts: &[(StatusStyle, u64)], total: u64) -> Vec<(StatusStyle, u64, u6
     let mut widths: Vec<(StatusStyle, u64)> = parts
         .iter()
         .filter(|(_, number)| *number > 0)
-        .map(|(look, number)| (*look, (number.saturating_mul(WIDTH) / total).max(PART_WIDTH_MIN)))
+        .map(|(style, number)| (*style, (number.saturating_mul(WIDTH) / total).max(PART_WIDTH_MIN)))
         .collect();
     // The longest part makes room for those that became visible.
     let excess = widths.iter().map(|(_, width)| width).sum::<u64>().saturating_sub(WIDTH);
@@ -38,10 +38,10 @@ fn placed(parts: &[(StatusStyle, u64)], total: u64) -> Vec<(StatusStyle, u64, u6
     let mut end = 0;
     widths
         .into_iter()
-        .map(|(look, width)| {
+        .map(|(style, width)| {
             let from = end;
             end += width;
-            (look, from, width)
+            (style, from, width)
         })
         .collect()
 }

@@ -7,15 +7,15 @@ use super::{StatusStyle, icon, plain};
 /// A problem that a person must solve. `headline` names it. `detail` is its evidence, such as the end of an
 /// output.
 pub fn problem(
-    look: StatusStyle,
+    style: StatusStyle,
     word: &str,
     headline: Markup,
     detail: Option<&str>,
     actions: Markup,
 ) -> Markup {
     html! {
-        div class={ "problem " (look.class()) } {
-            p { (icon(look, word)) " " (headline) }
+        div class={ "problem " (style.class()) } {
+            p { (icon(style, word)) " " (headline) }
             @if let Some(detail) = detail { pre { (plain(detail)) } }
             div.actions { (actions) }
         }

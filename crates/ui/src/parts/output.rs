@@ -19,7 +19,7 @@ pub struct OutputLine<'a> {
     pub text: &'a str,
     pub is_stderr: bool,
     /// [`StatusStyle::Bad`] for errors; [`StatusStyle::Idle`] for lines that the page adds, such as the end of an instance.
-    pub look: Option<StatusStyle>,
+    pub style: Option<StatusStyle>,
 }
 
 /// A panel with the last lines of an output. It scrolls to new lines as long as the reader is at its
@@ -53,7 +53,7 @@ pub fn output_with_search(
         let copy = copies.entry(hash).and_modify(|copy| *copy += 1).or_insert(0);
         let id = format!("{id}-{hash:08x}-{copy}");
         let markup = html! {
-            div id=(id) class=[line.look.map(StatusStyle::class)] {
+            div id=(id) class=[line.style.map(StatusStyle::class)] {
                 @if let Some(at) = line.at { time data-at=(at) { (clock(at)) } }
                 @if let Some(instance) = line.instance { b.instance { (instance) } }
                 @if line.is_stderr { abbr title="standard error" { "err" } }

@@ -47,16 +47,16 @@ impl StatusStyle {
 }
 
 /// The shape of a state. Screen readers read `word`, and it shows when the mouse is over the shape.
-pub fn icon(look: StatusStyle, word: &str) -> Markup {
+pub fn icon(style: StatusStyle, word: &str) -> Markup {
     html! {
-        svg class={ "icon " (look.class()) } viewBox="0 0 16 16" role="img" aria-label=(word) {
+        svg class={ "icon " (style.class()) } viewBox="0 0 16 16" role="img" aria-label=(word) {
             title { (word) }
-            use href={ "#i-" (look.class()) } {}
+            use href={ "#i-" (style.class()) } {}
         }
     }
 }
 
 /// A state as a word in a coloured frame.
-pub fn badge(look: StatusStyle, word: &str) -> Markup {
-    html! { span class={ "badge " (look.class()) } { (word) } }
+pub fn badge(style: StatusStyle, word: &str) -> Markup {
+    html! { span class={ "badge " (style.class()) } { (word) } }
 }

@@ -102,8 +102,13 @@ mod tests {
             cause: None,
             at: UtcTime::from_unix_nanos(0),
         });
-        let (waits_for, promoted_at) = ("no cell has room".to_owned(), None);
-        let (label, good, instances, updated, replacing) = (None, Some(7), 6, 2, 1);
+        let waits_for = "no cell has room".to_owned();
+        let promoted_at = None;
+        let label = None;
+        let good = Some(7);
+        let instances = 6;
+        let updated = 2;
+        let replacing = 1;
         LrpUpdate {
             version,
             label,

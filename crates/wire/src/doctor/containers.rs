@@ -52,7 +52,8 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
 }
 
 fn failing_pull(node: u64, pull: &ImagePull, seen: &Observations<'_>) -> Option<Finding> {
-    let (error, node) = (pull.error.as_ref()?, seen.best.name_of(node));
+    let error = pull.error.as_ref()?;
+    let node = seen.best.name_of(node);
     words::between(pull.since, seen.now).filter(|time| *time > PULL_FAILS_MAX)?;
     Some(Finding::new(
         Problem::PullFails,

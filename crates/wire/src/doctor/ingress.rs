@@ -28,8 +28,7 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
              for the cause",
         );
         let only_node = facts.dead_proxies.keys().next().filter(|_| facts.dead_proxies.len() == 1);
-        Finding::new(Problem::Alarm, problem, evidence, next)
-            .caused_by(only_node.map(String::as_str))
+        Finding::new(Problem::Alarm, problem, evidence, next).caused_by(only_node.map(String::as_str))
     });
     let relayed = facts.proxies_are_relayed.then(|| {
         let evidence = "they are slower than they could be, and hide the addresses of IPv6 visitors";

@@ -128,7 +128,8 @@ fn state_nearly_full(seen: &Observations<'_>) -> Option<Finding> {
 
 fn clocks(seen: &Observations<'_>) -> impl Iterator<Item = Finding> {
     seen.best.nodes.iter().filter(|node| !node.lost).filter_map(move |node| {
-        let (name, skew_ms) = (seen.best.name_of(node.id), node.clock_skew_ms?);
+        let name = seen.best.name_of(node.id);
+        let skew_ms = node.clock_skew_ms?;
         (skew_ms.unsigned_abs() > SKEW_MS_MAX).then(|| {
             let off = words::duration(Duration::from_millis(skew_ms.unsigned_abs()));
             let direction = if skew_ms > 0 { "fast" } else { "slow" };

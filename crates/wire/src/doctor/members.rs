@@ -218,7 +218,8 @@ fn unreachable_node(seen: &Observations<'_>, node: &NodeStatus, is_last_loss: bo
 /// weaker than its operator has built it. The findings about tokens and backups do not depend on this: other
 /// machines can call a single node too, and its disk has the only copy of the data.
 fn too_few(seen: &Observations<'_>) -> Option<Finding> {
-    let (voters, learners) = (&seen.best.voters, seen.best.learners.len());
+    let voters = &seen.best.voters;
+    let learners = seen.best.learners.len();
     let is_one_enough = seen.best.diagnosis.as_ref().is_some_and(|facts| facts.one_voter_is_enough);
     let (problem, next) = match voters[..] {
         [_] if is_one_enough => return None,

@@ -113,7 +113,8 @@ const PLANTED: &[(Plant, Problem, &str)] = &[
     (
         |all| {
             for status in all {
-                (facts(status).led, status.state) = (false, Role::Follower);
+                facts(status).led = false;
+                status.state = Role::Follower;
             }
         },
         Problem::NoLeader,
@@ -121,7 +122,8 @@ const PLANTED: &[(Plant, Problem, &str)] = &[
     ),
     (
         |all| {
-            let (host, error) = ("a.example.com".to_owned(), Some("NXDOMAIN".to_owned()));
+            let host = "a.example.com".to_owned();
+            let error = Some("NXDOMAIN".to_owned());
             facts(&mut all[0]).failing_certificates =
                 vec![HostCertificate { host, error, ..HostCertificate::default() }];
         },
@@ -149,7 +151,8 @@ const PLANTED: &[(Plant, Problem, &str)] = &[
     (
         |all| {
             let mut learner = all[0].nodes[2].clone();
-            (learner.id, learner.zone) = (4, Some("b".to_owned()));
+            learner.id = 4;
+            learner.zone = Some("b".to_owned());
             all[0].nodes.push(learner);
             all.push(status(4, 3));
         },
@@ -159,7 +162,8 @@ const PLANTED: &[(Plant, Problem, &str)] = &[
     (
         |all| {
             all.pop();
-            (all[0].nodes[2].last_seen_ms, all[0].nodes[2].lost) = (Some(240_000), true);
+            all[0].nodes[2].last_seen_ms = Some(240_000);
+            all[0].nodes[2].lost = true;
         },
         Problem::SilentNode,
         "start node 3; if its disk is lost: capstan node invite --replaces 3",
@@ -167,7 +171,8 @@ const PLANTED: &[(Plant, Problem, &str)] = &[
     (
         |all| {
             all.pop();
-            (all[0].nodes[2].last_seen_ms, all[0].version) = (Some(240_000), Some(1));
+            all[0].nodes[2].last_seen_ms = Some(240_000);
+            all[0].version = Some(1);
             all[0].members.clear();
             all[0].next_version = next_version(&[3], &[]);
         },
@@ -177,7 +182,8 @@ const PLANTED: &[(Plant, Problem, &str)] = &[
     (
         |all| {
             all.pop();
-            (all[0].nodes[2].last_seen_ms, all[0].members[2].role) = (None, MemberRole::Leaving);
+            all[0].nodes[2].last_seen_ms = None;
+            all[0].members[2].role = MemberRole::Leaving;
         },
         Problem::SilentNode,
         "capstan node remove 3 --lost",
@@ -196,7 +202,8 @@ const PLANTED: &[(Plant, Problem, &str)] = &[
     (
         |all| {
             let mut member = all[0].members[2].clone();
-            (member.id, member.replication_error) = (4, Some("connection refused".to_owned()));
+            member.id = 4;
+            member.replication_error = Some("connection refused".to_owned());
             all[0].members.push(member);
         },
         Problem::SilentNode,
@@ -223,7 +230,8 @@ const PLANTED: &[(Plant, Problem, &str)] = &[
     (
         |all| {
             let member = &mut all[0].members[2];
-            (member.votes, member.is_blocked) = (false, true);
+            member.votes = false;
+            member.is_blocked = true;
             member.no_vote_reason = Some("it does not have the whole log yet".to_owned());
         },
         Problem::BlockedVoter,
@@ -315,7 +323,8 @@ const PLANTED: &[(Plant, Problem, &str)] = &[
             for status in all {
                 let drained = [1, 2, 3].map(|id| DrainedNode { id, since: at("2026-11-01T00:00:00Z") });
                 let facts = facts(status);
-                (facts.held, facts.drained) = (true, drained.to_vec());
+                facts.held = true;
+                facts.drained = drained.to_vec();
                 facts.waiting_requests = Some(waiting("dc09okv27dee2uaoehqg", "no node takes work"));
             }
         },
@@ -426,7 +435,8 @@ fn waiting(example: &str, reason: &str) -> Waiting {
 }
 
 fn pull(since: &str, error: Option<&str>) -> ImagePull {
-    let (image, error) = ("postgres:16".to_owned(), error.map(str::to_owned));
+    let image = "postgres:16".to_owned();
+    let error = error.map(str::to_owned);
     ImagePull { image, since: at(since), progress: String::new(), error }
 }
 
@@ -463,7 +473,9 @@ fn healthy_clusters_cause_no_findings() {
     let changes: &[(&str, Plant)] = &[
         ("nodes of the first release", |all| {
             for status in all {
-                (status.diagnosis, status.version, status.members) = (None, None, vec![]);
+                status.diagnosis = None;
+                status.version = None;
+                status.members = vec![];
             }
         }),
         ("a leader has begun to lead just now", |all| all[0].nodes[1].last_seen_ms = None),
@@ -491,14 +503,20 @@ fn healthy_clusters_cause_no_findings() {
             facts(&mut all[0]).one_voter_is_enough = true;
         }),
         ("only one node makes backups", |all| {
-            all[1..].iter_mut().for_each(|status| facts(status).backups = None);
+            for status in all[1..].iter_mut() {
+                facts(status).backups = None;
+            }
         }),
         ("a development cluster of four on a busy machine, without tokens and backups", |all| {
             *all = healthy(4);
             for status in all {
-                status.nodes.iter_mut().for_each(|node| node.http = format!("127.0.0.1:864{}", node.id));
-                (facts(status).auth_required, facts(status).backups) = (false, None);
-                (facts(status).fsync_ms, facts(status).work_is_admin) = (Some(900), true);
+                for node in status.nodes.iter_mut() {
+                    node.http = format!("127.0.0.1:864{}", node.id);
+                }
+                facts(status).auth_required = false;
+                facts(status).backups = None;
+                facts(status).fsync_ms = Some(900);
+                facts(status).work_is_admin = true;
                 facts(status).disk.as_mut().unwrap().full_in_hours = Some(9);
             }
         }),
@@ -566,7 +584,8 @@ fn an_alarm_is_named_if_nothing_else_shows_its_problem() {
     let mut all = healthy(3);
     facts(&mut all[1]).alarms = vec![alarm(Problem::AuthOff, "anybody may call")];
     // Nodes of the first release send only the strings of their alarms.
-    (all[2].diagnosis, all[2].alarms) = (None, vec!["the checksum differs".to_owned()]);
+    all[2].diagnosis = None;
+    all[2].alarms = vec!["the checksum differs".to_owned()];
     let named: Vec<String> = found(&all).into_iter().map(|finding| finding.problem).collect();
     assert_eq!(named, ["anybody may call", "the checksum differs"]);
 }
@@ -584,7 +603,9 @@ fn a_lost_node_may_be_the_one_that_makes_backups() {
 #[test]
 fn an_outage_comes_first_and_other_findings_name_their_machine() {
     let mut all = [status(1, 3), status(2, 3), status(3, 3)];
-    all.iter_mut().for_each(|status| facts(status).time_ahead_seconds = Some(7_200));
+    for status in all.iter_mut() {
+        facts(status).time_ahead_seconds = Some(7_200);
+    }
     let disk = json!({ "path": "/work", "free_bytes": 1, "total_bytes": 100, "reserve_bytes": 5 });
     let news: Diagnosis = serde_json::from_value(json!({
         "outages": [{ "process_guid": "shop-web", "sites": ["shop.test"] }],

@@ -138,7 +138,9 @@ fn set<T>(filter: &mut Option<T>, value: T) -> Result<(), String> {
 }
 
 fn words(text: &str) -> Result<Vec<String>, String> {
-    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    let mut words = Vec::new();
+    let mut word = None::<String>;
+    let mut quote = None;
     for c in text.chars() {
         match quote {
             Some(open) if open == c => quote = None,

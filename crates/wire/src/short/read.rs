@@ -25,7 +25,8 @@ pub fn without_env_map(object: &[u8]) -> Cow<'_, [u8]> {
     let start = map.as_ptr().addr() - object.as_ptr().addr();
     let mut object = object.to_vec();
     if let [first, inner @ .., last] = &mut object[start..start + map.len()] {
-        (*first, *last) = (b'[', b']');
+        *first = b'[';
+        *last = b']';
         for byte in inner.iter_mut().filter(|byte| **byte != b'\n') {
             *byte = b' ';
         }
@@ -86,7 +87,8 @@ impl<'de> Visitor<'de> for EnvMapVisitor {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<EnvMap, A::Error> {
-        let (mut variables, mut names) = (Vec::new(), BTreeSet::new());
+        let mut variables = Vec::new();
+        let mut names = BTreeSet::new();
         while let Some((name, Scalar(value))) = map.next_entry::<String, Scalar>()? {
             if !names.insert(name.clone()) {
                 return Err(A::Error::custom("env has the same name twice; remove one of them"));

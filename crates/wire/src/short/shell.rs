@@ -19,7 +19,8 @@ pub(super) fn with_exec(script: String) -> String {
 
 /// Whether it has no list, pipeline, comment or command substitution (POSIX, "Shell Command Language", 2.9.1).
 fn is_simple(command: &str) -> bool {
-    let (mut quote, mut previous) = (None, ' ');
+    let mut quote = None;
+    let mut previous = ' ';
     let mut characters = command.chars();
     while let Some(character) = characters.next() {
         match (quote, character) {

@@ -44,7 +44,8 @@ impl Difference {
 /// Both values in one line. Long ones are cut, so that the difference stays visible.
 impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (before, after) = (shown(&self.before), shown(&self.after));
+        let before = shown(&self.before);
+        let after = shown(&self.after);
         let same = before.chars().zip(after.chars()).take_while(|(old, new)| old == new).count();
         write!(f, "{} → {}", cut(&before, same), cut(&after, same))
     }

@@ -342,7 +342,8 @@ fn lrp(name: &str, data: &str) -> Option<EventWords> {
             Some(desired(lrp.process_guid, format!(" was created with {} {instances}", lrp.instances)))
         }),
         receptor::DESIRED_LRP_CHANGED => read(data, |event: DesiredLrpChange| {
-            let (before, after) = (event.desired_lrp_before.manifest, event.desired_lrp_after.manifest);
+            let before = event.desired_lrp_before.manifest;
+            let after = event.desired_lrp_after.manifest;
             let changes = changes(&before, &after);
             Some(desired(after.process_guid, format!(" was changed: {changes}")))
         }),
@@ -421,7 +422,8 @@ fn subject(lrp: &ActualLrp) -> Vec<Part> {
 
 /// The state does not show it: after its first crashes an instance waits for a cell at once.
 fn has_crashed(change: &ActualLrpChange) -> bool {
-    let (before, after) = (&change.actual_lrp_before, &change.actual_lrp_after);
+    let before = &change.actual_lrp_before;
+    let after = &change.actual_lrp_after;
     after.crash_count > 0
         && (before.crash_count, &before.crash_reason) != (after.crash_count, &after.crash_reason)
 }

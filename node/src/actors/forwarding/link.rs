@@ -113,7 +113,7 @@ impl ForwardingLink for ServerForwarding {
 impl ForwardingLink for WorkerLink {
     fn setting(&self) -> Forwarding {
         let assignment = Link::assignment(self);
-        Forwarding::of(assignment.standing, assignment.log_collector.as_ref())
+        Forwarding::of(assignment.status, assignment.log_collector.as_ref())
     }
 
     fn changes(&self) -> watch::Receiver<u64> {

@@ -36,19 +36,20 @@ impl Adopter {
     pub(super) fn new(executor: &dyn Executor) -> Self {
         let inheritance = executor.inheritance();
         mutant!("adopted-before-commit", executor.adopt(inheritance.tries.keys().copied().collect()));
-        let (guardian, unadopted) = (inheritance.guardian, inheritance.try_keys().collect());
+        let guardian = inheritance.guardian;
+        let unadopted = inheritance.try_keys().collect();
         Self { guardian, unadopted, has_reported: false, is_successor: false, is_settled: false }
     }
 
     /// Takes each new assignment. Returns `false` as long as that may lack inherited tries and workspaces.
     pub(super) fn settle(&mut self, tools: &TryTools, now: &Assignment) -> bool {
-        let is_required = now.standing.adoption == Some(Adoption::Required);
-        let is_useful = now.standing.adoption == Some(Adoption::Optional) && self.guardian.is_some();
+        let is_required = now.status.adoption == Some(Adoption::Required);
+        let is_useful = now.status.adoption == Some(Adoption::Optional) && self.guardian.is_some();
         if (is_required || is_useful) && !mem::replace(&mut self.has_reported, true) {
             actix::spawn(report(Arc::clone(&tools.host.link), self.guardian));
         }
         self.is_successor |= is_required;
-        if now.standing.is_admitted && !is_required && !mem::replace(&mut self.is_settled, true) {
+        if now.status.is_admitted && !is_required && !mem::replace(&mut self.is_settled, true) {
             self.adopt(tools, now);
         }
         mutant!("workspaces-removed-before-adoption", return true);

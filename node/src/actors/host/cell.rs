@@ -200,9 +200,10 @@ impl Cell {
 
     /// Whether the assignment differs from that of the last poll in more than tries and networks.
     fn has_news(&self) -> bool {
-        let (known, now) = (&self.known, self.link.assignment());
+        let known = &self.known;
+        let now = self.link.assignment();
         let is_same = now.instances.ptr_eq(&known.instances) && now.tasks.ptr_eq(&known.tasks);
-        !(is_same && now.volumes.ptr_eq(&known.volumes) && now.standing == known.standing)
+        !(is_same && now.volumes.ptr_eq(&known.volumes) && now.status == known.status)
     }
 
     /// Whether another unit on this cell may still have a volume or a fixed port of this one.
@@ -218,7 +219,8 @@ impl Cell {
         let bound = || self.held.values().filter_map(|holding| holding.bindings.as_deref());
         let is_in_use = |name: &VolumeName| bound().any(|bindings| bindings.volumes.contains(name));
         for (name, volume) in self.volume_work.begin(&self.known, self.link.incarnation().node, is_in_use) {
-            let (drivers, reporter) = (Arc::clone(&self.cell.drivers), self.reporter.clone());
+            let drivers = Arc::clone(&self.cell.drivers);
+            let reporter = self.reporter.clone();
             let over = CellMessage::VolumeWorkOver(name.clone());
             if volume.is_removing {
                 self.spawn(
@@ -234,7 +236,7 @@ impl Cell {
                 );
             }
         }
-        if self.known.standing.is_cell
+        if self.known.status.is_cell
             && std::mem::take(&mut self.needs_sweep)
             && let Some(local) = self.cell.transfers.clone()
         {
@@ -250,7 +252,7 @@ impl Cell {
         let CellTools { zone, capacity, rootfs, isolation, drivers, .. } = self.cell.clone();
         let mut kept = drivers.kept();
         mutant!("kept-not-announced", kept.clear());
-        let network = self.known.standing.has_private_network.then(|| Arc::new(drivers.network()));
+        let network = self.known.status.has_private_network.then(|| Arc::new(drivers.network()));
         // An earlier attempt may have been committed, and then a repeat changes nothing.
         let is_first = !std::mem::replace(&mut self.has_announced, true);
         self.reported_network = network.clone().filter(|_| is_first);
@@ -268,8 +270,8 @@ impl Cell {
 
     /// Reports a network that differs from the announced one. One report at a time keeps their order.
     fn report_network(&mut self, ctx: &mut Context<Self>) {
-        let standing = self.known.standing;
-        if !standing.is_cell || !standing.has_private_network || self.is_reporting_network {
+        let status = self.known.status;
+        if !status.is_cell || !status.has_private_network || self.is_reporting_network {
             return;
         }
         let network = Arc::new(self.cell.drivers.network());
@@ -309,7 +311,8 @@ impl Cell {
         if !continues {
             self.reporter.counted.starts.increment(1);
         }
-        let (stop, reporter) = (self.hold(&unit), self.reporter.clone());
+        let stop = self.hold(&unit);
+        let reporter = self.reporter.clone();
         let definition = match self.own_volume(&given) {
             Some(volume) => Ok(own_volume::mounted(&program.definition, volume)),
             None if program.definition.sandbox.kept_paths().is_empty() => Ok(Arc::clone(&program.definition)),
@@ -321,7 +324,7 @@ impl Cell {
             self.cell.shutdown.track(RunningUnit { guid: instance.instance_guid, name: unit.name() });
         let kept_crash = self.cell.drivers.kept_crash(instance.instance_guid);
         let driven = match definition.and_then(|definition| {
-            let has_tls = self.known.standing.has_private_network;
+            let has_tls = self.known.status.has_private_network;
             self.cell
                 .drivers
                 .instance(&key, instance, &definition, has_tls)
@@ -378,7 +381,8 @@ impl Cell {
     fn start_task(&mut self, guid: Guid, created_at: Timestamp, continues: bool, ctx: &mut Context<Self>) {
         let task = Arc::clone(&self.known.tasks[&guid]);
         let unit = Unit::Task { guid: guid.clone(), created_at };
-        let (stop, reporter) = (self.hold(&unit), self.reporter.clone());
+        let stop = self.hold(&unit);
+        let reporter = self.reporter.clone();
         if !continues {
             self.reporter.counted.tasks.increment(1);
         }
@@ -415,8 +419,10 @@ impl Cell {
         let pauses = self.cell.pauses.clone();
         // A kept unit has got its volumes before it was opened.
         let names = bindings.iter().filter(|_| !continues).flat_map(|bindings| bindings.volumes.clone());
-        let (names, stop): (Vec<_>, _) = (names.collect(), stop.clone());
-        let (drivers, reporter) = (Arc::clone(&self.cell.drivers), self.reporter.clone());
+        let names: Vec<_> = names.collect();
+        let stop = stop.clone();
+        let drivers = Arc::clone(&self.cell.drivers);
+        let reporter = self.reporter.clone();
         async move {
             if let Some(instance) =
                 instance.filter(|instance| !continues && instance.net.tunnel_port.is_some())
@@ -441,7 +447,9 @@ impl Cell {
     fn disown(&mut self, unit: Unit, ctx: &mut Context<Self>) {
         let Unit::Instance { key, instance } = &unit else { return };
         sometimes!("a cell gets work that was stopped before its start");
-        let (key, instance, reporter) = (key.clone(), *instance, self.reporter.clone());
+        let key = key.clone();
+        let instance = *instance;
+        let reporter = self.reporter.clone();
         // A kept instance that has to stop gets SIGTERM first.
         let StopRules { after, within } = StopRules::from(&*self.given(instance));
         let tracked =
@@ -466,7 +474,8 @@ impl Cell {
     }
 
     fn hold(&mut self, unit: &Unit) -> CancellationToken {
-        let (stop, bindings) = (self.cell.shutdown.token(), self.bindings(unit));
+        let stop = self.cell.shutdown.token();
+        let bindings = self.bindings(unit);
         let writer = self.register_writer(unit, bindings.as_deref());
         self.held.insert(unit.clone(), HeldUnit { stop: stop.clone(), bindings, _writer: writer });
         stop
@@ -499,7 +508,7 @@ impl Cell {
         given.bindings.as_ref().filter(|bindings| bindings.has_own_volume)?;
         let own = self.known.volumes.iter().filter(|(_, volume)| volume.node == self.link.incarnation().node);
         let (name, volume) = own_volume::in_use(own, &given.key)?;
-        (volume.is_attached || given.wish != DesiredState::Run).then_some(name)
+        (volume.is_attached || given.desired != DesiredState::Run).then_some(name)
     }
 
     /// With the volume of the index.
@@ -528,7 +537,8 @@ impl Cell {
 
     /// Uses the runtime of the node, not the thread of the actors, so that instances do not delay them.
     fn spawn(&self, work: impl Future<Output = ()> + Send + 'static, over: CellMessage, ctx: &Context<Self>) {
-        let (actor, alarm): (Addr<Self>, _) = (ctx.address(), self.alarm.clone());
+        let actor: Addr<Self> = ctx.address();
+        let alarm = self.alarm.clone();
         runtime::spawn(async move {
             let _alarm = alarm;
             work.await;

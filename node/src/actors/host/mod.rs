@@ -76,9 +76,11 @@ pub(super) async fn run_beside(tools: HostTools, owner: Option<&Addr<Owner>>) {
 
 /// Passes changes of the assignment, and ends of processes, to the actors that they concern.
 async fn dispatch(tools: HostTools, owner: Option<&Addr<Owner>>) {
-    let (mut changes, mut events) = (tools.link.changes(), tools.executor.events());
+    let mut changes = tools.link.changes();
+    let mut events = tools.executor.events();
     let cell = tools.cell.clone().map(|cell| Cell::new(&tools, cell).start());
-    let (link, executor) = (Arc::clone(&tools.link), Arc::clone(&tools.executor));
+    let link = Arc::clone(&tools.link);
+    let executor = Arc::clone(&tools.executor);
     let mut placed = PlacedJobs::new(tools);
     changes.mark_changed();
     loop {
@@ -124,7 +126,7 @@ async fn ended_tries(
             sometimes!("ends of processes are missed");
             tracing::warn!(missed, "missed the ends of processes: reading them from the register");
             let register = executor.register().await.unwrap_or_default();
-            let ended = register.into_iter().filter_map(|entry| match (entry.key, entry.standing) {
+            let ended = register.into_iter().filter_map(|entry| match (entry.key, entry.status) {
                 (ProcessKey::Try(key), ProcessStatus::Ended(outcome)) => Some((key, outcome)),
                 _ => None,
             });

@@ -38,7 +38,8 @@ pub(super) async fn run(tools: Tools) {
 
 async fn attempt_due(tools: &Tools) {
     let mut clock = LogClock::new(tools.clock.monotonic());
-    let (mut attempts, mut busy) = (FuturesUnordered::new(), BTreeSet::<String>::new());
+    let mut attempts = FuturesUnordered::new();
+    let mut busy = BTreeSet::<String>::new();
     loop {
         let due = {
             let view = tools.cluster.view();
@@ -72,7 +73,8 @@ async fn maintain(tools: &Tools) {
         sleep(POLL_EVERY).await;
         let (needs_keys, hosts) = {
             let view = tools.cluster.view();
-            let (state, now) = (view.state(), clock.at(&view, tools.clock.monotonic()));
+            let state = view.state();
+            let now = clock.at(&view, tools.clock.monotonic());
             let needs_keys = state.certificates.config().is_some() && state.certificates.keys().is_none();
             (needs_keys, plan::unused(state, &plan::hosts(state), now))
         };
@@ -101,7 +103,8 @@ async fn follow_renewal_windows(tools: &Tools) {
         let Some(config) = state.certificates.config().filter(|_| state.allows(versions::V6)) else {
             continue;
         };
-        let (now, wall) = (clock.at(&view, tools.clock.monotonic()), tools.clock.wall());
+        let now = clock.at(&view, tools.clock.monotonic());
+        let wall = tools.clock.wall();
         let is_current =
             |host: &str, source: &CertificateOrigin| plan::source(state, host).as_ref() == Some(source);
         let due =
@@ -113,7 +116,8 @@ async fn follow_renewal_windows(tools: &Tools) {
         for (host, planned, expires_at) in Vec::from_iter(due.take(ORDERS_AT_ONCE)) {
             let chain = tools.secret_keys.decrypt(state, &host_secret(&host)).await.unwrap_or_default();
             let window = tools.issuer.renewal_window(config.clone(), chain).await;
-            let ([least, most], asked) = (WINDOW_POLL_BOUNDS, window.and_then(|it| it.retry_after));
+            let [least, most] = WINDOW_POLL_BOUNDS;
+            let asked = window.and_then(|it| it.retry_after);
             asks_at.insert(
                 host.clone(),
                 Instant::now() + asked.unwrap_or(WINDOW_POLL_INTERVAL).clamp(least, most),
@@ -153,7 +157,8 @@ async fn attempt(tools: &Tools, host: &str, source: CertificateOrigin) {
             reason.chars().take(ERROR_CHARS).map(|c| if c.is_control() { ' ' } else { c }).collect();
         tracing::warn!(host, %error, "cannot get a certificate");
         let can_wait = tools.cluster.view().state().allows(versions::V6);
-        let (host, retry_after) = (host.to_owned(), if can_wait { retry_after } else { Duration::ZERO });
+        let host = host.to_owned();
+        let retry_after = if can_wait { retry_after } else { Duration::ZERO };
         _ = commit(tools, CertificateCommand::Fail { host, source, error, retry_after }).await;
     }
 }

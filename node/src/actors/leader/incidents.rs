@@ -15,7 +15,8 @@ const POLL_EVERY: Duration = Duration::from_secs(3);
 
 /// Runs for one term.
 pub(super) async fn run(term: u64, tools: Tools) {
-    let (cluster, mut watch) = (&tools.cluster, IncidentWatch::default());
+    let cluster = &tools.cluster;
+    let mut watch = IncidentWatch::default();
     let mut next_poll = Instant::now() + POLL_EVERY;
     loop {
         // A poll that waits for an unreachable server must not lengthen the period, or incidents would end early.

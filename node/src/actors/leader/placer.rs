@@ -37,7 +37,8 @@ pub(crate) async fn run(tools: Tools) {
 }
 
 async fn place(tools: &Tools) {
-    let (mut requests, mut nodes) = (tools.cluster.request_changes(), tools.cluster.watch_nodes());
+    let mut requests = tools.cluster.request_changes();
+    let mut nodes = tools.cluster.watch_nodes();
     let mut last: Vec<PartPlacement> = Vec::new();
     loop {
         // No log entry announces the heartbeat of a late machine.
@@ -75,7 +76,9 @@ async fn place(tools: &Tools) {
 
 /// A plan, and whether it has left out a machine with a late heartbeat.
 fn plan_now(tools: &Tools) -> (Vec<PartPlacement>, bool) {
-    let (view, servers, now) = (tools.cluster.view(), tools.cluster.heartbeats(), tools.clock.monotonic());
+    let view = tools.cluster.view();
+    let servers = tools.cluster.heartbeats();
+    let now = tools.clock.monotonic();
     let has_late = Cell::new(false);
     let is_late = |host: Incarnation| {
         let is_punctual = match view.state().is_worker(host.node) {
@@ -91,7 +94,8 @@ fn plan_now(tools: &Tools) -> (Vec<PartPlacement>, bool) {
 }
 
 async fn fail_unmatched(tools: &Tools) {
-    let (mut clock, mut unmatched) = (LogClock::new(tools.clock.monotonic()), UnmatchedSince::default());
+    let mut clock = LogClock::new(tools.clock.monotonic());
+    let mut unmatched = UnmatchedSince::default();
     let mut searches = interval(SEARCH_EVERY);
     searches.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {

@@ -60,7 +60,9 @@ impl<P: Planner> Reconciler<P> {
 
     fn propose(&mut self, commands: Vec<Command>, ctx: &Context<Self>) {
         self.is_proposing = true;
-        let (cluster, actor, alarm) = (self.tools.cluster.clone(), ctx.address(), self.tools.alarm.clone());
+        let cluster = self.tools.cluster.clone();
+        let actor = ctx.address();
+        let alarm = self.tools.alarm.clone();
         actix::spawn(async move {
             let _alarm = alarm;
             proposals::commit(&cluster, commands, P::PROPOSES).await;

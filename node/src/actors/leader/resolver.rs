@@ -57,7 +57,8 @@ impl Resolver {
         let next: Vec<Arc<Task>> = waiting.take(room).cloned().collect();
         for task in next {
             self.calling.insert(task.guid.clone());
-            let (tools, actor) = (self.tools.clone(), ctx.address());
+            let tools = self.tools.clone();
+            let actor = ctx.address();
             actix::spawn(async move {
                 let _alarm = tools.alarm;
                 resolve(&tools.cluster, &*tools.callbacks, &task).await;

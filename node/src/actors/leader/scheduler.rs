@@ -249,7 +249,7 @@ impl Scheduler {
         let built =
             built.map_err(|error| (error.to_string(), matches!(error, BuildError::NotCreated { .. })))?;
         let built = BuiltRequest { specs: state.specs.current_id(), ..built };
-        Ok(built.with_terms(generate_request_id(&**clock, &**entropy), format!("trigger {name}").into()))
+        Ok(built.with_policy(generate_request_id(&**clock, &**entropy), format!("trigger {name}").into()))
     }
 
     async fn propose(&self, command: TriggerCommand) -> Result<Result<(), Rejection>, ProposeError> {

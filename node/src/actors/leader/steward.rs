@@ -88,8 +88,10 @@ impl Steward {
             return;
         }
         self.is_busy = true;
-        let (term, tools, actor, alarm) =
-            (self.term, self.tools.clone(), ctx.address(), self.tools.alarm.clone());
+        let term = self.term;
+        let tools = self.tools.clone();
+        let actor = ctx.address();
+        let alarm = self.tools.alarm.clone();
         actix::spawn(async move {
             let _alarm = alarm;
             for work in due {
@@ -110,7 +112,8 @@ impl Steward {
 
     fn due(&mut self) -> Option<Work> {
         let cluster = &self.tools.cluster;
-        let (view, raft) = (cluster.view(), cluster.raft_members());
+        let view = cluster.view();
+        let raft = cluster.raft_members();
         let state = view.state();
         if let Some(raise) = self.raise(state, &raft) {
             return Some(Work::Raise(raise));
@@ -136,7 +139,8 @@ impl Steward {
 
     /// The next version, if it is due.
     fn raise(&self, state: &State, raft: &RaftMembers) -> Option<Raise> {
-        let (cluster, now) = (&self.tools.cluster, self.tools.clock.wall());
+        let cluster = &self.tools.cluster;
+        let now = self.tools.clock.wall();
         // Before the bootstrap there is nothing to raise.
         state.cluster?;
         let next = cluster.upgrade()?;
@@ -341,7 +345,8 @@ mod tests {
         }
         let keys = vec![(NodeId(1), KeyHash([1; 32])), (NodeId(2), KeyHash([2; 32]))];
         let raise = Raise { to: versions::MEMBERS, keys, authority: None, plain_http: PlainHttp::Anywhere };
-        let (index, time) = (state.index() + 1, state.log_time());
+        let index = state.index() + 1;
+        let time = state.log_time();
         apply(&mut state, index, &Entry::V2 { time, act: Act::Raise(Box::new(raise)) });
         for (id, caller, created_by) in
             [(1, "node 1", "node 1"), (2, "node 2", "node 2"), (3, "node 2", "ann")]

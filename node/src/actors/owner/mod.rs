@@ -62,7 +62,8 @@ pub(super) async fn wake(owner: &Addr<Owner>, cluster: &ClusterHandle) {
 
 impl Owner {
     pub(super) fn new(host: HostTools, tools: Tools, link: Arc<ServerLink>) -> Self {
-        let (cluster, _alarm) = (tools.cluster.clone(), tools.alarm.clone());
+        let cluster = tools.cluster.clone();
+        let _alarm = tools.alarm.clone();
         let tools = Rc::new(TryTools::new(host, WorkSource::Owner(Box::new(tools), Default::default())));
         Self { cluster, link, tools, _alarm, requests: BTreeMap::new() }
     }
@@ -72,7 +73,8 @@ impl Owner {
         let view = self.cluster.view();
         self.link.follow_requests(view.state());
         self.tools.remove_unused_inputs();
-        let (requests, me) = (&view.state().requests, self.cluster.incarnation());
+        let requests = &view.state().requests;
+        let me = self.cluster.incarnation();
         let has_work = |id: &RequestId| requests.get(id).is_some_and(|live| live.has_work_for(me));
         match touched {
             ChangedRequests::Some(touched) => {

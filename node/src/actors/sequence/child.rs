@@ -61,7 +61,7 @@ pub(super) async fn prepare(source: &WorkSource, id: TryId) -> Option<Result<Pre
                 break;
             }
             match (Delegation { tools, view: &view, running }).run().await {
-                Ok(Some(child)) if child.terms.bytes_with(&child.create.chain) > bytes_max => {}
+                Ok(Some(child)) if child.policy.bytes_with(&child.create.chain) > bytes_max => {}
                 Ok(Some(child)) => {
                     return Some(Ok(PreparedTry::Child(Box::new(StartChild { id, child }), permits)));
                 }
@@ -83,7 +83,8 @@ struct Delegation<'a> {
 impl Delegation<'_> {
     /// `None` if the step is skipped.
     async fn run(self) -> Result<Option<CreateWithTerms>, Obstacle> {
-        let (view, RunningTry { id, live, place, .. }) = (self.view.clone(), self.running);
+        let view = self.view.clone();
+        let RunningTry { id, live, place, .. } = self.running;
         let work = runtime::compute(move || {
             let step = view
                 .state()
@@ -98,7 +99,7 @@ impl Delegation<'_> {
             StepWork::Child(built) => self.child(*built).await.map(Some),
             StepWork::Request { request_type, args } => {
                 let mut built = self.build(&request_type, &args).await?;
-                built.terms.limit.take_if(|limit| self.view.state().requests.is_held_around(live, limit));
+                built.policy.limit.take_if(|limit| self.view.state().requests.is_held_around(live, limit));
                 built.limit_time(live.step(place).and_then(|step| step.timeout.clone()));
                 self.child(built).await.map(Some)
             }
@@ -128,10 +129,12 @@ impl Delegation<'_> {
 
     /// In a retried request, the first child of a job continues the one that ran for it before.
     async fn child(self, mut built: BuiltRequest) -> Result<CreateWithTerms, Obstacle> {
-        let (live, job) = (self.running.live, self.running.place);
+        let live = self.running.live;
+        let job = self.running.place;
         let mut retry = None;
-        if live.terms.retry_of.is_some() && self.running.job.tries_failed == 0 {
-            let (view, live) = (self.view.clone(), LiveRequest::clone(live));
+        if live.policy.retry_of.is_some() && self.running.job.tries_failed == 0 {
+            let view = self.view.clone();
+            let live = LiveRequest::clone(live);
             let read = runtime::spawn_blocking(move || {
                 (archive::retry_of_child(&view, (&live, job), &built), built)
             });
@@ -139,11 +142,11 @@ impl Delegation<'_> {
             (found, built) = read.await.map_err(|error| Obstacle::Passing(error.to_string()))?;
             retry = found.map_err(|error| error.to_string())?;
         }
-        let (id, user) =
-            (generate_request_id(&*self.tools.clock, &*self.tools.entropy), live.created.user.clone());
+        let id = generate_request_id(&*self.tools.clock, &*self.tools.entropy);
+        let user = live.created.user.clone();
         Ok(match retry {
-            Some(retry) => retry.for_cluster(self.view.state()).with_terms(id, user),
-            None => built.with_terms(id, user),
+            Some(retry) => retry.for_cluster(self.view.state()).with_policy(id, user),
+            None => built.with_policy(id, user),
         })
     }
 }

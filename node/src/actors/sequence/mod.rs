@@ -146,7 +146,8 @@ impl Sequence {
         failpoint!("actor: a sequence looks");
         let snapshot = self.tools.snapshot();
         let WantedWork { tries: wanted, retries } = self.tools.wanted(&snapshot, self.request, jobs);
-        let (mut held, mut waking) = (BTreeMap::new(), BTreeSet::new());
+        let mut held = BTreeMap::new();
+        let mut waking = BTreeSet::new();
         for job in jobs {
             held.extend(of_job(&self.held, self.request, *job).map(|(key, held)| (*key, held.view())));
             waking.extend(of_job(&self.waking, self.request, *job).map(|(key, _)| *key));
@@ -175,7 +176,9 @@ impl Sequence {
     }
 
     fn start(&mut self, key: TryKey, stop_requested: bool, snapshot: &Snapshot, ctx: &mut Context<Self>) {
-        let (id, span, tools) = (self.tools.id(key), self.span_of(key), Rc::clone(&self.tools));
+        let id = self.tools.id(key);
+        let span = self.span_of(key);
+        let tools = Rc::clone(&self.tools);
         let (job, stream_bytes_max) = snapshot.job(id).expect("the plan found it in this snapshot");
         tracing::debug!(parent: &span, name = &*job.name, "starting");
         let hold = |stage| StartedTry {
@@ -220,12 +223,14 @@ impl Sequence {
             JobInput::Job { bytes, data, secrets: None, .. }
                 if *job.job_type != *container::NAME && !job.is_offer =>
             {
-                let (job_data, project) = (Arc::clone(data), job.project.clone());
+                let job_data = Arc::clone(data);
+                let project = job.project.clone();
                 let run = job_type.run(RunInput { key, bytes: bytes.clone(), job_data, project });
                 self.run(key, run, ctx);
             }
             _ => {
-                let (actor, alarm) = (ctx.address(), self.alarm.clone());
+                let actor = ctx.address();
+                let alarm = self.alarm.clone();
                 let prepare = async move {
                     let _alarm = alarm;
                     // The number of running tries bounds these messages.
@@ -242,10 +247,11 @@ impl Sequence {
         if stop_requested {
             self.stop(key, ctx);
         }
-        let (register, actor) = (self.tools.host.executor.register(), ctx.address());
+        let register = self.tools.host.executor.register();
+        let actor = ctx.address();
         actix::spawn(async move {
             let entry = register.await.into_iter().flatten().find(|entry| entry.key == ProcessKey::Try(key));
-            if let Some(ProcessStatus::Ended(outcome)) = entry.map(|entry| entry.standing) {
+            if let Some(ProcessStatus::Ended(outcome)) = entry.map(|entry| entry.status) {
                 sometimes!("a try has ended before its adoption");
                 actor.do_send(SequenceMessage::Ended(key, outcome));
             }
@@ -296,7 +302,9 @@ impl Sequence {
 
     fn start_process(&self, key: TryKey, spec: StartSpec, ctx: &mut Context<Self>) {
         failpoint!("try: claimed, not started");
-        let (start, actor, alarm) = (self.tools.host.executor.start(spec), ctx.address(), self.alarm.clone());
+        let start = self.tools.host.executor.start(spec);
+        let actor = ctx.address();
+        let alarm = self.alarm.clone();
         actix::spawn(async move {
             let _alarm = alarm;
             let response = start.await;

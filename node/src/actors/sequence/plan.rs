@@ -70,7 +70,8 @@ mod tests {
 
     #[test]
     fn a_plan_is_the_difference_between_the_state_and_the_held_tries() {
-        let (a, b) = (key(b'a', 1), key(b'b', 2));
+        let a = key(b'a', 1);
+        let b = key(b'b', 2);
         let none = BTreeSet::new();
         let cases = [
             ("nothing wanted, nothing held", vec![], vec![], vec![]),
@@ -97,14 +98,16 @@ mod tests {
 
     #[test]
     fn a_retry_is_woken_once() {
-        let (a, b) = (key(b'a', 1), key(b'b', 1));
+        let a = key(b'a', 1);
+        let b = key(b'b', 1);
         let steps = plan(&BTreeMap::new(), &[a, b].into(), &BTreeMap::new(), &[a].into());
         assert_eq!(steps, [SequenceAction::Wake(b)]);
     }
 
     #[test]
     fn the_timer_of_a_cancelled_retry_is_cancelled() {
-        let (a, b) = (key(b'a', 1), key(b'b', 1));
+        let a = key(b'a', 1);
+        let b = key(b'b', 1);
         let steps = plan(&BTreeMap::new(), &[b].into(), &BTreeMap::new(), &[a, b].into());
         assert_eq!(steps, [SequenceAction::CancelWake(a)]);
     }

@@ -78,7 +78,8 @@ pub(super) async fn prepare(tools: &TryTools, id: TryId, mut job: Arc<AssignedJo
     if must_accept {
         accept(tools, id).await?;
     }
-    let (began, began_at) = (Instant::now(), tools.host.clock.wall());
+    let began = Instant::now();
+    let began_at = tools.host.clock.wall();
     let outcome = loop {
         let preparation = Preparation { tools, key: TryKey::from(&id), job: &job };
         let prepared = match &job.input {
@@ -143,7 +144,8 @@ impl Preparation<'_> {
             launch.volumes = Box::pin(resources::mounts(&self.tools.host, wanted)).await?;
         }
         if !run.step.caches.is_empty() {
-            let (store, user) = (self.tools.host.jobs.caches.clone(), run.cache_user);
+            let store = self.tools.host.jobs.caches.clone();
+            let user = run.cache_user;
             launch.caches =
                 Some(Caches { store, user, paths: self.evaluate(run, |run| run.caches()).await?? });
         }
@@ -218,7 +220,8 @@ impl Preparation<'_> {
         if !templates.is_empty() {
             let others =
                 [("secrets".into(), JsonText::from(&serde_json::json!(launch.secrets.variables)))].into();
-            let (scope, mut args) = (Scope { others, ..Scope::default() }, args.clone());
+            let scope = Scope { others, ..Scope::default() };
+            let mut args = args.clone();
             for (name, template) in templates {
                 let text = match &**name {
                     "url" => template.render_url(&scope),

@@ -25,10 +25,13 @@ impl Sequence {
     pub(super) fn ended(&mut self, key: TryKey, outcome: impl Into<Arc<Outcome>>, ctx: &mut Context<Self>) {
         let Some(held) = self.held.get_mut(&key) else { return };
         held.stage = Stage::Reporting;
-        let (mut stream_bytes_max, mut outcome) = (held.stream_bytes_max, outcome.into());
+        let mut stream_bytes_max = held.stream_bytes_max;
+        let mut outcome = outcome.into();
         let upload_grace = held.has_artifacts.then_some(held.grace);
         let push_grace = held.has_image.then_some(held.grace);
-        let (tools, actor, alarm) = (Rc::clone(&self.tools), ctx.address(), self.alarm.clone());
+        let tools = Rc::clone(&self.tools);
+        let actor = ctx.address();
+        let alarm = self.alarm.clone();
         let TryKey { request, job, try_no, epoch } = key;
         tracing::debug!(parent: &held.span, "ended");
         let report = async move {
@@ -90,7 +93,8 @@ impl Sequence {
         let Some(held) = self.held.get_mut(&key) else { return };
         held.stage = Stage::Reporting;
         let cluster = self.tools.owner().expect("only an owner starts children").cluster.clone();
-        let (actor, alarm) = (ctx.address(), self.alarm.clone());
+        let actor = ctx.address();
+        let alarm = self.alarm.clone();
         let delegate = async move {
             let _held = (alarm, permits);
             failpoint!("child: built, not started");

@@ -27,8 +27,10 @@ impl Sequence {
 
     pub(super) fn wake(&mut self, key: TryKey, ctx: &mut Context<Self>) {
         self.waking.insert(key, None);
-        let (id, tools) = (self.tools.id(key), Rc::clone(&self.tools));
-        let (actor, alarm) = (ctx.address(), self.alarm.clone());
+        let id = self.tools.id(key);
+        let tools = Rc::clone(&self.tools);
+        let actor = ctx.address();
+        let alarm = self.alarm.clone();
         let retry = async move {
             let _alarm = alarm;
             let tools = tools.owner().expect("only an owner has retries");

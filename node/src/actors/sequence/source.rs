@@ -106,7 +106,8 @@ impl TryTools {
     }
 
     pub(super) fn wanted(&self, snapshot: &Snapshot, request: RequestId, jobs: &[JobId]) -> WantedWork {
-        let (mut wanted, me) = (WantedWork::default(), self.host.link.incarnation());
+        let mut wanted = WantedWork::default();
+        let me = self.host.link.incarnation();
         for job in jobs {
             match snapshot {
                 Snapshot::Owner(view) => {

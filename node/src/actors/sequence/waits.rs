@@ -92,14 +92,16 @@ mod tests {
     use super::*;
 
     fn wait(job: u8) -> Wait {
-        let (request, job) = (RequestId([1; 12]), JobId([job; 4]));
+        let request = RequestId([1; 12]);
+        let job = JobId([job; 4]);
         Wait::Try(TryKey { request, job, try_no: TryNo(1), epoch: Epoch(1) })
     }
 
     #[tokio::test(start_paused = true)]
     async fn waits_end_in_the_order_of_their_ends() {
         let secs = Duration::from_secs;
-        let (mut waits, start) = (Waits::default(), Instant::now());
+        let mut waits = Waits::default();
+        let start = Instant::now();
         waits.begin(secs(3), wait(1));
         let cancelled = waits.begin(secs(1), wait(2));
         waits.begin(secs(2), wait(3));

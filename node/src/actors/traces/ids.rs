@@ -41,7 +41,8 @@ mod tests {
 
     #[test]
     fn a_job_gets_the_ids_of_its_try() {
-        let (request, job) = (RequestId([7; 12]), JobId(*b"ab12"));
+        let request = RequestId([7; 12]);
+        let job = JobId(*b"ab12");
         let key = |try_no, epoch| TryKey { request, job, try_no: TryNo(try_no), epoch: Epoch(epoch) };
         let parent = parent_of(&key(1, 1), None);
         let parts: Vec<&str> = parent.split('-').collect();

@@ -49,7 +49,8 @@ const SPANS_MAX: usize = 1_000;
 
 /// Sends traces to the collector at this address for as long as the node runs.
 pub(crate) async fn export(cluster: ClusterHandle, collector: String) {
-    let (sent, refused) = (SPANS.as_counter(&["sent"]), SPANS.as_counter(&["refused"]));
+    let sent = SPANS.as_counter(&["sent"]);
+    let refused = SPANS.as_counter(&["refused"]);
     let collector = Collector::new(&collector, Signal::Traces);
     let place = EventCursor::after_all(cluster.view().state(), cluster.node_id());
     let mut exporter = Exporter { cluster, collector, place, sent, refused };
@@ -107,7 +108,9 @@ impl Exporter {
 
     /// Retries with exponential backoff until the collector has taken or refused the spans.
     async fn send(&self, spans: &[Value]) {
-        let (url, count, mut pause) = (self.collector.url(), spans.len() as u64, POLL_INTERVAL);
+        let url = self.collector.url();
+        let count = spans.len() as u64;
+        let mut pause = POLL_INTERVAL;
         loop {
             match self
                 .collector
@@ -219,7 +222,8 @@ mod tests {
             ended(1),
         ];
         let recorded = |(number, news): (usize, RequestNews)| {
-            let (number, id) = (number as u64 + 5, EventId { index: 1, ordinal: 0 });
+            let number = number as u64 + 5;
+            let id = EventId { index: 1, ordinal: 0 };
             RecordedEvent { number, id, at: Timestamp::ZERO, event: PublicEvent::Request(news) }
         };
         let events: Vec<RecordedEvent> = news.into_iter().enumerate().map(recorded).collect();

@@ -148,8 +148,8 @@ mod tests {
     #[test]
     fn a_try_is_a_child_of_its_request() {
         let failed = request(RequestState::Failed);
-        let (parent, child) =
-            (of_request(&failed, None), of_try(&failed, &log(JobState::Failed, 20, 80), None));
+        let parent = of_request(&failed, None);
+        let child = of_try(&failed, &log(JobState::Failed, 20, 80), None);
         assert_eq!(child["traceId"], parent["traceId"]);
         assert_eq!(child["parentSpanId"], parent["spanId"]);
         assert_eq!((&parent["name"], &child["name"]), (&json!("pack-logs"), &json!("measure")));

@@ -31,7 +31,8 @@ pub(super) fn text(
     for place in layout.workers.iter().filter(|place| place.id().is_some()) {
         let _ = writeln!(text, "  node {}  worker", place.name());
     }
-    let (first, second) = (&layout.nodes[0], &layout.nodes[1 % count]);
+    let first = &layout.nodes[0];
+    let second = &layout.nodes[1 % count];
     let addresses: Vec<_> = layout.nodes.iter().map(|place| place.http.to_string()).collect();
     let addr = if first.http.port() == DEFAULT_BASE_PORT && context.is_none() {
         String::new()

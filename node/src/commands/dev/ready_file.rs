@@ -61,7 +61,8 @@ mod tests {
     #[test]
     fn a_symlink_is_not_replaced() {
         let directory = tempfile::tempdir().unwrap();
-        let (link, file) = (directory.path().join("link"), directory.path().join("file"));
+        let link = directory.path().join("link");
+        let file = directory.path().join("file");
         symlink(&file, &link).unwrap();
         write(&link, &ClusterLayout::plan(directory.path(), 1, 8641).unwrap(), &BTreeMap::new()).unwrap();
         assert!(link.is_symlink() && fs::read_to_string(file).unwrap().contains("nodes"));

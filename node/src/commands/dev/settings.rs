@@ -187,10 +187,12 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let below = directory.path().canonicalize().unwrap();
         let layout = ClusterLayout::plan(directory.path(), 3, 8641).unwrap();
-        let (specs, jobs) = (Some(below.clone()), Some(below.clone()));
+        let specs = Some(below.clone());
+        let jobs = Some(below.clone());
         let args = DevArgs { specs, jobs, images: true, ..DevArgs::default() };
         layout.write_configs(&UserSettings::read(&args).unwrap()).unwrap();
-        let (mut port_max, mut secrets) = (0, BTreeSet::new());
+        let mut port_max = 0;
+        let mut secrets = BTreeSet::new();
         for place in &layout.nodes {
             let config = load(place);
             let node = config.node().map(|node| node.0);

@@ -78,7 +78,8 @@ pub async fn put(
 /// # Errors
 /// See [`BlobError`].
 pub async fn put_image(caller: BlobCaller, name: &str, open: ImageFiles) -> Result<ImageId, BlobError> {
-    let (name, files) = (name.to_owned(), Arc::clone(&open));
+    let name = name.to_owned();
+    let files = Arc::clone(&open);
     let text = move |file: &str| -> io::Result<String> {
         let source = files(file)?;
         let bytes = source.read_range(0..source.size()?.min(IMAGE_METADATA_BYTES_MAX as u64 + 1))?;

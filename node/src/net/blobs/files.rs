@@ -70,7 +70,8 @@ impl BlobFiles {
 
     /// Ignores other files. The names are durable only after [`Self::sync_names`].
     pub(super) fn list(&self) -> Result<BlobListing, FileError> {
-        let (_changing, mut listing) = (self.lock(), BlobListing::default());
+        let _changing = self.lock();
+        let mut listing = BlobListing::default();
         for name in if self.disk.exists(DIRECTORY)? { self.disk.list(DIRECTORY)? } else { Vec::new() } {
             match name.strip_suffix(PART) {
                 Some(name) => listing.partial.extend(name.parse::<BlobId>().ok()),
@@ -87,7 +88,8 @@ impl BlobFiles {
 
     /// Reads from an offset to the end of its chunk. Deletes a damaged copy, so that the repair replaces it.
     pub(super) fn read(&self, blob: BlobId, offset: u64) -> Result<Bytes, FileError> {
-        let (path, number) = (path(blob), offset / self.chunk_bytes);
+        let path = path(blob);
+        let number = offset / self.chunk_bytes;
         if offset >= blob.bytes {
             return Ok(Bytes::new());
         }
@@ -102,7 +104,8 @@ impl BlobFiles {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Bytes::new()),
             read => read,
         };
-        let (chunk, sum) = (read("data", self.chunk_bytes)?, read("sums", 8)?);
+        let chunk = read("data", self.chunk_bytes)?;
+        let sum = read("sums", 8)?;
         let skipped = (offset % self.chunk_bytes) as usize;
         let mut is_intact = sum[..] == checksum(&chunk);
         mutant!("damaged-blob-served", is_intact = true);
@@ -123,7 +126,8 @@ impl BlobFiles {
         offset: u64,
         chunk: &[u8],
     ) -> Result<Option<Range<u64>>, FileError> {
-        let (mut partial, part) = (self.lock(), path(blob) + PART);
+        let mut partial = self.lock();
+        let part = path(blob) + PART;
         if !self.disk.exists(&path(blob))? {
             let appended = self.append(blob, partial.remove(&blob), offset, chunk);
             // The first error says more, and a remainder goes with the row of its blob.
@@ -146,8 +150,10 @@ impl BlobFiles {
         offset: u64,
         chunk: &[u8],
     ) -> Result<BlobHasher, FileError> {
-        let (disk, part) = (&self.disk, path(blob) + PART);
-        let (data, sums) = (format!("{part}/data"), format!("{part}/sums"));
+        let disk = &self.disk;
+        let part = path(blob) + PART;
+        let data = format!("{part}/data");
+        let sums = format!("{part}/sums");
         let mut written = written.unwrap_or_default();
         self.check_room(blob.bytes - written.bytes())?;
         if self.chunk_at(blob, written.bytes()) != (offset..offset.saturating_add(chunk.len() as u64)) {
@@ -179,7 +185,8 @@ impl BlobFiles {
 
     /// Removes a copy, complete or not. No upload finds the copy between the check and the removal.
     pub(super) fn remove_if(&self, blob: BlobId, is_garbage: impl FnOnce() -> bool) -> Result<(), FileError> {
-        let (mut partial, part) = (self.lock(), path(blob) + PART);
+        let mut partial = self.lock();
+        let part = path(blob) + PART;
         if !is_garbage() {
             return Ok(());
         }

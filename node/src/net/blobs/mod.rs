@@ -116,7 +116,8 @@ impl BlobStore {
             let store = self.clone();
             return Some(async move { PUT_BLOB.reply(&store.upload_own(blob, offset, chunk).await) }.boxed());
         }
-        let ((blob, index), store) = (COPY_BLOB.read_request(message)?, self.clone());
+        let (blob, index) = COPY_BLOB.read_request(message)?;
+        let store = self.clone();
         Some(async move { COPY_BLOB.reply(&store.copy_upload(blob, index, from).await) }.boxed())
     }
 
@@ -153,7 +154,8 @@ impl BlobStore {
 
     /// Leaves this server out, and puts the lost ones last.
     fn others(&self, servers: &BTreeSet<NodeId>) -> Vec<NodeId> {
-        let (view, me) = (self.cluster.view(), self.cluster.node_id());
+        let view = self.cluster.view();
+        let me = self.cluster.node_id();
         let mut others: Vec<NodeId> = servers.iter().copied().filter(|node| *node != me).collect();
         others.sort_by_key(|node| view.state().record(*node).is_none_or(|record| record.lost));
         others

@@ -23,7 +23,8 @@ impl BlobStore {
     /// Repairs until the node stops.
     pub fn follow(self, clock: Arc<dyn Clock>) -> BoxFuture<'static, ()> {
         async move {
-            let (mut has_failed, mut swept) = (false, Instant::now());
+            let mut has_failed = false;
+            let mut swept = Instant::now();
             loop {
                 let until = Instant::now() + ROUND;
                 let repaired =

@@ -25,7 +25,8 @@ fn write_all(files: &BlobFiles, blob: BlobId, content: &[u8]) -> Result<(), File
 
 #[test]
 fn only_the_next_chunk_counts_and_the_last_one_makes_the_blob_durable() {
-    let ((disk, files), blob) = (files(), BlobId::of(REQUEST, CONTENT));
+    let (disk, files) = files();
+    let blob = BlobId::of(REQUEST, CONTENT);
     let calls = [
         (4, "4567", Some(0..4)),
         (0, "0123", Some(4..8)),
@@ -48,7 +49,8 @@ fn only_the_next_chunk_counts_and_the_last_one_makes_the_blob_durable() {
 
 #[test]
 fn a_restart_begins_a_partial_blob_again() {
-    let ((disk, files), blob) = (files(), BlobId::of(REQUEST, CONTENT));
+    let (disk, files) = files();
+    let blob = BlobId::of(REQUEST, CONTENT);
     files.write(blob, 0, b"xxxx").unwrap();
     let files = BlobFiles::new(disk, 4);
     assert!(matches!(files.read(blob, 0), Err(FileError::Missing)));
@@ -58,7 +60,8 @@ fn a_restart_begins_a_partial_blob_again() {
 
 #[test]
 fn wrong_content_and_a_blob_that_would_take_the_reserve_leave_nothing() {
-    let ((disk, files), blob) = (files(), BlobId::of(REQUEST, CONTENT));
+    let (disk, files) = files();
+    let blob = BlobId::of(REQUEST, CONTENT);
     assert!(matches!(write_all(&files, blob, b"0123456780"), Err(FileError::Mismatch)));
     let space = disk.space().unwrap();
     let large = BlobId { bytes: space.free - 2 * space.reserve() + 7, ..blob };
@@ -69,7 +72,8 @@ fn wrong_content_and_a_blob_that_would_take_the_reserve_leave_nothing() {
 #[test]
 fn a_damaged_copy_is_deleted_instead_of_read() {
     for (file, damaged) in [("data", "01234x6789"), ("data", "012345"), ("data", ""), ("sums", "")] {
-        let ((disk, files), blob) = (files(), BlobId::of(REQUEST, CONTENT));
+        let (disk, files) = files();
+        let blob = BlobId::of(REQUEST, CONTENT);
         write_all(&files, blob, CONTENT).unwrap();
         disk.write(&format!("blobs/{blob}/{file}"), damaged.as_bytes()).unwrap();
         assert!(matches!(files.read(blob, 4), Err(FileError::Missing)), "{file} is {damaged:?}");

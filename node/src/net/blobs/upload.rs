@@ -93,7 +93,8 @@ impl BlobStore {
 
     /// Returns the servers with a copy as soon as they are a majority; `None` if one needs another turn.
     async fn replicate(&self, blob: BlobId, seen: u64) -> Result<Option<BTreeSet<NodeId>>, BlobError> {
-        let (me, voters) = (self.cluster.node_id(), self.voters());
+        let me = self.cluster.node_id();
+        let voters = self.voters();
         let stays = |node: &NodeId| {
             let view = self.cluster.view();
             !view.state().is_leaving(*node) && !view.state().is_gone(*node)
@@ -105,7 +106,8 @@ impl BlobStore {
                 (voter, self.call(voter, &COPY_BLOB, (blob, seen), COPY_TURN + READ_MAX).await)
             });
         }
-        let (mut able, mut failure) = (voters.clone(), BlobError::unavailable("the voters are changing"));
+        let mut able = voters.clone();
+        let mut failure = BlobError::unavailable("the voters are changing");
         while !is_majority(&holders, &voters) {
             match copies.next().await {
                 None => return Err(failure),

@@ -165,7 +165,8 @@ fn services_have_the_ports_of_instances_and_the_addresses_of_their_cells() {
 
 #[test]
 fn resolvers_keep_a_negative_answer_briefly() {
-    let (busy, idle) = (table(TWO), table(&[]));
+    let busy = table(TWO);
+    let idle = table(&[]);
     for (table, name, kind, code) in [
         (&busy, "web.capstan.", RecordType::TXT, ResponseCode::NoError),
         (&busy, "_tcp.web.capstan.", RecordType::SRV, ResponseCode::NoError),

@@ -150,7 +150,8 @@ fn data_of(address: IpAddr) -> RData {
 fn authority(table: &EndpointTable) -> RData {
     // Serial numbers start again after the last one.
     let serial = table.index() as u32;
-    let (server, person) = (full_name(""), full_name(""));
+    let server = full_name("");
+    let person = full_name("");
     RData::SOA(SOA::new(server, person, serial, UNUSED, UNUSED, UNUSED, TTL))
 }
 

@@ -38,7 +38,8 @@ pub(super) async fn run(shared: Arc<GatewayState>) {
 /// Returns when the last session has ended.
 async fn follow(shared: &GatewayState) {
     let mut applied = shared.parts.cluster.watch();
-    let (mut networks, mut networks_due) = (BTreeSet::new(), Instant::now());
+    let mut networks = BTreeSet::new();
+    let mut networks_due = Instant::now();
     while !shared.sessions.is_empty() {
         applied.mark_unchanged();
         let state = Arc::new(shared.parts.cluster.view().state().clone());
@@ -47,15 +48,24 @@ async fn follow(shared: &GatewayState) {
         match shared.followed.send_replace(Some(now)) {
             Some(before) if before.servers == servers => {
                 let changed = assignment::changed(&before.state, &state).into_iter();
-                changed.filter_map(|node| shared.sessions.get(node)).for_each(|session| session.mark_stale());
+                for session in changed.filter_map(|node| shared.sessions.get(node)) {
+                    session.mark_stale();
+                }
                 networks.extend(assignment::changed_networks(&before.state, &state));
             }
-            _ => shared.sessions.all().iter().for_each(|session| session.mark_stale()),
+            _ => {
+                for session in &shared.sessions.all() {
+                    session.mark_stale();
+                }
+            }
         }
         if !networks.is_empty() && networks_due <= Instant::now() {
             let members = shared.sessions.all().into_iter().filter(|session| session.is_in_any(&networks));
-            members.for_each(|session| session.mark_stale());
-            (networks, networks_due) = (BTreeSet::new(), Instant::now() + NETWORKS_PAUSE);
+            for session in members {
+                session.mark_stale();
+            }
+            networks = BTreeSet::new();
+            networks_due = Instant::now() + NETWORKS_PAUSE;
         }
         sleep(if buggify!("buggify: a gateway follows the state late") { LONG_PAUSE } else { PAUSE }).await;
         let until = if networks.is_empty() { Instant::now() + IDLE_AFTER } else { networks_due };

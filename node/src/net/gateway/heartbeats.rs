@@ -129,14 +129,17 @@ pub(super) async fn run(shared: Arc<GatewayState>) {
         match relayed {
             Ok(Ok(verdicts)) => shared.deliver(waiting, verdicts),
             _ if mutant!("gateway-acknowledges-alone") => {
-                let (verdicts, timing) = (vec![Ok(()); waiting.len()], shared.roster.timing());
+                let verdicts = vec![Ok(()); waiting.len()];
+                let timing = shared.roster.timing();
                 shared.deliver(waiting, Verdicts { verdicts, timing, servers: 1 });
             }
             Ok(Err(reason)) => tracing::debug!(%reason, "the leader did not take the heartbeats of workers"),
             Err(closure) => {
                 sometimes!("a gateway without a current state closes its connections");
                 let all = shared.sessions.all().into_iter().chain(waiting.into_iter().map(|it| it.session));
-                all.for_each(|session| session.close(closure.clone()));
+                for session in all {
+                    session.close(closure.clone());
+                }
             }
         }
         pause.await;
@@ -176,11 +179,13 @@ impl GatewayState {
 
     /// Records a batch of the gateway `from`, if this server leads and a quorum has acknowledged it lately.
     pub(super) fn acknowledge(&self, from: NodeId, batch: Batch) -> Result<Verdicts, RelayError> {
-        let (cluster, timing) = (&self.parts.cluster, self.roster.timing());
+        let cluster = &self.parts.cluster;
+        let timing = self.roster.timing();
         let table = self.roster.of_leader(cluster).filter(|_| cluster.has_quorum());
         let mut table = table.ok_or(RelayError::NoQuorum)?;
         // Both are read under the lock of the table, so they are at least as new as its content.
-        let (view, now) = (cluster.view(), self.parts.clock.monotonic());
+        let view = cluster.view();
+        let now = self.parts.clock.monotonic();
         let verdicts = table.receive(view.state(), from, batch, now);
         drop(table);
         let servers = cluster.heartbeats().iter().filter(|seen| seen.silence <= timing.heartbeat).count();
@@ -191,7 +196,8 @@ impl GatewayState {
         let workers = self.parts.cluster.view().state().workers.len();
         let share = workers / servers.max(1);
         let mut excess = self.sessions.count().saturating_sub(share + share / 5 + SHED_ABOVE).min(SHED_MAX);
-        let (workers, wall) = (u32::try_from(workers).unwrap_or(u32::MAX), self.parts.clock.wall());
+        let workers = u32::try_from(workers).unwrap_or(u32::MAX);
+        let wall = self.parts.clock.wall();
         for (PendingHeartbeat { session, heartbeat: Heartbeat { sent, .. }, .. }, verdict) in
             waiting.into_iter().zip(verdicts)
         {

@@ -193,8 +193,8 @@ impl GatewayState {
         else {
             return None;
         };
-        let (id, view) =
-            (TryId { request, job, try_no, epoch, incarnation: from }, self.parts.cluster.view());
+        let id = TryId { request, job, try_no, epoch, incarnation: from };
+        let view = self.parts.cluster.view();
         let runs = view.state().placed_under(from).any(|running| running.id == id);
         (!runs).then(|| (ReportOutcome::Rejected(Rejection::TryOver { job, try_no }), view.index()))
     }

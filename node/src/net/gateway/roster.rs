@@ -178,13 +178,15 @@ impl RosterTable {
     }
 
     fn check(&self, state: &State, heartbeat: &RelayedHeartbeat, now: Duration) -> Result<(), Closure> {
-        let (incarnation, node) = (heartbeat.incarnation, heartbeat.incarnation.node);
+        let incarnation = heartbeat.incarnation;
+        let node = heartbeat.incarnation.node;
         match state.workers.get(node) {
             Some(worker) if !worker.is_revoked => {}
             None if !state.is_gone(node) => return Err(Closure::Retry("the leader lags behind".to_owned())),
             _ => return Err(Closure::Revoked),
         }
-        let (record, heard) = (state.record(node), self.heard.get(&node));
+        let record = state.record(node);
+        let heard = self.heard.get(&node);
         let is_overtaken = |known: Incarnation| known != incarnation && known.boot >= incarnation.boot;
         if record.is_some_and(|record| record.disk != heartbeat.disk || is_overtaken(record.incarnation))
             || heard.is_some_and(|heard| is_overtaken(heard.incarnation))

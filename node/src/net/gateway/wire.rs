@@ -212,7 +212,9 @@ mod tests {
         let (mut near, mut far) = pair(usize::MAX);
         // With its variant and its length, the second one has exactly one piece.
         let queued = [10 * PIECE_BYTES, PIECE_BYTES - 3, 0].map(|bytes| Message::Of(vec![7; bytes]));
-        queued.iter().for_each(|message| near.send(message));
+        for message in &queued {
+            near.send(message);
+        }
         near.advance::<Message>().await.unwrap();
         near.send_urgent(&Message::Of(vec![1]));
         assert_eq!(deliver(&mut near, &mut far).await, Ok(Message::Of(vec![1])));
@@ -235,7 +237,9 @@ mod tests {
     #[test]
     fn urgent_messages_do_not_pile_up_for_an_end_that_does_not_read() {
         let (mut near, _far) = pair(usize::MAX);
-        (0..100_000).for_each(|_| near.send_urgent(&Message::Of(vec![1])));
+        for _ in 0..100_000 {
+            near.send_urgent(&Message::Of(vec![1]));
+        }
         assert!(near.out.len() < 4 * PIECE_BYTES);
     }
 }

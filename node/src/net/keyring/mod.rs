@@ -105,7 +105,8 @@ impl Keyring {
         loop {
             let (needed, dropped) = {
                 let view = self.0.cluster.view();
-                let (secrets, now) = (&view.state().secrets, view.state().log_time());
+                let secrets = &view.state().secrets;
+                let now = view.state().log_time();
                 let dropped: Vec<KeyId> =
                     self.keys().keys().copied().filter(|id| secrets.is_dropped(*id, now)).collect();
                 (secrets.needed_keys(now).collect::<Vec<_>>(), dropped)
@@ -156,7 +157,8 @@ impl Keyring {
         Q: Serialize + DeserializeOwned,
         A: Serialize + DeserializeOwned,
     {
-        let (view, me) = (self.0.cluster.view(), self.0.cluster.node_id());
+        let view = self.0.cluster.view();
+        let me = self.0.cluster.node_id();
         let others = view.state().members.present().map(|(node, _)| node).filter(|node| *node != me);
         let calls = others.map(|node| {
             let reply = self.0.transport.call(node, Channel::Forward, call.request(request), CALL_MAX);
@@ -174,7 +176,8 @@ impl SecretKeys for Keyring {
                 return Ok(key);
             }
             let members = ring.0.cluster.view().state().members.present().count();
-            let (mut replies, mut lacking) = (ring.call_others(&GET_KEY, &id), 1);
+            let mut replies = ring.call_others(&GET_KEY, &id);
+            let mut lacking = 1;
             while let Some((_, key)) = replies.next().await {
                 if let Some(key) = key.filter(|key| key.id() == id) {
                     return ring.store(key.clone()).await.map(|()| key);

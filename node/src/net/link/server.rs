@@ -100,7 +100,9 @@ impl Link for ServerLink {
     fn assignment(&self) -> Arc<Assignment> {
         // The view is taken under the lock, so that it is not older than the last one.
         let mut newest = self.newest();
-        let (view, me, known) = (self.cluster.view(), self.incarnation(), Arc::clone(&newest.assignment));
+        let view = self.cluster.view();
+        let me = self.incarnation();
+        let known = Arc::clone(&newest.assignment);
         let state = view.state();
         if state.index() == known.index {
             return known;
@@ -110,8 +112,10 @@ impl Link for ServerLink {
         {
             known.refreshed_without_cell(state, me)
         } else {
-            (newest.lrps, newest.tasks) = (state.lrps.clone(), state.tasks.clone());
-            (newest.labels, newest.version) = (state.labels.clone(), state.version());
+            newest.lrps = state.lrps.clone();
+            newest.tasks = state.tasks.clone();
+            newest.labels = state.labels.clone();
+            newest.version = state.version();
             known.refreshed(state, me)
         };
         if !now.tries.ptr_eq(&known.tries) || now.workspaces != known.workspaces {
@@ -138,12 +142,14 @@ impl Link for ServerLink {
 
     fn report(&self, report: HostReport) -> BoxFuture<'static, Result<ReportOutcome, LinkError>> {
         let has_draw = matches!(report, HostReport::Crashed { .. } | HostReport::Stopped { .. });
-        let (cluster, draw) = (self.cluster.clone(), if has_draw { self.entropy.u128() } else { 0 });
+        let cluster = self.cluster.clone();
+        let draw = if has_draw { self.entropy.u128() } else { 0 };
         async move { Ok(propose(&cluster, report, cluster.incarnation(), draw).await?.0) }.boxed()
     }
 
     fn secret(&self, name: SecretName) -> BoxFuture<'static, Result<Vec<u8>, SecretError>> {
-        let (view, keys) = (self.cluster.view(), Arc::clone(&self.secret_keys));
+        let view = self.cluster.view();
+        let keys = Arc::clone(&self.secret_keys);
         async move { keys.reveal(view.state(), &name).await }.boxed()
     }
 

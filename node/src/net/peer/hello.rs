@@ -238,7 +238,8 @@ impl ThisNode {
         let Some(secret) = self.secret.as_ref().filter(|_| needs_secret) else {
             return Ok(());
         };
-        let (me, peer) = (self.service.identity().node, peer.identity.node);
+        let me = self.service.identity().node;
+        let peer = peer.identity.node;
         match proof {
             Some(proof) if secured.is_proof(&proof, secret.as_bytes(), side) => Ok(()),
             Some(_) => Err(format!("nodes {me} and {peer} have different values of peer.secret")),

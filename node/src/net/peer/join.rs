@@ -100,7 +100,9 @@ pub(super) async fn at_any<T, F: Future<Output = Result<T, AttemptError>>>(
     addresses: Vec<String>,
     ask: impl Fn(String) -> F,
 ) -> Result<T, JoinError> {
-    let (mut not_now, mut refused, mut tried) = (None, None, Vec::new());
+    let mut not_now = None;
+    let mut refused = None;
+    let mut tried = Vec::new();
     for address in &addresses {
         match ask(address.clone()).await {
             Ok(joined) => return Ok(joined),

@@ -44,7 +44,8 @@ mod tests {
 
     #[test]
     fn a_repeated_text_is_suppressed_and_counted() {
-        let (limit, start) = (LogLimit::default(), Instant::now());
+        let limit = LogLimit::default();
+        let start = Instant::now();
         assert_eq!(limit.admit("refused", start), Some(0));
         assert_eq!(limit.admit("refused", start), None);
         assert_eq!(limit.admit("refused", start + REPEAT_AFTER / 2), None);

@@ -221,7 +221,8 @@ impl Transport for PeerNet {
     }
 
     fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, SeedError>> {
-        let (shared, address) = (Arc::clone(&self.0), address.to_owned());
+        let shared = Arc::clone(&self.0);
+        let address = address.to_owned();
         async move {
             let this = shared.running().map_err(SeedError::Unreachable)?;
             let runtime = shared.runtime.clone();

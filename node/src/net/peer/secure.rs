@@ -285,7 +285,8 @@ mod tests {
         let mut exported = Vec::new();
         for _ in 0..2 {
             let (of_server, of_client) = handshake(&client.connector, &server).await;
-            let (of_server, of_client) = (of_server.unwrap(), of_client.unwrap());
+            let of_server = of_server.unwrap();
+            let of_client = of_client.unwrap();
             assert_eq!((of_server.peer, of_client.peer), (keys[1].hash(), keys[0].hash()));
             assert_eq!(of_server.exported, of_client.exported);
             exported.push(of_server.exported);

@@ -123,7 +123,8 @@ impl TlsDialer {
 
 impl Dialer for TlsDialer {
     fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<(Box<dyn Stream>, KeyHash)>> {
-        let (this, address) = (self.clone(), address.to_owned());
+        let this = self.clone();
+        let address = address.to_owned();
         async move {
             let (socket, secured) = this.connect(&address, WORK).await.map_err(io::Error::other)?;
             Ok((Box::new(socket) as Box<dyn Stream>, secured.peer))
@@ -142,7 +143,8 @@ pub struct WorkerPort {
 
 impl WorkerPort {
     pub fn new(cluster: ClusterHandle, gateway: Gateway, connections_max: usize) -> Self {
-        let (connections, handshakes) = (Semaphore::new(connections_max), Semaphore::new(HANDSHAKES_MAX));
+        let connections = Semaphore::new(connections_max);
+        let handshakes = Semaphore::new(HANDSHAKES_MAX);
         Self { cluster, gateway, connections, handshakes }
     }
 
@@ -172,7 +174,8 @@ impl WorkerPort {
         mut socket: Box<server::TlsStream<TcpStream>>,
         secured: &TlsFacts,
     ) -> Result<NodeId, HelloError> {
-        let (socket, mut frames) = (&mut socket, Frames::default());
+        let socket = &mut socket;
+        let mut frames = Frames::default();
         let Message::Join { invitation } = receive(socket, &mut frames).await? else {
             return refuse(socket, "the id of an invitation comes first".to_owned()).await;
         };

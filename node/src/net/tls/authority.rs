@@ -188,7 +188,8 @@ mod tests {
         for other in ["node-2.example", "10.0.0.12"] {
             assert!(!verify(&authority, &chain, other, NOW), "{other}");
         }
-        let (hours, days) = (Duration::from_secs(3_600), DAY);
+        let hours = Duration::from_secs(3_600);
+        let days = DAY;
         for (at, valid) in [
             (NOW.before(hours * 25), false),
             (NOW.before(hours * 23), true),

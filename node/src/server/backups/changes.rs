@@ -56,7 +56,8 @@ impl OpenLog {
     /// Whether a restore would find everything that was written to this file.
     fn is_in_place(&self) -> io::Result<bool> {
         let found = fs::metadata(&self.path)?;
-        let (own, written) = (self.file.metadata()?, (&self.file).stream_position()?);
+        let own = self.file.metadata()?;
+        let written = (&self.file).stream_position()?;
         // A write after a truncation leaves a hole of zeros at the start, and the right length.
         let has_start = open_log(&self.path)?.is_some();
         Ok((found.dev(), found.ino(), found.len()) == (own.dev(), own.ino(), written) && has_start)
@@ -135,7 +136,8 @@ impl Changes {
 
     async fn write(&mut self, entries: EncodedEntries) -> io::Result<()> {
         let open = self.open.take();
-        let (dir, after) = (self.dir.clone(), self.last);
+        let dir = self.dir.clone();
+        let after = self.last;
         let cluster = self.cluster.cluster_id().ok_or_else(|| io::Error::other("there is no cluster"))?;
         let last = entries.last;
         let written = spawn_blocking(move || {

@@ -169,7 +169,9 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let dir = dir(directory.path().to_owned());
         let made: Vec<_> = (0..5).map(|second| Timestamp(TIME.0 + second * 1_000_000_000)).collect();
-        made.iter().for_each(|made_at| fs::write(dir.backup(*made_at), "").unwrap());
+        for made_at in &made {
+            fs::write(dir.backup(*made_at), "").unwrap();
+        }
         let left = || dir.named(BACKUP, made_at).unwrap().into_keys().collect::<Vec<_>>();
         dir.remove_old_now(2, made[4]).unwrap();
         assert_eq!(left(), made[3..]);

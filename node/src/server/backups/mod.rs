@@ -126,7 +126,8 @@ impl Backups {
 
     fn alarm_at(&self, now: Timestamp) -> Option<String> {
         let directory = self.directory().display();
-        let (newest, age) = (self.newest_at(), self.age(now));
+        let newest = self.newest_at();
+        let age = self.age(now);
         let progress = self.progress();
         if age > 2 * self.every() {
             let minutes = Duration::from_secs(age.as_secs() / 60 * 60);
@@ -174,7 +175,8 @@ impl Backups {
                 Ok(header) => {
                     info!(index = header.index, directory = %self.directory().display(), "made a backup");
                     let mut progress = self.progress();
-                    (progress.newest, progress.failure) = (Some(now), None);
+                    progress.newest = Some(now);
+                    progress.failure = None;
                     self.every()
                 }
                 Err(error) => {
@@ -267,7 +269,8 @@ mod tests {
 
     #[test]
     fn an_alarm_names_backups_that_are_too_old() {
-        let (backups, hour) = (backups(), Duration::from_secs(3_600));
+        let backups = backups();
+        let hour = Duration::from_secs(3_600);
         let start = backups.0.since;
         assert_eq!(backups.alarm_at(start.after(2 * hour)), None);
         assert_eq!(

@@ -38,7 +38,8 @@ pub(super) async fn save(
     now: Timestamp,
 ) -> Result<Header, SaveError> {
     // This comes before the snapshot, which is expensive, and useless if the directory takes no file.
-    let (dir, part) = (dir.clone(), dir.part());
+    let dir = dir.clone();
+    let part = dir.part();
     let path = part.clone();
     let opened = spawn_blocking(move || open_part(&path).map(drop)).await.map_err(io::Error::other).flatten();
     opened.map_err(|source| SaveError::Write { path: part.clone(), source })?;
@@ -53,7 +54,8 @@ fn write(
     pieces: Receiver<io::Result<Bytes>>,
     now: Timestamp,
 ) -> Result<(), SaveError> {
-    let (part, path) = (dir.part(), dir.backup(now));
+    let part = dir.part();
+    let path = dir.backup(now);
     let unwritable = |source| SaveError::Write { path: part.clone(), source };
     let draft = write_part(&part, pieces).map_err(unwritable)?;
     verify(File::open(&part).map_err(unwritable)?)?;

@@ -3,8 +3,8 @@
 //! The metrics of the cluster are the same on all nodes that have applied the same entries. Labels are few
 //! and fixed, so that deleted cells and LRPs leave no metrics. Only `services` names LRPs and sites.
 
+mod members;
 mod services;
-mod standing;
 
 use std::sync::Arc;
 
@@ -99,7 +99,7 @@ fn of_node() -> impl Iterator<Item = &'static Metric> {
         forwarding::METRICS,
         peer::METRICS,
         OF_STORE,
-        standing::OF_NODE,
+        members::OF_NODE,
         telemetry::METRICS,
         tls::http::METRICS,
         traces::METRICS,
@@ -109,7 +109,7 @@ fn of_node() -> impl Iterator<Item = &'static Metric> {
 
 /// The metrics of the cluster.
 fn of_cluster() -> impl Iterator<Item = &'static Metric> {
-    OF_WORK.iter().chain(standing::OF_CLUSTER).chain(services::METRICS)
+    OF_WORK.iter().chain(members::OF_CLUSTER).chain(services::METRICS)
 }
 
 /// The metrics page of a server.
@@ -134,9 +134,10 @@ impl Page {
 
 impl MetricsPage for Page {
     fn render(&self) -> String {
-        let (view, raft) = (self.cluster.view(), self.cluster.status());
-        standing::sample_cluster(view.state(), &self.cluster, &raft);
-        standing::sample_node(view.state(), &self.cluster, &raft, &self.health);
+        let view = self.cluster.view();
+        let raft = self.cluster.status();
+        members::sample_cluster(view.state(), &self.cluster, &raft);
+        members::sample_node(view.state(), &self.cluster, &raft, &self.health);
         sample_requests(view.state());
         sample_lrps(view.state());
         sample_tasks(view.state());

@@ -48,8 +48,8 @@ pub async fn as_worker(link: &dyn Link, restarts: bool, unacknowledged: impl Fut
             || given.instances.values().any(|it| !it.is_pinned() && it.key.guid.as_str() != PROXY);
         given.tries.values().any(|it| !restarts || it.job.grace.is_zero()) || !restarts && has_units
     };
-    let (send, may_keep_steps) =
-        (|report| link.report(report), || link.assignment().standing.adoption.is_some());
+    let send = |report| link.report(report);
+    let may_keep_steps = || link.assignment().status.adoption.is_some();
     hand_over(restarts, may_keep_steps, send, while_busy(link.changes(), has_work), unacknowledged).await;
 }
 

@@ -144,7 +144,7 @@ impl<R: Role> RunningNode<R> {
 
     async fn runs_jobs(&self) -> bool {
         let tries = self.executor.register().await.unwrap_or_default();
-        tries.iter().any(|registered| matches!(registered.standing, ProcessStatus::Running))
+        tries.iter().any(|registered| matches!(registered.status, ProcessStatus::Running))
     }
 
     /// Hands the work over and stops the instances, until that is done or another request to stop arrives.

@@ -156,7 +156,8 @@ fn collect(directory: &Path, within: &Path, found: &mut SpecFiles) -> Result<(),
     }
     for entry in fs::read_dir(directory).map_err(|source| failed(directory, source))? {
         let entry = entry.map_err(|source| failed(directory, source))?;
-        let (path, name) = (entry.path(), entry.file_name());
+        let path = entry.path();
+        let name = entry.file_name();
         let file_type = entry.file_type().map_err(|source| failed(&path, source))?;
         if volume.is_some() && (file_type.is_symlink() || name.as_encoded_bytes().starts_with(b"..")) {
             continue;
@@ -244,7 +245,8 @@ mod tests {
     #[test]
     fn a_volume_of_kubernetes_has_each_file_once() {
         let directory = tempfile::tempdir().unwrap();
-        let (mounted, version) = (directory.path().join("mounted"), "..2026_12_18");
+        let mounted = directory.path().join("mounted");
+        let version = "..2026_12_18";
         fs::create_dir_all(mounted.join(version).join("more")).unwrap();
         fs::write(mounted.join(version).join("a.yaml"), SPEC.replace("NAME", "first")).unwrap();
         fs::write(mounted.join(version).join("more/b.yaml"), SPEC.replace("NAME", "second")).unwrap();

@@ -69,7 +69,9 @@ fn check(path: &Path) -> io::Result<()> {
 }
 
 fn remedy(path: &Path, owner: Uid, me: Uid) -> String {
-    let (path, owner_name, me_name) = (path.display(), user_name(owner), user_name(me));
+    let path = path.display();
+    let owner_name = user_name(owner);
+    let me_name = user_name(me);
     if owner == me {
         return format!("the mode of {path} denies access to its owner {me_name}: allow it with chmod u+rwX");
     }

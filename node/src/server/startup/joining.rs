@@ -75,7 +75,8 @@ pub(crate) async fn join(
     key: &NodeKey,
     disk: &dyn Disk,
 ) -> Result<Member, ServerError> {
-    let (host, port) = (config.host.as_deref(), config.peer_listen.port());
+    let host = config.host.as_deref();
+    let port = config.peer_listen.port();
     let (joined, address) = until_admitted(async || join::join(key, token, host, port).await).await?;
     let host = host_of(&address).unwrap_or(address);
     write(config, &joined, &host, disk).map_err(ServerError::data(&config.data))?;
@@ -129,7 +130,8 @@ pub(crate) async fn check_unused_token(
 /// [`UNANSWERED_MAX`] failures, but waits without a limit while the cluster has no leader or is busy.
 pub(crate) async fn until_admitted<T>(ask: impl AsyncFn() -> Result<T, JoinError>) -> Result<T, JoinError> {
     let log_limit = LogLimit::default();
-    let (mut refused, mut unanswered) = (0, 0);
+    let mut refused = 0;
+    let mut unanswered = 0;
     loop {
         let error = match ask().await {
             Ok(admitted) => return Ok(admitted),
@@ -195,7 +197,8 @@ mod tests {
         for (responses, is_admitted) in cases {
             let next = RefCell::new(responses.chars());
             let asked = until_admitted(async || {
-                let (address, reason) = ("a:1".to_owned(), "no".to_owned());
+                let address = "a:1".to_owned();
+                let reason = "no".to_owned();
                 match next.borrow_mut().next().expect("the last one admits it") {
                     'n' => Err(JoinError::NotNow { address, reason }),
                     'r' => Err(JoinError::Refused { address, reason }),

@@ -26,7 +26,8 @@ impl Listeners {
     /// The node does this before it changes its data. So if another program has a port, the start fails and
     /// changes nothing.
     pub(crate) fn bind(config: &Config) -> Result<Self, ServerError> {
-        let (http, peer) = (config.http_listen, config.peer_listen);
+        let http = config.http_listen;
+        let peer = config.peer_listen;
         Ok(Self {
             http: listen(http).map_err(failed("http.listen", http))?,
             loopback: listen_on_loopback(http),

@@ -93,7 +93,8 @@ impl PreparedNode {
             shown,
             hangup,
         } = self;
-        let (config, cluster) = (&node.config, &node.cluster);
+        let config = &node.config;
+        let cluster = &node.cluster;
         cluster.begin_reports();
         tokio::spawn(lease::follow(cluster.lease(), Arc::clone(&node.host.executor) as _));
         let keys = Box::new(KeyFile::of(&config.data));
@@ -133,7 +134,8 @@ impl PreparedNode {
         let tools = tools(&node, cell.clone(), backups.clone(), &handlers);
         let actors = ActorThread::start(async || actors::run(tools).await);
         let actors = actors.map_err(ServerError::system("start the actors' thread"))?;
-        let (data, pulse) = (config.data.clone(), actors.pulse());
+        let data = config.data.clone();
+        let pulse = actors.pulse();
         vital.send_replace(Some(WatchdogTargets { cluster: Some(cluster.clone()), actors: pulse, data }));
 
         let certificate = OwnCertificate::of(config);
@@ -255,7 +257,8 @@ fn api(
     let Dispatcher { tries, directories, guardian, sampler, cell, sessions, .. } = own;
     let transport = server.gateway.transport(Arc::new(node.net.clone()));
     let transport: Arc<dyn Transport> = Arc::new(WithRequestIds { transport, cluster: node.cluster.clone() });
-    let (me, transport) = (node.member.node, || Arc::clone(&transport));
+    let me = node.member.node;
+    let transport = || Arc::clone(&transport);
     let trends = TrendSampler::new(node.cluster.clone(), transport(), server.trends.clone());
     let metrics =
         Page::new(Arc::clone(&shown.metrics), node.cluster.clone(), Arc::clone(health), trends.latest());

@@ -101,7 +101,8 @@ async fn find_servers(
     match asked.map(|(response, _)| response) {
         Ok(Ok(joined)) => {
             info!("not joining again: {owner}");
-            (identity.cluster, identity.servers) = (joined.cluster, joined.peers);
+            identity.cluster = joined.cluster;
+            identity.servers = joined.peers;
             identity.seeds.clone_from(&token.addresses);
         }
         Ok(Err(JoinError::Refused { address, reason })) => {
@@ -121,7 +122,8 @@ pub(super) async fn keep_servers(
 ) {
     while let Ok(newest) = servers.wait_for(|it| *it != identity.servers).await.map(|it| it.clone()) {
         identity.servers = newest;
-        let (identity, data) = (identity.clone(), data.clone());
+        let identity = identity.clone();
+        let data = data.clone();
         if let Err(error) =
             spawn_blocking(move || identity.write(&data)).await.map_err(io::Error::other).flatten()
         {

@@ -118,7 +118,7 @@ impl WorkerStart {
         let Host { executor, job_types, machine, .. } = host;
         let is_cell = {
             let link = link.clone();
-            move || link.assignment().standing.is_cell
+            move || link.assignment().status.is_cell
         };
         tokio::spawn(Arc::clone(&machine.keeper).run(is_cell, calls.drivers(), None));
         tokio::spawn(lease::follow(link.lease(), Arc::clone(&executor) as _));

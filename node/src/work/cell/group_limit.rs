@@ -11,7 +11,8 @@ use std::{
 /// The smallest limit in bytes; `None` without limits or groups. The files of the machine are below `root`.
 pub(super) fn memory_bytes(root: &Path) -> Option<u64> {
     let read = |file: &str| fs::read_to_string(root.join(file)).unwrap_or_default();
-    let (groups, mounts) = (read("proc/self/cgroup"), read("proc/self/mountinfo"));
+    let groups = read("proc/self/cgroup");
+    let mounts = read("proc/self/mountinfo");
     let mounts = mounts.lines().filter_map(Mount::read);
     mounts.filter_map(|mount| mount.smallest_limit(root, &groups)).min()
 }
@@ -119,8 +120,8 @@ mod tests {
     fn groups_of_version_1_and_of_both_count() {
         let groups = "9:cpu,cpuacct:/b\n4:memory:/a/b\n0::/c\n";
         let mounts = [V1_CPU, V1, V2_BESIDE].concat();
-        let (top, own) =
-            ("sys/fs/cgroup/memory/memory.limit_in_bytes", "sys/fs/cgroup/memory/a/b/memory.limit_in_bytes");
+        let top = "sys/fs/cgroup/memory/memory.limit_in_bytes";
+        let own = "sys/fs/cgroup/memory/a/b/memory.limit_in_bytes";
         let v2 = "sys/fs/cgroup/unified/c/memory.max";
         assert_eq!(limit_of(groups, &mounts, &[(top, NO_LIMIT_V1), (own, "5000\n")]), Some(5_000));
         assert_eq!(

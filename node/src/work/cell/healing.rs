@@ -79,7 +79,8 @@ impl Healer {
             );
             run.driver = self.drivers.renew(self.subject.instance.instance_guid, run.driver);
             run.driver.keep_crash(crash.insert(Crash { count, reason: reason.clone() }).clone());
-            (run.continues, run.was_healthy) = (false, false);
+            run.continues = false;
+            run.was_healthy = false;
         };
         if matches!(end, Observation::Crashed { .. }) {
             let Subject { key, instance, .. } = &self.subject;
@@ -102,7 +103,8 @@ impl Healer {
         clearance: StartPermission,
         after: Option<&Crash>,
     ) -> (Observation, Duration) {
-        let ((observations, mut seen), stop) = (mpsc::unbounded_channel(), run.stop.child_token());
+        let (observations, mut seen) = mpsc::unbounded_channel();
+        let stop = run.stop.child_token();
         let once = InstanceRun { observations, stop: stop.clone(), ..run.clone() }.finish(clearance);
         let follow = async {
             // The guardian keeps this clock while the node restarts.
@@ -128,7 +130,8 @@ impl Healer {
             }
             if next == Some(Observation::Running) {
                 let _ = run.observations.send(Observation::Running);
-                (healthy, next) = (Some(uptime().await), seen.recv().await);
+                healthy = Some(uptime().await);
+                next = seen.recv().await;
             }
             (
                 next.expect("each run reports its end"),

@@ -161,7 +161,8 @@ pub fn tools(config: &CellSettings, machine: CellMachine, kept: Vec<KeptInstance
     };
     let irreplaceable = kept.iter().filter(|kept| kept.is_irreplaceable()).map(|kept| kept.id.0).collect();
     let kept = Mutex::new(kept.into_iter().map(place).collect());
-    let (devices, limits_cpu) = (config.devices.clone(), unlimited.iter().all(|it| it.limit != Limit::Cpu));
+    let devices = config.devices.clone();
+    let limits_cpu = unlimited.iter().all(|it| it.limit != Limit::Cpu);
     let drivers = HostDrivers {
         cell: Arc::new(cell),
         ports,
@@ -224,7 +225,8 @@ impl Drivers for HostDrivers {
     fn end_kept(&self, guid: u128, after: Duration, within: Duration) -> BoxFuture<'static, ()> {
         let Some(place) = self.take_kept(guid) else { return ready(()).boxed() };
         let StopRules { after, within } = place.stop_rules.unwrap_or(StopRules { after, within });
-        let (cell, id) = (Arc::clone(&self.cell), InstanceId(guid));
+        let cell = Arc::clone(&self.cell);
+        let id = InstanceId(guid);
         async move {
             tracing::info!(instance = %id, "ending an instance that the cluster has stopped or replaced");
             if !place.ports.ports().is_empty() {
@@ -274,7 +276,8 @@ impl Drivers for HostDrivers {
     }
 
     fn task(&self, task: &Task) -> Result<Arc<dyn Driver>, DriverError> {
-        let (id, definition) = (InstanceId(task.instance_guid()), &task.definition);
+        let id = InstanceId(task.instance_guid());
+        let definition = &task.definition;
         let parts = Parts {
             work: UnitDefinition::of_task(task),
             output: task_output_name(task.guid.as_str()),
@@ -301,18 +304,21 @@ impl Drivers for HostDrivers {
         let instance = self.place(id, &[], PrivateNeeds::default()).and_then(|place| {
             let work = UnitDefinition::of_instance(key, definition).without_ports();
             let output = output_name(key.guid.as_str(), key.index);
-            let (env, resources) = (Vec::new(), resources(0, 0));
+            let env = Vec::new();
+            let resources = resources(0, 0);
             self.describe(id, Parts { work, output, identity: None, env, resources, place })
         });
         if let Ok(instance) = &instance {
             self.hold(key, ImageUse::NextStart, instance.contents.images());
         }
-        let (cell, source) = (Arc::clone(&self.cell), Arc::clone(&definition.log_source));
+        let cell = Arc::clone(&self.cell);
+        let source = Arc::clone(&definition.log_source);
         async move { HostDriver::new(cell, instance?).rehearse(version, &source, stop).await }.boxed()
     }
 
     fn has_volume(&self, name: &str) -> BoxFuture<'static, Result<bool, DriverError>> {
-        let (cell, name) = (Arc::clone(&self.cell), name.to_owned());
+        let cell = Arc::clone(&self.cell);
+        let name = name.to_owned();
         async move { cell.volumes.exists(&name).await }.boxed()
     }
 
@@ -322,12 +328,14 @@ impl Drivers for HostDrivers {
     }
 
     fn create_volume(&self, name: &str) -> BoxFuture<'static, Result<(), DriverError>> {
-        let (cell, name) = (Arc::clone(&self.cell), name.to_owned());
+        let cell = Arc::clone(&self.cell);
+        let name = name.to_owned();
         async move { cell.volumes.create(&name).await }.boxed()
     }
 
     fn delete_volume(&self, name: &str) -> BoxFuture<'static, Result<(), DriverError>> {
-        let (cell, name) = (Arc::clone(&self.cell), name.to_owned());
+        let cell = Arc::clone(&self.cell);
+        let name = name.to_owned();
         async move { cell.volumes.delete(&name, cell.images.as_deref()).await }.boxed()
     }
 

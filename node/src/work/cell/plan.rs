@@ -76,7 +76,7 @@ pub(crate) enum UnitStage {
 
 /// A unit that the cluster gives to this cell.
 struct AssignedUnit {
-    wish: DesiredState,
+    desired: DesiredState,
     /// The name of its processes for the guardian.
     guid: u128,
 }
@@ -89,10 +89,10 @@ pub(crate) fn plan(
     kept: &BTreeSet<u128>,
 ) -> Vec<CellAction> {
     let given = given(assignment, me);
-    let announce = is_unknown(assignment.standing).then_some(CellAction::Announce);
-    let mut wished: Vec<CellAction> = given
+    let announce = is_unknown(assignment.status).then_some(CellAction::Announce);
+    let mut changes: Vec<CellAction> = given
         .iter()
-        .filter_map(|(unit, AssignedUnit { wish, guid })| match (wish, held.get(unit)) {
+        .filter_map(|(unit, AssignedUnit { desired, guid })| match (desired, held.get(unit)) {
             (DesiredState::Run | DesiredState::Keep, None) if kept.contains(guid) => {
                 Some(CellAction::Continue(unit.clone()))
             }
@@ -103,39 +103,38 @@ pub(crate) fn plan(
             | (DesiredState::End, Some(UnitStage::Stopping)) => None,
         })
         .collect();
-    mutant!("cell-stop-not-passed-on", wished.retain(|step| !matches!(step, CellAction::Stop(_))));
-    let unwished =
-        held.iter().filter(|(unit, held)| **held == UnitStage::Active && !given.contains_key(unit));
-    let mut unwished: Vec<CellAction> = unwished.map(|(unit, _)| CellAction::Stop(unit.clone())).collect();
-    mutant!("unwanted-work-kept", unwished.clear());
-    let replaced = replaced(assignment.standing, kept, &given).map(CellAction::EndKept);
-    announce.into_iter().chain(wished).chain(unwished).chain(replaced).collect()
+    mutant!("cell-stop-not-passed-on", changes.retain(|step| !matches!(step, CellAction::Stop(_))));
+    let stops = held.iter().filter(|(unit, held)| **held == UnitStage::Active && !given.contains_key(unit));
+    let mut stops: Vec<CellAction> = stops.map(|(unit, _)| CellAction::Stop(unit.clone())).collect();
+    mutant!("unwanted-work-kept", stops.clear());
+    let replaced = replaced(assignment.status, kept, &given).map(CellAction::EndKept);
+    announce.into_iter().chain(changes).chain(stops).chain(replaced).collect()
 }
 
 /// The kept units that the cluster does not give to this cell. There are none before it knows the cell.
 fn replaced(
-    standing: IncarnationStatus,
+    status: IncarnationStatus,
     kept: &BTreeSet<u128>,
     given: &BTreeMap<Unit, AssignedUnit>,
 ) -> impl Iterator<Item = u128> {
     let given: BTreeSet<u128> = given.values().map(|given| given.guid).collect();
-    kept.iter().copied().filter(move |guid| standing.is_cell && !given.contains(guid))
+    kept.iter().copied().filter(move |guid| status.is_cell && !given.contains(guid))
 }
 
 /// Whether this incarnation of the node was admitted, but has announced no cell. A cell that is away has left
 /// its work to the next incarnation, and never returns.
-fn is_unknown(standing: IncarnationStatus) -> bool {
-    standing.is_admitted && !standing.is_cell && !standing.is_away
+fn is_unknown(status: IncarnationStatus) -> bool {
+    status.is_admitted && !status.is_cell && !status.is_away
 }
 
 fn given(assignment: &Assignment, me: Incarnation) -> BTreeMap<Unit, AssignedUnit> {
     let instances = assignment.instances.iter().map(|(&guid, given)| {
         let instance = InstanceKey { instance_guid: guid, cell: me };
-        (Unit::Instance { key: given.key.clone(), instance }, AssignedUnit { wish: given.wish, guid })
+        (Unit::Instance { key: given.key.clone(), instance }, AssignedUnit { desired: given.desired, guid })
     });
     let tasks = assignment.tasks.values().map(|task| {
         let unit = Unit::Task { guid: task.guid.clone(), created_at: task.created_at };
-        (unit, AssignedUnit { wish: DesiredState::Run, guid: task.instance_guid() })
+        (unit, AssignedUnit { desired: DesiredState::Run, guid: task.instance_guid() })
     });
     instances.chain(tasks).collect()
 }

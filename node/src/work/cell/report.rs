@@ -62,7 +62,9 @@ impl Reporter {
     ) {
         let mut batch = Vec::new();
         while observations.recv_many(&mut batch, usize::MAX).await > 0 {
-            batch.iter().for_each(|seen| self.counted.observe(seen));
+            for seen in &batch {
+                self.counted.observe(seen);
+            }
             // After an outage, only the last restart matters.
             let outdated = batch.iter().rposition(|seen| matches!(seen, Observation::Restarted { .. }));
             for seen in batch.drain(..).skip(outdated.unwrap_or(0)) {
@@ -82,7 +84,8 @@ impl Reporter {
 
     /// Gets the address of an instance that needs one.
     pub(crate) async fn attach(&self, subject: &Subject, pool: Range<u32>) -> Result<(), DriverError> {
-        let (key, instance_guid) = (subject.key.clone(), subject.instance.instance_guid);
+        let key = subject.key.clone();
+        let instance_guid = subject.instance.instance_guid;
         let Some(tunnel_port) = subject.net.tunnel_port else { return Ok(()) };
         let is_missing = || {
             self.link
@@ -99,7 +102,8 @@ impl Reporter {
     /// Reports that an instance could not be started at all.
     pub(crate) async fn failed(&self, key: ActualKey, instance: InstanceKey, reason: &str) {
         self.counted.crashes.increment(1);
-        let (instance_guid, reason) = (instance.instance_guid, reason.into());
+        let instance_guid = instance.instance_guid;
+        let reason = reason.into();
         self.commit(HostReport::Crashed { key, instance_guid, reason, cause: None }, || true).await;
     }
 
@@ -153,7 +157,8 @@ impl Reporter {
 
 impl Subject {
     fn report(&self, seen: Observation, link: &dyn Link) -> HostReport {
-        let (key, instance_guid) = (self.key.clone(), self.instance.instance_guid);
+        let key = self.key.clone();
+        let instance_guid = self.instance.instance_guid;
         match seen {
             Observation::Running => HostReport::Running { key, instance_guid, net: Arc::clone(&self.net) },
             Observation::Idle => {

@@ -85,7 +85,7 @@ impl VolumeWork {
         is_in_use: impl Fn(&VolumeName) -> bool,
     ) -> Vec<(VolumeName, Volume)> {
         // After a crash, the state may be from before a volume was removed and created again.
-        if !assignment.standing.is_cell {
+        if !assignment.status.is_cell {
             return Vec::new();
         }
         let due = assignment.volumes.iter().filter(|(name, volume)| match volume.transfer {
@@ -126,8 +126,8 @@ mod tests {
 
     fn unit(guid: &str, volume: &str, port: &str) -> (Unit, Bindings) {
         let cell = Incarnation { node: NodeId(1), boot: 1, nonce: 1 };
-        let (key, instance) =
-            (ActualKey::new(&guid.parse().unwrap(), 0), InstanceKey { instance_guid: 1, cell });
+        let key = ActualKey::new(&guid.parse().unwrap(), 0);
+        let instance = InstanceKey { instance_guid: 1, cell };
         let bindings = Bindings {
             volumes: vec![volume.parse().unwrap()],
             ports: vec![port.parse().unwrap()],

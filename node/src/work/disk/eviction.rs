@@ -45,10 +45,8 @@ impl Measurement {
         // The earlier free space ignores inodes if they were not scarce yet.
         let of_inodes =
             if inode_bytes > 0 { before.free_inodes.saturating_mul(inode_bytes) } else { u64::MAX };
-        let (taken, most) = (
-            before.space.free.min(of_inodes).saturating_sub(self.space.free),
-            grown.first().map_or(0, |it| it.0),
-        );
+        let taken = before.space.free.min(of_inodes).saturating_sub(self.space.free);
+        let most = grown.first().map_or(0, |it| it.0);
         let is_cause = total >= taken.max(self.space.reserve() / 20) / 2;
         grown.retain(|(growth, _, size)| {
             is_cause && *growth > most / 2 && weight(*size) >= self.space.reserve() / 10
@@ -65,7 +63,9 @@ fn poll_wait(space: Space) -> Duration {
 impl DiskKeeper {
     /// Never returns.
     pub(super) async fn guard_reserve(&self, drivers: Option<&dyn Drivers>) {
-        let (mut last, mut measured_at, mut free_max) = (None::<Measurement>, None::<Instant>, 0);
+        let mut last = None::<Measurement>;
+        let mut measured_at = None::<Instant>;
+        let mut free_max = 0;
         loop {
             let Some(space) = space_at(self.work.clone()).await else {
                 sleep(MEASURE_EVERY).await;
@@ -89,7 +89,9 @@ impl DiskKeeper {
                 (has_moved || is_unknown) && measured_at.is_none_or(|at| at.elapsed() > MEASURE_EVERY)
             };
             if is_due && let Some(now) = self.measure_and_evict(space, before, drivers).await {
-                (*before, measured_at, free_max) = (now, Some(Instant::now()), space.free);
+                *before = now;
+                measured_at = Some(Instant::now());
+                free_max = space.free;
             }
             sleep(poll_wait(space)).await;
         }
@@ -109,8 +111,8 @@ impl DiskKeeper {
                 () = self.await_shortage() => None,
             };
         }
-        let (inode_bytes, evict) =
-            (bytes_per_scarce_inode(&self.work), |now: &_| self.evict(now, before, drivers));
+        let inode_bytes = bytes_per_scarce_inode(&self.work);
+        let evict = |now: &_| self.evict(now, before, drivers);
         let mut now = self.measure_work(space, if inode_bytes > 0 { COUNT_MAX } else { MEASURE_MAX }).await;
         let mut ended = evict(&now);
         if ended.is_none() && inode_bytes == 0 && now.sizes.values().flatten().any(|size| size.is_partial) {
@@ -137,7 +139,8 @@ impl DiskKeeper {
     /// For a node that waits for room to start, and so has seen nothing grow. It ends the largest instance or task only if
     /// the files of that one exceed the whole reserve.
     pub(crate) async fn evict_at_start(&self) -> io::Result<()> {
-        let (space, guardian) = (Space::at(&self.work)?, self.executor.instances());
+        let space = Space::at(&self.work)?;
+        let guardian = self.executor.instances();
         if !space.is_low() {
             return Ok(());
         }
@@ -188,7 +191,8 @@ impl DiskKeeper {
     }
 
     async fn measure_work(&self, space: Space, within: Duration) -> Measurement {
-        let (running, free_inodes) = (self.running(), self.free_inodes());
+        let running = self.running();
+        let free_inodes = self.free_inodes();
         let sizes = self.measure_with_deleted(&running, within).await;
         let mut sizes = sizes
             .inspect_err(|error| tracing::warn!(%error, "cannot measure the files of running work"))
@@ -268,14 +272,16 @@ mod tests {
 
     #[test]
     fn empty_files_count_when_inodes_are_scarce() {
-        let (mut now, before) = (measured(900, &[]), measured(2_000, &[]));
+        let mut now = measured(900, &[]);
+        let before = measured(2_000, &[]);
         now.sizes.insert("sessions".into(), Some(TreeSize { bytes: 0, files: 110, is_partial: false }));
         assert_eq!((now.culprits(&before, 0).len(), now.culprits(&before, 10).len()), (0, 1));
     }
 
     #[test]
     fn a_writer_of_files_is_found_although_bytes_were_plentiful_and_its_count_was_partial() {
-        let (mut now, mut before) = (measured(0, &[]), measured(18_000, &[]));
+        let mut now = measured(0, &[]);
+        let mut before = measured(18_000, &[]);
         before.sizes.insert("sessions".into(), Some(TreeSize { bytes: 0, files: 1_400, is_partial: true }));
         now.sizes.insert("sessions".into(), Some(TreeSize { bytes: 0, files: 1_950, is_partial: false }));
         assert_eq!(now.culprits(&before, 10).len(), 1);

@@ -57,7 +57,8 @@ pub(super) fn disk_at(path: &Path) -> Option<DiskSpace> {
 
 /// Takes at most one and a half times `within`, however many directories are large.
 pub(super) fn sizes_of(directories: &[PathBuf], within: Duration) -> Vec<TreeSize> {
-    let (began, count) = (Instant::now(), directories.len());
+    let began = Instant::now();
+    let count = directories.len();
     let measure = |(at, directory): (usize, &PathBuf)| {
         size_of(directory, time_share(within, began.elapsed(), at, count))
     };
@@ -72,13 +73,16 @@ fn time_share(within: Duration, elapsed: Duration, at: usize, count: usize) -> D
 
 /// The largest volumes in a directory, and then the sum of the others on its disk.
 pub(super) fn volume_sizes(directory: &Path, within: Duration) -> Vec<VolumeSize> {
-    let (paths, inode_bytes) = (Vec::from_iter(entries(directory)), bytes_per_scarce_inode(directory));
+    let paths = Vec::from_iter(entries(directory));
+    let inode_bytes = bytes_per_scarce_inode(directory);
     let mut all = Vec::from_iter(paths.iter().zip(sizes_of(&paths, within)));
     all.sort_by_key(|(_, size)| Reverse(size.weight(inode_bytes)));
     let mut rest = VolumeSize { device: device(directory), ..VolumeSize::default() };
-    let (mut here, mut elsewhere) = (Vec::new(), Vec::new());
+    let mut here = Vec::new();
+    let mut elsewhere = Vec::new();
     for (path, size) in all {
-        let (name, device) = (path.file_name().unwrap_or_default().to_string_lossy(), device(path));
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let device = device(path);
         let is_here = device == rest.device;
         let named = if is_here { &mut here } else { &mut elsewhere };
         if named.len() < VOLUMES_NAMED && !name.starts_with('.') {
@@ -95,8 +99,10 @@ pub(super) fn volume_sizes(directory: &Path, within: Duration) -> Vec<VolumeSize
 
 /// Counts what it can read within this time. It follows no symlink below `top`, and stays on one file system.
 pub(super) fn size_of(top: &Path, within: Duration) -> TreeSize {
-    let (mut size, mut pending, own, began) =
-        (TreeSize::default(), vec![top.to_owned()], device(top), Instant::now());
+    let mut size = TreeSize::default();
+    let mut pending = vec![top.to_owned()];
+    let own = device(top);
+    let began = Instant::now();
     while let Some(directory) = pending.pop() {
         for path in entries(&directory) {
             if began.elapsed() > within {
@@ -125,7 +131,9 @@ mod tests {
         for (name, files) in (1..=12).map(|files| (format!("v{files}"), files)).chain([(".old".into(), 20)]) {
             let volume = top.path().join(name);
             fs::create_dir(&volume).unwrap();
-            (0..files).for_each(|file| fs::write(volume.join(file.to_string()), [1; 4_096]).unwrap());
+            for file in 0..files {
+                fs::write(volume.join(file.to_string()), [1; 4_096]).unwrap();
+            }
         }
         let volumes = volume_sizes(top.path(), Duration::from_secs(600));
         let files = Vec::from_iter(volumes.iter().map(|it| (it.name.as_deref(), it.size.files)));
@@ -138,7 +146,9 @@ mod tests {
         let top = tempfile::tempdir().unwrap();
         // Every Linux has this directory, on a file system of its own.
         let other = Path::new("/proc/sys/kernel/random");
-        ["db", ".old"].iter().for_each(|name| symlink(other, top.path().join(name)).unwrap());
+        for name in &["db", ".old"] {
+            symlink(other, top.path().join(name)).unwrap();
+        }
         let [db, rest] = &volume_sizes(top.path(), Duration::from_secs(600))[..] else { panic!() };
         assert_eq!((db.name.as_deref(), db.device), (Some("db"), device(other)));
         assert!(db.size.files > 0 && db.other_disk.as_ref().is_some_and(|disk| disk.path.ends_with("/db")));

@@ -68,8 +68,10 @@ impl DiskKeeper {
         mut refused: Option<watch::Receiver<u64>>,
     ) {
         let mut cell_since = None::<Instant>;
-        let (mut expired_at, mut swept_at, mut pause, mut levels) =
-            (SystemTime::now(), Instant::now(), Duration::ZERO, [None; 2]);
+        let mut expired_at = SystemTime::now();
+        let mut swept_at = Instant::now();
+        let mut pause = Duration::ZERO;
+        let mut levels = [None; 2];
         loop {
             let lacking = tokio::select! {
                 Some(bytes) = next_refusal(refused.as_mut()) => bytes,
@@ -92,7 +94,8 @@ impl DiskKeeper {
                 drivers.is_none() || cell_since.is_some_and(|at| at.elapsed() > PLACEMENT_WAIT);
             if swept_at.elapsed() >= pause && (knows_its_work || lacking > 0) {
                 self.sweep(drivers, lacking, SpaceShortage::of).await;
-                (swept_at, pause) = (Instant::now(), (pause * 2).clamp(POLL_EVERY, PAUSE_MAX));
+                swept_at = Instant::now();
+                pause = (pause * 2).clamp(POLL_EVERY, PAUSE_MAX);
             }
         }
     }
@@ -155,7 +158,8 @@ impl DiskKeeper {
         if let Some(SpaceShortage { free_bytes, urgent_bytes }) = of_work {
             let unused_for = if urgent_bytes.is_some() { URGENT_UNUSED_MIN } else { UNUSED_MIN };
             report(delete_oldest(self.directories.cached_downloads(), UNUSED_MIN, free_bytes).await);
-            let (images, caches) = (self.images.clone(), self.caches.clone());
+            let images = self.images.clone();
+            let caches = self.caches.clone();
             report(
                 self.delegate(DiskTask::Free {
                     images,

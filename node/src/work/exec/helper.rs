@@ -66,7 +66,8 @@ fn run(invitation: &Invitation, command: &[String]) -> io::Result<u8> {
     let end = match Program::start(command, Masks::new([].into_iter())) {
         Ok(mut leader) => {
             drop(stderr);
-            let (watched, group) = (node.try_clone()?, leader.pid);
+            let watched = node.try_clone()?;
+            let group = leader.pid;
             thread::Builder::new().spawn(move || hang_up_after(watched, group))?;
             leader.wait()?
         }
@@ -96,7 +97,9 @@ fn pipes() -> io::Result<StreamEnds> {
         let _ = fcntl(&reader, FcntlArg::F_SETPIPE_SZ(EXEC_BYTES_MAX as i32));
         Ok((reader.into(), writer.into()))
     };
-    let (stdin, stdout, stderr) = (pipe()?, pipe()?, pipe()?);
+    let stdin = pipe()?;
+    let stdout = pipe()?;
+    let stderr = pipe()?;
     Ok((vec![stdin.1, stdout.0, stderr.0], [stdin.0, stdout.1, stderr.1]))
 }
 

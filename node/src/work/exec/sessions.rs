@@ -80,7 +80,8 @@ impl Sessions {
     /// # Errors
     /// The session is unknown, or the input would leave a gap.
     pub async fn write(self, key: SessionKey, input: ExecInput) -> Result<ExecAccepted, ExecError> {
-        let (session, deadline) = (self.find(&key)?, Instant::now() + EXEC_WAIT_MAX);
+        let session = self.find(&key)?;
+        let deadline = Instant::now() + EXEC_WAIT_MAX;
         let refused = ExecAccepted { offset: 0, closed: true };
         if input.close {
             self.table.close(key.number);

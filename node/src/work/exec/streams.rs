@@ -102,7 +102,8 @@ impl ExecStreams {
         }
         let mut end = None;
         loop {
-            let (stdout, stderr) = (take(&mut output.stdout), take(&mut output.stderr));
+            let stdout = take(&mut output.stdout);
+            let stderr = take(&mut output.stderr);
             let count = length(&stdout) + length(&stderr);
             // The streams may never close: a process in a container can outlive the command. So the output is
             // complete when they are empty after the end.

@@ -59,7 +59,8 @@ pub(super) async fn stage(
         DraftFile::create(part, 0o644, &[])?.ignore_umask()
     })
     .await?;
-    let (mut file, mut left) = (tokio::fs::File::from_std(draft.file.try_clone()?), blob.bytes);
+    let mut file = tokio::fs::File::from_std(draft.file.try_clone()?);
+    let mut left = blob.bytes;
     while let Some(chunk) = chunks.try_next().await? {
         // The Raft log may be on this disk, and other tries write to it too.
         if space_at(directory.clone())

@@ -145,7 +145,7 @@ pub enum StartOutcome {
 #[derive(Debug, Clone)]
 pub struct RegisterEntry {
     pub key: ProcessKey,
-    pub standing: ProcessStatus,
+    pub status: ProcessStatus,
 }
 
 /// The state of a registered process.

@@ -167,7 +167,8 @@ impl Outcome {
     /// Adds a failure that came after the end of the process.
     pub(crate) fn fail(&mut self, reason: &str) {
         if self.end == TryEnd::Complete {
-            (self.end, self.exit) = (TryEnd::Failed, 1);
+            self.end = TryEnd::Failed;
+            self.exit = 1;
         }
         let separator = if self.error.is_empty() { "" } else { "; " };
         self.error = bounded(format!("{}{separator}{reason}", self.error));

@@ -237,7 +237,8 @@ mod tests {
     #[test]
     fn only_a_plain_file_is_read() {
         let directory = tempfile::tempdir().unwrap();
-        let (secret, link) = (directory.path().join("secret"), directory.path().join("link"));
+        let secret = directory.path().join("secret");
+        let link = directory.path().join("link");
         fs::write(&secret, "{}").unwrap();
         std::os::unix::fs::symlink(&secret, &link).unwrap();
         assert!(matches!(read(&link), Err(ResultError::Unreadable(_))));

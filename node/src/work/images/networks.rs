@@ -127,7 +127,8 @@ impl NetworkFiles {
     /// Brings the files up to date with the link.
     async fn refresh(&self) -> io::Result<()> {
         let Some(link) = self.link.get().cloned() else { return Ok(()) };
-        let (written, directory) = (Arc::clone(&self.written), self.directory.clone());
+        let written = Arc::clone(&self.written);
+        let directory = self.directory.clone();
         let refreshed = spawn_blocking(move || {
             let mut written = written.lock().expect("no holder panics");
             update(&mut written, &directory, &*link).map(|()| written.plain_guests.may_exist())
@@ -143,7 +144,7 @@ impl NetworkFiles {
 fn update(written: &mut WrittenFiles, directory: &Path, link: &dyn Link) -> io::Result<()> {
     let assignment = link.assignment();
     // Until the cluster has admitted this incarnation, its state may be older than the files.
-    if !assignment.standing.is_admitted {
+    if !assignment.status.is_admitted {
         return Ok(());
     }
     let replace = |name: &str, json: Vec<u8>| {
@@ -162,11 +163,11 @@ fn update(written: &mut WrittenFiles, directory: &Path, link: &dyn Link) -> io::
     }
     // A worker's assignment lacks the networks of instances that stop, or that wait for the announcement of the cell.
     // The same holds for steps before their adoption.
-    if !assignment.standing.is_cell || assignment.standing.adoption == Some(Adoption::Required) {
+    if !assignment.status.is_cell || assignment.status.adoption == Some(Adoption::Required) {
         return Ok(());
     }
     written.plain_guests.update(&assignment)?;
-    if assignment.instances.values().all(|given| given.wish != DesiredState::End) {
+    if assignment.instances.values().all(|given| given.desired != DesiredState::End) {
         written.networks = networks;
         for entry in fs::read_dir(directory)? {
             let entry = entry?;
@@ -267,16 +268,16 @@ mod tests {
         let mut assignment = Assignment::default();
         assignment.networks.insert("shop".into(), Arc::default());
         assert!(!has_file(&assignment), "it is not admitted");
-        assignment.standing = IncarnationStatus { is_admitted: true, ..IncarnationStatus::default() };
+        assignment.status = IncarnationStatus { is_admitted: true, ..IncarnationStatus::default() };
         assert!(has_file(&assignment));
         assignment.networks.clear();
         assert!(has_file(&assignment), "the cell is not announced");
-        assignment.standing.is_cell = true;
+        assignment.status.is_cell = true;
         let key = ActualKey::new(&"web".parse().unwrap(), 0);
         let stopping = AssignedInstance {
             key,
             version: 1,
-            wish: DesiredState::End,
+            desired: DesiredState::End,
             net: None,
             bindings: None,
             stop_ms: None,

@@ -44,7 +44,8 @@ impl ImageSocket {
     /// Keeps the path of an earlier incarnation, whose pulls may still run.
     pub(super) fn bind(above: &Path) -> io::Result<Self> {
         let directory = secret_directory(above)?;
-        let (path, opened) = (directory.join(NAME), File::open(&directory)?);
+        let path = directory.join(NAME);
+        let opened = File::open(&directory)?;
         if path.try_exists()? {
             fs::remove_file(&path)?;
         }

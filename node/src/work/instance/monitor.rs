@@ -67,7 +67,8 @@ impl Monitor<'_> {
         let start_by = self.start_by(driver, &scope).await;
         let mut healthy = (!self.was_healthy).then_some(healthy);
         let mut wait = if self.was_healthy { Duration::ZERO } else { UNHEALTHY_INTERVAL };
-        let (mut failures, mut shown) = (0_u32, None);
+        let mut failures = 0_u32;
+        let mut shown = None;
         scope.say(driver, Stream::Stdout, "Starting health monitoring of container\n", "start");
         loop {
             tokio::select! {

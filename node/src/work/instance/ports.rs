@@ -72,7 +72,8 @@ impl HostPorts {
     /// The file cannot be opened or created.
     pub fn resume(&self, path: &Path) -> io::Result<()> {
         let file = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
-        let (mut pool, mut bytes) = (self.pool(), [0; 2]);
+        let mut pool = self.pool();
+        let mut bytes = [0; 2];
         let stored = file.read_exact_at(&mut bytes, 0).ok().map(|()| u16::from_be_bytes(bytes));
         pool.next = stored.filter(|port| pool.range.contains(port)).unwrap_or(pool.next);
         pool.file = Some(file);
@@ -95,7 +96,8 @@ impl HostPorts {
             hosts.extend(pool.look_at_next());
         }
         if hosts.len() < containers.len() {
-            let (first, last) = (*pool.range.start(), *pool.range.end());
+            let first = *pool.range.start();
+            let last = *pool.range.end();
             return Err(NoPorts { wanted: containers.len(), free: hosts.len(), first, last });
         }
         pool.taken.extend(&hosts);

@@ -79,7 +79,8 @@ impl TaskRun {
     async fn read(&self, file: &str) -> Option<String> {
         // Masking shortens the text. A file that was cut here must still be too large then.
         let bytes = if self.definition.secret_refs().is_empty() { RESULT_BYTES_MAX + 1 } else { 16 << 20 };
-        let (user, step) = (user_of(&self.definition.action), StepId::ROOT.named("result"));
+        let user = user_of(&self.definition.action);
+        let step = StepId::ROOT.named("result");
         let reader = FileReader { file: file.into(), bytes_max: bytes, user, step };
         let ProcessEnd::Exited { status: 0, held, .. } =
             self.driver.start_reader(reader).await.ok()?.end.await

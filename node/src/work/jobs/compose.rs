@@ -102,7 +102,8 @@ pub(crate) fn main() -> ExitCode {
 }
 
 fn run(input: &Input) -> Result<(), Box<dyn std::error::Error>> {
-    let (step, top) = (ComposeStep::parse(&input.step)?, env::current_dir()?);
+    let step = ComposeStep::parse(&input.step)?;
+    let top = env::current_dir()?;
     // It is in the scratch directory.
     let outputs = PathBuf::from(env::var_os(OUTPUT).ok_or("only a compose step can use this job type")?);
     let Some(api_config) = &input.api_config else {

@@ -73,7 +73,8 @@ mod tests {
         }
 
         fn create(&self, _args: JsonMap) -> BoxFuture<'static, Result<CreateOutput, CreateError>> {
-            let (inside, inside_max) = (Arc::clone(&self.inside), Arc::clone(&self.inside_max));
+            let inside = Arc::clone(&self.inside);
+            let inside_max = Arc::clone(&self.inside_max);
             async move {
                 inside_max.fetch_max(inside.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
                 tokio::task::yield_now().await;

@@ -62,9 +62,10 @@ pub(super) fn pack(launch: &JobLaunch, scratch: &Path, top: &Path) -> Result<(),
         // The files of containers may be closed to the work user.
         enter_launcher_namespace().map_err(ArchiveError::Io)?;
     }
-    let (mut selection, mut lone_link) = (Selection::new(&launch.artifacts), None);
-    let (mut others, top) =
-        (Selection::new(&launch.artifacts), &top.canonicalize().map_err(ArchiveError::Io)?);
+    let mut selection = Selection::new(&launch.artifacts);
+    let mut lone_link = None;
+    let mut others = Selection::new(&launch.artifacts);
+    let top = &top.canonicalize().map_err(ArchiveError::Io)?;
     let mut select = |path: &Path| {
         let is_taken = selection.select(&path.to_string_lossy());
         if is_taken == Some(true) && lone_link.is_none() && is_lone_link(&mut others, top, path) {

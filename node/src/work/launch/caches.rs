@@ -114,7 +114,8 @@ pub(super) fn take<'a>(
 /// Moves a taken cache to its relative path.
 pub(super) fn place(scratch: &Path, top: &Path, path: &Arc<str>) -> Result<(), NoCache> {
     let place = || {
-        let (top, files) = (File::open(top)?, files(scratch, path));
+        let top = File::open(top)?;
+        let files = files(scratch, path);
         let (_parent, target) = target(&top, Path::new(&**path))?;
         rename_new(&files, &target)?;
         if files.exists() {
@@ -182,7 +183,8 @@ fn own_directory(scratch: &Path, path: &str) -> PathBuf {
 
 impl TakenCache<'_> {
     fn save(&self, condition: CopyCondition) -> io::Result<()> {
-        let (Caches { store, user, .. }, mut files) = (self.caches, self.own.join(FILES));
+        let Caches { store, user, .. } = self.caches;
+        let mut files = self.own.join(FILES);
         if self.path.is_relative() {
             files.set_file_name("saved");
             let source = open(&self.top, self.path)?;
@@ -205,7 +207,8 @@ impl TakenCache<'_> {
         }
         let usage = output_of(Command::new("du").arg("-sk").arg(&files))?;
         let kib = usage.split('\t').next().unwrap_or_default().parse().map_err(io::Error::other)?;
-        let (size, budget) = (ByteSize::kib(kib), ByteSize(store.bytes_max));
+        let size = ByteSize::kib(kib);
+        let budget = ByteSize(store.bytes_max);
         if size > budget {
             return Err(io::Error::other(format!(
                 "it has {size}, and the setting jobs.caches_max is {budget}"

@@ -54,7 +54,8 @@ pub(super) fn execute(
     };
     program.stdout_bytes_max = if keeps_stdout { JOB_DATA_BYTES_MAX + 1 } else { 0 };
     program.stops_all = launch.container.is_none();
-    let (mut status, mut copied_at) = (String::new(), Instant::now());
+    let mut status = String::new();
+    let mut copied_at = Instant::now();
     let mut lacks_archive = !launch.artifacts.is_empty();
     while (lacks_archive || !masks.is_empty()) && program.poll(STATUS_PERIOD_MS.into())?.is_none() {
         if !masks.is_empty() && copied_at.elapsed().as_millis() >= STATUS_PERIOD_MS.into() {

@@ -180,7 +180,8 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, Box<dyn std::error
         let is_program = program.contains('/') && directory.join(program).ends_with(&**file);
         file.ends_with(".sh") && !text.starts_with("#!") && is_program
     });
-    let (output_file, result_file) = (scratch.join("output"), scratch.join("own-result"));
+    let output_file = scratch.join("output");
+    let result_file = scratch.join("own-result");
     let status_file = launch.variable(STATUS).filter(|_| masks.is_empty());
     let status_file = status_file.map_or_else(|| scratch.join("own-status"), PathBuf::from);
     let reports = [(OUTPUT, &*output_file), (RESULT, &*result_file), (STATUS, &*status_file)];

@@ -57,7 +57,9 @@ impl Masks {
             let mut starts = from.max(buffer.len().saturating_sub(longest))..buffer.len();
             starts.find(|start| !has_ended && self.begins_with(&buffer[*start..])).unwrap_or(buffer.len())
         };
-        let (mut masked, mut copied, mut open) = (Vec::new(), 0, open_from(0));
+        let mut masked = Vec::new();
+        let mut copied = 0;
+        let mut open = open_from(0);
         for found in self.finder.find_iter(&buffer) {
             if found.start() >= open {
                 break;
@@ -92,7 +94,8 @@ mod tests {
         );
         let stream = b"a hunter2-longer b hunter2-long c hunter2-lo short\nline one is here! line%20one%20is%20here%0Aline%20%22two%22%20is hunter2-long";
         for size in 1..stream.len() {
-            let (mut buffer, mut masked) = (Vec::new(), Vec::new());
+            let mut buffer = Vec::new();
+            let mut masked = Vec::new();
             for piece in stream.chunks(size) {
                 buffer.extend(piece);
                 masked.extend(masks.take(&mut buffer, false));

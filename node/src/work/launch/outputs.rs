@@ -40,7 +40,8 @@ pub enum OutputsError {
 /// # Errors
 /// The message names the line, but not its content: that may be a secret.
 pub fn parse(text: &str) -> Result<JsonMap, OutputsError> {
-    let (mut outputs, mut lines) = (JsonMap::new(), (1..).zip(text.lines()));
+    let mut outputs = JsonMap::new();
+    let mut lines = (1..).zip(text.lines());
     while let Some((number, line)) = lines.next() {
         let wrong = |reason: &str| OutputsError::Line(number, reason.to_owned());
         let name = line.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next().unwrap_or_default();

@@ -56,7 +56,8 @@ pub(super) async fn mall(admin: &Caller) -> String {
 async fn push_image(caller: &Caller) -> String {
     let digest = |blob: &str| format!("sha256:{}", hex(sha256::of(blob)));
     let described = |blob: &str| json!({ "digest": digest(blob), "size": blob.len() });
-    let (config, layer) = (r#"{"os":"linux","architecture":"amd64"}"#, "not a real layer");
+    let config = r#"{"os":"linux","architecture":"amd64"}"#;
+    let layer = "not a real layer";
     let manifest = json!({ "config": described(config), "layers": [described(layer)] }).to_string();
     let declared = json!({ "name": GUID, "manifest": manifest, "config": config });
     let declared = caller.done("POST", "/cluster/v1/images", declared).await;

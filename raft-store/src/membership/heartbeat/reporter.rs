@@ -74,7 +74,8 @@ impl Reporter {
     /// Reports once. Returns whether a leader acknowledged it, so that the next report can wait for its time.
     async fn report(&self, leader: NodeId, heartbeat: Heartbeat, timeout: Duration) -> bool {
         let sent = self.heartbeats.clock.monotonic();
-        let (reported, wall) = (heartbeat.checksum, heartbeat.wall);
+        let reported = heartbeat.checksum;
+        let wall = heartbeat.wall;
         let reply = if leader == self.node {
             Ok(PeerReply::Heartbeat((self.acknowledge)(heartbeat)))
         } else {

@@ -74,5 +74,7 @@ async fn ask(shared: &NodeCore, transport: &Arc<dyn Transport>, seeds: &[String]
     }
     let lists = join_all(responses).await;
     let view = shared.publisher.view();
-    lists.into_iter().for_each(|peers| shared.peers.merge(view.state(), peers));
+    for peers in lists {
+        shared.peers.merge(view.state(), peers);
+    }
 }

@@ -70,7 +70,8 @@ struct Leader {
 impl Leader {
     async fn elect(node: u64) -> Self {
         let timing = Timing { election_min: 4 * PATIENCE, election_max: 5 * PATIENCE, ..Timing::default() };
-        let (directory, peers) = (Directory::new(), Arc::new(Peers::default()));
+        let directory = Directory::new();
+        let peers = Arc::new(Peers::default());
         let opened = directory.open().await;
         let config = raft_config::make(&timing).unwrap();
         let ballots = Arc::new(Ballots::new(&timing));

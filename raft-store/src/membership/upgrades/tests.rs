@@ -8,8 +8,8 @@ fn open(disk: &VolatileDisk, boot: u64, newest: u32, now: u64) -> Upgrades {
 }
 
 /// A report that leaves no node out.
-fn ready(node: NodeId, newest: u32, since: u64, wish: UpgradeChoice) -> UpgradeReadiness {
-    UpgradeReadiness { node, newest, since: Timestamp(since), wish, without: vec![] }
+fn ready(node: NodeId, newest: u32, since: u64, choice: UpgradeChoice) -> UpgradeReadiness {
+    UpgradeReadiness { node, newest, since: Timestamp(since), choice, without: vec![] }
 }
 
 fn peers(disk: &VolatileDisk) -> KnownPeers {
@@ -36,7 +36,7 @@ fn the_first_run_of_a_program_is_remembered_with_the_wish() {
 fn after_a_return_to_the_old_program_the_time_starts_anew() {
     let disk = VolatileDisk::default();
     open(&disk, 1, 2, 300).set_choice(UpgradeChoice::Now).unwrap();
-    assert_eq!(open(&disk, 2, 2, 400).own_report().wish, UpgradeChoice::Now);
+    assert_eq!(open(&disk, 2, 2, 400).own_report().choice, UpgradeChoice::Now);
     open(&disk, 3, versions::FIRST, 500);
     let anew = ready(ME, 2, 600, UpgradeChoice::Wait);
     assert_eq!(open(&disk, 4, 2, 600).own_report(), anew);
@@ -53,7 +53,8 @@ fn a_program_of_the_first_release_leaves_no_file() {
 #[tokio::test(start_paused = true)]
 async fn a_node_counts_as_ready_while_it_reports() {
     let disk = VolatileDisk::default();
-    let (upgrades, peers) = (open(&disk, 1, 2, 300), peers(&disk));
+    let upgrades = open(&disk, 1, 2, 300);
+    let peers = peers(&disk);
     let other = ready(NodeId(2), 2, 400, UpgradeChoice::Wait);
     lock(&upgrades.reports).insert(other.node, (other.clone(), Instant::now()));
     assert_eq!(upgrades.ready(&peers), [upgrades.own_report(), other]);

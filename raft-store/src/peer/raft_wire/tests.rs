@@ -65,7 +65,8 @@ fn appends() {
 
 #[test]
 fn the_response_to_an_append_gets_its_log_ids_from_the_request() {
-    let (previous, last) = (log_id(3), Some(log_id(5)));
+    let previous = log_id(3);
+    let last = Some(log_id(5));
     let conflict = AppendError::<TypeConfig>::Conflict { log_id: previous, hint: None };
     for result in [Ok(last), Err(conflict), Err(AppendError::HigherVote(leader()))] {
         assert_eq!(AppendReply::from(result.clone()).into_result(Some(previous), last), Some(result));

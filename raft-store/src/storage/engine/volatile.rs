@@ -203,7 +203,9 @@ impl VolatileDisk {
             let synced = self.tree().store(&path).map(|store| {
                 let steps = store.waiting.remove(0);
                 store.rows.sync(steps);
-                store.waiting.iter_mut().for_each(|later| *later -= steps);
+                for later in &mut store.waiting {
+                    *later -= steps;
+                }
             });
             done(synced);
         }
@@ -282,7 +284,9 @@ impl Engine for VolatileEngine {
         let mut tree = self.disk.tree();
         let store = tree.store(&self.path)?;
         store.rows.sync_all();
-        store.waiting.iter_mut().for_each(|steps| *steps = 0);
+        for steps in &mut store.waiting {
+            *steps = 0;
+        }
         Ok(())
     }
 
@@ -375,7 +379,8 @@ impl Disk for VolatileDisk {
     /// Renames only within one directory, because the store needs no more.
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let mut tree = self.tree();
-        let ((directory, from_name), (to_directory, to_name)) = (split(from), split(to));
+        let (directory, from_name) = split(from);
+        let (to_directory, to_name) = split(to);
         if directory != to_directory {
             return Err(io::ErrorKind::CrossesDevices.into());
         }

@@ -146,7 +146,9 @@ mod tests {
         assert_eq!(meter.fsync_time(), Some(ms(2)));
         meter.synced(ms(640));
         assert!(meter.fsync_time() < Some(ms(25)), "{:?}", meter.fsync_time());
-        (0..200).for_each(|_| meter.synced(ms(640)));
+        for _ in 0..200 {
+            meter.synced(ms(640));
+        }
         assert!(meter.fsync_time() > Some(ms(600)), "{:?}", meter.fsync_time());
     }
 }

@@ -173,7 +173,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         {
             let mut tail = self.tail();
             tail.last = last;
-            entries.into_iter().for_each(|entry| tail.cache.push(entry));
+            for entry in entries {
+                tail.cache.push(entry);
+            }
         }
         let flushed = self.flushed();
         let truncations = flushed.truncations();

@@ -108,7 +108,9 @@ impl Template {
 
 fn checksum_at(applied: u64) -> u128 {
     let mut state = State::default();
-    history(applied).iter().for_each(|entry| apply_to(&mut state, entry));
+    for entry in &history(applied) {
+        apply_to(&mut state, entry);
+    }
     state.checksum()
 }
 

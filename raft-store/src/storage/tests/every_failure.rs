@@ -129,9 +129,11 @@ impl Fixture {
 
     /// Counts the changes and reads of an operation, and records its result.
     async fn measure(mut self, operation: Operation, foreign: &SnapshotHandle) -> (usize, usize, Vec<Found>) {
-        let (changes, reads) = (self.controls.changes().len(), self.controls.reads().len());
+        let changes = self.controls.changes().len();
+        let reads = self.controls.reads().len();
         perform(operation, &mut self.opened, foreign).await.unwrap();
-        let (changes, reads) = (self.controls.changes().len() - changes, self.controls.reads().len() - reads);
+        let changes = self.controls.changes().len() - changes;
+        let reads = self.controls.reads().len() - reads;
         (changes, reads, self.found_later().await)
     }
 
@@ -149,7 +151,8 @@ impl Fixture {
 #[tokio::test]
 async fn nothing_is_written_after_a_failed_change() {
     let _inline = runtime::enter(1);
-    let (template, foreign) = (template().await, foreign().await);
+    let template = template().await;
+    let foreign = foreign().await;
     let before = Fixture::new(&template).await.found_later().await;
     let mut failed = 0;
     for operation in OPERATIONS {
@@ -190,7 +193,8 @@ async fn nothing_is_written_after_a_failed_change() {
 #[tokio::test]
 async fn a_failed_read_is_reported_and_can_be_repeated() {
     let _inline = runtime::enter(1);
-    let (template, foreign) = (template().await, foreign().await);
+    let template = template().await;
+    let foreign = foreign().await;
     let mut failed = 0;
     for operation in OPERATIONS {
         let (_, reads, after) = Fixture::new(&template).await.measure(operation, &foreign).await;
@@ -216,7 +220,8 @@ async fn an_opening_that_fails_at_any_change_or_read_can_be_repeated() {
     let _inline = runtime::enter(1);
     let template = template().await;
     let opening = Fixture::new(&template).await;
-    let (changes, reads) = (opening.controls.changes().len(), opening.controls.reads().len());
+    let changes = opening.controls.changes().len();
+    let reads = opening.controls.reads().len();
     let expected = opening.found_later().await;
     println!("opening: {changes} changes and {reads} reads");
     assert!(changes > 5 && reads > 10);

@@ -199,7 +199,9 @@ impl Foreign {
         let mut entries = history(FOREIGN_LAST - 1);
         entries.push(entry(log_id(FOREIGN_TERM, FOREIGN_LAST)));
         let mut state = State::default();
-        entries.iter().for_each(|entry| apply_to(&mut state, entry));
+        for entry in &entries {
+            apply_to(&mut state, entry);
+        }
         opened.commit(entries).await;
         Self { snapshot: opened.snapshot().await, state }
     }
@@ -230,7 +232,9 @@ impl Run {
             opened.snapshot().await;
             opened.apply(history(3).split_off(2)).await;
             model.write(|log| log.entries = (1..=4).map(|index| log_id(1, index)).collect());
-            history(3).iter().for_each(|entry| model.apply(entry));
+            for entry in &history(3) {
+                model.apply(entry);
+            }
             model.snapshot = Some(log_id(1, 2));
             model.start_sync();
             model.end_syncs();

@@ -73,7 +73,8 @@ async fn backup() -> Vec<u8> {
         checksum: format!("{:032x}", state.checksum()),
     };
     let mut writer = Writer::new(Vec::new(), &header).unwrap();
-    let (from, to) = ([Table::Store as u8 + 1], [0xff]);
+    let from = [Table::Store as u8 + 1];
+    let to = [0xff];
     let live = opened.machine.parts().live.get();
     for (key, value) in live.engine().scan(&from, &to, usize::MAX, Direction::Forward).unwrap() {
         if Table::of(&key) != Some(Table::Event) {

@@ -187,7 +187,8 @@ pub(super) fn put(term: u64, index: u64) -> RaftEntry {
 
 /// The entry of a log id in the histories of most tests: the bootstrap at 1, then variables.
 pub(super) fn entry(log_id: LogId) -> RaftEntry {
-    let (term, index) = (**log_id.committed_leader_id(), log_id.index());
+    let term = **log_id.committed_leader_id();
+    let index = log_id.index();
     if index == 1 { founding(term, index) } else { put(term, index) }
 }
 

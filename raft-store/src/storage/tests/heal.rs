@@ -188,7 +188,9 @@ async fn a_state_with_unreadable_rows_can_be_used_if_nothing_replaces_it() {
 async fn a_damaged_snapshot_is_replaced_by_a_new_one() {
     let ways: [fn(&Directory); 2] = [damage_snapshots, |directory| {
         let files = names(directory, "snapshots").into_iter().map(|snapshot| snapshot.join("db/CURRENT"));
-        files.for_each(|file| fs::remove_file(file).unwrap());
+        for file in files {
+            fs::remove_file(file).unwrap();
+        }
     }];
     for damage in ways {
         let directory = purged().await;

@@ -33,13 +33,15 @@ fn assert_tidy(directory: &Directory, opened: &OpenStorage) {
     let snapshots = directories(directory, "snapshots");
     assert!(snapshots.len() <= 2, "{snapshots:?}");
     assert!(snapshots.iter().all(|name| name.starts_with('0')), "only complete snapshots: {snapshots:?}");
-    let (applied, last) = (opened.machine.applied(), opened.log.last());
+    let applied = opened.machine.applied();
+    let last = opened.log.last();
     assert!(applied <= last && opened.log.purged() <= applied, "log up to {last:?}, state at {applied:?}");
 }
 
 #[tokio::test]
 async fn an_installation_happens_whole_or_not_at_all() {
-    let (leader, follower) = (Directory::new(), Directory::new());
+    let leader = Directory::new();
+    let follower = Directory::new();
     let mut from = leader.open().await;
     from.commit(history(20)).await;
     let snapshot = from.snapshot().await;
@@ -49,7 +51,8 @@ async fn an_installation_happens_whole_or_not_at_all() {
     let old = to.machine.view().state().checksum();
     drop(to);
 
-    let (mut before, mut after) = (0, 0);
+    let mut before = 0;
+    let mut after = 0;
     for stop in 0..CHANGES_MAX {
         let directory = follower.copy();
         let (disk, controls) = directory.controlled();
@@ -61,7 +64,8 @@ async fn an_installation_happens_whole_or_not_at_all() {
 
         let to = directory.open().await;
         assert_tidy(&directory, &to);
-        let (index, checksum) = (to.machine.view().index(), to.machine.view().state().checksum());
+        let index = to.machine.view().index();
+        let checksum = to.machine.view().state().checksum();
         match index {
             4 => assert_eq!(checksum, old, "stopped after {stop} changes"),
             20 => assert_eq!(checksum, new, "stopped after {stop} changes"),
@@ -190,7 +194,8 @@ async fn two_snapshots_are_kept_and_those_being_sent() {
 
 #[tokio::test]
 async fn a_snapshot_that_is_not_installed_leaves_no_files() {
-    let (leader, follower) = (Directory::new(), Directory::new());
+    let leader = Directory::new();
+    let follower = Directory::new();
     let mut from = leader.open().await;
     from.commit(history(20)).await;
     let snapshot = from.snapshot().await;
@@ -221,7 +226,8 @@ async fn a_snapshot_that_is_not_installed_leaves_no_files() {
 
 #[tokio::test]
 async fn chunks_are_taken_in_order_and_repeats_passed_over() {
-    let (leader, follower) = (Directory::new(), Directory::new());
+    let leader = Directory::new();
+    let follower = Directory::new();
     let mut from = leader.open().await;
     from.commit(history(20)).await;
     let snapshot = from.snapshot().await;
@@ -244,7 +250,8 @@ async fn chunks_are_taken_in_order_and_repeats_passed_over() {
 
 #[tokio::test]
 async fn views_from_before_an_installation_stay_as_they_were() {
-    let (leader, follower) = (Directory::new(), Directory::new());
+    let leader = Directory::new();
+    let follower = Directory::new();
     let mut from = leader.open().await;
     from.commit(history(20)).await;
     let snapshot = from.snapshot().await;

@@ -216,7 +216,8 @@ async fn o11_entries_may_be_applied_straight_from_the_log() {
 
 #[tokio::test]
 async fn o12_an_installed_snapshot_is_the_current_one_and_survives() {
-    let (leader, follower) = (Directory::new(), Directory::new());
+    let leader = Directory::new();
+    let follower = Directory::new();
     let mut from = leader.open().await;
     from.commit(history(20)).await;
     let snapshot = from.snapshot().await;

@@ -188,7 +188,8 @@ async fn a_recovery_that_is_cut_short_leaves_the_old_cluster_or_the_new_one() {
     let whole =
         plan(&(Arc::new(template.after_power_cut(&mut |steps| steps)) as Arc<dyn Disk>)).await.unwrap();
     let survivors: [fn(usize) -> usize; 2] = [|steps| steps, |_| 0];
-    let (mut old, mut new) = (0, 0);
+    let mut old = 0;
+    let mut new = 0;
     for stop in 0..CHANGES_MAX {
         let disk = template.after_power_cut(&mut |steps| steps);
         let (test_disk, controls) = TestDisk::new(Arc::new(disk.clone()));

@@ -72,7 +72,8 @@ async fn an_older_directory_shows_by_its_boot_count() {
 
 #[tokio::test]
 async fn directories_that_were_swapped_are_refused_by_both_nodes() {
-    let (mine, theirs) = (Directory::new(), Directory::new());
+    let mine = Directory::new();
+    let theirs = Directory::new();
     let other = NodeId(2);
     let opening = |node, disk| OpenParameters {
         node,

@@ -30,7 +30,8 @@ async fn an_older_program_does_not_open_a_raised_state() {
 
 #[tokio::test]
 async fn a_program_stops_at_an_entry_that_raises_the_version_too_far() {
-    let (directory, reasons) = (Directory::new(), Arc::<Reasons>::default());
+    let directory = Directory::new();
+    let reasons = Arc::<Reasons>::default();
     let mut opened = open_knowing(NEWEST, directory.disk(), Arc::clone(&reasons)).await.unwrap();
     opened.commit(vec![founding(1, 1)]).await;
     let entry = raise(1, 2, NEWEST + 1);

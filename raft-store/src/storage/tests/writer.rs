@@ -156,7 +156,8 @@ impl Reports {
     /// was never written.
     pub(super) fn judge(&self, directory: &Directory, crash: Crash) -> Result<(), String> {
         let Found { log, applied, snapshot } = &directory.found;
-        let (applied, purged) = (index_of(*applied), index_of(log.purged));
+        let applied = index_of(*applied);
+        let purged = index_of(log.purged);
         let snapshot = index_of(*snapshot);
         let must = |holds: bool, what: &str| {
             if holds { Ok(()) } else { Err(format!("{what}: {directory:?}, reports {self:?}")) }
@@ -204,9 +205,11 @@ impl Reports {
     pub(super) fn restart_from(&mut self, found: &Found) {
         self.entries = found.log.entries.iter().map(|id| (id.index(), **id.committed_leader_id())).collect();
         self.begun = found.log.entries.iter().copied().collect();
-        (self.applied, self.purging) = (index_of(found.applied), index_of(found.log.purged));
+        self.applied = index_of(found.applied);
+        self.purging = index_of(found.log.purged);
         self.applying.retain(|id| Some(*id) <= found.applied);
-        (self.term, self.voting) = (found.log.term, found.log.term);
+        self.term = found.log.term;
+        self.voting = found.log.term;
         self.snapshot = index_of(found.snapshot);
         self.snapshotting = self.snapshot;
     }

@@ -57,8 +57,8 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     if let Some(directory) = &args.profiles {
         fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))?;
     }
-    let (program, profiles) =
-        (env::current_exe().context("cannot find this program")?, args.profiles.as_deref());
+    let program = env::current_exe().context("cannot find this program")?;
+    let profiles = args.profiles.as_deref();
     let works = iter::once(Work::Nothing).chain(LAST.map(|(work, _)| work));
     let counts = thread::scope(|scope| {
         let program = &program;
@@ -69,7 +69,8 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     let (start, counts) = counts.split_first().context("no run was counted")?;
 
     let mut table = tables::new(&["", "instructions each", "last", "growth"]);
-    let (mut has_grown, mut has_shrunk) = (false, false);
+    let mut has_grown = false;
+    let mut has_shrunk = false;
     for ((work, last), count) in LAST.iter().zip(counts) {
         let each = count.instructions.saturating_sub(start.instructions) / count.units.max(1);
         has_grown |= is_above(each, *last);

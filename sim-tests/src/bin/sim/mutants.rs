@@ -153,7 +153,8 @@ fn line(width: usize, [name, caught, seed, seconds, by]: [&str; 5]) -> String {
 fn summary(hunted: &[Hunted]) -> String {
     let mut caught: Vec<usize> = hunted.iter().filter_map(|one| Some(one.catches.first()?.tried)).collect();
     caught.sort_unstable();
-    let (count, all) = (caught.len(), hunted.len());
+    let count = caught.len();
+    let all = hunted.len();
     let share = 100.0 * count as f64 / all.max(1) as f64;
     let worst = caught.iter().max().copied().unwrap_or(0);
     let missed: Vec<&str> = hunted.iter().filter(|one| one.catches.is_empty()).map(|one| one.name).collect();

@@ -112,7 +112,8 @@ fn tell_coverage(summary: &Summary, args: &Args) -> bool {
     if args.coverage {
         say!("{}", tables::coverage(coverage));
     }
-    let (mut missed, unexpected) = (coverage.missed(summary.seeds), coverage.unexpected());
+    let mut missed = coverage.missed(summary.seeds);
+    let unexpected = coverage.unexpected();
     missed.extend(summary.verdicts.iter().filter(|(_, counted)| counted.judged == 0).map(|(name, _)| name));
     let is_judged = summary.seeds >= JUDGED_FROM && args.seeds.area.is_empty();
     let due = if is_judged { missed.clone() } else { coverage.missed_in(&args.seeds.area, summary.seeds) };

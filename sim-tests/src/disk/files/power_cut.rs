@@ -66,7 +66,8 @@ impl File {
             }
         }
         if self.content != self.durable {
-            (self.content, self.rows) = (self.durable.clone(), None);
+            self.content = self.durable.clone();
+            self.rows = None;
         }
     }
 }

@@ -70,7 +70,8 @@ impl OpenDuties {
         for duty in duties {
             judged();
             let since = earlier.get(&duty).copied().unwrap_or(now);
-            let (Duty { condition, within }, lasted) = (&duty, now - since);
+            let Duty { condition, within } = &duty;
+            let lasted = now - since;
             if lasted > *within + SLACK {
                 return Err(format!(
                     "{condition}; that has lasted {lasted:.1?}, and should end within {within:.1?}"

@@ -34,7 +34,8 @@ impl Invariant for RollbacksAreTrue {
             if let Some(service) =
                 differing(&release.services, wanted).or_else(|| differing(wanted, &release.services))
             {
-                let (found, wanted) = (release.services.get(service), wanted.get(service));
+                let found = release.services.get(service);
+                let wanted = wanted.get(service);
                 return Err(format!(
                     "at {} release {} leaves {STACK}-{service} as {found:?}, and not {wanted:?}",
                     committed.index, release.number

@@ -288,6 +288,6 @@ impl RequestAnalysis<'_> {
     }
 
     fn frame(&self, request: RequestId) -> Option<&Frame> {
-        self.history.claims.terms(request).frame.as_deref()
+        self.history.claims.policy(request).frame.as_deref()
     }
 }

@@ -106,11 +106,11 @@ impl Invariant for SharedHistory {
 impl RequestHistory {
     /// The job that has started a child request.
     pub(super) fn parent(&self, request: RequestId) -> Option<JobRef> {
-        self.claims.terms(request).parent.map(|parent| (parent.request, parent.job))
+        self.claims.policy(request).parent.map(|parent| (parent.request, parent.job))
     }
 
     pub(super) fn root(&self, request: RequestId) -> RequestId {
-        self.claims.terms(request).parent.map_or(request, |parent| parent.root)
+        self.claims.policy(request).parent.map_or(request, |parent| parent.root)
     }
 
     fn record_event(&mut self, event: &WorkflowEvent) {

@@ -101,7 +101,7 @@ impl<'a> RequestTrial<'a> {
         family.find_map(|live| {
             let mut due = live.chain().places().filter(|job| live.job_at(*job).phase == JobPhase::Ready);
             due.find_map(|job| {
-                let reason = state.why_no_host(&live.terms.part(job)?.needs)?;
+                let reason = state.why_no_host(&live.policy.part(job)?.needs)?;
                 Some(format!("step {} waits: {reason}", live.chain().job(job).name))
             })
         })

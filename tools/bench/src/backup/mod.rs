@@ -69,7 +69,8 @@ struct Round {
 pub(crate) async fn run(args: &BackupArgs) -> anyhow::Result<()> {
     ensure!(args.rounds > 0 && args.clients > 0, "--rounds and --clients must be positive");
     let alone = Duration::try_from_secs_f64(args.seconds)?;
-    let (scratch, program) = (Scratch::below(&args.cluster.data)?, args.cluster.program()?);
+    let scratch = Scratch::below(&args.cluster.data)?;
+    let program = args.cluster.program()?;
     let file = scratch.path().join("capstan.backup");
     eprintln!("creating {} finished requests", args.finished);
     content::make(&args.cluster.data, args.finished, &file).await?;
@@ -78,7 +79,8 @@ pub(crate) async fn run(args: &BackupArgs) -> anyhow::Result<()> {
     let mut cluster = Restored::start(&args.cluster, &file).await?;
 
     let addresses = cluster.addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-    let (pids, mut rounds) = (cluster.pids(), Vec::new());
+    let pids = cluster.pids();
+    let mut rounds = Vec::new();
     for _ in 0..args.rounds {
         let writers = NodeCaller::spread(Kind::Write, args.clients, &cluster.addresses).await?;
         // The block creates the `sleep` when the measured time begins, because a `sleep` counts from its
@@ -128,7 +130,8 @@ async fn capstan(program: &Path, command: &[&str], file: &Path, nodes: &str) -> 
 /// Returns the result of `work`, and the largest growth of the memory of one process meanwhile, in MiB.
 async fn growth<T>(processes: &[u32], work: impl Future<Output = T>) -> anyhow::Result<(T, f64)> {
     let resident = || processes.iter().map(resident_mib).collect::<Result<Vec<_>, _>>();
-    let (before, mut most) = (resident()?, 0_f64);
+    let before = resident()?;
+    let mut most = 0_f64;
     pin!(work);
     loop {
         let done = select! {

@@ -99,8 +99,10 @@ fn query(id: u16) -> Vec<u8> {
 
 /// Checks the flags and the number of records. The answer has at least a header.
 fn check(response: &[u8]) -> anyhow::Result<()> {
-    let (flags, records) = ([response[2], response[3]], u16::from_be_bytes([response[6], response[7]]));
-    let (is_cut, code) = (flags[0] & 2 != 0, flags[1] & 15);
+    let flags = [response[2], response[3]];
+    let records = u16::from_be_bytes([response[6], response[7]]);
+    let is_cut = flags[0] & 2 != 0;
+    let code = flags[1] & 15;
     ensure!(
         !is_cut && code == 0 && records == u16::from(INSTANCES),
         "a DNS answer has {records} of {INSTANCES} records, and the code {code}"

@@ -67,7 +67,8 @@ pub(crate) async fn run(args: &EndpointsArgs) -> anyhow::Result<()> {
     );
     let room = Room { instances: args.instances, memory_mb: web::MEMORY_MB };
     let mut cluster = Guarded::start(&args.cluster, room).await?;
-    let (client, marks) = (cluster.client()?, Scratch::below(&args.cluster.data)?);
+    let client = cluster.client()?;
+    let marks = Scratch::below(&args.cluster.data)?;
     let mut manifest = web::manifest(args.instances, marks.path(), &[])?;
     // Otherwise each retired instance runs on for 5 s, and the next instance of its index starts only then.
     manifest.own.stop = Some(StopRules { after: Some("0s".to_owned()), ..StopRules::default() });

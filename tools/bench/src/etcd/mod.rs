@@ -71,7 +71,8 @@ impl Etcd {
             (0..NODES).map(|node| format!("n{node}={}", url(advertised_port + node))).collect();
         let mut nodes = Vec::new();
         for node in 0..NODES {
-            let (client, peer) = (url(port + node), url(port + PEER_PORT_OFFSET + node));
+            let client = url(port + node);
+            let peer = url(port + PEER_PORT_OFFSET + node);
             let name = format!("n{node}");
             let mut command = Command::new("etcd");
             command.arg("--data-dir").arg(scratch.path().join(&name));

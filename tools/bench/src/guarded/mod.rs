@@ -165,7 +165,8 @@ fn instance_ports(id: u16, nodes: u16, room: Room) -> anyhow::Result<(u16, u16)>
 
 /// The settings of a node, without the voters.
 fn config(id: u16, http: SocketAddr, data: &Path, (first, last): (u16, u16), room: Room) -> String {
-    let (dns, is_root) = (after(http, DNS_PORTS_AFTER), geteuid().is_root());
+    let dns = after(http, DNS_PORTS_AFTER);
+    let is_root = geteuid().is_root();
     let Room { instances, memory_mb } = room;
     format!(
         "node = {{ id = {id}, data = {data:?} }}\n\
@@ -180,7 +181,8 @@ fn config(id: u16, http: SocketAddr, data: &Path, (first, last): (u16, u16), roo
 /// Waits until a node reports a cluster version in which guardians keep instances. A new cluster begins at
 /// the first version.
 async fn wait_for_version(address: SocketAddr) -> anyhow::Result<()> {
-    let (mut http, begun) = (HttpClient::new(address), Instant::now());
+    let mut http = HttpClient::new(address);
+    let begun = Instant::now();
     loop {
         let response = http.succeed(Method::GET, "/cluster/v1/status", Bytes::new()).await?;
         let status: ClusterStatus = serde_json::from_slice(&response)?;

@@ -96,7 +96,8 @@ fn start_server(program: &Path, data: &Path, start: u32) -> anyhow::Result<Proce
 /// Greets the guardian of a data directory like a node that runs this binary, and leaves. Returns the time
 /// until the response; `None` if no guardian listens.
 async fn greet(program: &Path, data: &Path) -> anyhow::Result<Option<Duration>> {
-    let (program, data) = (program.to_owned(), data.to_owned());
+    let program = program.to_owned();
+    let data = data.to_owned();
     let answered = spawn_blocking(move || {
         let begun = Instant::now();
         Guardian::reach_as(&program, &data).map(|guardian| guardian.map(|_| begun.elapsed()))

@@ -155,7 +155,9 @@ impl Dataset {
         if end == TryEnd::Stopped {
             propose(cluster, Command::StopRequest(StopRequest { request: id, force: false })).await?;
         }
-        let (request, job, incarnation) = (id, self.job, cluster.incarnation());
+        let request = id;
+        let job = self.job;
+        let incarnation = cluster.incarnation();
         let id = TryId { request, job, try_no: TryNo(1), epoch: Epoch(1), incarnation };
         let text = format!("request {number}: 12 files packed, 345,678 bytes written to disk\n");
         let report = TryReport {
@@ -177,7 +179,8 @@ impl Dataset {
     pub(super) async fn trim(&self, cluster: &ClusterHandle, count: u64) -> anyhow::Result<Trimmed> {
         let keep = (self.count - count).max(1_000);
         propose(cluster, Command::SetSetting(Setting::ArchiveRequestsMax(keep))).await?;
-        let (before, begun) = (cluster.view().state().archive.count(), Instant::now());
+        let before = cluster.view().state().archive.count();
+        let begun = Instant::now();
         let mut longest = Duration::ZERO;
         loop {
             let view = cluster.view();

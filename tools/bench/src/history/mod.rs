@@ -114,10 +114,12 @@ pub(crate) async fn run(args: &HistoryArgs) -> anyhow::Result<()> {
     ensure!(args.at.is_sorted() && args.rounds > 0, "--at must be in ascending order, and --rounds positive");
     let scratch = Scratch::below(&args.dir)?;
     let clock = Arc::new(SpreadClock::over(DAYS, last, SystemClock.wall()));
-    let (mut dataset, mut grown) = (Dataset::new(clock.clone())?, Vec::new());
+    let mut dataset = Dataset::new(clock.clone())?;
+    let mut grown = Vec::new();
     for &requests in &args.at {
         let (store, _) = start(scratch.path(), clock.clone()).await?;
-        let (begun, before) = (Instant::now(), dataset.count());
+        let begun = Instant::now();
+        let before = dataset.count();
         dataset.fill(&store.handle, requests).await?;
         let filled_per_second = (requests - before) as f64 / begun.elapsed().as_secs_f64();
         eprintln!("{requests} requests have ended");
@@ -208,8 +210,9 @@ async fn measure(api: &Api, dataset: &Dataset, query: &Query, rounds: u32) -> an
 fn size(directory: &Path) -> anyhow::Result<u64> {
     use std::os::unix::fs::MetadataExt;
 
-    let (mut directories, mut seen, mut bytes) =
-        (vec![directory.to_owned()], std::collections::BTreeSet::new(), 0);
+    let mut directories = vec![directory.to_owned()];
+    let mut seen = std::collections::BTreeSet::new();
+    let mut bytes = 0;
     while let Some(directory) = directories.pop() {
         for entry in fs::read_dir(directory)? {
             let entry = entry?;

@@ -33,7 +33,8 @@ impl Follower {
                 continue;
             }
             let change: ActualLrpChange = serde_json::from_str(&notice.data)?;
-            let (before, after) = (change.actual_lrp_before, change.actual_lrp_after);
+            let before = change.actual_lrp_before;
+            let after = change.actual_lrp_after;
             if after.state == ActualLrpState::Running && before.state != ActualLrpState::Running {
                 return Ok(after);
             }

@@ -29,7 +29,8 @@ pub(crate) async fn measure(args: &LrpsArgs) -> anyhow::Result<(Histogram<u64>, 
     let mut follower = Follower::start(&cluster.addresses).await?;
     let mut nodes: Vec<_> = cluster.addresses.iter().map(|address| HttpClient::json(*address)).collect();
     let count = nodes.len();
-    let (mut starts, mut kills) = (histogram(), histogram());
+    let mut starts = histogram();
+    let mut kills = histogram();
     let mut running = Vec::new();
     for number in 0..args.starts {
         let guid = format!("lrp-{number}");
@@ -61,7 +62,8 @@ async fn wait_until_running(follower: &mut Follower, guid: &str) -> anyhow::Resu
 
 /// Waits until the process of the instance has written its id.
 async fn pid_of(directory: &Path, instance: &ActualLrp) -> anyhow::Result<Pid> {
-    let (path, begun) = (directory.join(&instance.instance_guid), Instant::now());
+    let path = directory.join(&instance.instance_guid);
+    let begun = Instant::now();
     loop {
         let text = fs::read_to_string(&path).unwrap_or_default();
         if let Some(pid) = text.strip_suffix('\n') {

@@ -95,7 +95,8 @@ impl Case {
     }
 
     pub(super) async fn round(self, args: &ProcessesArgs, peers: Peers) -> anyhow::Result<Round> {
-        let (mut round, mut sleep_mib) = (Round::new(), Vec::new());
+        let mut round = Round::new();
+        let mut sleep_mib = Vec::new();
         for &format in self.formats() {
             let mut cluster = Cluster::start_with_spec_files(&args.cluster, &specs::files()).await?;
             let figure = self.of_capstan(&cluster, format, &mut sleep_mib).await?;

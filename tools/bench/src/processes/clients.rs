@@ -31,7 +31,9 @@ pub(super) async fn time(
     let ends = RefCell::new(HashMap::<String, Rc<Notify>>::new());
     let end_of = |id| Rc::clone(ends.borrow_mut().entry(id).or_default());
     let loops = (0..clients).map(|client| {
-        let (mut http, body, end_of) = (HttpClient::json(nodes[client % nodes.len()]), &body, &end_of);
+        let mut http = HttpClient::json(nodes[client % nodes.len()]);
+        let body = &body;
+        let end_of = &end_of;
         async move {
             for _ in 0..each {
                 let end = end_of(create(&mut http, body.clone()).await?);

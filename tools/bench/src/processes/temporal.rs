@@ -69,7 +69,8 @@ impl Temporal {
         let status = Process::start(&mut command, &log)?.ended(TIMEOUT).await;
         self.server.check()?;
         self.worker.check()?;
-        let (status, output) = (status.context("Temporal's clients")?, fs::read_to_string(log)?);
+        let status = status.context("Temporal's clients")?;
+        let output = fs::read_to_string(log)?;
         // The SDK may log warnings before and after the figure.
         let seconds = output.lines().find_map(|line| line.parse::<f64>().ok()).filter(|_| status.success());
         seconds.with_context(|| format!("Temporal's clients have failed ({status}):\n{output}"))

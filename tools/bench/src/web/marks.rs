@@ -35,12 +35,15 @@ impl Starts {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
             let (index, _) = name.split_once('-').context("a mark has no index in its name")?;
-            let (crashes, file) = (starts.entry(index.parse()?).or_default(), entry.metadata()?);
+            let crashes = starts.entry(index.parse()?).or_default();
+            let file = entry.metadata()?;
             if file.len() > 0 {
                 crashes.push(file.modified()?);
             }
         }
-        starts.values_mut().for_each(|crashes| crashes.sort_unstable());
+        for crashes in starts.values_mut() {
+            crashes.sort_unstable();
+        }
         Ok(Self(starts))
     }
 

@@ -65,7 +65,8 @@ pub(crate) fn manifest(instances: usize, marks: &Path, arguments: &[&str]) -> an
 /// with the version before.
 pub(crate) async fn update(client: &Client, manifest: &LrpManifest) -> anyhow::Result<LrpUpdate> {
     let (applied, _) = client.apply_lrp(manifest, None).await?;
-    let (mut updated, mut since) = (0, Instant::now());
+    let mut updated = 0;
+    let mut since = Instant::now();
     loop {
         let update = client.lrp_versions(GUID, Some(1)).await?.update;
         let has_ended = matches!(update.course_of(applied.version), Course::Complete | Course::Failed { .. });
@@ -74,7 +75,8 @@ pub(crate) async fn update(client: &Client, manifest: &LrpManifest) -> anyhow::R
             return Ok(update);
         }
         if update.updated != updated {
-            (updated, since) = (update.updated, Instant::now());
+            updated = update.updated;
+            since = Instant::now();
         }
         ensure!(since.elapsed() < STALLED_AFTER, "{update} for {STALLED_AFTER:?}: {}", update.waits_for);
         sleep(POLL_EVERY).await;

@@ -61,7 +61,8 @@ impl Faults {
     fn of(recorded: &[u64], written: u64) -> Self {
         let recorded: Vec<u64> = recorded.iter().copied().filter(|number| *number <= written).collect();
         let different: BTreeSet<u64> = recorded.iter().copied().collect();
-        let (all, different) = (recorded.len() as u64, different.len() as u64);
+        let all = recorded.len() as u64;
+        let different = different.len() as u64;
         Self { lost: written - different, doubled: all - different }
     }
 }

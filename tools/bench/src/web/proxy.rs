@@ -57,8 +57,11 @@ pub(crate) fn program() -> anyhow::Result<&'static str> {
 impl Proxy {
     /// Starts HAProxy for the healthy instances, with its files below `data`.
     pub(crate) async fn start(cluster: &Guarded, data: &Path, retries: Retries) -> anyhow::Result<Self> {
-        let (program, scratch, address) = (program()?, Scratch::below(data)?, cluster.proxy());
-        let (main, servers) = (scratch.path().join("haproxy.cfg"), scratch.path().join("web.cfg"));
+        let program = program()?;
+        let scratch = Scratch::below(data)?;
+        let address = cluster.proxy();
+        let main = scratch.path().join("haproxy.cfg");
+        let servers = scratch.path().join("web.cfg");
         let nodes: Vec<String> = cluster.addresses().iter().map(ToString::to_string).collect();
         let endpoints = || {
             let mut command = cluster.command();
@@ -96,7 +99,8 @@ impl Proxy {
 }
 
 async fn wait_until_ready(haproxy: &mut Process, address: SocketAddr) -> anyhow::Result<()> {
-    let (mut client, begun) = (HttpClient::new(address), Instant::now());
+    let mut client = HttpClient::new(address);
+    let begun = Instant::now();
     while let Err(error) = client.succeed(Method::GET, "/", Bytes::new()).await {
         haproxy.check()?;
         if begun.elapsed() > READY_WITHIN {

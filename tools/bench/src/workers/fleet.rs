@@ -87,7 +87,7 @@ impl Fleet {
                 bail!("worker {} has ended: {}", worker.link.incarnation().node, ended?);
             }
         }
-        let is_up = |link: &WorkerLink| *link.is_connected().borrow() && link.assignment().standing.is_cell;
+        let is_up = |link: &WorkerLink| *link.is_connected().borrow() && link.assignment().status.is_cell;
         Ok(self.workers.iter().all(|worker| is_up(&worker.link)))
     }
 

@@ -57,7 +57,8 @@ impl Figures {
 pub(crate) async fn run(args: &WorkersArgs) -> anyhow::Result<()> {
     let (_, files_max) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, files_max, files_max)?;
-    let (mut all, mut moved) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut moved = 0;
     for &workers in &args.at {
         let mut figures = Figures::default();
         figures.add("workers", workers as f64);

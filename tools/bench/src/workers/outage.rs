@@ -41,7 +41,8 @@ impl Network {
 
 impl Dialer for DialerOn {
     fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<(Box<dyn Stream>, KeyHash)>> {
-        let (network, changes_at_dial) = (self.0.clone(), self.0.changes());
+        let network = self.0.clone();
+        let changes_at_dial = self.0.changes();
         if changes_at_dial % 2 == 1 {
             return pending().boxed();
         }

@@ -57,7 +57,8 @@ impl<'a> Scenario<'a> {
         let begun = Instant::now();
         let pools = [("a", self.workers.min(ITEMS_MAX)), ("b", self.workers.saturating_sub(ITEMS_MAX))];
         for (pool, count) in pools.into_iter().filter(|(_, count)| *count > 0) {
-            let (uses, labels) = (Some(count.try_into()?), [("pool".to_owned(), pool.to_owned())].into());
+            let uses = Some(count.try_into()?);
+            let labels = [("pool".to_owned(), pool.to_owned())].into();
             let invitation = InvitationCreate { uses, labels, worker: true, ..InvitationCreate::default() };
             self.fleet.grow(&self.client.invite(&invitation).await?.token.parse()?, count).await?;
         }
@@ -66,7 +67,8 @@ impl<'a> Scenario<'a> {
     }
 
     pub(super) async fn run_instances(&self) -> anyhow::Result<f64> {
-        let (begun, total) = (Instant::now(), self.workers * self.args.instances);
+        let begun = Instant::now();
+        let total = self.workers * self.args.instances;
         let desire =
             async |first| self.desire(&format!("lrp-{first}"), INSTANCES_PER_LRP.min(total - first)).await;
         let desired = stream::iter((0..total).step_by(INSTANCES_PER_LRP)).map(&desire);
@@ -78,7 +80,8 @@ impl<'a> Scenario<'a> {
 
     /// The cores that all servers use together, and the memory of the largest one.
     pub(super) async fn idle(&self) -> anyhow::Result<(f64, f64)> {
-        let (before, begun) = (Counters::sum(&self.cluster.addresses).await, Instant::now());
+        let before = Counters::sum(&self.cluster.addresses).await;
+        let begun = Instant::now();
         sleep(IDLE_FOR).await;
         let used = Counters::sum(&self.cluster.addresses).await.since(before).cpu_seconds;
         Ok((used / begun.elapsed().as_secs_f64(), memory_mib(&self.cluster.processes()?)?))
@@ -86,9 +89,11 @@ impl<'a> Scenario<'a> {
 
     /// The 99th percentile in milliseconds.
     pub(super) async fn start_single_instances(&self) -> anyhow::Result<f64> {
-        let (mut follower, mut times) = (Follower::start(&self.cluster.addresses).await?, Vec::new());
+        let mut follower = Follower::start(&self.cluster.addresses).await?;
+        let mut times = Vec::new();
         for number in 0..self.args.starts {
-            let (guid, begun) = (format!("single-{number}"), Instant::now());
+            let guid = format!("single-{number}");
+            let begun = Instant::now();
             self.desire(&guid, 1).await?;
             while follower.running().await?.process_guid != guid {}
             times.push(begun.elapsed());
@@ -108,7 +113,8 @@ impl<'a> Scenario<'a> {
             Ok(request.finished_at.is_some())
         })
         .await?;
-        let (jobs, wanted) = (self.fleet.starts.jobs.load(Ordering::Relaxed), self.workers.min(ITEMS_MAX));
+        let jobs = self.fleet.starts.jobs.load(Ordering::Relaxed);
+        let wanted = self.workers.min(ITEMS_MAX);
         ensure!(
             request.state == "COMPLETE" && jobs == wanted,
             "{} after {jobs} of {wanted} jobs",
@@ -129,7 +135,8 @@ impl<'a> Scenario<'a> {
 
     /// The instances that moved. The leader restarts.
     pub(super) async fn kill_leader(&mut self) -> anyhow::Result<usize> {
-        let (leader, before) = (self.cluster.wait_until_settled().await?, self.starts());
+        let leader = self.cluster.wait_until_settled().await?;
+        let before = self.starts();
         let process = self.cluster.processes()?.into_iter().find(|node| node.id == leader);
         kill(Pid::from_raw(process.context("the leader has no process")?.pid), Signal::SIGKILL)?;
         self.moved_since(before).await

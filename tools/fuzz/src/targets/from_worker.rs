@@ -72,7 +72,9 @@ fn run(input: &[u8]) -> Verdict {
             let view = cluster.view();
             (view.state().workers.get(OTHER.node).cloned(), Assignment::of(view.state(), OTHER).hash())
         };
-        let (before, (mut near, far), serving) = (of_other(), duplex(BUFFER_BYTES), gateway.clone());
+        let before = of_other();
+        let (mut near, far) = duplex(BUFFER_BYTES);
+        let serving = gateway.clone();
         spawn(async move { serving.serve(Box::new(far), key(SENDER)).await });
         worker_wire::send(input, &mut near).await;
         assert_eq!(cluster.status().bugs, 0, "a command has panicked");
@@ -87,7 +89,9 @@ fn key(worker: Incarnation) -> KeyHash {
 
 async fn admit_both(cluster: &ClusterHandle) {
     capstan_testing::raise(cluster, None).await;
-    let (invitation, hash, newest) = (InvitationId([1; 8]), SecretHash([2; 32]), versions::NEWEST);
+    let invitation = InvitationId([1; 8]);
+    let hash = SecretHash([2; 32]);
+    let newest = versions::NEWEST;
     let invite =
         InviteWorkers { id: invitation, hash, lifetime_secs: 60, uses: 2, terms: Default::default() };
     let mut commands = vec![WorkersCommand::Invite(Box::new(invite))];
@@ -109,7 +113,8 @@ async fn admit_both(cluster: &ClusterHandle) {
 
 fn seeds() -> Vec<Seed> {
     let heartbeat = Heartbeat { sent: Duration::from_secs(1), has_alarm: true };
-    let (disk, release) = (DiskId(1), "0.1.0".into());
+    let disk = DiskId(1);
+    let release = "0.1.0".into();
     let hello = Hello { incarnation: SENDER, disk, facts: facts(), newest: 4, release, index: 0, hash: 0 };
     let session = |name, requests: Vec<Request>| {
         let mut messages =

@@ -14,7 +14,8 @@ fn run(input: &[u8]) -> Verdict {
 fn seeds() -> Vec<Seed> {
     let hex = |text: &str| sha256::of(text).map(|byte| format!("{byte:02x}")).concat();
     let config = json!({"rootfs": {"diff_ids": [format!("sha256:{}", hex("files"))]}}).to_string();
-    let (name, mut tar) = (hex(&config), tar::Builder::new(Vec::new()));
+    let name = hex(&config);
+    let mut tar = tar::Builder::new(Vec::new());
     let manifest = json!([{"Config": name, "Layers": ["layer.tar"]}]).to_string();
     for (name, text) in [("layer.tar", "files"), (&*name, &*config), ("manifest.json", &*manifest)] {
         let mut header = tar::Header::new_gnu();

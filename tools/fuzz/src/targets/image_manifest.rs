@@ -28,7 +28,8 @@ fn descriptor(content: &str) -> String {
 }
 
 fn seeds() -> Vec<Seed> {
-    let (config, layer) = (r#"{"os":"linux","architecture":"amd64"}"#, descriptor("a"));
+    let config = r#"{"os":"linux","architecture":"amd64"}"#;
+    let layer = descriptor("a");
     vec![Seed::new(
         "repeated-layer",
         format!("shop/web\n{config}\n{{\"config\":CONFIG,\"layers\":[{layer},{layer}]}}"),

@@ -30,7 +30,8 @@ pub(crate) const INCARNATION: Incarnation = Incarnation { node: NodeId(2), boot:
 /// One message of each kind, with its name.
 pub(crate) fn all() -> Vec<(&'static str, PeerMessage)> {
     let joined = JoinResult { cluster: ClusterId(3), node: NodeId(4), peers: members(), learner: true };
-    let (secret, newest) = (join_token().secret, versions::NEWEST);
+    let secret = join_token().secret;
+    let newest = versions::NEWEST;
     let worker = WorkerApplicant { secret, name: "db-7".into(), newest, known_as: Some(NodeId(41)) };
     let messages = [
         ("hello", hello()),
@@ -114,7 +115,8 @@ pub(crate) fn join_request() -> Message {
 }
 
 pub(crate) fn members() -> Vec<KnownPeer> {
-    let (key, address) = (Some(KeyHash([6; 32])), "10.0.0.1:8741".into());
+    let key = Some(KeyHash([6; 32]));
+    let address = "10.0.0.1:8741".into();
     vec![KnownPeer { node: NodeId(1), key, address }]
 }
 
@@ -161,7 +163,7 @@ fn requests() -> Vec<(&'static str, PeerRequest)> {
         node: NodeId(2),
         newest: versions::NEWEST,
         since: Timestamp(1),
-        wish: UpgradeChoice::default(),
+        choice: UpgradeChoice::default(),
         without: vec![NodeId(3)],
     };
     vec![

@@ -138,7 +138,8 @@ fn seeds() -> Vec<Seed> {
     };
     let payload =
         |message: Message| postcard::to_stdvec(&PeerMessage::V1(message)).expect("messages are serialisable");
-    let (plain, encrypted) = (framed(&[messages::hello()]), framed(&[messages::hello_2()]));
+    let plain = framed(&[messages::hello()]);
+    let encrypted = framed(&[messages::hello_2()]);
     let joins = framed(&[messages::join(), messages::join_request()]);
     vec![
         Seed::new("answers", [&[0][..], &plain].concat()),

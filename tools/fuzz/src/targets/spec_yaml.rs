@@ -34,7 +34,9 @@ fn run(input: &[u8]) -> Verdict {
         (Err(errors), Err(again)) => {
             assert_eq!(errors, again, "the same files have different findings");
             assert!(!errors.is_empty(), "specs were refused without a finding");
-            errors.iter().for_each(|error| drop(error.to_string()));
+            for error in &errors {
+                error.to_string();
+            }
             return Verdict::Refused;
         }
         (first, second) => panic!("the same files are valid and invalid: {first:?}, {second:?}"),

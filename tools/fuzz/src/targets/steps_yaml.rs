@@ -19,7 +19,9 @@ fn run(input: &[u8]) -> Verdict {
     let files = || (0_u32..).zip(text.split('\0')).map(|(number, text)| (format!("{number}.yaml"), Ok(text)));
     let [linted, again] = [files(), files()].map(|files| lint(files, &JobTypes::default()));
     assert_eq!(linted.findings, again.findings, "the same files have different findings");
-    linted.findings.iter().for_each(|finding| drop(finding.to_string()));
+    for finding in &linted.findings {
+        finding.to_string();
+    }
     let Ok(specs) = linted.into_specs().map(Arc::new) else { return Verdict::Refused };
     for sequence in specs.sequences().take(spec_yaml::BUILT_MAX) {
         let Some(frame) = &sequence.frame else { continue };

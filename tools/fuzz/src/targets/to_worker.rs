@@ -66,7 +66,8 @@ fn run(input: &[u8]) -> Verdict {
         spawn(connection.run(Arc::new(|call| ready(PeerReply::Application(call)).boxed())));
         spawn(link.report(HostReport::Away));
         let watch = async {
-            let (mut changes, mut index) = (link.changes(), 0);
+            let mut changes = link.changes();
+            let mut index = 0;
             while changes.changed().await.is_ok() {
                 let assignment = link.assignment();
                 assert!(assignment.index >= index, "the assignment has gone back");
@@ -87,11 +88,13 @@ fn servers() -> Vec<KnownPeer> {
 }
 
 fn seeds() -> Vec<Seed> {
-    let (timing, wall) = (Timing::default().workers(), Timestamp(1));
-    let standing = IncarnationStatus { is_admitted: true, ..IncarnationStatus::default() };
-    let first = Assignment { index: 5, standing, ..Assignment::default() };
+    let timing = Timing::default().workers();
+    let wall = Timestamp(1);
+    let status = IncarnationStatus { is_admitted: true, ..IncarnationStatus::default() };
+    let first = Assignment { index: 5, status, ..Assignment::default() };
     let mut second = Assignment { index: 6, ..first.clone() };
-    let (guid, definition) = ("t".parse().expect("a guid"), Arc::default());
+    let guid = "t".parse().expect("a guid");
+    let definition = Arc::default();
     let task = Task { guid, definition, created_at: wall, updated_at: wall, phase: TaskPhase::Pending };
     second.tasks.insert(task.guid.clone(), Arc::new(task));
     let messages = [

@@ -74,7 +74,9 @@ impl World {
         SMALL
             .get_or_init(|| {
                 let mut world = Self::default();
-                scenario().into_iter().for_each(|command| world.succeed(command));
+                for command in scenario() {
+                    world.succeed(command);
+                }
                 let act = Act::Raise(Box::new(raise(versions::MEMBERS)));
                 world.apply(&Entry::V2 { time: world.state.log_time(), act });
                 for command in [MembersCommand::Invite(invite(1)), admit(3)] {
@@ -136,7 +138,10 @@ impl World {
             let detail = detail.expect("the archive can be read").expect("a listed request exists");
             assert_eq!(detail.summary.id, summary.id);
             let logs = archive::job_logs(&MemoryRows(&self.rows), summary.id).expect("logs can be read");
-            logs.iter().for_each(|log| drop((log.stdout.text(), log.stderr.text())));
+            for log in &logs {
+                drop(log.stdout.text());
+                drop(log.stderr.text());
+            }
         }
     }
 
@@ -159,7 +164,8 @@ pub(crate) struct MemoryRows<'a>(pub(crate) &'a BTreeMap<Bytes, Bytes>);
 
 impl MemoryRows<'_> {
     fn range(&self, from: &[u8], to: &[u8]) -> impl DoubleEndedIterator<Item = (Bytes, Bytes)> {
-        let (from, to) = (Bytes::copy_from_slice(from), Bytes::copy_from_slice(to));
+        let from = Bytes::copy_from_slice(from);
+        let to = Bytes::copy_from_slice(to);
         let range = (from < to).then(|| self.0.range(from..to));
         range.into_iter().flatten().map(|(key, value)| (key.clone(), value.clone()))
     }

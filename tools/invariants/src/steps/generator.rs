@@ -9,7 +9,8 @@ use super::{
 
 /// A calm file has neither timeouts nor approvals.
 pub fn generate(dice: &mut Dice, is_calm: bool) -> File {
-    let (depth, width) = (dice.below(4), 1 + dice.below(3));
+    let depth = dice.below(4);
+    let width = 1 + dice.below(3);
     Generator { dice, is_calm, width, count: 0 }.file(depth)
 }
 
@@ -60,7 +61,9 @@ impl Generator<'_> {
         options.neutral.extend(self.dice.pick(&["limit: 999", "priority: 7", "description: d"]));
         options.neutral.extend((!self.is_calm).then_some("title: of ${{ args.a }}"));
         let steps = self.steps(&visible);
-        steps.iter().for_each(|step| visible.add(step));
+        for step in &steps {
+            visible.add(step);
+        }
         visible.values.extend([Expression::RequestState, Expression::HasError]);
         visible.depth = depth.min(1);
         let finally = if self.dice.percent(60) { self.steps(&visible) } else { Vec::new() };
@@ -78,7 +81,9 @@ impl Generator<'_> {
             let before: Vec<String> =
                 needs.iter().flat_map(|name| &awaited[name]).chain(&needs).cloned().collect();
             let mut visible = outer.clone();
-            steps.iter().filter(|step| before.contains(&step.name)).for_each(|step| visible.add(step));
+            for step in steps.iter().filter(|step| before.contains(&step.name)) {
+                visible.add(step);
+            }
             let step = Step { needs: has_needs.then_some(needs), ..self.step(visible) };
             awaited.insert(step.name.clone(), before);
             steps.push(step);
@@ -88,7 +93,8 @@ impl Generator<'_> {
 
     fn step(&mut self, mut visible: Visible) -> Step {
         self.count += 1;
-        let (name, continues) = (format!("s{}", self.count), self.dice.percent(25));
+        let name = format!("s{}", self.count);
+        let continues = self.dice.percent(25);
         let mut action = match self.dice.below(20) {
             0..6 if visible.depth > 0 => Action::Group(Vec::new()),
             6..8 if visible.depth > 0 => Action::Request(Box::new(self.file(visible.depth - 1))),
@@ -141,7 +147,8 @@ impl Generator<'_> {
     }
 
     fn options(&mut self, action: &Action, visible: &mut Visible) -> Options {
-        let (dice, is_group) = (&mut *self.dice, matches!(action, Action::Group(_)));
+        let dice = &mut *self.dice;
+        let is_group = matches!(action, Action::Group(_));
         let mut options = Options {
             timeout: (!self.is_calm && dice.percent(25)).then(|| dice.time(if is_group { 250 } else { 90 })),
             has_workspace: is_group && dice.percent(15),

@@ -104,8 +104,9 @@ impl Interpreter<'_> {
         let is_held_back = context.pause.contains(&main.at);
         context.pause.end =
             context.pause.end.min(context.stop).min(if is_held_back { deadline } else { NEVER });
-        (context.stop, context.request_state, context.outputs) =
-            (self.scenario.forced_stop, Some(main.state), main.outputs);
+        context.stop = self.scenario.forced_stop;
+        context.request_state = Some(main.state);
+        context.outputs = main.outputs;
         let last = self.steps(&file.finally, &context, main.at, true, &mut Memory::default());
         let state = if last.state == COMPLETE { main.state } else { last.state };
         let artifacts = [main.artifacts, last.artifacts].concat();
@@ -127,7 +128,8 @@ impl Interpreter<'_> {
         runs_all: bool,
         memory: &mut Memory,
     ) -> Ended {
-        let (mut context, mut all) = (outer.clone(), Ended::new(COMPLETE, start));
+        let mut context = outer.clone();
+        let mut all = Ended::new(COMPLETE, start);
         let mut passed = BTreeMap::<&String, Duration>::new();
         for (position, step) in steps.iter().enumerate() {
             let above = || steps[..position].iter().map(|step| step.name.clone()).collect();
@@ -182,7 +184,9 @@ impl Interpreter<'_> {
         }
         let fails_fast = each.fails_fast && !step.continues;
         let mut free_at = vec![start; each.parallel.unwrap_or(memory.items.len())];
-        let (mut all, mut ends, mut failed_at) = (Ended::new(COMPLETE, start), Vec::new(), NEVER);
+        let mut all = Ended::new(COMPLETE, start);
+        let mut ends = Vec::new();
+        let mut failed_at = NEVER;
         for (item, memory) in &mut memory.items {
             let mut context = Context { item: Some(item.clone()), ..outer.clone() };
             context.environment.extend(each.items.is_none().then(|| ("where".to_owned(), plain(item))));
@@ -198,7 +202,8 @@ impl Interpreter<'_> {
                 };
                 *free_at = ended.at;
                 if fails_fast && ended.state == FAIL {
-                    (failed_at, *free_at) = (failed_at.min(ended.at), NEVER);
+                    failed_at = failed_at.min(ended.at);
+                    *free_at = NEVER;
                 }
                 ended
             });
@@ -222,7 +227,8 @@ impl Interpreter<'_> {
     fn tries(&mut self, step: &Step, outer: &Context, mut start: Duration, memory: &mut Memory) -> Ended {
         let values = step.reads.iter().map(|read| Some(outer.evaluate(read)?.to_string()));
         let Some(values) = values.collect::<Option<Vec<_>>>() else { return Ended::new(FAIL, start) };
-        let (context, mut failures) = (outer.with(&step.options), 0);
+        let context = outer.with(&step.options);
+        let mut failures = 0;
         loop {
             let ended = self.action(step, &values.join(";"), &context, start, memory);
             if step.options.has_workspace {
@@ -240,7 +246,8 @@ impl Interpreter<'_> {
                 Ok(start) => start,
                 Err(_) => return Ended { artifacts: ended.artifacts, ..Ended::new(STOPPED, context.stop) },
             };
-            (*memory, failures) = (Memory::default(), failures + 1);
+            *memory = Memory::default();
+            failures += 1;
         }
     }
 
@@ -260,7 +267,8 @@ impl Interpreter<'_> {
                 context.until(deadline, |context| self.steps(steps, context, start, false, memory))
             }
             Action::Request(file) => {
-                let (arg, pause) = (format!("({values})"), context.pause.clone());
+                let arg = format!("({values})");
+                let pause = context.pause.clone();
                 let context = Context { arg, pause, stop: context.stop, ..Context::default() };
                 Ended { outputs: BTreeMap::new(), ..self.file(file, &context, start, deadline, memory) }
             }
@@ -285,8 +293,8 @@ impl Interpreter<'_> {
         }
         let started =
             StartedTry { at: start, step: step.name.clone(), values: values.replace('\\', ""), environment };
-        let (behaviour, is_approval) =
-            (self.scenario.behaviour(&started), matches!(step.action, Action::Approve));
+        let behaviour = self.scenario.behaviour(&started);
+        let is_approval = matches!(step.action, Action::Approve);
         self.tries.push(started);
         let signal = deadline.min(context.stop);
         let mut ended = if start + behaviour.takes < signal {

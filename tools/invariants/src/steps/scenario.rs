@@ -116,7 +116,8 @@ impl Scenario {
         let mut dice = Dice(xxh3_64_with_seed(cause.as_bytes(), self.seed));
         // Long tries reach the default timeout of `finally`.
         let is_long = dice.percent(5) && !self.is_timeless;
-        let (secs_max, first) = (if is_long { 1_200 } else { 60 }, dice.below(1_000));
+        let secs_max = if is_long { 1_200 } else { 60 };
+        let first = dice.below(1_000);
         Behaviour {
             takes: dice.time(secs_max),
             fails: dice.percent(self.failure_percent),

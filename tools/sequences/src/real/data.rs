@@ -52,7 +52,8 @@ impl Programs {
     }
 
     fn compose(&self, calls: &[Call]) -> io::Result<bool> {
-        let (mut children, mut has_succeeded) = (Vec::new(), true);
+        let mut children = Vec::new();
+        let mut has_succeeded = true;
         for call in calls {
             eprintln!("{}: {}", call.dir.display(), self.line(call));
             let mut child = shell(&self.line(call)).current_dir(&call.dir).stdout(Stdio::null()).spawn()?;

@@ -62,7 +62,8 @@ impl Follower {
         } else {
             self.open.may_finish(Operation::ReadRequests)?;
         }
-        let (mut lines, begun) = (Vec::new(), Instant::now());
+        let mut lines = Vec::new();
+        let begun = Instant::now();
         let looked = self.reader.look::<StreamError>(&view, &mut lines).await?;
         match looked {
             PollOutcome::Behind => {}

@@ -34,8 +34,8 @@ pub(super) async fn find(
     now: Timestamp,
 ) -> Result<BTreeMap<SourceId, Placement>, ArchiveError> {
     let state = view.state();
-    let (events, linger) =
-        (state.history.first().max(first_event)..state.history.next(), linger(state, &query.guid));
+    let events = state.history.first().max(first_event)..state.history.next();
+    let linger = linger(state, &query.guid);
     let mut seen = Vec::new();
     if !events.is_empty() {
         let query = query.clone();
@@ -87,7 +87,8 @@ fn in_events(
     query: &MergeQuery,
     events: Range<u64>,
 ) -> Result<Vec<(SourceId, Timestamp)>, LoadError> {
-    let (mut seen, mut place) = (Vec::new(), EventPlace::Newest);
+    let mut seen = Vec::new();
+    let mut place = EventPlace::Newest;
     for _ in 0..SEARCHES_MAX {
         let is_wanted = |event: &PublicEvent| !sources(event, query).is_empty();
         let found = history::find_events(view, events.clone(), place, EVENTS_MAX, is_wanted)?;

@@ -115,7 +115,8 @@ impl MergeSource {
         };
         let is_end = end.cut(&mut page.lines, page.next);
         self.status = if is_end || page.is_last { SourceStatus::CaughtUp(now) } else { SourceStatus::Behind };
-        (self.lines, self.end) = (page.lines, Some(end));
+        self.lines = page.lines;
+        self.end = Some(end);
         self.first = match self.next {
             OutputFrom::Lines { .. } => self.by_time(),
             place => place,
@@ -174,7 +175,8 @@ pub(super) async fn times(
     node: NodeId,
     mut query: ReadOutput,
 ) -> Result<Vec<Timestamp>, OutputError> {
-    let (mut times, mut known_end) = (Vec::new(), None);
+    let mut times = Vec::new();
+    let mut known_end = None;
     loop {
         let (mut read, mut end) = page(Arc::clone(&output), node, query.clone(), known_end).await?;
         let is_end = end.cut(&mut read.lines, read.next);
@@ -182,6 +184,7 @@ pub(super) async fn times(
         if is_end || read.is_last {
             return Ok(times);
         }
-        (query.from, known_end) = (OutputFrom::Place(read.next), Some(end));
+        query.from = OutputFrom::Place(read.next);
+        known_end = Some(end);
     }
 }

@@ -20,7 +20,8 @@ impl Cells {
         let mut written = self.written.lock().unwrap();
         let lines = written.entry((index, NodeId(node))).or_default();
         for at in seconds {
-            let (at, text) = (second(*at), format!("{letter}{}", lines.len()));
+            let at = second(*at);
+            let text = format!("{letter}{}", lines.len());
             lines.push(OutputLine {
                 at,
                 stream: OutputStream::Stdout,
@@ -47,7 +48,8 @@ impl InstanceOutput for Cells {
             }
         };
         let end = lines.len().min(start + 3);
-        let (next, is_last) = (OutputPlace { file: 1, offset: end as u64 }, end == lines.len());
+        let next = OutputPlace { file: 1, offset: end as u64 };
+        let is_last = end == lines.len();
         std::future::ready(Ok(OutputPage {
             lines: lines[start..end].to_vec(),
             next,
@@ -114,7 +116,9 @@ const MERGED: &str = "a0 b0 b1 a1 a2 a3 a4 b2 b3 c0 a5 c1 c2 a6";
 #[tokio::test]
 async fn a_source_beyond_the_bound_is_reported() {
     let cells = Arc::new(Cells::default());
-    (0..=SOURCES_MAX as u64).for_each(|node| cells.write('a', 0, node, &[1]));
+    for node in 0..=SOURCES_MAX as u64 {
+        cells.write('a', 0, node, &[1]);
+    }
     let records = rest(&mut open(&cells, query(None, false)).await).await;
     assert_eq!((&*records[0], records.len()), ("-0@0", 1 + SOURCES_MAX));
 }
@@ -144,7 +148,8 @@ async fn a_clock_that_is_set_back_does_not_reorder_an_instance() {
 async fn a_cursor_resumes_after_any_round_without_a_lost_or_repeated_line() {
     let cells = busy_cells();
     for rounds in 1..8 {
-        let (mut first, mut lines) = (open(&cells, query(None, true)).await, Vec::new());
+        let mut first = open(&cells, query(None, true)).await;
+        let mut lines = Vec::new();
         for _ in 0..rounds {
             lines.extend(words(first.next().await));
         }

@@ -27,7 +27,8 @@ fn action(text: &str) -> Result<Action, String> {
 #[test]
 fn the_recorded_body_is_read_whole() {
     let valid = desired(RECORDED).unwrap();
-    let (definition, changeable) = (&valid.definition, &valid.changeable);
+    let definition = &valid.definition;
+    let changeable = &valid.changeable;
     assert_eq!(
         (valid.process_guid.as_str(), changeable.instances, &*changeable.annotation),
         ("web-1", 2, "note")

@@ -107,7 +107,8 @@ next: capstan cluster doctor
 #[tokio::test]
 async fn events_are_printed_one_a_line_until_the_stream_ends() {
     let event = |id: &str, name: &str, data: Value| format!("id: {id}\nevent: {name}\ndata: {data}\n\n");
-    let (before, after) = (actual(0, "CLAIMED"), actual(0, "RUNNING"));
+    let before = actual(0, "CLAIMED");
+    let after = actual(0, "RUNNING");
     let stream = [
         event("7-0", "desired_lrp_created", json!({"desired_lrp": desired(2)})),
         event("8-0", "actual_lrp_created", json!({"actual_lrp": unplaced(1, "no room")})),

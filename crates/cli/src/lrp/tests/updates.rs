@@ -107,8 +107,9 @@ async fn the_first_version_fails_with_its_third_crash() {
     let mut first = update(1, "rolling", 0);
     first["good"] = Value::Null;
     let mut crashed = record(0, "CRASHED", None);
-    (crashed["version"], crashed["crash_count"], crashed["crash_reason"]) =
-        (json!(1), json!(3), json!("Exited with status 1"));
+    crashed["version"] = json!(1);
+    crashed["crash_count"] = json!(3);
+    crashed["crash_reason"] = json!("Exited with status 1");
     let crashed = ok(LOOK, json!({"process_guid": "web", "update": first, "records": [crashed]}).to_string());
     let output = output("/index/0/logs?tail=10 ");
     let ran = with_manifest(vec![applied(APPLY, 1), crashed, output], &["apply", "-"]).await;

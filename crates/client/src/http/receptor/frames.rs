@@ -84,7 +84,8 @@ impl Frames {
             if let Some(id) = self.id.take() {
                 self.last_id = id;
             }
-            let (name, mut data) = (std::mem::take(&mut self.name), std::mem::take(&mut self.data));
+            let name = std::mem::take(&mut self.name);
+            let mut data = std::mem::take(&mut self.data);
             // The last line feed belongs to no line.
             data.pop()?;
             return Some(Notice { id: self.last_id.clone(), name, data });
@@ -117,7 +118,8 @@ mod tests {
     fn frames_come_out_whole_however_they_come_in() {
         let text = ": ping\n\nid: 7-0\nevent: a\ndata: {}\n\nid:7-1\r\nevent:b\r\ndata: 1\r\ndata: 2\r\n\r\nid: 8-0\n\ndata: x\n";
         for size in [1, 2, 7, text.len()] {
-            let (mut frames, mut events) = (Frames::default(), Vec::new());
+            let mut frames = Frames::default();
+            let mut events = Vec::new();
             for piece in text.as_bytes().chunks(size) {
                 frames.take(piece, &mut events).unwrap();
             }
@@ -128,7 +130,8 @@ mod tests {
 
     #[test]
     fn half_a_frame_is_forgotten_with_its_connection() {
-        let (mut frames, mut events) = (Frames::default(), Vec::new());
+        let mut frames = Frames::default();
+        let mut events = Vec::new();
         frames.take(b"id: 1-0\nevent: a\ndata: {}\n\nid: 2-0\nevent: lost\ndata: hal", &mut events).unwrap();
         frames.restart();
         assert_eq!(frames.last_id(), "1-0");
@@ -139,7 +142,8 @@ mod tests {
     fn a_frame_without_end_is_dropped_and_the_last_id_kept() {
         let line = [b"data: ".as_slice(), &[b'x'; 1_000], b"\n"].concat();
         for endless in [&line[..], &line[..1_000], b": a comment\n"] {
-            let (mut frames, mut events) = (Frames::default(), Vec::new());
+            let mut frames = Frames::default();
+            let mut events = Vec::new();
             frames.take(b"id: 1-0\ndata: a\n\n", &mut events).unwrap();
             let mut taken = 0;
             while frames.take(endless, &mut events).is_ok() {
@@ -155,7 +159,8 @@ mod tests {
 
     #[test]
     fn frames_may_have_any_length_together() {
-        let (mut frames, mut events) = (Frames::default(), Vec::new());
+        let mut frames = Frames::default();
+        let mut events = Vec::new();
         let frame = [b"data: ".as_slice(), &vec![b'x'; FRAME_BYTES_MAX / 2], b"\n\n"].concat();
         for _ in 0..3 {
             frames.take(&frame, &mut events).unwrap();

@@ -15,7 +15,8 @@ pub struct Read {
 
 /// Reads the bytes of a stream in pieces of `portion` bytes.
 pub fn read_stream(bytes: &[u8], portion: usize) -> Read {
-    let (mut frames, mut notices) = (Frames::default(), Vec::new());
+    let mut frames = Frames::default();
+    let mut notices = Vec::new();
     let is_too_long = bytes.chunks(portion.max(1)).any(|piece| frames.take(piece, &mut notices).is_err());
     Read { notices, last_id: frames.last_id().to_owned(), is_too_long }
 }

@@ -82,7 +82,8 @@ impl Converter<'_> {
         let mut found = DirVolumes::new();
         for (name, source) in existing.directories.get(self.name).into_iter().flatten() {
             // A file in another directory of the checkout has more or fewer `..` in the same path.
-            let (own, end) = (joined(top, source.as_ref()), source.trim_start_matches("../"));
+            let own = joined(top, source.as_ref());
+            let end = source.trim_start_matches("../");
             let mut moved =
                 top.ancestors().map(|above| above.join(end)).filter(|_| !is_mounted(&own) && !end.is_empty());
             found.insert(
@@ -143,8 +144,9 @@ pub(super) struct LocalMount<'a> {
 
 impl LocalMount<'_> {
     pub(super) fn add(&mut self, path: &Path, may_be_missing: bool) -> KeyResult {
-        let (loader, writable, MountItem { target, read_only, .. }) =
-            (self.converter.loader, self.writable, self.item);
+        let loader = self.converter.loader;
+        let writable = self.writable;
+        let MountItem { target, read_only, .. } = self.item;
         let shown = loader.shown(path);
         let is_missing =
             may_be_missing && loader.disk.entry(path).is_err_and(|e| e.kind() == io::ErrorKind::NotFound);
@@ -152,7 +154,8 @@ impl LocalMount<'_> {
             self.copy(path, target)?;
         }
         let outer = path.ancestors().find(|outer| writable.contains_key(*outer));
-        let (is_file, lrp) = (loader.is_file(path), &self.service.manifest.lrp);
+        let is_file = loader.is_file(path);
+        let lrp = &self.service.manifest.lrp;
         // 0.3.0 copied such a file into the volume below it, which has the program's changes.
         if is_file
             && !read_only
@@ -198,7 +201,8 @@ impl LocalMount<'_> {
 
     /// Whether the service can take the volume of a directory that it does not mount itself.
     fn may_share(&self, dir: &Path) -> bool {
-        let (lrp, own) = (&self.service.manifest.lrp, &self.service.manifest.own);
+        let lrp = &self.service.manifest.lrp;
+        let own = &self.service.manifest.own;
         let is_single = own.instances <= Some(1) && lrp.everywhere.is_none() && lrp.selector.is_empty();
         let may_share = is_single && !self.converter.is_classic;
         if !may_share {
@@ -209,7 +213,8 @@ impl LocalMount<'_> {
 
     /// Mounts `path`, which is at or below the writable directory `dir`. Returns the name of the volume.
     fn volume(&mut self, dir: &Path, path: &Path, target: &str) -> KeyResult<String> {
-        let (loader, node) = (self.converter.loader, self.item.node);
+        let loader = self.converter.loader;
+        let node = self.item.node;
         // The name of its volume would have the absolute path, which each try has anew.
         if loader.is_step && !dir.starts_with(&loader.dir) {
             return Err(node.at.error("is outside the stack's directory", "use a named volume, or add :ro"));
@@ -241,8 +246,9 @@ impl LocalMount<'_> {
 
     /// Adds a local file, or all files below a local directory.
     fn copy(&mut self, path: &Path, target: &str) -> KeyResult {
-        let (loader, before, mut entries) =
-            (self.converter.loader, self.service.manifest.clone(), Vec::new());
+        let loader = self.converter.loader;
+        let before = self.service.manifest.clone();
+        let mut entries = Vec::new();
         self.walk(path, String::new(), &mut entries)?;
         if self.inline(&entries)? {
             for entry in entries.iter().filter(|entry| entry.file_mode.is_some_and(|mode| mode & 0o044 == 0))
@@ -276,7 +282,8 @@ impl LocalMount<'_> {
 
     /// Puts the entries into the manifest, and returns whether they fit.
     fn inline(&mut self, entries: &[LocalEntry]) -> KeyResult<bool> {
-        let (is_classic, mut total) = (self.converter.is_classic, 0);
+        let is_classic = self.converter.is_classic;
+        let mut total = 0;
         for LocalEntry { path, below, file_mode, options } in entries {
             let target = format!("{}{below}", self.item.target);
             if *options != PathOptions::default() {
@@ -303,7 +310,8 @@ impl LocalMount<'_> {
 
     /// Lists a path, and then all that is below it in the order of the names.
     fn walk(&self, path: &Path, below: String, entries: &mut Vec<LocalEntry>) -> KeyResult {
-        let (loader, disk) = (self.converter.loader, self.converter.loader.disk);
+        let loader = self.converter.loader;
+        let disk = self.converter.loader.disk;
         if entries.len() == ENTRIES_MAX {
             let text = format!("has more than {ENTRIES_MAX} files and directories");
             return Err(self
@@ -319,10 +327,12 @@ impl LocalMount<'_> {
             Entry::Special => return Err(unreadable(io::Error::other("it is not a file or a directory"))),
         };
         // The owner of the stack's directory maps to the container's user. Any other owner was set on purpose.
-        let (access, mut options) = (disk.access(path), PathOptions::default());
+        let access = disk.access(path);
+        let mut options = PathOptions::default();
         let owner = access.filter(|(uid, ..)| disk.access(&loader.dir).is_some_and(|(own, ..)| own != *uid));
         if let Some((uid, gid, _)) = owner {
-            (options.uid, options.gid) = (uid.try_into().ok(), gid.try_into().ok());
+            options.uid = uid.try_into().ok();
+            options.gid = gid.try_into().ok();
         }
         let mode = access.map(|(.., mode)| mode).filter(|mode| *mode != 0o755);
         if file_mode.is_none() && (children.is_empty() || mode.is_some() || owner.is_some()) {

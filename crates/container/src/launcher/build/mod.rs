@@ -50,7 +50,8 @@ pub(crate) fn main((mut launch, build): (Launch, Build)) -> io::Result<u8> {
     SigSet::from_iter([Signal::SIGUSR1, Signal::SIGCHLD]).thread_block()?;
     umask(Mode::from_bits_truncate(0o022));
     let entrance = enter::listen(&launch.dir)?;
-    let (root, written) = (launch.dir.join("empty"), launch.dir.join("image"));
+    let root = launch.dir.join("empty");
+    let written = launch.dir.join("image");
     [&root, &written].into_iter().try_for_each(fs::create_dir)?;
     launch.container.entrypoint = Some(vec!["bash".to_owned(), "/capstan/build.sh".to_owned()]);
     // It reads the secrets, which are closed to another user namespace.
@@ -129,7 +130,9 @@ fn read_dockerfile(top: &File, build: &Build, context: &Path) -> io::Result<(Pat
 
 /// Keeps exactly the base images in the cache. Returns the flags with which buildah finds them.
 fn mount_bases(launch: &mut Launch, build: &Build, dockerfile: &Dockerfile) -> io::Result<Vec<String>> {
-    let (all, mut used, mut flags) = (build.cache.join("bases"), BTreeSet::new(), Vec::new());
+    let all = build.cache.join("bases");
+    let mut used = BTreeSet::new();
+    let mut flags = Vec::new();
     fs::create_dir_all(&all)?;
     for (number, (image, spellings)) in
         dockerfile.images(&build.args, build.target.as_deref()).iter().enumerate()
@@ -143,7 +146,8 @@ fn mount_bases(launch: &mut Launch, build: &Build, dockerfile: &Dockerfile) -> i
                 "build on one of its own images, or on one from a registry",
             ));
         }
-        let (dir, path) = (all.join(image::sha256(image.as_bytes())), format!("/from/{number}"));
+        let dir = all.join(image::sha256(image.as_bytes()));
+        let path = format!("/from/{number}");
         let (digest, files) = image::export(&launch.store, image, &dir)
             .map_err(|error| io::Error::other(format!("cannot pull {image}: {error}")))?;
         report(format_args!("dir:{path} is {image}, {digest}"));

@@ -52,7 +52,8 @@ impl StepsReader<'_> {
 
     /// A list, or a string with a pattern on each line.
     fn artifacts(&mut self, tree: &Tree, visible: &NamesInScope) -> Vec<ArtifactPath> {
-        let (before, mut paths) = (self.reader.failures, Vec::new());
+        let before = self.reader.failures;
+        let mut paths = Vec::new();
         match &tree.value {
             Value::Mapping(_) => self.reader.unexpected(tree, "artifacts", "a list such as [dist, '*.xml']"),
             Value::List(list) => {
@@ -71,7 +72,8 @@ impl StepsReader<'_> {
     }
 
     fn artifact_lines(&mut self, tree: &Tree, visible: &NamesInScope) -> Vec<ArtifactPath> {
-        let (before, mut paths) = (self.reader.failures, Vec::new());
+        let before = self.reader.failures;
+        let mut paths = Vec::new();
         // Checks the expressions of all lines.
         self.template(tree, "artifacts", visible);
         let text = tree.literal().filter(|_| self.reader.failures == before).unwrap_or_default();

@@ -27,8 +27,9 @@ impl StepsReader<'_> {
         action: &Action,
         visible: &NamesInScope,
     ) -> (ByText<Arc<str>>, ByText<Template>) {
-        let (mut caches, mut templates, has_image) =
-            (ByText::<Arc<str>>::new(), ByText::new(), visible.has_image);
+        let mut caches = ByText::<Arc<str>>::new();
+        let mut templates = ByText::new();
+        let has_image = visible.has_image;
         for (name, value) in self.reader.entries(tree, "cache", "{npm: node_modules}") {
             let template = name.value.contains("${{").then(|| self.cache_name(name, visible));
             let name = match template {

@@ -203,8 +203,8 @@ fn guard(frame: &mut Frame, mut last: Vec<Step>) {
     let group = |name: &str, steps| Step::new(name.into(), Action::Group { steps, has_workspace: false });
     let outputs = [STATE.into(), "error".into()].into();
     let main = Step { outputs, ..group(GUARDED, std::mem::take(&mut frame.steps)) };
-    (frame.shape, frame.steps) =
-        (FrameShape::Guarded, vec![main, Step { needs: vec![0], ..group(FINALLY, last) }]);
+    frame.shape = FrameShape::Guarded;
+    frame.steps = vec![main, Step { needs: vec![0], ..group(FINALLY, last) }];
 }
 
 /// The file's name without its directory and its extension.

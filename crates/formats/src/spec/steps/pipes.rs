@@ -19,13 +19,16 @@ pub(super) fn hides_failure(script: &str) -> bool {
 
 /// Without strings, comments, here-documents and the patterns of `case`.
 fn code(script: &str) -> String {
-    let (mut code, mut quote, mut end_of_document) = (String::new(), None, None);
+    let mut code = String::new();
+    let mut quote = None;
+    let mut end_of_document = None;
     for line in script.lines() {
         if let Some(end) = end_of_document {
             end_of_document = Some(end).filter(|end| line.trim() != *end);
             continue;
         }
-        let (mut own, mut chars) = (String::new(), line.chars());
+        let mut own = String::new();
+        let mut chars = line.chars();
         while let Some(c) = chars.next() {
             match (quote, c) {
                 (None | Some('"'), '\\') => _ = chars.next(),

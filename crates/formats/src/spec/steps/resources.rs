@@ -27,7 +27,8 @@ pub(super) fn read(
     let mut limit = |key: &str, range: RangeInclusive<u32>| {
         fields.get(key).and_then(|tree| reader.count(tree, key, *range.start(), *range.end())).unwrap_or(0)
     };
-    let (memory_mb, cpu_millis) = (limit("memory_mb", MEMORY_MB), limit("cpu_millis", CPU_MILLIS));
+    let memory_mb = limit("memory_mb", MEMORY_MB);
+    let cpu_millis = limit("cpu_millis", CPU_MILLIS);
     let volumes = fields.get("volumes").and_then(|tree| volumes(reader, tree, has_image)).unwrap_or_default();
     let is_pinned = volumes.iter().any(|mount| matches!(mount.source, MountOrigin::Volume(_)));
     if let Some(tree) = fields.get("everywhere").filter(|_| is_pinned) {

@@ -31,7 +31,8 @@ impl StepsReader<'_> {
         if let Some((beyond, _)) = entries.get(SERVICES_MAX) {
             self.reader.fail(Rule::P1, beyond.at, format!("a step has at most {SERVICES_MAX} services"));
         }
-        let (entries, mut taken) = (entries.into_iter().take(SERVICES_MAX), BTreeSet::new());
+        let entries = entries.into_iter().take(SERVICES_MAX);
+        let mut taken = BTreeSet::new();
         entries.map(|(name, tree)| self.service(name, tree, visible, &mut taken)).collect()
     }
 

@@ -114,7 +114,8 @@ impl StepsReader<'_> {
         }
         let mut steps: Vec<Step> = Vec::new();
         // By step: the steps that have ended when it has, itself too; and those that it shows to others.
-        let (mut behind, mut shown) = (Vec::<BTreeSet<u32>>::new(), Vec::<EndedSteps>::new());
+        let mut behind = Vec::<BTreeSet<u32>>::new();
+        let mut shown = Vec::<EndedSteps>::new();
         // The steps that no other needs yet.
         let mut last = BTreeSet::new();
         for (number, (name, tree)) in (0..).zip(entries) {
@@ -242,8 +243,8 @@ impl StepsReader<'_> {
 
     /// An option without an effect is a mistake.
     fn refuse_idle_options(&mut self, step: &Step, fields: &Fields<'_>) {
-        let (is_script, is_program) =
-            (matches!(step.action, Action::Script(_)), matches!(step.action, Action::Program(_)));
+        let is_script = matches!(step.action, Action::Script(_));
+        let is_program = matches!(step.action, Action::Program(_));
         let is_group = matches!(step.action, Action::Group { .. });
         let job_type = if let Action::Job { job_type, .. } = &step.action { &**job_type } else { "noop" };
         let is_process = is_script || is_program || runs_process(job_type);
@@ -414,7 +415,8 @@ impl StepsReader<'_> {
         visible: &NamesInScope,
         check: fn(&str) -> Result<(), StepError>,
     ) -> Template {
-        let (before, name) = (self.reader.failures, self.template(tree, field, visible));
+        let before = self.reader.failures;
+        let name = self.template(tree, field, visible);
         if self.reader.failures == before
             && name.expressions().next().is_none()
             && let Err(problem) = name.render(&Scope::default()).and_then(|name| check(&name))

@@ -64,7 +64,9 @@ impl NamesInScope {
     }
 
     pub(super) fn in_finally(self, mut steps: EndedSteps) -> Self {
-        steps.values_mut().for_each(|step| (step.is_uncertain, step.condition) = (true, None));
+        for step in steps.values_mut() {
+            (step.is_uncertain, step.condition) = (true, None);
+        }
         Self { steps, is_finally: true, ..self }
     }
 

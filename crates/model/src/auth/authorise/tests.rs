@@ -31,7 +31,8 @@ fn outcome(
 #[test]
 fn the_acl_of_a_spec_decides_on_its_requests() {
     use DeniedBecause::{NoRoleMatches, NoSpec, NotGranted, Strict};
-    let (with, without) = (acl(), Acl::default());
+    let with = acl();
+    let without = Acl::default();
     let cases: [(&[&str], _, bool, _, _); 12] = [
         (&["deploy"], Some(&with), false, Ok(()), Err(NotGranted)),
         (&["oncall"], Some(&with), false, Ok(()), Ok(())),
@@ -56,7 +57,9 @@ fn the_acl_of_a_spec_decides_on_its_requests() {
 #[test]
 fn without_authentication_only_an_acl_refuses() {
     use DeniedBecause::{NoRoleMatches, Strict};
-    let (open, strict, nobody) = (policy(false, false), policy(false, true), Caller::default());
+    let open = policy(false, false);
+    let strict = policy(false, true);
+    let nobody = Caller::default();
     let decide = |policy, operation, acl: Option<Acl>| {
         authorise(policy, &nobody, operation, acl.as_ref()).map_err(|denied| denied.because)
     };

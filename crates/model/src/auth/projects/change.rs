@@ -48,7 +48,8 @@ pub enum ProjectAction {
 impl ProjectChange {
     /// The projects after the change.
     pub fn of(&self, state: &State) -> Result<Projects, Rejection> {
-        let (name, mut projects) = (Arc::clone(&self.name), state.auth.policy().projects.clone());
+        let name = Arc::clone(&self.name);
+        let mut projects = state.auth.policy().projects.clone();
         check_name(&name)?;
         match (&self.action, projects.live.remove(&name)) {
             (ProjectAction::Create { .. }, Some(_)) => return Err(Rejection::ProjectExists { name }),
@@ -180,7 +181,8 @@ fn invalid_host(host: &str, reason: &str) -> Rejection {
 
 /// The objects of a cluster that belong to a project by their names.
 pub fn existing_objects(state: &State) -> BTreeSet<Object<'_>> {
-    let (mut all, mut references) = (BTreeSet::new(), References::new(state));
+    let mut all = BTreeSet::new();
+    let mut references = References::new(state);
     for lrp in state.lrps.all_desired() {
         all.insert(ObjectKind::Lrp.named(lrp.guid.as_str()));
         references.add_lrp(&lrp.guid, &lrp.definition);

@@ -21,7 +21,9 @@ use crate::{
 
 fn run(state: &mut State, command: &AuthCommand) -> Result<(), String> {
     let (_, events) = handle(state, state.log_time, command).map_err(|error| error.to_string())?;
-    events.iter().for_each(|event| state.auth.evolve(event, &mut RowSink::new(1)));
+    for event in &events {
+        state.auth.evolve(event, &mut RowSink::new(1));
+    }
     Ok(())
 }
 
@@ -64,7 +66,8 @@ fn apply(fields: &Value) -> LrpCommand {
     let manifest: Extended<LrpManifest> = serde_json::from_str(&all.to_string()).unwrap();
     let ValidManifest { process_guid: guid, definition, health, changeable, rules, label } =
         extended_manifest(&manifest, &manifest.extras).unwrap();
-    let (definition, by) = (Arc::new(definition), "".into());
+    let definition = Arc::new(definition);
+    let by = "".into();
     LrpCommand::Apply(Arc::new(Apply {
         guid,
         definition,
@@ -113,7 +116,8 @@ fn a_name_belongs_to_the_longest_prefix() {
 
 #[test]
 fn a_manifest_references_only_its_own_project() {
-    let (state, roles) = (cluster(), "operator@shop,operator@shop-dev");
+    let state = cluster();
+    let roles = "operator@shop,operator@shop-dev";
     let image = format!("images.capstan/shop-web@sha256:{:064}", 1);
     let download = json!({ "download": { "from": "http://a.test/a", "to": "/a", "user": "u" } });
     for (fields, named) in [
@@ -228,7 +232,8 @@ fn a_misspelt_project_gets_no_token_once_the_cluster_has_projects() {
 
 #[test]
 fn the_roles_of_a_removed_project_grant_nothing() {
-    let (mut state, ann) = (cluster(), caller("admin@shop-dev"));
+    let mut state = cluster();
+    let ann = caller("admin@shop-dev");
     create_token(&mut state, "admin@shop-dev").unwrap();
     assert!(Operation::ALL.iter().all(|it| authorise(state.auth.policy(), &ann, *it, None).is_err()));
     change(&mut state, "shop-dev", ProjectAction::Remove).unwrap();

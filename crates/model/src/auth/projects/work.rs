@@ -194,15 +194,21 @@ impl<'a> References<'a> {
         secrets: impl Iterator<Item = &'b SecretName>,
     ) {
         let Sandbox { volumes, extras, network: _, container: _, files: _, cell: _, selector: _ } = sandbox;
-        secrets.for_each(|name| self.add(ObjectKind::Secret, name.as_str()));
-        sandbox.networks().for_each(|(name, _)| self.add(ObjectKind::Network, name));
+        for name in secrets {
+            self.add(ObjectKind::Secret, name.as_str());
+        }
+        for (name, _) in sandbox.networks() {
+            self.add(ObjectKind::Network, name);
+        }
         self.objects.extend(volumes.iter().filter_map(|mount| Object::of_mount(&mount.source)));
         match Image::from_rootfs(rootfs) {
             Some(Ok(image)) => self.add_image(image),
             Some(Err(_)) | None => self.add(ObjectKind::HostAccess, "a host process"),
         }
         let Some(extras) = extras else { return };
-        extras.images().flat_map(str::parse::<Image>).for_each(|image| self.add_image(image));
+        for image in extras.images().flat_map(str::parse::<Image>) {
+            self.add_image(image);
+        }
         self.add_host_access(!extras.devices.is_empty(), "a device");
         self.add_host_access(!extras.sockets.is_empty(), "the network of the machine");
         let calls_host = extras.extra_hosts.values().flatten().any(|address| address == "host-gateway");
@@ -219,7 +225,9 @@ impl<'a> References<'a> {
     }
 
     pub(super) fn add_routes(&mut self, routes: Option<&BTreeMap<Arc<str>, Arc<str>>>) {
-        routes.into_iter().flatten().for_each(|(key, json)| self.add_route(key, json));
+        for (key, json) in routes.into_iter().flatten() {
+            self.add_route(key, json);
+        }
     }
 
     fn add_route(&mut self, key: &str, json: &str) {

@@ -82,7 +82,8 @@ pub(crate) fn free_name(state: &State, node: NodeId, wanted: &str) -> Arc<str> {
     let cleaned: String = wanted.chars().take(WORD_BYTES_MAX).map(replace).collect();
     let base = cleaned.trim_matches(|c: char| !c.is_ascii_alphanumeric());
     let base = if check_name(base).is_ok() { base.into() } else { default_name(node) };
-    let (mut name, mut suffix) = (base.clone(), format!("-{node}"));
+    let mut name = base.clone();
+    let mut suffix = format!("-{node}");
     for attempt in 2_u64.. {
         if state.labels.with(NAME, &name).all(|other| other == node) && !is_other_cell(state, node, &name) {
             break;

@@ -51,7 +51,8 @@ impl LabelTable {
 
     /// The machines with a label, by id.
     pub(super) fn with<'a>(&'a self, key: &str, value: &str) -> impl Iterator<Item = NodeId> + use<'a> {
-        let (key, value): (Arc<str>, Arc<str>) = (key.into(), value.into());
+        let key: Arc<str> = key.into();
+        let value: Arc<str> = value.into();
         let first = (key.clone(), value.clone(), NodeId(0));
         self.index.range(first..=(key, value, NodeId(u64::MAX))).map(|(_, _, node)| *node)
     }
@@ -119,7 +120,9 @@ impl LabelTable {
         for (node, name) in &self.removed {
             sink.replace(&removed_key(*node), None, Some(name));
         }
-        self.iter().for_each(|(node, labels)| sink.replace(&key(node), None, Some(labels)));
+        for (node, labels) in self.iter() {
+            sink.replace(&key(node), None, Some(labels));
+        }
     }
 }
 

@@ -58,7 +58,8 @@ pub(crate) fn handle(state: &State, at: Timestamp, command: &MembersCommand) -> 
 /// The first members of a cluster, when it gets [`crate::machine::versions::MEMBERS`]. They are nodes of the first
 /// version, which had no keys in State.
 pub(crate) fn begin(state: &State, at: Timestamp, raise: &Raise) -> Vec<Event> {
-    let (mut nodes, mut keys) = (BTreeSet::new(), BTreeSet::new());
+    let mut nodes = BTreeSet::new();
+    let mut keys = BTreeSet::new();
     let is_new = |(node, key): &&(NodeId, KeyHash)| {
         let is_known = state.members.get(*node).is_some() || state.members.with_key(*key).is_some();
         !is_known && nodes.insert(*node) && keys.insert(*key)

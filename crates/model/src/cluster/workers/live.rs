@@ -145,7 +145,9 @@ impl Workers {
     }
 
     pub(crate) fn dump(&self, sink: &mut RowSink) {
-        self.iter().for_each(|(node, worker)| sink.replace(&key(node), None, Some(worker)));
+        for (node, worker) in self.iter() {
+            sink.replace(&key(node), None, Some(worker));
+        }
         sink.replace(&Key::new(Table::HighestWorker), None, self.highest.as_ref());
     }
 }

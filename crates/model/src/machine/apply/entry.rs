@@ -43,7 +43,9 @@ where
     D: Fn(&State, Timestamp, &Command) -> Decision,
 {
     pub(super) fn new(state: &'a mut State, index: u64, decide: &'a D, containment: Containment) -> Self {
-        let (events, changed_requests, sink) = (vec![], BTreeSet::new(), RowSink::new(index));
+        let events = vec![];
+        let changed_requests = BTreeSet::new();
+        let sink = RowSink::new(index);
         Self { state, events, sink, containment, changed_requests, index, decide }
     }
 
@@ -183,7 +185,8 @@ where
 fn implied_author(command: &Command, response: &CommandOutput) -> Option<Author> {
     match command {
         Command::Auth(AuthCommand::Exchange(exchange)) => {
-            let (name, credential) = (exchange.caller.clone().into(), Credential::Token(exchange.id));
+            let name = exchange.caller.clone().into();
+            let credential = Credential::Token(exchange.id);
             Some(Author { name, credential, ..Author::anonymous() })
         }
         Command::Trigger(TriggerCommand::Fire(fire)) if *response != CommandOutput::Done => {

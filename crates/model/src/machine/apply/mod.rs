@@ -62,7 +62,8 @@ pub fn apply_blank(state: &mut State, index: u64, term: u64) -> Vec<RowChange> {
         return vec![];
     }
     let tick = state.tick();
-    (state.index, state.term) = (index, term);
+    state.index = index;
+    state.term = term;
     let mut sink = RowSink::new(index);
     tick.replace_with(&state.tick(), &mut sink);
     state.account(sink)

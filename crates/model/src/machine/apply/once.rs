@@ -54,7 +54,8 @@ where
             return earlier;
         }
         if self.state.allows(versions::V4) {
-            let (at, room) = (self.state.log_time, (self.state.usage, self.state.budget()));
+            let at = self.state.log_time;
+            let room = (self.state.usage, self.state.budget());
             self.state.idempotency.make_room(&call.scope.caller, at, room, &mut self.sink)?;
         } else {
             self.state.idempotency.check_count()?;

@@ -57,7 +57,9 @@ where
         match self.containment {
             Containment::Entry => self.execute(author.as_ref(), command),
             Containment::Command => {
-                let (state, events, rows) = (self.state.clone(), self.events.len(), self.sink.mark());
+                let state = self.state.clone();
+                let events = self.events.len();
+                let rows = self.sink.mark();
                 let executed = AssertUnwindSafe(|| self.execute(author.as_ref(), command));
                 catch_unwind(executed).unwrap_or_else(|panic| {
                     *self.state = state;

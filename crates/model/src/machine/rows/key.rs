@@ -196,7 +196,8 @@ mod tests {
             other in any::<Vec<u8>>(),
         ) {
             let start = Key::new(Table::Variable).u8(prefix);
-            let (key, end) = (start.clone().fixed(&rest), start.clone().end());
+            let key = start.clone().fixed(&rest);
+            let end = start.clone().end();
             prop_assert!(start <= key && key < end);
             let other = Key::new(Table::Variable).fixed(&other);
             prop_assert_eq!(start <= other && other < end, other.starts_with(&start));

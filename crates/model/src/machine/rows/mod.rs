@@ -293,7 +293,8 @@ impl Table {
     /// The table of a key, or `None` if it has none.
     pub fn of(key: &[u8]) -> Option<Self> {
         const BY_NUMBER: [Option<Table>; 256] = {
-            let (mut tables, mut at) = ([None; 256], 0);
+            let mut tables = [None; 256];
+            let mut at = 0;
             while at < Table::ALL.len() {
                 tables[Table::ALL[at] as usize] = Some(Table::ALL[at]);
                 at += 1;

@@ -51,7 +51,8 @@ impl RowSink {
     pub fn new(index: u64) -> Self {
         // Enough for an entry with one small command, which would otherwise grow each buffer several times.
         let [bytes, old, new] = [512, 128, 128].map(Vec::with_capacity);
-        let (changes, usage) = (Vec::with_capacity(8), Default::default());
+        let changes = Vec::with_capacity(8);
+        let usage = Default::default();
         Self { index, bytes, changes, checksum: 0, usage, ordinals: 0, old, new, drops_rows: false }
     }
 
@@ -220,7 +221,9 @@ mod tests {
     fn keys_and_values_cannot_be_swapped_unseen() {
         let sum = |rows: [(&str, &str); 2]| {
             let mut sink = RowSink::new(1);
-            rows.into_iter().for_each(|(name, value)| sink.replace(&key(name), None, Some(&value)));
+            for (name, value) in rows {
+                sink.replace(&key(name), None, Some(&value));
+            }
             sink.finish().1
         };
         assert_ne!(sum([("a", "x"), ("b", "y")]), sum([("a", "y"), ("b", "x")]));

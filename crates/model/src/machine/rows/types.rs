@@ -50,7 +50,7 @@ impl Table {
             Self::Job => visitor.visit::<LiveRow<requests::job::Job>>(),
             Self::Sequence => visitor.visit::<LiveRow<run::sequence::SequenceProgress>>(),
             Self::Parallel => visitor.visit::<LiveRow<run::parallel::ParallelProgress>>(),
-            Self::Terms => visitor.visit::<LiveRow<requests::terms::RequestPolicy>>(),
+            Self::Terms => visitor.visit::<LiveRow<requests::policy::RequestPolicy>>(),
             Self::Control => visitor.visit::<LiveRow<run::control::Control>>(),
             Self::Host => visitor.visit::<LiveRow<requests::placement::hosts::Host>>(),
             Self::LrpDefinition => visitor.visit::<LiveRow<lrp::definition::Definition>>(),

@@ -32,7 +32,8 @@ type Changes<K, V> = Vec<(K, Option<V>)>;
 pub struct Difference {
     /// That of the later assignment.
     pub index: u64,
-    standing: Option<IncarnationStatus>,
+    #[serde(rename = "standing")]
+    status: Option<IncarnationStatus>,
     name: Option<Arc<str>>,
     instances: Changes<u128, Arc<AssignedInstance>>,
     programs: Changes<(ProcessGuid, u32), Program>,
@@ -61,7 +62,7 @@ impl Assignment {
     pub fn difference(&self, newer: &Self) -> Difference {
         let mut difference = Difference {
             index: newer.index,
-            standing: (self.standing != newer.standing).then_some(newer.standing),
+            status: (self.status != newer.status).then_some(newer.status),
             name: (self.name != newer.name).then(|| newer.name.clone()),
             instances: changes(&self.instances, &newer.instances),
             programs: changes(&self.programs, &newer.programs),
@@ -77,7 +78,7 @@ impl Assignment {
         if mutant!("stop-not-in-difference") {
             difference
                 .instances
-                .retain(|(_, now)| now.as_ref().is_none_or(|now| now.wish != DesiredState::End));
+                .retain(|(_, now)| now.as_ref().is_none_or(|now| now.desired != DesiredState::End));
             difference.tries.retain(|(_, now)| now.as_ref().is_none_or(|now| !now.stop_requested));
         }
         difference
@@ -85,7 +86,8 @@ impl Assignment {
 
     /// Takes a difference from this assignment to a later one.
     pub fn apply(&mut self, difference: Difference) {
-        (self.index, self.standing) = (difference.index, difference.standing.unwrap_or(self.standing));
+        self.index = difference.index;
+        self.status = difference.status.unwrap_or(self.status);
         apply(&mut self.instances, difference.instances);
         apply(&mut self.programs, difference.programs);
         apply(&mut self.tasks, difference.tasks);

@@ -31,7 +31,8 @@ pub enum DesiredState {
 pub struct AssignedInstance {
     pub key: ActualKey,
     pub version: u32,
-    pub wish: DesiredState,
+    #[serde(rename = "wish")]
+    pub desired: DesiredState,
     /// The address under which the cluster lists it as healthy.
     pub net: Option<Arc<NetInfo>>,
     pub bindings: Option<Arc<Bindings>>,
@@ -67,7 +68,7 @@ impl AssignedInstance {
         state: &State,
         KeyedRecord { key, actual, .. }: KeyedRecord<'_>,
     ) -> Option<(u128, Self)> {
-        let (instance, wish, net) = match &actual.phase {
+        let (instance, desired, net) = match &actual.phase {
             // Only its record is left.
             InstancePhase::Running { stopping: None, .. } if actual.is_idle() => return None,
             InstancePhase::Claimed { instance, stopping: None } => (instance, DesiredState::Run, None),
@@ -79,7 +80,8 @@ impl AssignedInstance {
             }
             InstancePhase::Unclaimed { .. } | InstancePhase::Crashed => return None,
         };
-        let (lrps, knows_v5) = (&state.lrps, state.allows_on(instance.cell.node, versions::V5));
+        let lrps = &state.lrps;
+        let knows_v5 = state.allows_on(instance.cell.node, versions::V5);
         let is_ordinary =
             || lrps.group(key).and_then(|group| group.presence_of(*instance)) == Some(Presence::Ordinary);
         let is_member = || {
@@ -87,13 +89,13 @@ impl AssignedInstance {
         };
         let address = match &actual.attachment {
             Some(attachment) if knows_v5 => Address::Granted(attachment.address),
-            None if knows_v5 && wish == DesiredState::Run && is_member() => Address::Missing,
+            None if knows_v5 && desired == DesiredState::Run && is_member() => Address::Missing,
             _ => Address::None,
         };
         let given = Self {
             key: key.clone(),
             version: actual.version,
-            wish,
+            desired,
             net,
             bindings: actual.bindings.clone(),
             stop_ms: lrps.rollout(key.guid.as_str()).map(|rollout| rollout.rules.stop_ms()),

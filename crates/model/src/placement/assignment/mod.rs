@@ -57,7 +57,8 @@ pub type Networks = OrdMap<Arc<str>, Arc<Members>>;
 pub struct Assignment {
     /// The log index of the state that it comes from.
     pub index: u64,
-    pub standing: IncarnationStatus,
+    #[serde(rename = "standing")]
+    pub status: IncarnationStatus,
     /// The name of the machine, for its jobs.
     pub name: Arc<str>,
     /// By the guid of the instance; without idle ones.
@@ -142,7 +143,7 @@ impl Assignment {
             state.lrps.on_cell(me).chain(stranded).filter_map(|record| AssignedInstance::of(state, record));
         set_all(&mut self.instances, instances.map(|(guid, given)| (guid, Arc::new(given))));
         // The LRP of a stopping instance may be gone, and another one may have its guid.
-        let running = self.instances.values().filter(|given| given.wish != DesiredState::End);
+        let running = self.instances.values().filter(|given| given.desired != DesiredState::End);
         let upcoming =
             self.instances.values().filter_map(|given| Some((given.key.guid.clone(), given.upcoming?)));
         let versions: BTreeSet<_> = running.map(|given| given.program_key()).chain(upcoming).collect();
@@ -152,8 +153,9 @@ impl Assignment {
     }
 
     fn refresh_rest(&mut self, state: &State, me: Incarnation) {
-        (self.index, self.standing, self.name) =
-            (state.index(), IncarnationStatus::of(state, me), state.name(me.node));
+        self.index = state.index();
+        self.status = IncarnationStatus::of(state, me);
+        self.name = state.name(me.node);
         // Without a record, this may be an old worker whose admission the state lacks.
         let can_forward = state.record(me.node).is_some() && state.allows_on(me.node, versions::V7);
         self.log_collector = state.settings.log_collector().filter(|_| can_forward).cloned();

@@ -239,11 +239,13 @@ impl HostReport {
                 return Err(ForeignReport::NotOwn);
             }
             Self::Healed { key, instance_guid, crash_count, reason } => {
-                let (instance, reason) = (instance(&key, instance_guid)?, shortened(&reason));
+                let instance = instance(&key, instance_guid)?;
+                let reason = shortened(&reason);
                 Command::Lrp(LrpCommand::Healed { key, instance, crash_count, reason })
             }
             Self::Prepared { key, instance_guid, version, error } => {
-                let (instance, error) = (instance(&key, instance_guid)?, error.as_deref().map(shortened));
+                let instance = instance(&key, instance_guid)?;
+                let error = error.as_deref().map(shortened);
                 Command::Lrp(LrpCommand::Prepared { key, instance, version, error })
             }
             Self::TaskEnded { guid, created_at, outcome } => {

@@ -91,7 +91,8 @@ impl AssignedJob {
             Some(step) => JobInput::Step(Box::new(step.into_run())),
             None => JobInput::of_job(running),
         };
-        let (projects, project) = (&state.auth.policy().projects, running.live.terms.project.as_ref());
+        let projects = &state.auth.policy().projects;
+        let project = running.live.policy.project.as_ref();
         if let Some(Err(reason)) = project.map(|project| check_try(state, project, spec, &input)) {
             input = JobInput::Step(Box::new(StepRun::refused(spec.name.clone(), &reason)));
         }
@@ -171,7 +172,7 @@ impl AssignedJob {
 
 impl JobInput {
     fn of_job(RunningTry { live, place, spec, job, .. }: &RunningTry<'_>) -> Self {
-        let secrets = live.terms.jobs.get(place).and_then(|terms| terms.secrets.clone());
+        let secrets = live.policy.jobs.get(place).and_then(|policy| policy.secrets.clone());
         let needs_args = secrets.is_some() || *spec.job_type == *CONTAINER_JOB;
         let mut args = if needs_args { spec.args.clone() } else { JsonMap::new() };
         if mutant!("whole-chain-sent") {

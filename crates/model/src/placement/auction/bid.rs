@@ -25,7 +25,7 @@ pub struct Bidder {
     pub rootfs: RootfsProviders,
     pub tasks: u32,
     /// Whether it takes new work.
-    pub standing: CellAvailability,
+    pub availability: CellAvailability,
     /// The fixed ports that are taken.
     pub ports: Vec<Publish>,
 }
@@ -52,7 +52,7 @@ pub enum Resource {
 impl Bidder {
     /// While the brake holds, no worker counts as reachable.
     pub(super) fn of(state: &State, cell: &Cell, is_braked: bool) -> Self {
-        let standing = match cell {
+        let availability = match cell {
             Cell { silent: true, .. } => CellAvailability::Silent,
             _ if is_braked && state.is_worker(cell.incarnation.node) => CellAvailability::Silent,
             Cell { evacuating: true, .. } => CellAvailability::Evacuating,
@@ -65,7 +65,7 @@ impl Bidder {
             used: state.used(cell.incarnation),
             rootfs: cell.rootfs.clone(),
             tasks: state.tasks.count_on(cell.incarnation),
-            standing,
+            availability,
             ports: state.lrps.fixed_ports(cell.incarnation.node).copied().collect(),
         }
     }
@@ -73,7 +73,8 @@ impl Bidder {
     /// The resources it lacks for one more container with these needs, in order; none if it has room.
     pub(super) fn lacks(&self, mut needs: ResourceNeeds) -> impl Iterator<Item = Resource> {
         mutant!("auction-ignores-memory", needs.memory_mb = 0);
-        let (used, capacity) = (self.used, self.capacity);
+        let used = self.used;
+        let capacity = self.capacity;
         let over = |used: u64, more: u64, capacity: u32| used + more > u64::from(capacity);
         [
             (Resource::Containers, over(used.containers, 1, capacity.containers)),

@@ -90,13 +90,13 @@ impl Auction {
         let has_freed_room = !state.volumes.is_unchanged(&before.volumes);
         let mut openings = CapacityChanges { has_freed_room, ..CapacityChanges::default() };
         for node in changed {
-            let old = self.cells.remove(&node).filter(|old| old.standing == CellAvailability::Open);
+            let old = self.cells.remove(&node).filter(|old| old.availability == CellAvailability::Open);
             if let Some(old) = &old {
                 self.pools.remove(old);
             }
             let cell = state.lrps.cell_on(node).and_then(|cell| state.lrps.cell_of(cell.incarnation));
             let Some(new) = cell.map(|cell| Bidder::of(state, cell, is_braked)) else { continue };
-            if new.standing == CellAvailability::Open {
+            if new.availability == CellAvailability::Open {
                 self.pools.add(state, &new);
                 match old.filter(|old| old.incarnation == new.incarnation && !relabelled.contains(&node)) {
                     Some(old) => openings.has_freed_room |= new.used.leaves_more_than(old.used),
@@ -221,7 +221,7 @@ impl Auction {
 fn open(cells: &BTreeMap<NodeId, Bidder>, incarnation: Incarnation) -> Option<&Bidder> {
     cells
         .get(&incarnation.node)
-        .filter(|cell| cell.incarnation == incarnation && cell.standing == CellAvailability::Open)
+        .filter(|cell| cell.incarnation == incarnation && cell.availability == CellAvailability::Open)
 }
 
 impl Spread {

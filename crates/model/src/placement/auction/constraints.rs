@@ -122,7 +122,8 @@ impl Constraints {
         if constraints.pin == Pin::Anywhere
             && let Some(home) = volumes::instance::home(state, key, definition)
         {
-            (constraints.pin, constraints.ignores_labels) = (Pin::To(home), true);
+            constraints.pin = Pin::To(home);
+            constraints.ignores_labels = true;
         }
         // Neither a short outage nor a lack of room is a reason to leave the data behind.
         if constraints.pin == Pin::Anywhere

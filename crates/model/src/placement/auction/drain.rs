@@ -21,7 +21,7 @@ pub fn after_drain(state: &State, cell: Incarnation) -> Vec<AuctionResult> {
     }
     let mut auction = Auction::of(state);
     if let Some(drained) = auction.cells.get_mut(&cell.node).filter(|bidder| bidder.incarnation == cell) {
-        drained.standing = CellAvailability::Evacuating;
+        drained.availability = CellAvailability::Evacuating;
     }
     plan(&mut auction, work)
 }

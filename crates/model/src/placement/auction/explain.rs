@@ -65,7 +65,7 @@ pub fn explain(auction: &Auction, work: &AuctionWork) -> Vec<CellRating> {
 impl Auction {
     pub(super) fn reason(&self, cell: &Bidder, work: &AuctionWork) -> Reason {
         let node = cell.incarnation.node;
-        match cell.standing {
+        match cell.availability {
             _ if !work.constraints.allow(node) => Reason::Pinned,
             CellAvailability::Silent => Reason::Silent,
             CellAvailability::Evacuating => Reason::Evacuating,

@@ -114,7 +114,9 @@ impl<'a> Bidders<'a> {
     }
 
     fn take_slot(&mut self, turn: SlotOrder, needs: &'a HostNeeds) -> Option<Incarnation> {
-        let (state, is_late, planned) = (self.state, self.is_late, &mut self.planned);
+        let state = self.state;
+        let is_late = self.is_late;
+        let planned = &mut self.planned;
         let bid = |planned: &BTreeMap<Incarnation, PlannedUsage>, host: Incarnation, slots: u32| {
             let planned = planned.get(&host).copied().unwrap_or_default();
             let taken = state.requests.slots_taken(host) + planned.slots;

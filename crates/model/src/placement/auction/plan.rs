@@ -155,7 +155,8 @@ impl Auction {
         let cells =
             nodes.iter().filter(|(_, node)| avoided != Some(*node)).map(|(_, node)| &self.cells[node]);
         let with_room = cells.filter(|cell| self.obstacle(cell, work).is_none());
-        let (mut best, mut is_fair) = (None, spread.is_none());
+        let mut best = None;
+        let mut is_fair = spread.is_none();
         for (compared, cell) in (1..).zip(with_room) {
             let mates = Self::mates(cell, work, spread);
             let bid = (score(cell, work.needs, mates), cell.incarnation.node);
@@ -203,7 +204,7 @@ impl Auction {
     }
 
     fn why_no_pool(&self, selector: &Selector) -> NoCell {
-        let open = || self.cells().filter(|cell| cell.standing == CellAvailability::Open);
+        let open = || self.cells().filter(|cell| cell.availability == CellAvailability::Open);
         let matches = |cell: &Bidder| self.state.matches(cell.incarnation.node, selector);
         let (kind, message) = match selector.is_empty() {
             _ if open().any(matches) => (Other, NO_ROOTFS.to_owned()),

@@ -34,7 +34,8 @@ struct Pool {
 impl Pools {
     /// Makes the pool of this work the current one. Builds it if it is not kept.
     pub(super) fn select(&mut self, state: &State, cells: &BTreeMap<NodeId, Bidder>, work: &AuctionWork) {
-        let (rootfs, selector) = (kind_of(&work.rootfs), &work.constraints.selector);
+        let rootfs = kind_of(&work.rootfs);
+        let selector = &work.constraints.selector;
         if let Some(place) =
             self.0.iter().rposition(|pool| *pool.rootfs == *rootfs && pool.selector == *selector)
         {
@@ -42,7 +43,9 @@ impl Pools {
         }
         let mut pool = Pool { rootfs: rootfs.into(), selector: selector.clone(), zones: BTreeMap::new() };
         if selector.is_empty() {
-            cells.values().for_each(|cell| pool.add(state, cell));
+            for cell in cells.values() {
+                pool.add(state, cell);
+            }
         } else {
             state
                 .matching(selector)
@@ -61,7 +64,9 @@ impl Pools {
     }
 
     pub(super) fn add(&mut self, state: &State, cell: &Bidder) {
-        self.0.iter_mut().for_each(|pool| pool.add(state, cell));
+        for pool in &mut self.0 {
+            pool.add(state, cell);
+        }
     }
 
     pub(super) fn remove(&mut self, cell: &Bidder) {
@@ -75,7 +80,8 @@ impl Pools {
 
     /// Follows a change of a cell's load.
     pub(super) fn reorder(&mut self, cell: &Bidder, before: u64) {
-        let (node, now) = (cell.incarnation.node, load(cell));
+        let node = cell.incarnation.node;
+        let now = load(cell);
         for nodes in self.0.iter_mut().filter_map(|pool| pool.zones.get_mut(&cell.zone)) {
             if nodes.remove(&(before, node)) {
                 nodes.insert((now, node));
@@ -87,7 +93,7 @@ impl Pools {
 impl Pool {
     fn add(&mut self, state: &State, cell: &Bidder) {
         let node = cell.incarnation.node;
-        if cell.standing == CellAvailability::Open
+        if cell.availability == CellAvailability::Open
             && cell.rootfs.provide(&self.rootfs)
             && state.matches(node, &self.selector)
         {

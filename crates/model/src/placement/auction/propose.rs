@@ -17,7 +17,9 @@ use crate::{
 
 /// The commands for a plan, in its order. `draw` returns a random UUID for each new instance.
 pub fn commands(outcomes: Vec<AuctionResult>, mut draw: impl FnMut() -> u128) -> Vec<Command> {
-    let (mut instances, mut tasks, mut commands) = (vec![], vec![], vec![]);
+    let mut instances = vec![];
+    let mut tasks = vec![];
+    let mut commands = vec![];
     for AuctionResult { item, result } in outcomes {
         match item {
             Item::Instance { key, tag } => instances.push((key, tag, result)),
@@ -25,7 +27,8 @@ pub fn commands(outcomes: Vec<AuctionResult>, mut draw: impl FnMut() -> u128) ->
         }
     }
     for batch in instances.chunks(PLACED_MAX) {
-        let (mut placements, mut failures) = (vec![], vec![]);
+        let mut placements = vec![];
+        let mut failures = vec![];
         for (key, tag, result) in batch.iter().cloned() {
             match result {
                 Ok(cell) => {
@@ -40,7 +43,8 @@ pub fn commands(outcomes: Vec<AuctionResult>, mut draw: impl FnMut() -> u128) ->
         commands.push(Command::Lrp(LrpCommand::Place(Box::new(AuctionResults { placements, failures }))));
     }
     for batch in tasks.chunks(PLACED_MAX) {
-        let (mut placements, mut failures) = (vec![], vec![]);
+        let mut placements = vec![];
+        let mut failures = vec![];
         for (guid, updated_at, result) in batch.iter().cloned() {
             match result {
                 Ok(cell) => placements.push(TaskPlacement { guid, updated_at, cell }),

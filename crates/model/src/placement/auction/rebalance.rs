@@ -32,7 +32,8 @@ pub struct Move {
 
 /// At most [`PLACED_MAX`] moves, of one LRP or of all. An LRP that is being updated or moved has none.
 pub fn rebalance(state: &State, only: Option<&ProcessGuid>) -> Vec<Move> {
-    let (mut auction, mut is_moving) = (Auction::of(state), BTreeMap::new());
+    let mut auction = Auction::of(state);
+    let mut is_moving = BTreeMap::new();
     let has_old_copy = |guid| state.lrps.groups_of(guid).any(|(_, group)| group.evacuating.is_some());
     let moves = candidates(state, only).into_iter().filter_map(|(key, tag, from)| {
         if *is_moving.entry(&key.guid).or_insert_with(|| has_old_copy(&key.guid)) {

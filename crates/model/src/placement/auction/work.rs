@@ -101,7 +101,9 @@ impl Auction {
     /// An auction of State that has counted the instances of the LRPs in this work.
     pub fn about(state: &State, work: &[AuctionWork]) -> Self {
         let mut auction = Self::of(state);
-        work.iter().for_each(|work| auction.count(work));
+        for work in work {
+            auction.count(work);
+        }
         auction
     }
 

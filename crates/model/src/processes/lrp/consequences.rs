@@ -28,12 +28,16 @@ struct AffectedPlaces {
 /// Appends their consequences to the events of a command. `state` does not include the events yet.
 pub(super) fn after(state: &State, at: Timestamp, events: Vec<LrpEvent>) -> Vec<LrpEvent> {
     let mut affected = AffectedPlaces::default();
-    events.iter().for_each(|event| affected.note(&state.lrps, event));
+    for event in &events {
+        affected.note(&state.lrps, event);
+    }
     if affected == AffectedPlaces::default() {
         return events;
     }
     let mut draft = LrpDraft::new(state, at);
-    events.into_iter().for_each(|event| draft.record(event));
+    for event in events {
+        draft.record(event);
+    }
     affected.settle(state, draft)
 }
 
@@ -85,11 +89,15 @@ impl AffectedPlaces {
     }
 
     fn settle(self, state: &State, mut draft: LrpDraft) -> Vec<LrpEvent> {
-        self.selectors.iter().for_each(|guid| system::follow_all(state, &mut draft, guid));
+        for guid in &self.selectors {
+            system::follow_all(state, &mut draft, guid);
+        }
         for (guid, nodes) in self.indexes {
             system::follow(state, &mut draft, &guid, nodes.into_iter());
         }
-        self.unmatched.into_iter().for_each(|node| evacuate_unmatched(state, &mut draft, node));
+        for node in self.unmatched {
+            evacuate_unmatched(state, &mut draft, node);
+        }
         draft.into_events()
     }
 }

@@ -100,7 +100,8 @@ fn to_evacuate(state: &State) -> impl Iterator<Item = ConvergenceStep> {
 /// The step for a record on a drained cell. During an update, the old copy of an index ends as soon as the
 /// new one is healthy. If its version is wanted again, it becomes the ordinary one first, and then moves.
 fn leave(state: &State, record: &KeyedRecord<'_>) -> Option<ConvergenceStep> {
-    let (lrps, key) = (&state.lrps, record.key);
+    let lrps = &state.lrps;
+    let key = record.key;
     let has_canaries = |rollout: &Arc<Rollout>| rollout.stage == RolloutStage::Canaries;
     if mutant!("canary-blocks-drain") && lrps.rollout(key.guid.as_str()).is_some_and(has_canaries) {
         return None;
@@ -236,9 +237,13 @@ pub(crate) fn begin_anew(state: &State, at: Timestamp, draw: u128) -> Vec<LrpEve
         let after = Arc::new(DesiredRecord { tag, ..(**before).clone() });
         draft.record(LrpEvent::DesiredChanged { before: before.clone(), after });
     }
-    state.lrps.stranded.keys().for_each(|key| stranded::forget(&mut draft, key));
+    for key in state.lrps.stranded.keys() {
+        stranded::forget(&mut draft, key);
+    }
     for (key, group) in state.lrps.groups() {
-        group.records().for_each(|(presence, _)| draft.replace(key, presence, draw));
+        for (presence, _) in group.records() {
+            draft.replace(key, presence, draw);
+        }
     }
     consequences::after(state, at, draft.into_events())
 }

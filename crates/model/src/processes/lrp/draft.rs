@@ -143,7 +143,8 @@ impl LrpDraft {
             after.placement_cause = None;
         }
         if after.instance().is_none() || after.is_idle() {
-            (after.attachment, after.prepared) = (None, None);
+            after.attachment = None;
+            after.prepared = None;
         }
         let after = Arc::new(after);
         self.record(LrpEvent::ActualChanged {
@@ -188,7 +189,8 @@ impl LrpDraft {
     /// Records that an instance is healthy. The evacuating one is no longer needed, unless an update keeps it
     /// for a while.
     pub(super) fn start(&mut self, key: &ActualKey, instance: InstanceKey, net: &Arc<NetInfo>) {
-        let (at, follows_address) = (self.at, self.allows(versions::V6));
+        let at = self.at;
+        let follows_address = self.allows(versions::V6);
         self.change(key, |actual| {
             actual.phase = InstancePhase::Running { instance, net: net.clone(), stopping: None };
             // The node may have restarted with another address.

@@ -139,7 +139,8 @@ fn update(state: &State, at: Timestamp, update: &UpdateDesired) -> LrpDecision {
     let UpdateDesired { guid, update, draw, if_tag } = update;
     let before = find(state, guid, *if_tag)?;
     let after = Arc::new(before.updated(update));
-    let (had, has) = (before.instances(), after.instances());
+    let had = before.instances();
+    let has = after.instances();
     check_instances(state, guid, &after.definition, had, has)?;
     if has > had {
         check_single(guid, &after.definition, has)?;

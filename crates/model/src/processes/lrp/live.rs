@@ -334,7 +334,8 @@ impl Lrps {
                 self.set_actual(key, *presence, Some(actual), sink);
             }
             LrpEvent::ActualChanged { key, presence, before, after } => {
-                let (from, to) = (&before.phase, &after.phase);
+                let from = &before.phase;
+                let to = &after.phase;
                 let is_healed = from == to && after.crash_count > before.crash_count;
                 assert!(is_healed || from.may_become(to), "record {key} went from {from:?} to {to:?}");
                 self.set_actual(key, *presence, Some(after), sink);
@@ -415,7 +416,8 @@ impl Lrps {
         }
         let Some(sink) = sink else { return };
         let definition = |desired: &Arc<DesiredRecord>| desired.definition.clone();
-        let (old, new) = (before.as_ref().map(definition), now.map(definition));
+        let old = before.as_ref().map(definition);
+        let new = now.map(definition);
         // The definition may be large, so it is encoded again only when an update has replaced it.
         let is_same = old.as_ref().zip(new.as_ref()).is_some_and(|(old, new)| Arc::ptr_eq(old, new));
         if !is_same {
@@ -455,7 +457,8 @@ impl Lrps {
             self.indexes.note_cell(cell, self.cells.get(&cell.node));
         }
         if let Some(sink) = sink {
-            let (old, new) = (before.as_deref().map(ActualRow::from), now.map(|now| ActualRow::from(&**now)));
+            let old = before.as_deref().map(ActualRow::from);
+            let new = now.map(|now| ActualRow::from(&**now));
             sink.replace_form(&actual_key(key, presence), old.as_ref(), new.as_ref());
         }
     }
@@ -464,7 +467,8 @@ impl Lrps {
         let before = set_or_remove(&mut self.stranded, key.clone(), now.cloned());
         self.indexes.note_stranded(key, before.as_ref(), now);
         if let Some(sink) = sink {
-            let (old, new) = (before.as_deref().map(ActualRow::from), now.map(|now| ActualRow::from(&**now)));
+            let old = before.as_deref().map(ActualRow::from);
+            let new = now.map(|now| ActualRow::from(&**now));
             sink.replace_form(&stranded_key(key), old.as_ref(), new.as_ref());
         }
     }
@@ -505,9 +509,13 @@ impl Lrps {
     /// Builds the indexes again from the records.
     pub(super) fn rebuild_indexes(&self) -> Indexes {
         let mut indexes = Indexes::default();
-        self.desired.values().for_each(|desired| indexes.add_desired(desired));
+        for desired in self.desired.values() {
+            indexes.add_desired(desired);
+        }
         for (key, group) in &self.actual {
-            group.records().for_each(|(presence, actual)| indexes.add(key, presence, actual));
+            for (presence, actual) in group.records() {
+                indexes.add(key, presence, actual);
+            }
         }
         for (guid, rollout) in self.rollouts.iter().filter(|(_, rollout)| rollout.is_active()) {
             let progress = RolloutCounts::of(rollout.wanted, self.groups_of(guid));
@@ -518,8 +526,12 @@ impl Lrps {
         }
         indexes.unavailable =
             self.cells().filter(|(_, cell)| !cell.is_available()).map(|(node, _)| node).collect();
-        self.stranded.iter().for_each(|(key, actual)| indexes.note_stranded(key, None, Some(actual)));
-        self.restarts.iter().for_each(|(node, restart)| indexes.note_restart(*node, Some(restart)));
+        for (key, actual) in &self.stranded {
+            indexes.note_stranded(key, None, Some(actual));
+        }
+        for (node, restart) in &self.restarts {
+            indexes.note_restart(*node, Some(restart));
+        }
         indexes
     }
 }

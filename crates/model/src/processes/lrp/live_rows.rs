@@ -85,7 +85,8 @@ impl Lrps {
                 self.cells.insert(node, Arc::new(rows::decode(key, value)?));
             }
             Some(Table::LrpVersion) => {
-                let (guid, number) = (guid(key, &mut parts)?, parts.u32()?);
+                let guid = guid(key, &mut parts)?;
+                let number = parts.u32()?;
                 parts.end()?;
                 self.versions.insert((guid, number), Arc::new(rows::decode(key, value)?));
             }
@@ -95,7 +96,8 @@ impl Lrps {
                 self.rollouts.insert(guid, Arc::new(rows::decode(key, value)?));
             }
             Some(Table::StrandedLrp) => {
-                let (guid, index) = (guid(key, &mut parts)?, parts.u32()?);
+                let guid = guid(key, &mut parts)?;
+                let index = parts.u32()?;
                 parts.end()?;
                 let row: ActualRow<ActualRecord> = rows::decode_form(key, value)?;
                 self.stranded.insert(ActualKey { guid, index }, Arc::new(row.into()));

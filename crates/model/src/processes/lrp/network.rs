@@ -115,7 +115,8 @@ pub fn all(lrps: &Lrps) -> impl Iterator<Item = (Arc<str>, Members)> {
 /// As [`members`], with at most [`PEERS_MAX`] instances of each name. Each worker gets another window of them, so
 /// that calls reach all.
 pub(crate) fn members_for(state: &State, network: &str, worker: NodeId) -> Members {
-    let (lrps, has_addresses) = (&state.lrps, addresses::are_known_to(state, worker));
+    let lrps = &state.lrps;
+    let has_addresses = addresses::are_known_to(state, worker);
     let has_tls = state.allows_on(worker, versions::V7);
     let as_known = |mut peer: Peer| {
         peer.tunnel_port.secret = peer.tunnel_port.secret.filter(|_| has_tls);
@@ -127,7 +128,8 @@ pub(crate) fn members_for(state: &State, network: &str, worker: NodeId) -> Membe
         let first = (offset % last.map_or(1, |(key, _)| u64::from(key.index) + 1)) as u32;
         let wrapped = lrps.groups_of(guid).take_while(|(key, _)| key.index < first);
         let groups = lrps.groups_from(ActualKey::new(guid, first)).chain(wrapped);
-        let (mut window, mut others) = (Vec::new(), Vec::new());
+        let mut window = Vec::new();
+        let mut others = Vec::new();
         let all = groups.flat_map(|(key, group)| peers(lrps, network, key, group));
         for peer in all.chain(last_resorts(lrps, network, guid)).filter_map(as_known) {
             if peer.is_serving() { &mut window } else { &mut others }.push(peer);

@@ -121,7 +121,8 @@ mod tests {
             ("80:1", "81:1", false),
         ];
         for (one, other, expected) in cases {
-            let (one, other): (Publish, Publish) = (one.parse().unwrap(), other.parse().unwrap());
+            let one: Publish = one.parse().unwrap();
+            let other: Publish = other.parse().unwrap();
             assert_eq!((one.collides_with(&other), other.collides_with(&one)), (expected, expected), "{one}");
         }
     }

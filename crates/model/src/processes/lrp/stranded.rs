@@ -103,7 +103,9 @@ pub(super) fn after(
         _ => return events,
     };
     let mut draft = LrpDraft::new(state, at);
-    events.into_iter().for_each(|event| draft.record(event));
+    for event in events {
+        draft.record(event);
+    }
     let Some(cell) = draft.lrps.cell_of(me).filter(|cell| !cell.silent).cloned() else {
         return draft.into_events();
     };
@@ -147,7 +149,9 @@ fn take_all(
 /// Gives an instance its record back. If its replacement is on its way, it serves as an evacuating copy until then.
 fn restore(state: &State, draft: &mut LrpDraft, cell: &Cell, key: &ActualKey, actual: &ActualRecord) {
     let mut used = draft.lrps.used(cell.incarnation);
-    state.tasks.on_node(cell.incarnation.node).for_each(|task| used.take(task.definition.needs()));
+    for task in state.tasks.on_node(cell.incarnation.node) {
+        used.take(task.definition.needs());
+    }
     used.take(actual.needs);
     if draft.actual(key, Presence::Evacuating).is_some() || !used.is_within(cell.capacity) {
         return;
@@ -159,8 +163,8 @@ fn restore(state: &State, draft: &mut LrpDraft, cell: &Cell, key: &ActualKey, ac
     let Some(next) = draft.actual(key, Presence::Ordinary).filter(is_open) else { return };
     // The record of the index is new, and each of its changes raises the tag. So this number is new too.
     let draw = next.tag.epoch.wrapping_add(next.tag.index.into()) ^ actual.tag.epoch;
-    let (mut actual, has_address) =
-        (actual.adopted_by(cell.incarnation), !draft.lrps.is_address_taken(actual));
+    let has_address = !draft.lrps.is_address_taken(actual);
+    let mut actual = actual.adopted_by(cell.incarnation);
     // Its replacement usually gets the same address. Callers still reach it by the name of its LRP.
     actual.attachment.take_if(|_| !has_address);
     if matches!(next.phase, InstancePhase::Claimed { .. }) {

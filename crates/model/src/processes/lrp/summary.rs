@@ -37,8 +37,10 @@ impl Lrps {
         }
         let start_timeout = Duration::from_secs(desired.definition.start_timeout_secs.into());
         let starts_within = STARTS_WITHIN.max(start_timeout);
-        let (mut summary, mut late) = (Summary::default(), None);
-        let (mut crashed, mut unplaced) = (None, None);
+        let mut summary = Summary::default();
+        let mut late = None;
+        let mut crashed = None;
+        let mut unplaced = None;
         for (key, group) in self.desired_groups(desired) {
             let Some((presence, actual)) = group.resolved(None) else { continue };
             let record = KeyedRecord { key, presence, actual };

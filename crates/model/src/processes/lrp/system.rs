@@ -28,7 +28,8 @@ pub(super) fn follow(
     nodes: impl Iterator<Item = NodeId>,
 ) {
     let Some(before) = draft.lrps.desired(guid.as_str()).cloned() else { return };
-    let (mut missing, mut surplus) = (vec![], vec![]);
+    let mut missing = vec![];
+    let mut surplus = vec![];
     for key in nodes.filter_map(|node| Some(ActualKey::new(guid, u32::try_from(node.0).ok()?))) {
         match (belongs(state, draft, &before, &key), draft.lrps.is_desired(&key)) {
             // A retired instance has to end before its index begins again.
@@ -45,10 +46,14 @@ pub(super) fn follow(
     sometimes!("a system LRP leaves a cell", !surplus.is_empty());
     // Each pass raises the tag, so this number is new.
     let draw = before.tag.epoch.wrapping_add(before.tag.index.into());
-    surplus.iter().for_each(|key| retire(state, draft, key));
+    for key in &surplus {
+        retire(state, draft, key);
+    }
     recount(draft, before.clone(), before.instances() as usize + missing.len() - surplus.len());
     rollout::scaled(draft, guid);
-    missing.iter().for_each(|key| draft.create(key, None, draw));
+    for key in &missing {
+        draft.create(key, None, draw);
+    }
 }
 
 /// Follows a new LRP or selector on all cells. A new LRP counts the records of an earlier one with its guid,
@@ -98,7 +103,8 @@ pub(super) fn readmit_proxy(state: &State, draft: &mut LrpDraft, key: &ActualKey
 }
 
 fn retire(state: &State, draft: &mut LrpDraft, key: &ActualKey) {
-    let (presence, cause) = (Presence::Ordinary, StopCause::Retired);
+    let presence = Presence::Ordinary;
+    let cause = StopCause::Retired;
     // During an update, the old copy may be the only one that serves.
     stranded::keep(state, draft, key, Presence::Evacuating);
     match draft.actual(key, presence).filter(|actual| draft.lrps.is_hosted(actual)) {

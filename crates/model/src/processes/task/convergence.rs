@@ -56,7 +56,8 @@ pub fn steps(state: &State, at: Timestamp) -> impl Iterator<Item = TaskConvergen
 }
 
 pub fn next_due(state: &State) -> Option<Timestamp> {
-    let (indexes, from) = (&state.tasks.indexes, state.waits_from()?);
+    let indexes = &state.tasks.indexes;
+    let from = state.waits_from()?;
     let ages =
         [(&indexes.pending, STARTED_WITHIN), (&indexes.done, KEPT_FOR), (&indexes.resolving, CALLED_WITHIN)];
     let due = |since: Timestamp, age| since.max(from).after(age);
@@ -78,7 +79,9 @@ fn due<'a>(
 pub(crate) fn fail_running(state: &State, at: Timestamp) -> Vec<TaskEvent> {
     let mut draft = TaskDraft::new(state, at);
     let running = state.tasks.iter().filter(|task| matches!(task.phase, TaskPhase::Running { .. }));
-    running.for_each(|task| draft.fail(task, &CELL_LOST.into()));
+    for task in running {
+        draft.fail(task, &CELL_LOST.into());
+    }
     draft.into_events()
 }
 

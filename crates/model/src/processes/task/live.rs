@@ -267,7 +267,8 @@ impl Tasks {
         match event {
             TaskEvent::Created(task) => self.set(&task.guid, Some(task), sink),
             TaskEvent::Changed { before, after } => {
-                let (from, to) = (&before.phase, &after.phase);
+                let from = &before.phase;
+                let to = &after.phase;
                 assert!(from.may_become(to), "task {} went from {from:?} to {to:?}", after.guid);
                 self.set(&after.guid, Some(after), sink);
             }
@@ -303,8 +304,10 @@ mod tests {
 
     #[test]
     fn all_programs_know_a_task_by_the_same_number() {
-        let (created_at, updated_at) = (Timestamp(7), Timestamp(9));
-        let (guid, definition) = ("backup".parse().unwrap(), Arc::default());
+        let created_at = Timestamp(7);
+        let updated_at = Timestamp(9);
+        let guid = "backup".parse().unwrap();
+        let definition = Arc::default();
         let task = Task { guid, definition, created_at, updated_at, phase: TaskPhase::Pending };
         assert_eq!(task.instance_guid(), 0x0655_9f27_042d_3d51_0014_d7c6_a4a2_0cc7);
     }

@@ -15,7 +15,8 @@ use crate::{
 pub(super) fn replace(guid: &Guid, before: Option<&Task>, now: Option<&Task>, sink: &mut RowSink) {
     if before.is_some() != now.is_some() {
         let definition = |task: &'_ Task| task.definition.clone();
-        let (old, new) = (before.map(definition), now.map(definition));
+        let old = before.map(definition);
+        let new = now.map(definition);
         sink.replace(&definition_key(guid), old.as_deref(), new.as_deref());
     }
     sink.replace(&task_key(guid), before.map(Task::row).as_ref(), now.map(Task::row).as_ref());
@@ -23,7 +24,9 @@ pub(super) fn replace(guid: &Guid, before: Option<&Task>, now: Option<&Task>, si
 
 impl Tasks {
     pub(crate) fn dump(&self, sink: &mut RowSink) {
-        self.iter().for_each(|task| replace(&task.guid, None, Some(task), sink));
+        for task in self.iter() {
+            replace(&task.guid, None, Some(task), sink);
+        }
     }
 
     /// Loads one row. Rows come in key order, so definitions come first.
@@ -57,7 +60,9 @@ impl Tasks {
     /// Builds the indexes again from the tasks.
     pub(super) fn rebuild_indexes(&self) -> Indexes {
         let mut indexes = Indexes::default();
-        self.iter().for_each(|task| indexes.add(task));
+        for task in self.iter() {
+            indexes.add(task);
+        }
         indexes
     }
 }

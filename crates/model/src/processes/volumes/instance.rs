@@ -44,7 +44,8 @@ fn attached_with(volumes: &Volumes, prefix: String) -> impl Iterator<Item = (&Vo
 pub fn home(state: &State, key: &ActualKey, definition: &Definition) -> Option<NodeId> {
     let (_, volume) =
         attached(&state.volumes, key).filter(|(_, it)| it.was_used && state.allows(versions::V6))?;
-    let (node, record) = (volume.node, state.record(volume.node)?);
+    let node = volume.node;
+    let record = state.record(volume.node)?;
     let is_released = record.draining
         || state.is_leaving(node)
         || state.is_gone(node)
@@ -105,10 +106,12 @@ pub fn in_use<'a>(
 
 /// The definition as a cell runs it: each kept path is a directory or a file in the volume.
 pub fn mounted(definition: &Definition, volume: &VolumeName) -> Arc<Definition> {
-    let (mut mounted, mut extras) = (definition.clone(), definition.sandbox.to_extras());
+    let mut mounted = definition.clone();
+    let mut extras = definition.sandbox.to_extras();
     for path in definition.sandbox.kept_paths() {
         let options = extras.paths.entry(path.to_owned()).or_default();
-        (options.subpath, options.mount) = (subpath(path), String::new());
+        options.subpath = subpath(path);
+        options.mount = String::new();
         let source = MountOrigin::Volume(volume.clone());
         mounted.sandbox.volumes.push(Mount { source, path: path.into(), read_only: false });
     }
@@ -133,7 +136,8 @@ pub(crate) fn follow(state: &State, event: &Event) -> Vec<VolumeEvent> {
 
 /// At the limit of volumes, the cell finds none, and reports a crash.
 fn attach(state: &State, key: &ActualKey, node: NodeId) -> Vec<VolumeEvent> {
-    let (volumes, revision) = (&state.volumes, state.index());
+    let volumes = &state.volumes;
+    let revision = state.index();
     let old = attached(volumes, key);
     if old.is_some_and(|(_, old)| old.node == node) || volumes.by_name.len() >= VOLUMES_MAX {
         return Vec::new();

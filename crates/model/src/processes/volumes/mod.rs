@@ -178,7 +178,9 @@ impl Volumes {
     }
 
     pub(crate) fn dump(&self, sink: &mut RowSink) {
-        self.iter().for_each(|(name, volume)| sink.replace(&key(name), None, Some(volume)));
+        for (name, volume) in self.iter() {
+            sink.replace(&key(name), None, Some(volume));
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{descendants, lifetime, request, terms, tries::results};
+use super::{descendants, lifetime, policy, request, tries::results};
 use crate::{
     blobs::BlobId,
     ids::{JobId, RequestId, TryNo},
@@ -89,12 +89,13 @@ pub fn artifacts(
 
 impl Search<'_> {
     fn visit(&mut self, id: RequestId, visit: &Visit) -> Result<(), LoadError> {
-        let terms = terms(self.state, self.rows, id)?;
-        let Some(frame) = terms.frame.as_ref().filter(|frame| may_have_artifacts(frame)) else {
+        let policy = policy(self.state, self.rows, id)?;
+        let Some(frame) = policy.frame.as_ref().filter(|frame| may_have_artifacts(frame)) else {
             return Ok(());
         };
         let Some(detail) = request(self.state, self.rows, id)? else { return Ok(()) };
-        let (chain, root) = (&detail.created.chain, terms.parent.map_or(id, |parent| parent.root));
+        let chain = &detail.created.chain;
+        let root = policy.parent.map_or(id, |parent| parent.root);
         let children = match self.children.entry(root) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => {
@@ -107,7 +108,7 @@ impl Search<'_> {
         let mut kept = BTreeSet::new();
         for (place, last) in chain.places().zip(&detail.jobs).filter(|(job, _)| visit.counts(frame, *job)) {
             let (Some(step), job) = (frame.step(place), chain.job(place).id) else { continue };
-            kept.extend(terms.keeps(place).then_some(place));
+            kept.extend(policy.keeps(place).then_some(place));
             for try_no in (1..=last.try_no.0).map(TryNo) {
                 let inner = visit.inside(frame, place, (try_no < last.try_no).then_some(try_no));
                 let row = tries.get(&(job, try_no));
@@ -127,7 +128,7 @@ impl Search<'_> {
                 self.left.extend(children.get(&(job, try_no)).map(|child| (*child, inner)));
             }
         }
-        if let Some(retry_of) = terms.retry_of.as_ref().filter(|_| !kept.is_empty()) {
+        if let Some(retry_of) = policy.retry_of.as_ref().filter(|_| !kept.is_empty()) {
             self.left
                 .push((retry_of.request, Visit { kept_by: Some((frame.clone(), kept)), ..visit.clone() }));
         }
@@ -148,7 +149,8 @@ impl Visit {
 
     /// The way into a try of a job. `earlier` is its number, unless it is the last one.
     fn inside(&self, frame: &Frame, job: JobPlace, earlier: Option<TryNo>) -> Self {
-        let (mut prefix, mut suffix) = (self.prefix.clone(), self.suffix.clone());
+        let mut prefix = self.prefix.clone();
+        let mut suffix = self.suffix.clone();
         let call = frame.step(job).filter(|step| matches!(step.action, Action::Request { .. }));
         prefix.extend(call.filter(|step| step.each.is_none()).map(|step| format!("{}.", step.name)));
         if let Some(item) = frame.item(job).filter(|_| matches!(frame.shape, FrameShape::Each { .. })) {

@@ -39,7 +39,7 @@ pub fn requests_by_id(
         state
             .requests
             .with_ids(ids)
-            .filter(|live| live.terms.parent.is_none())
+            .filter(|live| live.policy.parent.is_none())
             .take(limit)
             .map(LiveRequest::summary),
     );

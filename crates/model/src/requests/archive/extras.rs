@@ -15,9 +15,9 @@ use crate::{
     requests::{
         FinishedDataRow, FinishedTermsRow,
         build::request_retry::ArchivedRequest,
+        policy::{JobData, RequestPolicy},
         retries_key,
         run::{approval::ApprovalRecord, control::Control},
-        terms::{JobData, RequestPolicy},
     },
 };
 
@@ -25,7 +25,7 @@ use crate::{
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Extras {
     /// Its timeouts, its growing waits, and the request that it retries.
-    pub terms: Arc<RequestPolicy>,
+    pub policy: Arc<RequestPolicy>,
     /// Whether it is paused, or was when it ended, and whether it timed out.
     pub control: Control,
     /// The decisions on its approvals, by job and then by try.
@@ -39,17 +39,17 @@ const RETRIED_BY_MAX: usize = 100;
 /// Empty for an unknown request.
 pub fn extras(state: &State, rows: &dyn RowReader, id: RequestId) -> Result<Extras, LoadError> {
     let read = |id| match state.requests.get(&id) {
-        Some(live) => Ok(FinishedTermsRow { terms: live.terms.clone(), control: live.control.clone() }),
+        Some(live) => Ok(FinishedTermsRow { policy: live.policy.clone(), control: live.control.clone() }),
         None => get(rows, Table::FinishedTerms, id).map(Option::unwrap_or_default),
     };
-    let FinishedTermsRow { terms, mut control } = read(id)?;
-    let members = if terms.frame.is_some() { super::family::members(rows, id)? } else { vec![id] };
+    let FinishedTermsRow { policy, mut control } = read(id)?;
+    let members = if policy.frame.is_some() { super::family::members(rows, id)? } else { vec![id] };
     // With `finally`, the first child has the timeout.
-    if let Some(guarded) = members.get(1).filter(|_| terms.request_timeout() != terms.timeout.as_ref()) {
+    if let Some(guarded) = members.get(1).filter(|_| policy.request_timeout() != policy.timeout.as_ref()) {
         control.timed_out_at = read(*guarded)?.control.timed_out_at;
     }
     let decided = members.into_iter().map(|member| decisions(rows, member)).collect::<Result<Vec<_>, _>>()?;
-    Ok(Extras { terms, control, decisions: decided.concat(), retried_by: retried_by(rows, id)? })
+    Ok(Extras { policy, control, decisions: decided.concat(), retried_by: retried_by(rows, id)? })
 }
 
 /// The newest retries of a finished request, by id. An id begins with the time of creation.
@@ -76,17 +76,17 @@ pub(super) fn decisions(
 /// A finished request with everything that a retry of it needs.
 pub fn finished_for_retry(rows: &dyn RowReader, id: RequestId) -> Result<Option<ArchivedRequest>, LoadError> {
     let Some(detail) = finished_request(rows, id)? else { return Ok(None) };
-    let FinishedTermsRow { terms, .. } = get(rows, Table::FinishedTerms, id)?.unwrap_or_default();
+    let FinishedTermsRow { policy, .. } = get(rows, Table::FinishedTerms, id)?.unwrap_or_default();
     let data: Option<FinishedDataRow> = get(rows, Table::FinishedData, id)?;
     let data = data.unwrap_or_else(|| FinishedDataRow::Kept(JobData::default()));
-    let ends = super::family::ends(rows, &detail, &terms)?;
-    Ok(Some(ArchivedRequest { detail, terms, data, ends }))
+    let ends = super::family::ends(rows, &detail, &policy)?;
+    Ok(Some(ArchivedRequest { detail, policy, data, ends }))
 }
 
-/// The terms of a request, live or finished; empty for an unknown one.
-pub fn terms(state: &State, rows: &dyn RowReader, id: RequestId) -> Result<Arc<RequestPolicy>, LoadError> {
+/// The policy of a request, live or finished; empty for an unknown one.
+pub fn policy(state: &State, rows: &dyn RowReader, id: RequestId) -> Result<Arc<RequestPolicy>, LoadError> {
     match state.requests.get(&id) {
-        Some(live) => Ok(live.terms.clone()),
-        None => Ok(get::<FinishedTermsRow>(rows, Table::FinishedTerms, id)?.unwrap_or_default().terms),
+        Some(live) => Ok(live.policy.clone()),
+        None => Ok(get::<FinishedTermsRow>(rows, Table::FinishedTerms, id)?.unwrap_or_default().policy),
     }
 }

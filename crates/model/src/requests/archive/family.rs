@@ -17,9 +17,9 @@ use crate::{
         },
         finished_key,
         job::JobState,
+        policy::{RequestPolicy, StepEnds},
         request::LiveRequest,
         steps::{FrameShape, Workspace},
-        terms::{RequestPolicy, StepEnds},
         view::RequestDetail,
     },
 };
@@ -59,7 +59,7 @@ pub struct EarlierChildren<'a> {
     found: BTreeMap<JobPlace, RequestId>,
     /// The next request to read.
     retried: Option<RequestId>,
-    /// The terms of the last request that was read.
+    /// The policy of the last request that was read.
     oldest: Option<Arc<RequestPolicy>>,
     /// Whether retention has removed the next one.
     is_incomplete: bool,
@@ -72,18 +72,19 @@ impl<'a> EarlierChildren<'a> {
 
     pub fn get(&mut self, job: JobPlace) -> Result<Option<ArchivedRequest>, LoadError> {
         while let Some(retried) = self.retried.take_if(|_| !self.found.contains_key(&job)) {
-            let Some((detail, terms)) = finished_with_terms(self.rows, retried)? else {
+            let Some((detail, policy)) = finished_with_policy(self.rows, retried)? else {
                 self.is_incomplete = true;
                 break;
             };
             // All steps of a workspace run again from their beginning.
-            if has_workspace(&terms) {
+            if has_workspace(&policy) {
                 break;
             }
-            let mut older = children(&detail, &newest_children(self.rows, retried, &terms)?);
+            let mut older = children(&detail, &newest_children(self.rows, retried, &policy)?);
             older.append(&mut self.found);
-            (self.found, self.retried) = (older, terms.retry_of.as_ref().map(|of| of.request));
-            self.oldest = Some(terms);
+            self.found = older;
+            self.retried = policy.retry_of.as_ref().map(|of| of.request);
+            self.oldest = Some(policy);
         }
         self.found.get(&job).map_or(Ok(None), |child| finished_for_retry(self.rows, *child))
     }
@@ -91,7 +92,8 @@ impl<'a> EarlierChildren<'a> {
     /// Whether a job for which `get` has found nothing can have had a child that retention has removed. A job has run
     /// only if all jobs before it were complete, and then the next retry has kept those.
     fn may_have_lost(&self, live: &LiveRequest, job: JobPlace) -> bool {
-        let (chain, next) = (live.chain(), self.oldest.as_ref().unwrap_or(&live.terms));
+        let chain = live.chain();
+        let next = self.oldest.as_ref().unwrap_or(&live.policy);
         let mut parents = chain.places().filter(|parent| chain.job(*parent).successors.contains(&job));
         self.found.contains_key(&job) || self.is_incomplete && parents.all(|parent| next.keeps(parent))
     }
@@ -116,7 +118,7 @@ pub fn retry_of_child(
     (live, job): (&LiveRequest, JobPlace),
     built: &BuiltRequest,
 ) -> Result<Option<RequestRetry>, ChildRetryError> {
-    let Some(retry_of) = &live.terms.retry_of else { return Ok(None) };
+    let Some(retry_of) = &live.policy.retry_of else { return Ok(None) };
     let mut earlier = EarlierChildren::of(rows, retry_of.request);
     match earlier.get(job)? {
         Some(child) => Ok(child.retry_as(built)),
@@ -129,39 +131,40 @@ pub fn retry_of_child(
 
 /// `finally` and the steps of a workspace run again in any case.
 fn may_keep_steps(parent: &LiveRequest, child: &BuiltRequest) -> bool {
-    !has_workspace(&parent.terms)
-        && match child.terms.frame.as_ref().map(|frame| &frame.shape) {
+    !has_workspace(&parent.policy)
+        && match child.policy.frame.as_ref().map(|frame| &frame.shape) {
             Some(FrameShape::Finally) => false,
             Some(FrameShape::Guarded) => true,
-            _ => !has_workspace(&child.terms),
+            _ => !has_workspace(&child.policy),
         }
 }
 
-fn has_workspace(terms: &RequestPolicy) -> bool {
-    terms.frame.as_ref().is_some_and(|frame| frame.workspace != Workspace::None)
+fn has_workspace(policy: &RequestPolicy) -> bool {
+    policy.frame.as_ref().is_some_and(|frame| frame.workspace != Workspace::None)
 }
 
 /// The ends of the complete steps of a finished request, and of the steps in their groups.
 pub(super) fn ends(
     rows: &dyn RowReader,
     detail: &RequestDetail,
-    terms: &RequestPolicy,
+    policy: &RequestPolicy,
 ) -> Result<BTreeMap<JobPlace, StepEnds>, LoadError> {
-    let has_groups = terms.frame.iter().flat_map(|frame| &frame.steps).any(|step| !step.inner().is_empty());
-    let newest = if has_groups { newest_children(rows, detail.summary.id, terms)? } else { BTreeMap::new() };
-    all_ends(rows, detail, terms, &newest, |state| state == JobState::Complete)
+    let has_groups = policy.frame.iter().flat_map(|frame| &frame.steps).any(|step| !step.inner().is_empty());
+    let newest = if has_groups { newest_children(rows, detail.summary.id, policy)? } else { BTreeMap::new() };
+    all_ends(rows, detail, policy, &newest, |state| state == JobState::Complete)
 }
 
 fn all_ends(
     rows: &dyn RowReader,
     detail: &RequestDetail,
-    terms: &RequestPolicy,
+    policy: &RequestPolicy,
     newest: &BTreeMap<JobId, RequestId>,
     is_wanted: fn(JobState) -> bool,
 ) -> Result<BTreeMap<JobPlace, StepEnds>, LoadError> {
-    let mut ends = terms.retry_of.as_ref().map(|of| of.ends.clone()).unwrap_or_default();
-    let Some(frame) = &terms.frame else { return Ok(ends) };
-    let (chain, children) = (&detail.created.chain, children(detail, newest));
+    let mut ends = policy.retry_of.as_ref().map(|of| of.ends.clone()).unwrap_or_default();
+    let Some(frame) = &policy.frame else { return Ok(ends) };
+    let chain = &detail.created.chain;
+    let children = children(detail, newest);
     for (place, job) in chain.places().zip(&detail.jobs).filter(|(_, job)| is_wanted(job.state)) {
         let Some(step) = frame.step(place) else { continue };
         let mut own = StepEnds::new();
@@ -169,9 +172,9 @@ fn all_ends(
             (job.state != JobState::Complete || job.mark.is_some()).then(|| (step.name.clone(), *job)),
         );
         if let Some(child) = children.get(&place).filter(|_| step.each.is_none() && !step.inner().is_empty())
-            && let Some((detail, terms)) = finished_with_terms(rows, *child)?
+            && let Some((detail, policy)) = finished_with_policy(rows, *child)?
         {
-            own.extend(all_ends(rows, &detail, &terms, newest, |_| true)?.into_values().flatten());
+            own.extend(all_ends(rows, &detail, &policy, newest, |_| true)?.into_values().flatten());
         }
         ends.extend((!own.is_empty()).then_some((place, own)));
     }
@@ -182,9 +185,9 @@ fn all_ends(
 fn newest_children(
     rows: &dyn RowReader,
     request: RequestId,
-    terms: &RequestPolicy,
+    policy: &RequestPolicy,
 ) -> Result<BTreeMap<JobId, RequestId>, LoadError> {
-    let all = descendants(rows, terms.parent.map_or(request, |parent| parent.root))?;
+    let all = descendants(rows, policy.parent.map_or(request, |parent| parent.root))?;
     Ok(all.into_iter().map(|child| (child.job, child.id)).collect())
 }
 
@@ -193,12 +196,12 @@ fn children(parent: &RequestDetail, newest: &BTreeMap<JobId, RequestId>) -> BTre
     chain.places().filter_map(|job| Some((job, *newest.get(&chain.job(job).id)?))).collect()
 }
 
-fn finished_with_terms(
+fn finished_with_policy(
     rows: &dyn RowReader,
     id: RequestId,
 ) -> Result<Option<(RequestDetail, Arc<RequestPolicy>)>, LoadError> {
-    let FinishedTermsRow { terms, .. } = get(rows, Table::FinishedTerms, id)?.unwrap_or_default();
-    Ok(finished_request(rows, id)?.map(|detail| (detail, terms)))
+    let FinishedTermsRow { policy, .. } = get(rows, Table::FinishedTerms, id)?.unwrap_or_default();
+    Ok(finished_request(rows, id)?.map(|detail| (detail, policy)))
 }
 
 /// The keys of at most `limit` rows of a root's descendants, in an order in which they can be removed.

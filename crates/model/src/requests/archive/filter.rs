@@ -8,8 +8,8 @@ use crate::{
     requests::{
         ArgTerm, Index, LENGTH_CLASSES, WantedFingerprint,
         command::RequestArg,
+        policy::RequestPolicy,
         request::{LiveRequest, RequestState},
-        terms::RequestPolicy,
     },
     time::Timestamp,
 };
@@ -41,18 +41,18 @@ impl Filter {
     /// Whether it matches a live request at or after its first place.
     pub(super) fn matches_live(&self, live: &LiveRequest) -> bool {
         let created = &live.created;
-        live.terms.parent.is_none()
+        live.policy.parent.is_none()
             && self.request_type.as_deref().is_none_or(|wanted| wanted == &*created.request_type)
             && self.user.as_deref().is_none_or(|wanted| wanted.to_lowercase() == created.user.to_lowercase())
             && (self.states.is_empty() || self.states.contains(&live.state()))
             && self.matches_args(&created.args)
-            && self.matches_project(&live.terms)
+            && self.matches_project(&live.policy)
     }
 
-    pub(super) fn matches_project(&self, terms: &RequestPolicy) -> bool {
+    pub(super) fn matches_project(&self, policy: &RequestPolicy) -> bool {
         self.projects
             .as_ref()
-            .is_none_or(|wanted| terms.project.as_ref().is_some_and(|own| wanted.contains(own)))
+            .is_none_or(|wanted| policy.project.as_ref().is_some_and(|own| wanted.contains(own)))
     }
 
     /// Whether it matches a request with these args.

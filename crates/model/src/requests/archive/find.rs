@@ -61,12 +61,14 @@ pub fn find(
     };
     mutant!("list-cursor-inclusive", first = page.after.or(first));
     let Some(first) = first else { return Ok(FindResult::default()) };
-    let (rows, fingerprint) = (MeteredRows::new(rows, rows_max), filter.fingerprint());
+    let rows = MeteredRows::new(rows, rows_max);
+    let fingerprint = filter.fingerprint();
     let list = filter.finished(Indexes { rows: &rows, fingerprint: &fingerprint });
     let live = state.requests.newest_first_from(first).filter(|live| filter.matches_live(live));
     let finished = FinishedMatches { rows: &rows, filter, list, from: Some(first) };
     let mut merged = merge(live, finished);
-    let (mut requests, mut rest) = (Vec::new(), page);
+    let mut requests = Vec::new();
+    let mut rest = page;
     // Nothing after the limit is searched.
     while rest.limit != Some(0) {
         if rest != page && rows.is_spent() {
@@ -169,7 +171,7 @@ fn is_match(rows: &dyn RowReader, filter: &Filter, candidate: Candidate) -> Resu
         return Ok(true);
     }
     let row: Option<FinishedTermsRow> = get(rows, Table::FinishedTerms, id)?;
-    Ok(row.is_some_and(|row| filter.matches_project(&row.terms)))
+    Ok(row.is_some_and(|row| filter.matches_project(&row.policy)))
 }
 
 /// Live and finished requests as one list.
@@ -177,7 +179,8 @@ fn merge<'a>(
     live: impl Iterator<Item = &'a LiveRequest>,
     finished: FinishedMatches<'a>,
 ) -> impl Iterator<Item = Result<ListEntry<'a>, LoadError>> {
-    let (mut live, mut finished) = (live.peekable(), finished.peekable());
+    let mut live = live.peekable();
+    let mut finished = finished.peekable();
     iter::from_fn(move || {
         let is_live_first = match (live.peek(), finished.peek()) {
             (Some(live), Some(Ok(ListEntry::Finished(place) | ListEntry::Unread(place)))) => {

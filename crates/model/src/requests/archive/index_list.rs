@@ -174,7 +174,9 @@ mod tests {
 
     /// The rows of the next page after calls that moved forward by these steps.
     fn after(pace: &mut PageSizer, steps: &[usize]) -> usize {
-        steps.iter().for_each(|rows| pace.pass(*rows));
+        for rows in steps {
+            pace.pass(*rows);
+        }
         pace.next_page()
     }
 

@@ -32,7 +32,7 @@ pub(crate) use self::trim::trim;
 pub use self::{
     artifacts::{Artifact, artifacts},
     by_id::{is_retried, requests_by_id},
-    extras::{Extras, extras, finished_for_retry, terms},
+    extras::{Extras, extras, finished_for_retry, policy},
     family::{ChildRetryError, EarlierChildren, descendants, holder, retry_of_child},
     filter::Filter,
     find::{FIND_ROWS_MAX, FindResult, Page, find, requests},
@@ -95,7 +95,8 @@ pub struct JobLog {
 
 pub fn finished_request(rows: &dyn RowReader, id: RequestId) -> Result<Option<RequestDetail>, LoadError> {
     let Some(row) = finished_row(rows, id)? else { return Ok(None) };
-    let (created, jobs) = (created(rows, id)?, finished_jobs(rows, id)?);
+    let created = created(rows, id)?;
+    let jobs = finished_jobs(rows, id)?;
     Ok(Some(RequestDetail { summary: summary(id, row), created: Arc::new(created), jobs }))
 }
 
@@ -242,7 +243,8 @@ fn rows_by_try<V: DeserializeOwned>(
 fn try_of_key(key: &[u8]) -> Result<(JobId, TryNo), LoadError> {
     let mut parts = KeyReader::new(key);
     let _request: [u8; 12] = parts.fixed()?;
-    let (job, try_no) = (JobId(parts.fixed()?), TryNo(parts.u32()?));
+    let job = JobId(parts.fixed()?);
+    let try_no = TryNo(parts.u32()?);
     parts.end()?;
     Ok((job, try_no))
 }

@@ -67,7 +67,9 @@ impl Archive {
     }
 
     pub(crate) fn evolve_trimmed(&mut self, trimmed: &TrimRequests, sink: &mut RowSink) {
-        trimmed.children.iter().for_each(|key| sink.remove_archived(&Key::of_bytes(key)));
+        for key in &trimmed.children {
+            sink.remove_archived(&Key::of_bytes(key));
+        }
         for (number, whole) in (self.first..).zip(&trimmed.whole) {
             whole.remove(sink);
             remove_number(number, sink);

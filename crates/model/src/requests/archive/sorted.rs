@@ -48,7 +48,8 @@ impl SortedList<'_> {
 }
 
 fn seek_any(lists: &mut [SortedList<'_>], from: ArchiveCursor) -> Result<SeekResult, LoadError> {
-    let (mut first, mut not_before): (Option<Candidate>, Option<ArchiveCursor>) = (None, None);
+    let mut first: Option<Candidate> = None;
+    let mut not_before: Option<ArchiveCursor> = None;
     for list in lists {
         match list.seek(from)? {
             SeekResult::Nothing => {}

@@ -1,7 +1,7 @@
 //! Finds the later run that has taken the place of a request. A failure then needs no attention, and an approval might
 //! bring back an older version.
 
-use super::{Filter, Page, created_head, extras, find, terms};
+use super::{Filter, Page, created_head, extras, find, policy};
 use crate::{
     ids::RequestId,
     machine::{
@@ -9,7 +9,8 @@ use crate::{
         state::State,
     },
     requests::{
-        command::RequestArg, json::JsonMap, request::RequestState, terms::RequestPolicy, view::RequestSummary,
+        command::RequestArg, json::JsonMap, policy::RequestPolicy, request::RequestState,
+        view::RequestSummary,
     },
 };
 
@@ -44,7 +45,9 @@ pub fn superseded_by(
         Some(live) => Ok(Some(live.created.args.to_vec())),
         None => created_head(rows, id).map(|head| head.map(|head| head.args.to_vec())),
     };
-    let (own, Some(own_args)) = (terms(state, rows, request.id)?, args(request.id)?) else { return Ok(None) };
+    let (own, Some(own_args)) = (policy(state, rows, request.id)?, args(request.id)?) else {
+        return Ok(None);
+    };
     let group = |of: &RequestPolicy| {
         of.limit.clone().filter(|limit| limit.supersede.is_some()).map(|limit| limit.name)
     };
@@ -65,7 +68,7 @@ pub fn superseded_by(
         (of.project.clone(), of.frame.as_ref().is_some_and(|it| it.is_ad_hoc), group(of))
     };
     for later in found.requests.iter().filter(|later| later.created_at > since) {
-        let other = terms(state, rows, later.id)?;
+        let other = policy(state, rows, later.id)?;
         if source(&other) == source(&own)
             && (!is_awaiting || other.scheduled_at(later.created_at) > since)
             && (group(&own).is_some()

@@ -81,7 +81,8 @@ pub fn origin_of_try(
 
 /// Whether a request or a child is live, or the archive still has one of its tries.
 pub fn has_tries(state: &State, rows: &dyn RowReader, id: RequestId) -> bool {
-    let (prefix, is_live) = (finished_key(Table::Try, id), state.requests.get(&id).is_some());
+    let prefix = finished_key(Table::Try, id);
+    let is_live = state.requests.get(&id).is_some();
     mutant!("finished-log-pruned", return is_live);
     is_live || !rows.scan(&prefix, &prefix.clone().end(), 1).is_empty()
 }

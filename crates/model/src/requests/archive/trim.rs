@@ -51,7 +51,8 @@ pub struct TrimmedRequest {
     /// Its remaining logs, by job and then by try.
     pub logs: Vec<TrimmedLog>,
     /// Whether it has a row of parts that Spin Cycle does not have.
-    pub has_terms: bool,
+    #[serde(rename = "has_terms")]
+    pub has_policy: bool,
     /// Whether it has a row of job data, or of its size.
     pub has_data: bool,
     /// The request that it retries, if any. The row that lists it as a retry there is removed too.
@@ -114,10 +115,12 @@ impl TrimmedRequest {
         let id = self.indexed.id;
         remove_logs(id, &self.logs, sink);
         self.indexed.remove(sink);
-        let optional = [(self.has_terms, Table::FinishedTerms), (self.has_data, Table::FinishedData)];
+        let optional = [(self.has_policy, Table::FinishedTerms), (self.has_data, Table::FinishedData)];
         let optional = optional.into_iter().filter_map(|(is_there, table)| is_there.then_some(table));
         let always = [Table::FinishedRequest, Table::FinishedChain, Table::FinishedJobs];
-        always.into_iter().chain(optional).for_each(|table| sink.remove_archived(&finished_key(table, id)));
+        for table in always.into_iter().chain(optional) {
+            sink.remove_archived(&finished_key(table, id));
+        }
         if let Some(retry_of) = self.retry_of {
             sink.remove_archived(&retries_key(retry_of).fixed(&id.0));
         }
@@ -163,7 +166,8 @@ pub fn trim_requests_to(
 ) -> Result<Option<TrimRequests>, LoadError> {
     mutant!("one-too-many-trimmed", count_max = count_max.saturating_sub(1));
     let archive = state.archive;
-    let (first, mut logs_removed) = (archive.first(), archive.logs_removed());
+    let first = archive.first();
+    let mut logs_removed = archive.logs_removed();
     let mut trim = TrimRequests { first, logs_removed, whole: vec![], part: None, children: vec![] };
     let too_many = archive.count().saturating_sub(count_max);
     let mut room = TRIMMED_ROWS_MAX;
@@ -174,7 +178,7 @@ pub fn trim_requests_to(
             break;
         }
         let mut trimmed = oldest.all(rows)?;
-        if trimmed.has_terms {
+        if trimmed.has_policy {
             let children = family::keys(rows, oldest.id, room)?;
             // A family waits for a command of its own if it does not fit here. A retry must not find half of it.
             if children.len() + trimmed.rows() > room && !children.is_empty() && !trim.whole.is_empty() {
@@ -220,9 +224,10 @@ impl FinishedEntry {
     /// All its rows. The workflow guarantees a log for every try, so none is read.
     fn all(&self, rows: &dyn RowReader) -> Result<TrimmedRequest, LoadError> {
         let row = finished_row(rows, self.id)?.ok_or_else(|| super::missing(self.id, "row"))?;
-        let (created, jobs) = (created(rows, self.id)?, finished_jobs(rows, self.id)?);
-        let terms: Option<FinishedTermsRow> = get(rows, Table::FinishedTerms, self.id)?;
-        let retry_of = terms.as_ref().and_then(|row| row.terms.retry_of.as_ref());
+        let created = created(rows, self.id)?;
+        let jobs = finished_jobs(rows, self.id)?;
+        let policy: Option<FinishedTermsRow> = get(rows, Table::FinishedTerms, self.id)?;
+        let retry_of = policy.as_ref().and_then(|row| row.policy.retry_of.as_ref());
         let is_complete = row.state == RequestState::Complete;
         let decided: BTreeSet<(JobId, TryNo)> =
             decisions(rows, self.id)?.into_iter().map(|(job, try_no, _)| (job, try_no)).collect();
@@ -237,7 +242,7 @@ impl FinishedEntry {
         let specs = created.chain.jobs().iter();
         Ok(TrimmedRequest {
             logs: specs.zip(&jobs).flat_map(|(spec, job)| of_job(spec.id, job.try_no)).map(log).collect(),
-            has_terms: terms.is_some(),
+            has_policy: policy.is_some(),
             has_data: !is_complete && rows.get(&finished_key(Table::FinishedData, self.id)).is_some(),
             retry_of: retry_of.map(|retry_of| retry_of.request),
             indexed: row.into_index_values(self.id, &created.args),

@@ -246,7 +246,9 @@ impl ValidChain {
     /// The same chain with consecutive ids, from a number on.
     pub(crate) fn numbered_from(&self, first: u32) -> Self {
         let mut chain = self.clone();
-        (first..).zip(&mut chain.jobs).for_each(|(number, job)| job.id = JobId::numbered(number));
+        for (number, job) in (first..).zip(&mut chain.jobs) {
+            job.id = JobId::numbered(number);
+        }
         chain
     }
 
@@ -314,7 +316,9 @@ impl Serialize for ValidChain {
             sequences: &'a [SequenceSpec],
             parallels: &'a [ParallelSpec],
         }
-        let (jobs, sequences, parallels) = (&self.jobs, &self.sequences, self.parallel_specs());
+        let jobs = &self.jobs;
+        let sequences = &self.sequences;
+        let parallels = self.parallel_specs();
         Parts { jobs, sequences, parallels }.serialize(serializer)
     }
 }

@@ -76,7 +76,8 @@ pub(super) fn check_acyclic(jobs: &[JobSpec], parents: &[u32], source: JobPlace)
 
 /// The jobs, each after its parents (Kahn's algorithm, breadth first). Leaves out a cycle and all jobs behind it.
 pub(super) fn topological_order(jobs: &[JobSpec], parents: &[u32], source: JobPlace) -> Vec<JobPlace> {
-    let (mut left, mut order) = (parents.to_vec(), vec![source]);
+    let mut left = parents.to_vec();
+    let mut order = vec![source];
     for at in 0..jobs.len() {
         let Some(&place) = order.get(at) else { break };
         for next in &jobs[place.at()].successors {

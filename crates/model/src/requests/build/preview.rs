@@ -17,14 +17,14 @@ use crate::{
         job::is_child,
         json::JsonMap,
         outline::{Outline, StepKind},
+        policy::RequestPolicy,
         spec::{Backoff, Specs, Wait},
         steps::{self, Action, Step},
-        terms::RequestPolicy,
     },
 };
 
 pub fn of_built(built: &BuiltRequest) -> Vec<PlannedJob> {
-    jobs(&built.chain, &built.terms, &built.args, &BTreeSet::new()).into_iter().map(|(_, job)| job).collect()
+    jobs(&built.chain, &built.policy, &built.args, &BTreeSet::new()).into_iter().map(|(_, job)| job).collect()
 }
 
 /// `specs` are those from which its `request` steps would build their children.
@@ -34,8 +34,8 @@ pub fn of_retry(
     finished: &ArchivedRequest,
     retry: &RequestRetry,
 ) -> Result<Vec<PlannedJob>, LoadError> {
-    let kept = retry.terms.retry_of.as_ref().map(|of| of.kept.clone()).unwrap_or_default();
-    let mut jobs = jobs(&retry.chain, &retry.terms, &retry.args, &kept);
+    let kept = retry.policy.retry_of.as_ref().map(|of| of.kept.clone()).unwrap_or_default();
+    let mut jobs = jobs(&retry.chain, &retry.policy, &retry.args, &kept);
     add_children(rows, specs, finished, &retry.args, &mut jobs)?;
     Ok(jobs.into_iter().map(|(_, job)| job).collect())
 }
@@ -50,7 +50,7 @@ fn add_children(
 ) -> Result<(), LoadError> {
     let mut earlier = EarlierChildren::of(rows, parent.detail.summary.id);
     let has_child = |place: JobPlace| {
-        parent.terms.frame.is_some() && is_child(&parent.detail.created.chain.job(place).job_type)
+        parent.policy.frame.is_some() && is_child(&parent.detail.created.chain.job(place).job_type)
     };
     for (place, job) in jobs.iter_mut().filter(|(place, job)| !job.kept && has_child(*place)) {
         let Some(child) = earlier.get(*place)? else { continue };
@@ -58,11 +58,11 @@ fn add_children(
             steps::REQUEST => {
                 specs.sequence(&child.detail.summary.request_type).and_then(|spec| spec.frame.as_deref())
             }
-            _ => child.terms.frame.as_deref(),
+            _ => child.policy.frame.as_deref(),
         };
         let Some(kept) = child.kept_in(frame) else { continue };
         let args = if job.kind == steps::REQUEST { &child.detail.created.args } else { args };
-        let mut inner = self::jobs(&child.detail.created.chain, &child.terms, args, &kept);
+        let mut inner = self::jobs(&child.detail.created.chain, &child.policy, args, &kept);
         add_children(rows, specs, &child, args, &mut inner)?;
         job.steps = inner.into_iter().map(|(_, job)| job).collect();
     }
@@ -72,7 +72,7 @@ fn add_children(
 /// Each after those that it depends on.
 type Jobs = Vec<(JobPlace, PlannedJob)>;
 
-fn jobs(chain: &ValidChain, terms: &RequestPolicy, args: &[RequestArg], kept: &BTreeSet<JobPlace>) -> Jobs {
+fn jobs(chain: &ValidChain, policy: &RequestPolicy, args: &[RequestArg], kept: &BTreeSet<JobPlace>) -> Jobs {
     let args = RequestArg::by_name(args);
     let mut parents = BTreeMap::<JobPlace, Vec<String>>::new();
     for spec in chain.jobs() {
@@ -84,10 +84,11 @@ fn jobs(chain: &ValidChain, terms: &RequestPolicy, args: &[RequestArg], kept: &B
     let written: BTreeSet<JobPlace> =
         steps.filter(|step| step.kind == StepKind::Job).map(|step| step.first).collect();
     let job = |place: JobPlace| {
-        let (spec, frame) = (chain.job(place), terms.frame.as_deref());
+        let spec = chain.job(place);
+        let frame = policy.frame.as_deref();
         let item = frame.and_then(|frame| frame.item(place)).filter(|_| written.contains(&place));
         let suffix = item.map(|item| format!("[{:.100}]", item.to_plain())).unwrap_or_default();
-        let backoff = terms.jobs.get(&place).and_then(|terms| terms.backoff.as_ref());
+        let backoff = policy.jobs.get(&place).and_then(|policy| policy.backoff.as_ref());
         let mut job = PlannedJob {
             id: spec.id.to_string(),
             name: format!("{}{suffix}", spec.name),
@@ -97,7 +98,7 @@ fn jobs(chain: &ValidChain, terms: &RequestPolicy, args: &[RequestArg], kept: &B
             after: parents.remove(&place).unwrap_or_default(),
             kept: kept.contains(&place),
             added: !written.contains(&place),
-            ..tries(spec.retry, spec.retry_wait.as_ref(), backoff, terms.try_timeout(place))
+            ..tries(spec.retry, spec.retry_wait.as_ref(), backoff, policy.try_timeout(place))
         };
         if let Some(step) = frame.and_then(|frame| frame.step(place)) {
             job.skipped = step.is_skipped_with(&args);

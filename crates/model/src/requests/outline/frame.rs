@@ -47,7 +47,8 @@ enum Part {
 impl Step {
     /// A step that is not yet linked to others.
     fn new(kind: StepKind, name: Arc<str>, called: Arc<str>, first: JobPlace, last: JobPlace) -> Self {
-        let (element, after) = (JsonMap::new(), Vec::new());
+        let element = JsonMap::new();
+        let after = Vec::new();
         Self { kind, group: None, name, called, element, after, parallel: None, first, last }
     }
 }
@@ -56,11 +57,16 @@ impl<'a> OutlineFrame<'a> {
     pub(super) fn of(chain: &'a ValidChain) -> Self {
         let mut before = vec![None; chain.len()];
         for place in chain.places() {
-            chain.job(place).successors.iter().for_each(|next| before[next.at()] = Some(place));
+            for next in &chain.job(place).successors {
+                before[next.at()] = Some(place);
+            }
         }
-        let (parts, lists) = (vec![Part::Written; chain.len()], vec![None; chain.len()]);
+        let parts = vec![Part::Written; chain.len()];
+        let lists = vec![None; chain.len()];
         let mut frame = Self { chain, parts, before, lasts: lasts(chain), groups: Vec::new(), lists };
-        chain.sequences().for_each(|sequence| frame.find_sequence(sequence));
+        for sequence in chain.sequences() {
+            frame.find_sequence(sequence);
+        }
         for place in chain.places() {
             frame.find_list(place);
             frame.find_empty_list(place);
@@ -91,15 +97,20 @@ impl<'a> OutlineFrame<'a> {
     /// Finds the four jobs around the steps of a sequence.
     fn find_sequence(&mut self, sequence: SequencePlace) {
         let spec = self.chain.sequence(sequence);
-        let (first, last) = (spec.begin, self.lasts[sequence.at()]);
+        let first = spec.begin;
+        let last = self.lasts[sequence.at()];
         let mut group = spec.parent.and_then(|parent| self.groups[parent.at()]);
         if Label::of(self.chain.job(first)) == Some(Label::Frame) {
-            (self.parts[first.at()], self.parts[last.at()]) = (Part::Added, Part::Added);
+            self.parts[first.at()] = Part::Added;
+            self.parts[last.at()] = Part::Added;
         } else if let Some((node, called, inner)) = self.inside(first, last) {
-            inner.into_iter().chain([first, last]).for_each(|place| self.parts[place.at()] = Part::Added);
+            for place in inner.into_iter().chain([first, last]) {
+                self.parts[place.at()] = Part::Added;
+            }
             if spec.parent.is_some() {
                 let name = ["sequence_", "conditional_"].iter().find_map(|kind| node.strip_prefix(kind));
-                let (name, called) = (name.unwrap_or(node).into(), called.into());
+                let name = name.unwrap_or(node).into();
+                let called = called.into();
                 self.parts[first.at()] =
                     Part::Begin(Step::new(StepKind::Sequence, name, called, first, last));
                 group = Some(first);
@@ -122,7 +133,9 @@ impl<'a> OutlineFrame<'a> {
         for element in &self.chain.job(second).successors {
             self.lists[element.at()] = Some(first);
         }
-        places.into_iter().for_each(|place| self.parts[place.at()] = Part::Added);
+        for place in places {
+            self.parts[place.at()] = Part::Added;
+        }
         self.parts[first.at()] = Part::Begin(group);
     }
 
@@ -165,7 +178,8 @@ impl<'a> OutlineFrame<'a> {
     /// The common part of the names of two jobs that the builder adds before and behind others; `None` for
     /// other jobs.
     fn stem(&self, before: JobPlace, behind: JobPlace) -> Option<&'a str> {
-        let (before, behind) = (self.chain.job(before), self.chain.job(behind));
+        let before = self.chain.job(before);
+        let behind = self.chain.job(behind);
         let stem = before.name.strip_suffix("_begin")?;
         let is_pair = behind.name.strip_suffix("_end") == Some(stem);
         (is_pair && is_noop(&before.job_type) && is_noop(&behind.job_type)).then_some(stem)

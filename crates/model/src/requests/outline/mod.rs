@@ -79,7 +79,8 @@ impl Outline {
 
     fn link(&mut self, chain: &ValidChain, begun: &[Option<usize>]) {
         for at in 0..self.steps.len() {
-            let (group, last) = (self.steps[at].group, self.steps[at].last);
+            let group = self.steps[at].group;
+            let last = self.steps[at].last;
             for next in chain.job(last).successors.iter().filter_map(|next| begun[next.at()]) {
                 if self.steps[next].group == group {
                     self.steps[next].after.push(at);

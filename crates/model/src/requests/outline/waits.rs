@@ -94,7 +94,7 @@ fn of_job(live: &LiveRequest, place: JobPlace) -> Option<Waits> {
         }
         JobPhase::RetryWait { until } => Some(Waits::Retry { until: Some(until) }),
         JobPhase::Ready => {
-            let lock = live.terms.lock(place).map(|lock| lock.name.clone());
+            let lock = live.policy.lock(place).map(|lock| lock.name.clone());
             Some(match live.awaited_host(place) {
                 Some(needs) => Waits::Host(needs.clone(), lock),
                 None if lock.is_none() && live.memory_mb(place) > 0 => Waits::Memory(live.memory_mb(place)),

@@ -179,7 +179,8 @@ fn adopt(state: &State, at: Timestamp, incarnation: Incarnation, guardian: Optio
     if matches!(state.adoption(incarnation), None | Some(Adoption::Done)) {
         return vec![];
     }
-    let (mut draft, node) = (RequestDraft::new(state, at), incarnation.node);
+    let mut draft = RequestDraft::new(state, at);
+    let node = incarnation.node;
     let known = state.record(node).and_then(|record| record.guardian);
     if let Some(known) = known {
         let mut is_same = guardian == Some(known.id);

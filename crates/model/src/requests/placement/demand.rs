@@ -94,7 +94,7 @@ impl LiveRequests {
     pub(crate) fn mounting(&self, node: NodeId, name: &VolumeName) -> BTreeSet<RequestId> {
         let of_tries = self.placed_on(node).filter_map(|(_, request, job)| {
             let live = self.get(&request)?;
-            Some((live, live.terms.part(live.chain().place(job)?)?.needs.demand.as_ref()?))
+            Some((live, live.policy.part(live.chain().place(job)?)?.needs.demand.as_ref()?))
         });
         mutant!("step-is-no-user", return Default::default());
         let workspaces =
@@ -102,7 +102,7 @@ impl LiveRequests {
         let of_workspaces =
             workspaces.take_while(|(host, _)| host.node == node).filter_map(|(_, request)| {
                 let live = self.get(request)?;
-                Some((live, live.terms.frame.as_ref()?.workspace_demand.as_ref()?))
+                Some((live, live.policy.frame.as_ref()?.workspace_demand.as_ref()?))
             });
         let users = of_tries.chain(of_workspaces);
         users.filter(|(_, demand)| demand.volumes.contains(name)).map(|(live, _)| live.root()).collect()

@@ -75,7 +75,7 @@ impl HostOf {
     pub(crate) fn from_numbers(numbers: (u32, u32), live: &LiveRequest) -> Option<Self> {
         match numbers {
             (0, 0) => Some(Self::Workspace),
-            (1, part) if (part as usize) < live.terms.parts.len() => Some(Self::Part(PartPlace(part))),
+            (1, part) if (part as usize) < live.policy.parts.len() => Some(Self::Part(PartPlace(part))),
             (2, job) if live.is_placed(JobPlace(job)) => Some(Self::Job(JobPlace(job))),
             _ => None,
         }
@@ -112,7 +112,8 @@ impl LiveRequests {
 
     /// The incarnations whose placed tries, stops of those, or workspaces may differ from an earlier state.
     pub fn hosts_changed_since(&self, before: &Self) -> BTreeSet<Incarnation> {
-        let (then, now) = (&before.indexes, &self.indexes);
+        let then = &before.indexes;
+        let now = &self.indexes;
         let tries = then.placed.diff(&now.placed).map(|item| match item {
             ordmap::DiffItem::Add(job, _) | ordmap::DiffItem::Remove(job, _) => job.0,
             ordmap::DiffItem::Update { new: (job, _), .. } => job.0,
@@ -181,7 +182,7 @@ impl State {
 impl RequestDraft<'_> {
     pub(super) fn binding(&self, request: RequestId, job: JobPlace) -> Binding {
         let live = self.request(request);
-        let Some((part, host)) = live.terms.part(job).zip(self.shared_host(request, job)) else {
+        let Some((part, host)) = live.policy.part(job).zip(self.shared_host(request, job)) else {
             return Binding::Free;
         };
         let fits = |record| part.needs.fit(self.machines, record);
@@ -195,7 +196,7 @@ impl RequestDraft<'_> {
         }
         mutant!("workspace-continued-elsewhere", return Binding::Free);
         let is_optional =
-            live.terms.frame.as_ref().is_none_or(|frame| matches!(frame.workspace, Workspace::IfAlive(_)));
+            live.policy.frame.as_ref().is_none_or(|frame| matches!(frame.workspace, Workspace::IfAlive(_)));
         if is_optional { Binding::Free } else { Binding::Lost }
     }
 
@@ -239,6 +240,8 @@ impl RequestDraft<'_> {
             self.lose_try(request, job, node);
             changed.insert(request);
         }
-        changed.into_iter().for_each(|request| self.settle(request));
+        for request in changed {
+            self.settle(request);
+        }
     }
 }

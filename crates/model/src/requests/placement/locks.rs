@@ -188,7 +188,7 @@ impl Queues {
 
 impl LiveRequest {
     pub(crate) fn rank(&self) -> Rank {
-        Reverse(self.terms.priority.unwrap_or(PRIORITY_DEFAULT))
+        Reverse(self.policy.priority.unwrap_or(PRIORITY_DEFAULT))
     }
 
     pub(crate) fn claim(&self, job: Option<JobId>) -> Claim {
@@ -197,12 +197,12 @@ impl LiveRequest {
 
     /// The time for which it waits.
     pub fn starts_at(&self) -> Option<Timestamp> {
-        self.terms.not_before.filter(|_| !self.control.is_due)
+        self.policy.not_before.filter(|_| !self.control.is_due)
     }
 
     /// The limit for which it waits, once its time has come.
     pub fn awaited_limit(&self) -> Option<&Lock> {
-        self.terms.limit.as_ref().filter(|_| !self.control.is_admitted && self.starts_at().is_none())
+        self.policy.limit.as_ref().filter(|_| !self.control.is_admitted && self.starts_at().is_none())
     }
 
     /// Whether it may get an owner.
@@ -224,8 +224,8 @@ impl LiveRequests {
 
     /// Whether a request or one of its ancestors has this limit. Its child would wait for it for ever.
     pub fn is_held_around(&self, live: &LiveRequest, limit: &Lock) -> bool {
-        let mut around = iter::successors(Some(live), |live| self.get(&live.terms.parent?.request));
-        around.any(|live| live.terms.limit.as_ref().is_some_and(|held| held.name == limit.name))
+        let mut around = iter::successors(Some(live), |live| self.get(&live.policy.parent?.request));
+        around.any(|live| live.policy.limit.as_ref().is_some_and(|held| held.name == limit.name))
     }
 
     /// The jobs whose locks are free, and whose owners or hosts can start them now.
@@ -259,8 +259,8 @@ impl RequestDraft<'_> {
     pub(crate) fn hand_out_locks(&mut self) {
         self.supersede();
         while self.live.indexes.limits.has_next() || self.live.indexes.locks.has_next() {
-            let (admitted, taker) =
-                (self.live.indexes.limits.next().next(), self.live.lock_takers(self.machines).min());
+            let admitted = self.live.indexes.limits.next().next();
+            let taker = self.live.lock_takers(self.machines).min();
             if let Some(Claim { request, .. }) = admitted {
                 self.record(WorkflowEvent::RequestAdmitted { request });
                 self.begin(request);

@@ -17,7 +17,7 @@ use crate::{
 impl LiveRequest {
     /// The memory that each try of a job takes.
     pub(crate) fn memory_mb(&self, job: JobPlace) -> u32 {
-        self.terms.part(job).map_or(0, |part| part.needs.memory_mb())
+        self.policy.part(job).map_or(0, |part| part.needs.memory_mb())
     }
 }
 

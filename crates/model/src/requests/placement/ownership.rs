@@ -59,7 +59,7 @@ fn has_workspace_on(machines: &State, live: &LiveRequest, node: NodeId) -> bool 
 impl LiveRequest {
     /// Whether its steps share a directory.
     pub fn has_workspace(&self) -> bool {
-        self.terms.frame.as_ref().is_some_and(|frame| frame.workspace != Workspace::None)
+        self.policy.frame.as_ref().is_some_and(|frame| frame.workspace != Workspace::None)
     }
 }
 
@@ -162,12 +162,12 @@ impl RequestDraft<'_> {
             return;
         }
         let shares = live
-            .terms
+            .policy
             .frame
             .as_ref()
             .is_some_and(|frame| matches!(frame.workspace, Workspace::Of(_) | Workspace::IfAlive(_)));
         let of_parent = live
-            .terms
+            .policy
             .parent
             .filter(|_| shares)
             .and_then(|parent| self.request(parent.request).progress.owner);
@@ -216,7 +216,9 @@ impl RequestDraft<'_> {
             let frontier: Vec<JobPlace> =
                 self.live.get(&request).into_iter().flat_map(LiveRequest::frontier).collect();
             sometimes!("an undrained node starts the jobs that waited", !frontier.is_empty());
-            frontier.into_iter().for_each(|job| self.make_runnable(request, job));
+            for job in frontier {
+                self.make_runnable(request, job);
+            }
             self.settle(request);
         }
     }
@@ -226,7 +228,9 @@ impl RequestDraft<'_> {
         let lost_tries = tries_on_owner(self.request(request));
         sometimes!("a takeover ends tries that ran", !lost_tries.is_empty());
         sometimes!("a takeover finds no try that ran", lost_tries.is_empty());
-        lost_tries.into_iter().for_each(|job| self.lose_try(request, job, lost));
+        for job in lost_tries {
+            self.lose_try(request, job, lost);
+        }
         self.hand_over(request);
     }
 

@@ -1,7 +1,7 @@
 //! Parts: jobs that run on a *host* instead of the owner of their request, and the machines that can host them.
 //!
-//! A part is one try of a job, all jobs of a sequence with `where`, or all steps of a workspace. The terms of a
-//! request list its parts. [`crate::placement::auction::parts`] chooses their hosts, and `placing` has the rules of apply.
+//! A part is one try of a job, all jobs of a sequence with `where`, or all steps of a workspace. The policy of a
+//! request lists its parts. [`crate::placement::auction::parts`] chooses their hosts, and `placing` has the rules of apply.
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
@@ -22,9 +22,9 @@ use crate::{
     requests::{
         build::chain::{JobPlace, JobTypes, ValidChain},
         job::is_noop,
+        policy::RequestPolicy,
         request::LiveRequest,
         steps::{BUILD, Workspace},
-        terms::RequestPolicy,
     },
 };
 
@@ -202,22 +202,22 @@ impl RequestPolicy {
 impl LiveRequest {
     /// Whether a job runs on a host, and not on the owner.
     pub fn is_placed(&self, job: JobPlace) -> bool {
-        self.terms.part(job).is_some()
+        self.policy.part(job).is_some()
     }
 
     /// The request that has the host of all jobs of this job's part, and its key there. `None` for a job that
     /// shares no host.
     pub(crate) fn shared_host(&self, job: JobPlace) -> Option<(RequestId, HostOf)> {
-        match self.terms.part(job)?.sharing {
+        match self.policy.part(job)?.sharing {
             HostSharing::Alone => None,
-            HostSharing::Part => Some((self.id(), HostOf::Part(self.terms.jobs.get(&job)?.part?))),
+            HostSharing::Part => Some((self.id(), HostOf::Part(self.policy.jobs.get(&job)?.part?))),
             HostSharing::Workspace => Some((self.workspace_holder()?, HostOf::Workspace)),
         }
     }
 
     /// The request whose workspace its steps share: this one, or an ancestor.
     pub fn workspace_holder(&self) -> Option<RequestId> {
-        match self.terms.frame.as_ref()?.workspace {
+        match self.policy.frame.as_ref()?.workspace {
             Workspace::None => None,
             Workspace::Own => Some(self.id()),
             Workspace::Of(holder) | Workspace::IfAlive(holder) => Some(holder),

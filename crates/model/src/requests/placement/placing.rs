@@ -65,7 +65,7 @@ impl LiveRequest {
     pub fn awaited_host(&self, job: JobPlace) -> Option<&Arc<HostNeeds>> {
         let waits = self.job_at(job).phase == JobPhase::Ready && self.host(job).is_none();
         let is_queued = waits && self.progress.owner.is_some() && self.control.paused.is_none();
-        self.terms.part(job).filter(|_| is_queued).map(|part| &part.needs)
+        self.policy.part(job).filter(|_| is_queued).map(|part| &part.needs)
     }
 }
 
@@ -96,8 +96,9 @@ impl LiveRequests {
 
     fn waiter(&self, turn: SlotOrder) -> Option<Waiter<'_>> {
         let (live, job) = self.find(turn.1, turn.2)?;
-        let (try_no, shared) = (live.job_at(job).try_no, live.shared_host(job));
-        let holders_max = live.terms.lock(job).map(|lock| lock.max as usize);
+        let try_no = live.job_at(job).try_no;
+        let shared = live.shared_host(job);
+        let holders_max = live.policy.lock(job).map(|lock| lock.max as usize);
         Some(Waiter { turn, needs: live.awaited_host(job), holders_max, try_no, shared })
     }
 
@@ -108,7 +109,7 @@ impl LiveRequests {
     ) -> Option<(Waiter<'_>, JobPlace)> {
         let (live, place) = self.find(request, job)?;
         let claim = live.claim(Some(job));
-        let has_turn = match live.terms.lock(place) {
+        let has_turn = match live.policy.lock(place) {
             Some(lock) => self.indexes.locks.admits(lock, claim, overtakes),
             None => live.awaited_host(place).is_some(),
         };
@@ -117,13 +118,14 @@ impl LiveRequests {
 
     /// The shapes of the frames of a request and of its ancestors.
     pub(super) fn shapes_around(&self, request: RequestId) -> impl Iterator<Item = &FrameShape> {
-        let family = std::iter::successors(self.get(&request), |live| self.get(&live.terms.parent?.request));
+        let family = std::iter::successors(self.get(&request), |live| self.get(&live.policy.parent?.request));
         family.filter_map(LiveRequest::shape)
     }
 
     /// The first job of each queue that may be for a machine, and of each lock with room.
     pub(super) fn first_waiters(&self, machines: &State, node: NodeId) -> impl Iterator<Item = SlotOrder> {
-        let (queues, name) = (&self.indexes.unplaced, Some(machines.name(node)));
+        let queues = &self.indexes.unplaced;
+        let name = Some(machines.name(node));
         let of_any = queues.iter().take_while(|(needs, _)| needs.name.is_none()).take(QUEUES_COMPARED);
         let first_own = Arc::new(HostNeeds { name: name.clone(), ..HostNeeds::default() });
         let own = queues.range(first_own..).take_while(move |(needs, _)| needs.name == name);
@@ -194,7 +196,8 @@ impl RequestDraft<'_> {
     /// Starts a placed job on the host of its part, or lets it wait for a slot there or for a host.
     pub(crate) fn launch_placed(&mut self, request: RequestId, job: JobPlace) {
         let live = self.request(request);
-        let (phase, has_lock) = (live.job_at(job).phase, live.terms.lock(job).is_some());
+        let phase = live.job_at(job).phase;
+        let has_lock = live.policy.lock(job).is_some();
         let waits = matches!(phase, JobPhase::Pending | JobPhase::Ready | JobPhase::RetryWait { .. });
         if !(waits && live.progress.owner.is_some() && may_start_jobs(live) && live.may_launch(job)) {
             return;
@@ -211,7 +214,8 @@ impl RequestDraft<'_> {
                 self.assign(request, job, Some(host));
             }
             Binding::Free => {
-                if let Some(Err(rejection)) = live.terms.part(job).map(|part| part.needs.pin(self.machines)) {
+                if let Some(Err(rejection)) = live.policy.part(job).map(|part| part.needs.pin(self.machines))
+                {
                     return self.refuse(request, job, &rejection.message(&self.machines.names_to_store()));
                 }
                 self.assign(request, job, None);
@@ -298,12 +302,13 @@ impl RequestDraft<'_> {
 
     /// Starts a job that has no host. The other jobs of its part follow it.
     pub(crate) fn start_on(&mut self, request: RequestId, job: JobPlace, incarnation: Incarnation) {
-        let (live, earlier) = (self.request(request), self.shared_host(request, job));
+        let live = self.request(request);
+        let earlier = self.shared_host(request, job);
         // A workspace never moves.
         let moves = earlier.is_none_or(|host| !host.has_workspace);
         let shared = live.shared_host(job).filter(|(holder, _)| moves && self.live.get(holder).is_some());
         let offer = self.new_offer(request, incarnation);
-        let survives = live.terms.frame.is_some()
+        let survives = live.policy.frame.is_some()
             && self.machines.record(incarnation.node).is_some_and(|it| it.guardian.is_some());
         let Some((holder, of)) = shared else {
             let epoch = Epoch((live.job_at(job).try_no.0 + 1).into());

@@ -47,12 +47,12 @@ impl LiveRequests {
     fn superseded(&self, rivals: impl Iterator<Item = RequestId>) -> Vec<(RequestId, RequestId)> {
         let age = |live: &LiveRequest| {
             let root = self.get(&live.root()).unwrap_or(live);
-            (root.terms.scheduled_at(root.progress.created_at), root.progress.created_at, root.id())
+            (root.policy.scheduled_at(root.progress.created_at), root.progress.created_at, root.id())
         };
         let is_stopped = |live: &LiveRequest| live.progress.stopped_at.is_some() || live.control.is_closing;
         let rivals = Vec::from_iter(rivals.filter_map(|id| self.get(&id)).filter(|live| !is_stopped(live)));
         let superseding =
-            rivals.iter().filter_map(|live| Some((age(live), live.terms.limit.as_ref()?.supersede?)));
+            rivals.iter().filter_map(|live| Some((age(live), live.policy.limit.as_ref()?.supersede?)));
         let Some((newest @ (_, _, by), mode)) = superseding.max_by_key(|(age, _)| *age) else {
             return Vec::new();
         };

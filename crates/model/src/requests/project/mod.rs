@@ -21,8 +21,8 @@ pub(crate) fn footprint<'a>(state: &'a State, command: &'a Command) -> Option<Fo
         project,
         references: Vec::new(),
     };
-    let new = |CreateWithTerms { create, terms, .. }: &'a CreateWithTerms| {
-        within(ObjectKind::RequestType.named(&*create.request_type), terms.project.as_deref())
+    let new = |CreateWithTerms { create, policy, .. }: &'a CreateWithTerms| {
+        within(ObjectKind::RequestType.named(&*create.request_type), policy.project.as_deref())
     };
     match command {
         Command::CreateWithTerms(create) => Some(new(create)),
@@ -36,7 +36,7 @@ pub(crate) fn footprint<'a>(state: &'a State, command: &'a Command) -> Option<Fo
         }
         _ => {
             let root = state.requests.get(&state.requests.get(&changed_request(command)?)?.root())?;
-            Some(within(ObjectKind::Request.named(root.id().to_string()), root.terms.project.as_deref()))
+            Some(within(ObjectKind::Request.named(root.id().to_string()), root.policy.project.as_deref()))
         }
     }
 }

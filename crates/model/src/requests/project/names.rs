@@ -30,12 +30,20 @@ impl Sequence {
         let prefix = Prefix(project);
         let own_name = self.name.clone();
         prefix.name(&mut self.name);
-        self.options.limit.iter_mut().for_each(|limit| prefix.name(&mut limit.name));
-        self.options.triggers.iter_mut().for_each(|trigger| prefix.trigger(trigger));
-        self.nodes.iter_mut().for_each(|node| prefix.node(node, specs));
+        if let Some(limit) = &mut self.options.limit {
+            prefix.name(&mut limit.name);
+        }
+        for trigger in &mut self.options.triggers {
+            prefix.trigger(trigger);
+        }
+        for node in &mut self.nodes {
+            prefix.node(node, specs);
+        }
         if let Some(frame) = self.frame.as_mut().map(Arc::make_mut) {
             prefix.secrets(&mut frame.environment.secrets);
-            frame.steps.iter_mut().for_each(|step| step.change_all(&mut |step| prefix.step(step, &own_name)));
+            for step in &mut frame.steps {
+                step.change_all(&mut |step| prefix.step(step, &own_name));
+            }
         }
         Self { project: Some(project.into()), ..self }
     }
@@ -58,7 +66,9 @@ impl Prefix<'_> {
     }
 
     fn secrets(&self, SecretRefs { env, files }: &mut SecretRefs) {
-        env.values_mut().chain(files.values_mut()).for_each(|name| self.secret(name));
+        for name in env.values_mut().chain(files.values_mut()) {
+            self.secret(name);
+        }
     }
 
     fn trigger(&self, trigger: &mut TriggerSpec) {
@@ -85,14 +95,20 @@ impl Prefix<'_> {
     }
 
     fn node(&self, node: &mut Node, specs: &Specs) {
-        node.lock.iter_mut().for_each(|lock| self.name(&mut lock.name));
-        node.secrets.iter_mut().for_each(|secrets| self.secrets(&mut Arc::make_mut(secrets).refs));
+        if let Some(lock) = &mut node.lock {
+            self.name(&mut lock.name);
+        }
+        if let Some(secrets) = &mut node.secrets {
+            self.secrets(&mut Arc::make_mut(secrets).refs);
+        }
         match &mut node.work {
             NodeWork::Job(_) => {}
             NodeWork::Sequence(name) => self.name(name),
             NodeWork::Conditional(condition) => {
                 let defined = condition.branches.values_mut().filter(|name| specs.sequence(name).is_some());
-                defined.for_each(|name| self.name(name));
+                for name in defined {
+                    self.name(name);
+                }
             }
         }
     }
@@ -100,8 +116,10 @@ impl Prefix<'_> {
     fn step(&self, step: &mut Step, request_type: &str) {
         self.secrets(&mut step.environment.secrets);
         // All pipelines that deploy a compose stack share its lock.
-        if !step.has_job_type(COMPOSE_UP) {
-            step.lock.iter_mut().for_each(|lock| self.name(&mut lock.name));
+        if !step.has_job_type(COMPOSE_UP)
+            && let Some(lock) = &mut step.lock
+        {
+            self.name(&mut lock.name);
         }
         match &mut step.action {
             Action::Request { request_type, .. } => self.name(request_type),

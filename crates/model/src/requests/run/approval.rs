@@ -80,7 +80,9 @@ impl FromStr for ApprovalPlace {
     fn from_str(text: &str) -> Result<Self, ()> {
         let mut parts = text.splitn(3, '-');
         let mut part = || parts.next().ok_or(());
-        let (since, request, job) = (part()?, part()?, part()?);
+        let since = part()?;
+        let request = part()?;
+        let job = part()?;
         Ok(Self {
             since: since.parse().map(Timestamp).map_err(drop)?,
             request: request.parse().map_err(drop)?,
@@ -96,7 +98,8 @@ pub(crate) fn decide(state: &State, at: Timestamp, decide: &DecideApproval) -> R
     rejection::check_size("a comment", comment, COMMENT_BYTES_MAX)?;
     handle::check_caller(by)?;
     let live = handle::find(state, *request)?;
-    let (request, job) = (*request, *job);
+    let request = *request;
+    let job = *job;
     let place = live.chain().place(job).ok_or(Rejection::NoSuchJob { request, job })?;
     let current = live.job_at(place);
     let JobPhase::Awaiting { since } = current.phase else {

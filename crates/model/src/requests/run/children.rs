@@ -25,9 +25,9 @@ use crate::{
         event::WorkflowEvent,
         job::{JOB_DATA_BYTES_MAX, JobPhase, Mark, is_child},
         json::{JsonMap, JsonText},
+        policy::RequestPolicy,
         request::{LiveRequest, RequestState},
         steps::{FrameShape, STATE, Step},
-        terms::RequestPolicy,
     },
     time::Timestamp,
 };
@@ -54,7 +54,7 @@ pub struct Parent {
 impl LiveRequest {
     /// The request that users see: this one, or its first ancestor.
     pub fn root(&self) -> RequestId {
-        self.terms.parent.map_or(self.id(), |parent| parent.root)
+        self.policy.parent.map_or(self.id(), |parent| parent.root)
     }
 
     /// Whether its only step, or an item of it, has failed and counts as complete.
@@ -70,7 +70,7 @@ impl LiveRequest {
 
     /// Why it has failed.
     fn error(&self) -> Arc<str> {
-        match self.terms.timeout.as_ref().filter(|_| self.control.timed_out_at.is_some()) {
+        match self.policy.timeout.as_ref().filter(|_| self.control.timed_out_at.is_some()) {
             Some(timeout) => format!("timed out after {timeout}").into(),
             None => self.control.error.clone().unwrap_or_else(|| "its steps did not complete".into()),
         }
@@ -95,12 +95,13 @@ impl LiveRequest {
     /// The outputs for the steps behind its parent job; `None` if they are too large. Those of an `each` are
     /// lists in the order of its items.
     fn outputs(&self, is_v5: bool) -> Option<JsonMap> {
-        let Some(frame) = self.terms.frame.as_ref().filter(|frame| frame.base.is_some()) else {
+        let Some(frame) = self.policy.frame.as_ref().filter(|frame| frame.base.is_some()) else {
             return Some(JsonMap::new());
         };
         let keys =
             |step: &Step| step.outputs.iter().map(|output| step.output_key(output)).collect::<Vec<_>>();
-        let (mut outputs, mut bytes) = (BTreeMap::new(), 0);
+        let mut outputs = BTreeMap::new();
+        let mut bytes = 0;
         for (place, step) in (1..).map(JobPlace).zip(&frame.steps) {
             for key in step.with_inner().flat_map(keys).filter(|key| !frame.private.contains(key)) {
                 let value = match &frame.shape {
@@ -164,7 +165,7 @@ impl LiveRequests {
 
 /// Creates the child of a running try.
 pub(crate) fn start_child(state: &State, at: Timestamp, start: &StartChild) -> RequestDecision {
-    let StartChild { id, child: CreateWithTerms { create, terms, data } } = start;
+    let StartChild { id, child: CreateWithTerms { create, policy, data } } = start;
     let (live, job) = handle::find_try(state, id)?;
     let phase = live.job_at(job).phase;
     let is_running = matches!(phase, JobPhase::Running { .. });
@@ -174,14 +175,12 @@ pub(crate) fn start_child(state: &State, at: Timestamp, start: &StartChild) -> R
         sometimes!("a child is started for a try that has one, or has ended");
         return Err(Rejection::TryOver { job: id.job, try_no: id.try_no });
     }
-    handle::check_terms(create, terms, data)?;
+    handle::check_policy(create, policy, data)?;
     handle::check_unused(state, create.id)?;
     let root = handle::find(state, live.root())?;
-    let (first, jobs) = (
-        root.total_jobs() + root.control.jobs_below,
-        u32::try_from(create.chain.len()).expect("a chain is bounded"),
-    );
-    let depth = live.terms.parent.map_or(0, |parent| parent.depth) + 1;
+    let first = root.total_jobs() + root.control.jobs_below;
+    let jobs = u32::try_from(create.chain.len()).expect("a chain is bounded");
+    let depth = live.policy.parent.map_or(0, |parent| parent.depth) + 1;
     let too_many = |what: &str, count_max: u32| {
         Err(Rejection::TooMany { what: what.to_owned(), count_max: count_max.into() })
     };
@@ -200,20 +199,20 @@ pub(crate) fn start_child(state: &State, at: Timestamp, start: &StartChild) -> R
         trace_parent: live.created.trace_parent,
         ..(**create).clone()
     });
-    let priority = terms.priority.or(live.terms.priority);
-    let terms = Arc::new(RequestPolicy {
+    let priority = policy.priority.or(live.policy.priority);
+    let policy = Arc::new(RequestPolicy {
         parent: Some(parent),
         priority,
-        origin: live.terms.origin.clone(),
-        project: live.terms.project.clone().or_else(|| terms.project.clone()),
-        ..(**terms).clone()
+        origin: live.policy.origin.clone(),
+        project: live.policy.project.clone().or_else(|| policy.project.clone()),
+        ..(**policy).clone()
     });
     let mut draft = RequestDraft::of_report(state, at, id.incarnation);
     if is_running {
         draft.record(WorkflowEvent::TryDelegated { request: id.request, job });
     }
     draft.record(WorkflowEvent::FamilyGrew { request: parent.root, jobs });
-    draft.create(request, terms, data.clone());
+    draft.create(request, policy, data.clone());
     if live.progress.stopped_at.is_some() || live.closes(job) {
         sometimes!("a child starts after a stop of its parent");
         draft.stop(create.id, false);
@@ -230,9 +229,10 @@ pub(crate) fn start_child(state: &State, at: Timestamp, start: &StartChild) -> R
 impl RequestDraft<'_> {
     /// Ends a request that has no job left to run, and the try of its parent.
     pub(super) fn end_as(&mut self, request: RequestId, state: RequestState) {
-        let (live, is_v5) = (self.request(request), self.machines.allows(versions::V5));
+        let live = self.request(request);
+        let is_v5 = self.machines.allows(versions::V5);
         let delegated = live
-            .terms
+            .policy
             .parent
             .map(|parent| (parent, live.report(state, self.at, is_v5), live.is_rejected(is_v5)));
         let is_child = delegated.is_some();

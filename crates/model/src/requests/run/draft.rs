@@ -18,8 +18,8 @@ use crate::{
         indexes::SlotOrder,
         job::{Job, JobPhase, is_noop, takes_slot},
         placement::ownership,
+        policy::{JobData, RequestPolicy},
         request::{LiveRequest, RequestState},
-        terms::{JobData, RequestPolicy},
     },
     time::Timestamp,
 };
@@ -97,14 +97,14 @@ impl<'a> RequestDraft<'a> {
     pub(crate) fn create(
         &mut self,
         request: Arc<CreateRequest>,
-        mut terms: Arc<RequestPolicy>,
+        mut policy: Arc<RequestPolicy>,
         data: Arc<JobData>,
     ) {
-        if terms.frame.is_some() && self.machines.allows(versions::V5) {
-            Arc::make_mut(&mut terms).data_stays = true;
+        if policy.frame.is_some() && self.machines.allows(versions::V5) {
+            Arc::make_mut(&mut policy).data_stays = true;
         }
         let id = request.id;
-        self.record(WorkflowEvent::RequestCreated { request, terms, data, at: self.at });
+        self.record(WorkflowEvent::RequestCreated { request, policy, data, at: self.at });
         self.admit_kept(id);
     }
 
@@ -112,7 +112,9 @@ impl<'a> RequestDraft<'a> {
     pub(crate) fn own(&mut self, request: RequestId, owner: Incarnation) {
         self.record(WorkflowEvent::RequestOwned { request, owner, at: self.at });
         let frontier: Vec<JobPlace> = self.request(request).frontier().collect();
-        frontier.into_iter().for_each(|job| self.make_runnable(request, job));
+        for job in frontier {
+            self.make_runnable(request, job);
+        }
         self.settle(request);
     }
 
@@ -146,7 +148,9 @@ impl<'a> RequestDraft<'a> {
             AfterTry::RetryNow | AfterTry::Resumed | AfterTry::RunAgain => self.make_runnable(request, job),
             AfterTry::Stopped | AfterTry::RetryAt(_) => {}
         }
-        error.into_iter().for_each(|error| self.note_failure(request, job, &error));
+        if let Some(error) = error {
+            self.note_failure(request, job, &error);
+        }
         if then == AfterTry::Failed {
             self.abandon_items(request);
         }
@@ -161,7 +165,9 @@ impl<'a> RequestDraft<'a> {
         };
         let successors = &live.chain().job(job).successors;
         let runnable: Vec<JobPlace> = successors.iter().copied().filter(is_runnable).collect();
-        runnable.into_iter().for_each(|next| self.make_runnable(request, next));
+        for next in runnable {
+            self.make_runnable(request, next);
+        }
     }
 
     /// Starts runnable jobs and hands out free slots. Then ends the request if no job is left to run, or
@@ -193,7 +199,8 @@ impl<'a> RequestDraft<'a> {
     /// Withdraws the jobs of a request that wait to start.
     pub(super) fn withdraw_all(&mut self, request: RequestId) {
         let live = self.request(request);
-        let (places, why): (Vec<JobPlace>, _) = (live.chain().places().collect(), live.stop_reason());
+        let places: Vec<JobPlace> = live.chain().places().collect();
+        let why = live.stop_reason();
         self.end_approvals(request, &places, &why);
         let live = self.request(request);
         let withdrawn: Vec<JobPlace> = live.chain().places().filter(|job| is_withdrawn(live, *job)).collect();
@@ -232,14 +239,15 @@ impl<'a> RequestDraft<'a> {
             return; // After a stop it never starts; in a pause or without an owner it starts later.
         };
         let (spec, current) = self.job(request, job);
-        let (needs_slot, needs_lock) = (takes_slot(&spec.job_type), live.terms.lock(job).is_some());
+        let needs_slot = takes_slot(&spec.job_type);
+        let needs_lock = live.policy.lock(job).is_some();
         match current.phase {
             JobPhase::Pending | JobPhase::RetryWait { .. } if is_noop(&spec.job_type) => {
                 let try_no = TryNo(current.try_no.0 + 1);
                 // It takes no time.
                 let mut report =
                     TryReport::without_output(TryEnd::Complete, Arc::default(), self.at, self.at);
-                report.skipped = live.terms.jobs.get(&job).is_some_and(|terms| terms.is_skipped);
+                report.skipped = live.policy.jobs.get(&job).is_some_and(|policy| policy.is_skipped);
                 self.end_try(request, job, try_no, EndOfTry::reported(report));
             }
             JobPhase::Pending | JobPhase::RetryWait { .. }
@@ -329,7 +337,8 @@ fn is_withdrawn(live: &LiveRequest, job: JobPlace) -> bool {
 
 /// Whether a request is neither stopped nor paused, so that its jobs may start.
 pub(crate) fn may_start_jobs(live: &LiveRequest) -> bool {
-    let (is_stopped, is_paused) = (live.progress.stopped_at.is_some(), live.control.paused.is_some());
+    let is_stopped = live.progress.stopped_at.is_some();
+    let is_paused = live.control.paused.is_some();
     mutant!("stop-checked-at-enqueue", return !is_paused);
     mutant!("pause-checked-nowhere", return !is_stopped);
     !is_stopped && !is_paused

@@ -21,10 +21,9 @@ use crate::{
         job::{ERROR_BYTES_MAX, JobPhase},
         output::{self, Output},
         placement::ownership,
+        policy::{InvalidTerms, JobData, RequestPolicy, RetryOf},
         request::{LiveRequest, RequestState},
-        spec_store,
-        terms::{InvalidTerms, JobData, RequestPolicy, RetryOf},
-        triggers,
+        spec_store, triggers,
     },
     time::Timestamp,
 };
@@ -39,29 +38,29 @@ pub(crate) fn create_request(state: &State, at: Timestamp, create: &Arc<CreateRe
 
 /// Stores a request with parts that Spin Cycle does not have.
 pub(crate) fn create_with_terms(state: &State, at: Timestamp, create: &CreateWithTerms) -> RequestDecision {
-    let CreateWithTerms { create, terms, data } = create;
-    check_terms(create, terms, data)?;
-    if let Some(RetryOf { request, .. }) = terms.retry_of
+    let CreateWithTerms { create, policy, data } = create;
+    check_policy(create, policy, data)?;
+    if let Some(RetryOf { request, .. }) = policy.retry_of
         && state.requests.get(&request).is_some()
     {
         return Err(Rejection::NotFinished { request });
     }
-    if let Some(request) = triggers::overlapped_by_retry(state, terms) {
+    if let Some(request) = triggers::overlapped_by_retry(state, policy) {
         return Err(Rejection::NotFinished { request });
     }
-    if terms.parent.is_some() {
+    if policy.parent.is_some() {
         return Err(Rejection::InvalidTerms { reason: "only a try can start a child".to_owned() });
     }
-    create_with(state, at, create, terms, data)
+    create_with(state, at, create, policy, data)
 }
 
-pub(crate) fn check_terms(
+pub(crate) fn check_policy(
     create: &CreateRequest,
-    terms: &RequestPolicy,
+    policy: &RequestPolicy,
     data: &JobData,
 ) -> Result<(), Rejection> {
     let invalid = |invalid: InvalidTerms| Rejection::InvalidTerms { reason: invalid.to_string() };
-    terms.check(&create.chain).and_then(|()| data.check(&create.chain)).map_err(invalid)
+    policy.check(&create.chain).and_then(|()| data.check(&create.chain)).map_err(invalid)
 }
 
 pub(super) fn check_unused(state: &State, request: RequestId) -> Result<(), Rejection> {
@@ -72,13 +71,13 @@ fn create_with(
     state: &State,
     at: Timestamp,
     create: &Arc<CreateRequest>,
-    terms: &Arc<RequestPolicy>,
+    policy: &Arc<RequestPolicy>,
     data: &Arc<JobData>,
 ) -> RequestDecision {
     check_unused(state, create.id)?;
     spec_store::require_current(state, create.specs)?;
     let mut draft = RequestDraft::new(state, at);
-    draft.create(create.clone(), terms.clone(), data.clone());
+    draft.create(create.clone(), policy.clone(), data.clone());
     draft.begin(create.id);
     draft.hand_out_locks();
     let running = draft.live.get(&create.id).is_none_or(|live| live.progress.owner.is_some());
@@ -98,7 +97,8 @@ pub(crate) fn finish_try(state: &State, at: Timestamp, finish: &FinishTry) -> Re
     let mut draft = RequestDraft::of_report(state, at, id.incarnation);
     let stopped = live.progress.stopped_at.is_some();
     let mut report = report.clone();
-    let (names, node) = (state.names_to_store(), id.incarnation.node);
+    let names = state.names_to_store();
+    let node = id.incarnation.node;
     // An executor knows only the id of its machine.
     if report.end == TryEnd::CutOff && names.get(node).is_some() {
         report.error = TryReport::cut_off_error(names.node(node)).into();
@@ -112,7 +112,8 @@ pub(crate) fn finish_try(state: &State, at: Timestamp, finish: &FinishTry) -> Re
             if is_cut_short {
                 sometimes!("a node shuts down under a step");
                 let error = format!("node {} shut down while the step ran", names.node(node));
-                (report.end, report.error) = (TryEnd::Failed, error.into());
+                report.end = TryEnd::Failed;
+                report.error = error.into();
             }
             Cause::Reported
         }
@@ -175,8 +176,12 @@ pub(crate) fn follow_node(state: &State, at: Timestamp, node: NodeId) -> Vec<Wor
 /// As [`follow_node`], for all nodes of a new cluster. The old one may have accepted the open offers since.
 pub(crate) fn follow_all_nodes(state: &State, at: Timestamp) -> Vec<WorkflowEvent> {
     let mut draft = RequestDraft::new(state, at);
-    state.requests.hosts().into_iter().for_each(|node| draft.accept_all(node));
-    state.requests.hosts().into_iter().for_each(|node| draft.vacate(node));
+    for node in state.requests.hosts() {
+        draft.accept_all(node);
+    }
+    for node in state.requests.hosts() {
+        draft.vacate(node);
+    }
     draft.take_over_some();
     draft.into_events()
 }

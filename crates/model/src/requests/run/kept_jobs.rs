@@ -7,15 +7,15 @@ use super::{
 use crate::{
     ids::RequestId,
     requests::{
-        build::chain::JobPlace, job::JobPhase, json::SharedMap, request::LiveRequest, terms::JobData,
+        build::chain::JobPlace, job::JobPhase, json::SharedMap, policy::JobData, request::LiveRequest,
     },
 };
 
 impl LiveRequest {
     /// Marks the jobs that a new request takes over from the one it retries.
     pub(crate) fn keep_jobs(&mut self, data: &JobData) {
-        let terms = self.terms.clone();
-        let Some(retry_of) = &terms.retry_of else { return };
+        let policy = self.policy.clone();
+        let Some(retry_of) = &policy.retry_of else { return };
         let created = self.created.clone();
         let chain = &created.chain;
         self.take_data(data);

@@ -26,7 +26,8 @@ impl RequestDraft<'_> {
     /// Admits expansions up to the limit, after the job before them or the last job of one is complete.
     pub(super) fn admit_expansions(&mut self, request: RequestId, job: JobPlace) {
         let parallels = self.request(request).chain().parallels();
-        let (behind, ended) = (parallels.behind(job), parallels.ended_by(job));
+        let behind = parallels.behind(job);
+        let ended = parallels.ended_by(job);
         for parallel in behind.into_iter().chain(ended) {
             let live = self.request(request);
             let progress = live.parallel_progress(parallel);
@@ -36,7 +37,9 @@ impl RequestDraft<'_> {
                 let new = &spec.expansions[progress.admitted as usize..admitted as usize];
                 let firsts: Vec<JobPlace> = new.iter().map(|expansion| expansion.first).collect();
                 self.record(WorkflowEvent::ExpansionsAdmitted { request, parallel, admitted });
-                firsts.into_iter().for_each(|first| self.make_runnable(request, first));
+                for first in firsts {
+                    self.make_runnable(request, first);
+                }
             }
         }
     }

@@ -50,7 +50,9 @@ impl RequestDraft<'_> {
         let live = self.request(request);
         if live.control.paused.is_none() && live.progress.stopped_at.is_none() {
             self.record(WorkflowEvent::RequestPaused { request, by: by.clone(), at: self.at });
-            self.children(request).into_iter().for_each(|child| self.pause(child, by));
+            for child in self.children(request) {
+                self.pause(child, by);
+            }
         }
     }
 
@@ -63,9 +65,13 @@ impl RequestDraft<'_> {
         let mut frontier: Vec<JobPlace> = self.request(request).frontier().collect();
         mutant!("resume-starts-nothing", frontier.clear());
         sometimes!("a request that is resumed has something to start", !frontier.is_empty());
-        frontier.into_iter().for_each(|job| self.make_runnable(request, job));
+        for job in frontier {
+            self.make_runnable(request, job);
+        }
         self.settle(request);
-        self.children(request).into_iter().for_each(|child| self.resume(child, by));
+        for child in self.children(request) {
+            self.resume(child, by);
+        }
     }
 }
 

@@ -92,7 +92,8 @@ pub(super) fn after_try(
         TryEnd::StoppedItself => TryEnd::Stopped,
         end => end,
     };
-    let (spec, current) = (live.chain().job(job), live.job_at(job));
+    let spec = live.chain().job(job);
+    let current = live.job_at(job);
     let runs_again = cause == Cause::Lost && runs_again(spec, current);
     match report.end {
         TryEnd::Complete => AfterTry::Complete,
@@ -112,7 +113,7 @@ pub(super) fn after_try(
             AfterTry::Failed
         }
         TryEnd::Failed | TryEnd::Unknown | TryEnd::CutOff => {
-            after_failure(spec, current, live.terms.job_backoff(job), at)
+            after_failure(spec, current, live.policy.job_backoff(job), at)
         }
     }
 }
@@ -139,7 +140,7 @@ fn fail_overdue(live: &LiveRequest, job: JobPlace, report: &mut TryReport) {
 
 /// The error in the log of a try that timed out.
 fn overdue(live: &LiveRequest, job: JobPlace) -> Arc<str> {
-    let after = live.terms.try_timeout(job).map_or("", |timeout| &**timeout.text());
+    let after = live.policy.try_timeout(job).map_or("", |timeout| &**timeout.text());
     let undecided = matches!(live.job_at(job).phase, JobPhase::Awaiting { .. });
     let why = if undecided { ": nobody decided" } else { "" };
     format!("timed out after {after}{why}").into()
@@ -148,7 +149,7 @@ fn overdue(live: &LiveRequest, job: JobPlace) -> Arc<str> {
 impl LiveRequest {
     /// The error in the log of a try that was stopped with its request; empty if a user stopped it.
     pub(super) fn stop_reason(&self) -> Arc<str> {
-        match (&self.terms.timeout, self.control.timed_out_at) {
+        match (&self.policy.timeout, self.control.timed_out_at) {
             (Some(timeout), Some(_)) => format!("the request timed out after {timeout}").into(),
             _ => Arc::default(),
         }
@@ -156,7 +157,8 @@ impl LiveRequest {
 }
 
 fn after_failure(spec: &JobSpec, current: &Job, backoff: Option<&Backoff>, at: Timestamp) -> AfterTry {
-    let (mut retries, mut waits) = (spec.retry, current.tries_failed);
+    let mut retries = spec.retry;
+    let mut waits = current.tries_failed;
     mutant!("retry-off-by-one", retries += 1);
     mutant!("wait-does-not-grow", waits = 0);
     let mut wait = wait_after(spec.retry_wait.as_ref(), backoff, waits);
@@ -185,7 +187,7 @@ pub(super) fn bound_data(state: &State, live: &LiveRequest, job: JobPlace, repor
     let merged: JsonMap =
         own.iter().chain(&report.job_data).map(|(name, value)| (name.clone(), value.clone())).collect();
     let bytes = json::size(&merged);
-    let passes_on = report.end == TryEnd::Complete && !live.terms.data_stays;
+    let passes_on = report.end == TryEnd::Complete && !live.policy.data_stays;
     let successors = if passes_on { &live.chain().job(job).successors[..] } else { &[] };
     let added = json::size(&report.job_data) + bytes * successors.len();
     if let Err(budget) = state.admit_job_data(live.root(), added as u64) {

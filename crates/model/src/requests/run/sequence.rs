@@ -111,7 +111,7 @@ impl RequestDraft<'_> {
         }
         let spec = live.chain().sequence(sequence);
         let begin = spec.begin;
-        let backoff = live.terms.sequences.get(&sequence);
+        let backoff = live.policy.sequences.get(&sequence);
         let waits = live.sequence_progress(sequence).tries_failed;
         let wait = retry::wait_after(spec.retry_wait.as_ref(), backoff, waits);
         let retry_at = (!wait.is_zero()).then(|| self.at.after(wait));

@@ -21,16 +21,16 @@ use crate::{
 impl LiveRequest {
     /// The step that a job runs.
     pub fn step(&self, job: JobPlace) -> Option<&Step> {
-        self.terms.frame.as_ref()?.step(job)
+        self.policy.frame.as_ref()?.step(job)
     }
 
     pub(crate) fn shape(&self) -> Option<&FrameShape> {
-        self.terms.frame.as_ref().map(|frame| &frame.shape)
+        self.policy.frame.as_ref().map(|frame| &frame.shape)
     }
 
     /// Whether a try must not be repeated without using a retry. A drain waits for it.
     pub(crate) fn is_unrepeatable(&self, job: JobPlace) -> bool {
-        self.terms.frame.is_some() && !self.chain().job(job).idempotent
+        self.policy.frame.is_some() && !self.chain().job(job).idempotent
     }
 
     /// Lets the request continue behind a step that may fail, and leaves only final outputs in the report.
@@ -40,7 +40,8 @@ impl LiveRequest {
         // The outputs of a group are those of its complete steps, however it has ended.
         let has_outputs =
             is_final && (report.end == TryEnd::Complete || is_child(&self.chain().job(job).job_type));
-        let (mut keeps_outputs, mut passes_artifact) = (has_outputs, is_final);
+        let mut keeps_outputs = has_outputs;
+        let mut passes_artifact = is_final;
         mutant!("output-of-failed-try", keeps_outputs = true);
         mutant!("artifact-of-failed-step-lost", passes_artifact = has_outputs);
         if !keeps_outputs {
@@ -110,7 +111,7 @@ impl LiveRequest {
             return None;
         }
         let name = &self.chain().job(job).name;
-        let item = self.terms.frame.as_ref().and_then(|frame| frame.item(job));
+        let item = self.policy.frame.as_ref().and_then(|frame| frame.item(job));
         let text = match (self.shape(), item) {
             (Some(FrameShape::Single), _) => error.to_string(),
             (Some(FrameShape::Guarded), _) if job == GUARDED_JOB => error.to_string(),
@@ -128,9 +129,9 @@ impl RequestDraft<'_> {
     /// back: the step would time out or count as stopped, although all its work is done.
     pub(super) fn only_ends_step(&self, live: &LiveRequest, job: JobPlace) -> bool {
         self.machines.allows(versions::V5)
-            && live.terms.is_end_of_step(job)
+            && live.policy.is_end_of_step(job)
             && live.control.timed_out_at.is_none()
-            && live.terms.parent.is_some_and(|parent| !self.request(parent.request).is_guarded())
+            && live.policy.parent.is_some_and(|parent| !self.request(parent.request).is_guarded())
     }
 
     /// Records why a request fails. Of steps the first failure counts. In Spin Cycle's format the last one does, because
@@ -138,9 +139,9 @@ impl RequestDraft<'_> {
     pub(super) fn note_failure(&mut self, request: RequestId, job: JobPlace, error: &str) {
         let live = self.request(request);
         let is_open = if self.machines.allows(versions::V5) {
-            live.control.error.is_none() || live.terms.frame.is_none()
+            live.control.error.is_none() || live.policy.frame.is_none()
         } else {
-            live.control.error.is_none() && live.terms.parent.is_some()
+            live.control.error.is_none() && live.policy.parent.is_some()
         };
         if let Some(error) = live.failure(job, error).filter(|_| is_open) {
             self.record(WorkflowEvent::FailureNoted { request, error });
@@ -150,11 +151,13 @@ impl RequestDraft<'_> {
     /// Withdraws the items that wait for a slot or a lock, after the first one has failed.
     pub(super) fn abandon_items(&mut self, request: RequestId) {
         let live = self.request(request);
-        if live.tally.failed != 1 || live.terms.frame.is_none() {
+        if live.tally.failed != 1 || live.policy.frame.is_none() {
             return;
         }
         let waits = |job: &JobPlace| live.job_at(*job).phase == JobPhase::Ready && live.is_abandoned(*job);
         let waiting: Vec<JobPlace> = live.chain().places().filter(waits).collect();
-        waiting.into_iter().for_each(|job| self.record(WorkflowEvent::JobWithdrawn { request, job }));
+        for job in waiting {
+            self.record(WorkflowEvent::JobWithdrawn { request, job });
+        }
     }
 }

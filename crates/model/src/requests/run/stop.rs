@@ -38,7 +38,7 @@ impl LiveRequests {
     /// The child with all steps of a request that has `finally`.
     pub(super) fn guarded_child(&self, request: RequestId) -> Option<&LiveRequest> {
         self.children(request)
-            .find(|child| child.terms.parent.is_some_and(|parent| parent.job == GUARDED_JOB))
+            .find(|child| child.policy.parent.is_some_and(|parent| parent.job == GUARDED_JOB))
     }
 }
 
@@ -79,7 +79,9 @@ impl RequestDraft<'_> {
 
     fn stop_children(&mut self, request: RequestId, force: bool) {
         mutant!("stop-misses-child", return);
-        self.children(request).into_iter().for_each(|child| self.stop(child, force));
+        for child in self.children(request) {
+            self.stop(child, force);
+        }
     }
 
     /// Stops the steps before `finally`. A pause ends too, or `finally` would never run.
@@ -88,7 +90,9 @@ impl RequestDraft<'_> {
             self.record(WorkflowEvent::RequestClosing { request });
         }
         let guarded = self.live.guarded_child(request).map(LiveRequest::id);
-        guarded.into_iter().for_each(|child| self.stop(child, false));
+        if let Some(child) = guarded {
+            self.stop(child, false);
+        }
         self.resume(request, &"".into());
     }
 }

@@ -75,7 +75,8 @@ impl TryFrom<Arc<str>> for Factor {
 
 impl fmt::Display for Factor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (whole, rest) = (self.0 / 1_000, self.0 % 1_000);
+        let whole = self.0 / 1_000;
+        let rest = self.0 % 1_000;
         if rest == 0 {
             write!(f, "{whole}")
         } else {

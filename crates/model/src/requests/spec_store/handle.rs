@@ -23,7 +23,8 @@ type Decision = Result<(CommandOutput, Vec<Event>), Rejection>;
 /// Stores a version, unless the current one has the same content.
 pub(crate) fn push(state: &State, at: Timestamp, push: &PushSpecs) -> Decision {
     check_files(&push.files)?;
-    let (store, project) = (&state.specs, push.project.as_deref());
+    let store = &state.specs;
+    let project = push.project.as_deref();
     if push.checked.is_none() || !has_only_foreign_changes(store, push.expected, project) {
         require(store, push.expected)?;
     }
@@ -199,7 +200,8 @@ pub fn check_files(files: &[SpecFile]) -> Result<(), Rejection> {
 fn check_bytes(files: &[SpecFile]) -> Result<(), Rejection> {
     let bytes: usize = files.iter().map(|file| file.path.len() + file.text.len()).sum();
     if bytes > VERSION_BYTES_MAX {
-        let (bytes, bytes_max) = (bytes as u64, VERSION_BYTES_MAX as u64);
+        let bytes = bytes as u64;
+        let bytes_max = VERSION_BYTES_MAX as u64;
         return Err(Rejection::TooLarge { what: "the version".to_owned(), bytes, bytes_max });
     }
     Ok(())

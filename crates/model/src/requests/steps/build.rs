@@ -73,10 +73,11 @@ impl StepsBuilder {
             });
         }
         let title = frame.title.take().map_or(Ok(None), |text| title::render(&text, &self.scope))?;
-        let (chain, mut terms) = frame.into_chain(&self.request_type, self.scope.clone())?;
-        terms.title = title;
-        let (request_type, args) = (self.request_type.clone(), self.args.clone());
-        Ok(BuildProgress::Done(Box::new(BuiltRequest { request_type, args, chain, terms, specs: None })))
+        let (chain, mut policy) = frame.into_chain(&self.request_type, self.scope.clone())?;
+        policy.title = title;
+        let request_type = self.request_type.clone();
+        let args = self.args.clone();
+        Ok(BuildProgress::Done(Box::new(BuiltRequest { request_type, args, chain, policy, specs: None })))
     }
 
     fn check_all(&mut self, steps: &[Step]) -> Result<(), BuildError> {
@@ -135,7 +136,8 @@ impl StepsBuilder {
                     return ImageBuild::new(&args.render_fields(scope)?).map(|_| true);
                 }
                 let job = JobId::numbered(u32::try_from(self.calls.len()).expect("steps are bounded"));
-                let (name, args) = (step.name.clone(), args.render_args(job_type, scope)?);
+                let name = step.name.clone();
+                let args = args.render_args(job_type, scope)?;
                 self.creating.insert(job, (job_type.clone(), name.clone()));
                 self.calls.push(CreateCall { job, job_type: job_type.clone(), name, args });
             }

@@ -41,7 +41,7 @@ impl StepTry<'_> {
     pub(super) fn caches(&self) -> BTreeMap<Arc<str>, Arc<str>> {
         let created = &self.base.created;
         let user = self.frame.is_ad_hoc.then_some(&created.user);
-        let project = self.live.terms.project.as_deref().unwrap_or_default();
+        let project = self.live.policy.project.as_deref().unwrap_or_default();
         let full_name = |name, items: &str| {
             let cleared =
                 cache_variable(&created.request_type).and_then(|name| self.state.variables.get(&name));
@@ -57,19 +57,19 @@ impl StepTry<'_> {
     /// The items of all lists around the step.
     fn items(&self) -> String {
         let around = iter::successors(Some((self.live, self.job)), |(live, _)| {
-            let parent = live.terms.frame.as_ref()?.base.and(live.terms.parent)?;
+            let parent = live.policy.frame.as_ref()?.base.and(live.policy.parent)?;
             Some((self.state.requests.get(&parent.request)?, parent.job))
         });
         let lists = around.filter(|(live, _)| matches!(live.shape(), Some(FrameShape::Each { .. })));
-        let items = lists.filter_map(|(live, job)| live.terms.frame.as_ref()?.item(job));
+        let items = lists.filter_map(|(live, job)| live.policy.frame.as_ref()?.item(job));
         items.map(|item| format!("[{item}]")).collect()
     }
 
     pub(super) fn cache_user(&self) -> Option<CacheUser> {
         let root = self.state.requests.get(&self.live.root())?;
-        let retry_of = root.terms.retry_of.as_ref().map(|retry_of| retry_of.request);
+        let retry_of = root.policy.retry_of.as_ref().map(|retry_of| retry_of.request);
         let started_at = root.progress.started_at.filter(|_| retry_of.is_none());
-        let began_at = started_at.unwrap_or_else(|| root.terms.scheduled_at(root.progress.created_at));
+        let began_at = started_at.unwrap_or_else(|| root.policy.scheduled_at(root.progress.created_at));
         // The children of one request may build different commits.
         let request = self.base.id();
         Some(CacheUser { request, retry_of: retry_of.filter(|_| request == root.id()), began_at })

@@ -13,11 +13,11 @@ use crate::{
         job::{is_approval, is_child, takes_slot},
         json::{JsonMap, JsonText},
         placement::parts::PartList,
+        policy::{JobPolicy, RequestPolicy},
         run::{
             approval::MESSAGE_BYTES_MAX,
             parallel::{Expansion, ParallelSpec},
         },
-        terms::{JobTerms, RequestPolicy},
     },
 };
 
@@ -36,7 +36,7 @@ pub const REQUEST: &str = "step/request";
 pub const ITEMS_MAX: usize = 9_990;
 
 impl Frame {
-    /// The chain and the terms of a request that runs this frame. `scope` has the values that are known
+    /// The chain and the policy of a request that runs this frame. `scope` has the values that are known
     /// before any of its steps has run.
     pub(super) fn into_chain(
         mut self,
@@ -55,19 +55,24 @@ impl Frame {
         let places = || (1..last.0).map(JobPlace);
         let mut jobs = vec![new_job(JobPlace(0), format!("{name}_begin").into(), "noop".into())];
         jobs[0].bytes = Label::Frame.to_bytes();
-        let (mut terms, mut parts) = (BTreeMap::new(), PartList::default());
+        let mut policy = BTreeMap::new();
+        let mut parts = PartList::default();
         for place in places() {
             let step = self.step(place).expect("each place between the noops has a step");
             scope.others.extend(self.item(place).map(|item| ("item".into(), item.clone())));
             let (job, of_job) =
                 self.job(step, place, &scope, &mut parts).map_err(StepError::in_step(step))?;
             jobs.push(job);
-            terms.extend((of_job != JobTerms::default()).then_some((place, of_job)));
+            policy.extend((of_job != JobPolicy::default()).then_some((place, of_job)));
             let before =
                 if step.needs.is_empty() { vec![0] } else { step.needs.iter().map(|at| at + 1).collect() };
-            before.into_iter().for_each(|before| jobs[before as usize].successors.push(place));
+            for before in before {
+                jobs[before as usize].successors.push(place);
+            }
         }
-        jobs.iter_mut().filter(|job| job.successors.is_empty()).for_each(|job| job.successors.push(last));
+        for job in jobs.iter_mut().filter(|job| job.successors.is_empty()) {
+            job.successors.push(last);
+        }
         jobs.push(new_job(last, format!("{name}_end").into(), "noop".into()));
         let parallels = match self.shape {
             FrameShape::Each { parallel: Some(running_max), .. } if (running_max as usize) < count => {
@@ -78,13 +83,13 @@ impl Frame {
         };
         let sequences = vec![SequenceSpec { begin: JobPlace(0), parent: None, retry: 0, retry_wait: None }];
         let chain = ValidChain::try_from(ChainParts { jobs, sequences, parallels });
-        let terms = RequestPolicy {
-            jobs: terms,
+        let policy = RequestPolicy {
+            jobs: policy,
             parts: parts.parts,
             frame: Some(Arc::new(self)),
             ..RequestPolicy::default()
         };
-        Ok((chain.expect("steps need only earlier ones"), terms))
+        Ok((chain.expect("steps need only earlier ones"), policy))
     }
 
     fn job(
@@ -93,30 +98,31 @@ impl Frame {
         place: JobPlace,
         scope: &Scope,
         parts: &mut PartList,
-    ) -> Result<(JobSpec, JobTerms), StepError> {
+    ) -> Result<(JobSpec, JobPolicy), StepError> {
         let job_type = if self.skips(place) { GROUP.into() } else { self.job_type(step, scope) };
         let mut job = new_job(place, step.name.clone(), job_type);
-        let mut terms = JobTerms::default();
+        let mut policy = JobPolicy::default();
         let is_own = is_child(&job.job_type);
         job.idempotent = is_own || step.idempotent;
         if takes_slot(&job.job_type) {
             let (needs, sharing) = self.part(step, &job.job_type, scope)?;
-            terms.part = Some(parts.add(needs, sharing));
+            policy.part = Some(parts.add(needs, sharing));
         }
         // The options of an `each` belong to its items, and those of a step in a frame of its own to it there.
         let is_outer =
             matches!(step.action, Action::Group { .. } | Action::Request { .. }) && step.each.is_none();
         if !is_own || is_outer {
-            (job.retry, job.retry_wait) = (step.retry.times, step.retry.wait.clone());
-            terms.backoff = step.retry.backoff.clone();
+            job.retry = step.retry.times;
+            job.retry_wait = step.retry.wait.clone();
+            policy.backoff = step.retry.backoff.clone();
         }
         // A child request has the timeout of its job.
         if !is_own {
-            terms.timeout = step.timeout.clone();
+            policy.timeout = step.timeout.clone();
             let project = step.locked_project(scope)?;
             let value =
                 |name: &str| project.as_ref().or(scope.args.get(name)).or_else(|| scope.others.get(name));
-            terms.lock = step.lock.as_ref().map(|lock| lock.resolve(value)).transpose()?;
+            policy.lock = step.lock.as_ref().map(|lock| lock.resolve(value)).transpose()?;
         }
         if let Action::Approve(message) = &step.action
             && is_approval(&job.job_type)
@@ -127,7 +133,7 @@ impl Frame {
             }
             job.args.insert("message".into(), JsonText::string(&message));
         }
-        Ok((job, terms))
+        Ok((job, policy))
     }
 
     /// A step that may be skipped must not wait for a lock, a plugin, images, a machine or a decision. So its job

@@ -44,7 +44,8 @@ impl Step {
                 vec![Self { idempotent: command != "run", ..job(&format!("-{command}"), COMPOSE_UP) }];
             return Self { action: Action::Group { steps, has_workspace: false }, timeout: None, ..self };
         }
-        let (outputs, transfers) = ([ARTIFACT.into()].into(), self.transfers.clone());
+        let outputs = [ARTIFACT.into()].into();
+        let transfers = self.transfers.clone();
         let files = Self { outputs, transfers, ..job("-files", COMPOSE_FILES) };
         let up = Self {
             needs: vec![0],

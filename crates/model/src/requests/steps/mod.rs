@@ -99,7 +99,7 @@ pub struct Frame {
     pub outputs: JsonMap,
     /// Whether a caller sent the file with the request.
     pub is_ad_hoc: bool,
-    /// Only in a spec. A request has its value in its terms.
+    /// Only in a spec. A request has its value in its policy.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub title: Option<Template>,
     /// The job types that the host of its workspace must offer, sorted.
@@ -293,7 +293,9 @@ impl Frame {
         let written = |frame: &Self| {
             let mut steps = frame.steps.clone();
             // The builder adds what job types say of themselves.
-            steps.iter_mut().for_each(|step| step.change_all(&mut |step| step.idempotent = false));
+            for step in &mut steps {
+                step.change_all(&mut |step| step.idempotent = false);
+            }
             // A `request` step may shorten this timeout.
             steps
                 .iter_mut()
@@ -374,7 +376,9 @@ impl Step {
     pub fn change_all(&mut self, change: &mut impl FnMut(&mut Self)) {
         change(self);
         if let Action::Group { steps, .. } = &mut self.action {
-            steps.iter_mut().for_each(|step| step.change_all(change));
+            for step in steps.iter_mut() {
+                step.change_all(change);
+            }
         }
     }
 

@@ -11,11 +11,11 @@ use crate::{
 /// Whether the work user needs the workspace neither beside this job, nor beside a container that may prolong its loan.
 /// On an old host, the work user also needs it to deliver inputs and caches.
 pub(super) fn may_own(state: &State, live: &LiveRequest, job: JobPlace, is_old_host: bool) -> bool {
-    let Some(frame) = live.terms.frame.as_ref().filter(|frame| frame.may_own(job, is_old_host)) else {
+    let Some(frame) = live.policy.frame.as_ref().filter(|frame| frame.may_own(job, is_old_host)) else {
         return false;
     };
     let around =
-        live.terms.parent.and_then(|parent| Some((state.requests.get(&parent.request)?, parent.job)));
+        live.policy.parent.and_then(|parent| Some((state.requests.get(&parent.request)?, parent.job)));
     frame.workspace == Workspace::Own
         || around.is_some_and(|(live, job)| may_own(state, live, job, is_old_host))
 }
@@ -58,7 +58,9 @@ impl Frame {
         }
         for (at, step) in self.steps.iter().enumerate().take(own + 1).rev() {
             if is_ordered[at] {
-                step.needs.iter().for_each(|needed| is_ordered[*needed as usize] = true);
+                for needed in &step.needs {
+                    is_ordered[*needed as usize] = true;
+                }
             }
         }
         is_ordered

@@ -67,7 +67,8 @@ impl PathPattern {
     fn covers(&self, path: &str) -> Option<bool> {
         let names: Vec<&str> = path.split('/').collect();
         // The numbers of names that the parts so far can match, in ascending order.
-        let (mut counts, mut may_match_below) = (vec![0], false);
+        let mut counts = vec![0];
+        let mut may_match_below = false;
         for part in &self.parts {
             let Some(&fewest) = counts.first() else { break };
             may_match_below |= counts.last() == Some(&names.len());
@@ -75,7 +76,9 @@ impl PathPattern {
                 counts = (fewest..=names.len()).collect();
             } else {
                 counts.retain(|count| names.get(*count).is_some_and(|name| part.matches(name)));
-                counts.iter_mut().for_each(|count| *count += 1);
+                for count in &mut counts {
+                    *count += 1;
+                }
             }
         }
         (!counts.is_empty() || may_match_below).then_some(!counts.is_empty())
@@ -120,7 +123,9 @@ mod tests {
 
     #[test]
     fn the_last_matching_pattern_decides() {
-        let (taken, searched, skipped) = (Some(true), Some(false), None);
+        let taken = Some(true);
+        let searched = Some(false);
+        let skipped = None;
         for (patterns, path, expected) in [
             (".", ".hidden/a", taken),
             ("./dist/", "dist/a/b", taken),

@@ -116,7 +116,8 @@ impl StepRun {
 
     /// The network that its container joins, unless an expression fails.
     pub(crate) fn network(&self) -> Option<String> {
-        let (environment, scope) = (&self.step.environment, &self.scope.clone());
+        let environment = &self.step.environment;
+        let scope = &self.scope.clone();
         match &self.step.action {
             Action::Script(_) | Action::Program(_) if environment.image.is_some() => {
                 environment.network.as_ref()?.render(scope).ok()

@@ -61,10 +61,11 @@ pub enum StepWork {
 impl<'a> StepTry<'a> {
     /// `None` if the job is not a step.
     pub fn of(state: &'a State, live: &'a LiveRequest, job: JobPlace) -> Option<Self> {
-        let frame = live.terms.frame.as_deref()?;
+        let frame = live.policy.frame.as_deref()?;
         let step = frame.step(job)?;
         let base = frame.base.map_or(Some(live), |base| state.requests.get(&base))?;
-        let (args, outputs) = (RequestArg::by_name(&base.created.args), outputs_before(state, live, job));
+        let args = RequestArg::by_name(&base.created.args);
+        let outputs = outputs_before(state, live, job);
         let mut scope = Scope { args, outputs, ..Scope::default() };
         scope.others.extend(frame.item(job).map(|item| ("item".into(), item.clone())));
         let root = state.requests.get(&live.root())?;
@@ -73,9 +74,9 @@ impl<'a> StepTry<'a> {
             "type": base.created.request_type,
             "user": base.created.user,
             "url": url_of_request(state, live.root()),
-            "scheduled_at": crate::requests::triggers::rfc3339(root.terms.scheduled_at(root.progress.created_at)),
+            "scheduled_at": crate::requests::triggers::rfc3339(root.policy.scheduled_at(root.progress.created_at)),
         });
-        if let Some(project) = &live.terms.project {
+        if let Some(project) = &live.policy.project {
             request["project"] = json!(project);
         }
         scope.others.insert("request".into(), (&request).into());
@@ -107,10 +108,11 @@ impl<'a> StepTry<'a> {
         if !self.is_child() {
             return self.into_run().work(secrets);
         }
-        let (step, scope) = (self.step, &self.scope);
+        let step = self.step;
+        let scope = &self.scope;
         if let Some(each) = &step.each {
-            let (condition, continue_on_error) =
-                (each.condition.clone(), step.continue_on_error || each.runs_all);
+            let condition = each.condition.clone();
+            let continue_on_error = step.continue_on_error || each.runs_all;
             let mut item =
                 Step { each: None, condition, continue_on_error, needs: Vec::new(), ..step.clone() };
             let shape = if each.is_everywhere {
@@ -151,7 +153,7 @@ impl<'a> StepTry<'a> {
         let has_files = has_process && !self.step.has_job_type(COMPOSE_UP);
         let workspace = self.workspace().filter(|_| has_files);
         let owns_workspace = workspace.is_some() && self.owns_workspace();
-        let frame = self.base.terms.frame.as_ref().filter(|_| has_files);
+        let frame = self.base.policy.frame.as_ref().filter(|_| has_files);
         let files = frame.map(|frame| frame.files.clone()).unwrap_or_default();
         let caches = self.caches();
         let cache_user = self.cache_user().filter(|_| !caches.is_empty() && self.host_knows(versions::V6));
@@ -169,7 +171,7 @@ impl<'a> StepTry<'a> {
             environment: self.environment,
             ..Step::new(name, action)
         };
-        if let Some(parent) = self.live.terms.parent.filter(|_| has_process) {
+        if let Some(parent) = self.live.policy.parent.filter(|_| has_process) {
             step.environment.env.insert(REQUEST_ID.into(), Template::literal(&parent.root.to_string()));
         }
         let mut scope = self.scope.read_by(&step, has_process);
@@ -246,14 +248,14 @@ impl<'a> StepTry<'a> {
         } else {
             frame.outputs = self.outputs_read_by(&frame);
         }
-        let (chain, mut terms) = frame.into_chain(&self.step.name, self.scope.clone())?;
-        terms.timeout = self.step.timeout.clone().filter(|_| is_group);
+        let (chain, mut policy) = frame.into_chain(&self.step.name, self.scope.clone())?;
+        policy.timeout = self.step.timeout.clone().filter(|_| is_group);
         let request_type = self.base.created.request_type.clone();
         Ok(StepWork::Child(Box::new(BuiltRequest {
             request_type,
             args: Vec::new(),
             chain,
-            terms,
+            policy,
             specs: None,
         })))
     }
@@ -317,15 +319,17 @@ pub(super) fn outputs_read<'a>(steps: impl Iterator<Item = &'a Step>) -> impl It
 /// The outputs that have reached a job, and those that have reached the groups and lists around it.
 fn outputs_before(state: &State, live: &LiveRequest, job: JobPlace) -> JsonMap {
     let parent =
-        live.terms.parent.filter(|_| live.terms.frame.as_ref().is_some_and(|frame| frame.base.is_some()));
+        live.policy.parent.filter(|_| live.policy.frame.as_ref().is_some_and(|frame| frame.base.is_some()));
     let around = parent.and_then(|parent| Some((state.requests.get(&parent.request)?, parent.job)));
     let mut outputs = around.map(|(live, job)| outputs_before(state, live, job)).unwrap_or_default();
     let mut add =
         |job: &Job| outputs.extend(job.data.iter().map(|(name, value)| (name.clone(), value.clone())));
     let is_item = matches!(live.shape(), Some(FrameShape::Each { .. }));
-    if live.terms.data_stays && !is_item {
+    if live.policy.data_stays && !is_item {
         // The linter lets a step read only those that have ended before it.
-        live.jobs().take(job.0 as usize).for_each(|(_, earlier)| add(earlier));
+        for (_, earlier) in live.jobs().take(job.0 as usize) {
+            add(earlier);
+        }
     } else {
         add(live.job_at(job));
     }

@@ -15,18 +15,20 @@ const STARTS_PER_TRIGGER_MAX: usize = 10;
 pub(super) fn admit(state: &State, cascade: Option<u64>, starts: &mut Vec<PendingStart>) -> Vec<Event> {
     let triggers = &state.triggers;
     let Some(cascade) = cascade else {
-        starts.iter_mut().for_each(|start| start.cascade = Some(triggers.head.next_pending));
+        for start in starts.iter_mut() {
+            start.cascade = Some(triggers.head.next_pending);
+        }
         return Vec::new();
     };
     let mut counts = (*triggers.head.cascades).clone();
     if !counts.contains_key(&cascade) {
-        let of_requests = state.requests.iter().filter_map(|live| live.terms.origin.as_ref()?.cascade);
+        let of_requests = state.requests.iter().filter_map(|live| live.policy.origin.as_ref()?.cascade);
         let open: BTreeSet<_> =
             triggers.pending().filter_map(|(_, start)| start.cascade).chain(of_requests).collect();
         counts.retain(|cascade, _| open.contains(cascade));
     }
-    let (count, count_max) =
-        (counts.entry(cascade).or_default(), STARTS_PER_TRIGGER_MAX * triggers.by_subject.len());
+    let count = counts.entry(cascade).or_default();
+    let count_max = STARTS_PER_TRIGGER_MAX * triggers.by_subject.len();
     let refused = starts.split_off(starts.len().min(count_max.saturating_sub(*count as usize)));
     *count += u32::try_from(starts.len()).expect("triggers are bounded");
 

@@ -120,7 +120,7 @@ impl<'a> End<'a> {
 
     /// Continues the path of the triggers that led to a request, so that they cannot loop.
     fn caused_by(self, request: Option<&LiveRequest>) -> Self {
-        let Some(origin) = request.and_then(|live| live.terms.origin.as_ref()) else { return self };
+        let Some(origin) = request.and_then(|live| live.policy.origin.as_ref()) else { return self };
         Self { earlier: origin.triggers.clone(), cascade: origin.cascade, ..self }
     }
 
@@ -143,7 +143,7 @@ impl<'a> End<'a> {
         Some(match event {
             Event::Workflow(WorkflowEvent::RequestEnded { request, state: ended, error, .. }) => {
                 let live = state.requests.get(request)?;
-                if live.terms.frame.as_ref().is_some_and(|frame| frame.base.is_some() || frame.is_ad_hoc) {
+                if live.policy.frame.as_ref().is_some_and(|frame| frame.base.is_some() || frame.is_ad_hoc) {
                     return None;
                 }
                 Self {
@@ -259,7 +259,7 @@ impl<'a> End<'a> {
                 .name
                 .strip_prefix("lrp/")
                 .and_then(|guid| state.auth.policy().projects.owner(&ObjectKind::Lrp.named(guid))),
-            _ => self.request.and_then(|live| live.terms.project.as_deref()),
+            _ => self.request.and_then(|live| live.policy.project.as_deref()),
         };
         if let Some(suffix) = project.map(subject_suffix) {
             names.extend([format!("{}{suffix}", self.name), format!("*{suffix}")]);
@@ -275,11 +275,13 @@ impl<'a> End<'a> {
 
     /// The image of each service that the request has deployed with a `compose` step; `None` if there is none.
     fn images(&self, state: &State) -> Option<JsonText> {
-        let (live, projects) = (self.request?, &state.auth.policy().projects);
-        let (id, mut images) = (live.root().to_string(), BTreeMap::new());
+        let live = self.request?;
+        let projects = &state.auth.policy().projects;
+        let id = live.root().to_string();
+        let mut images = BTreeMap::new();
         // A record can name any request, so only those of the request's own project count.
         let is_own =
-            |name: &str| projects.owner(&ObjectKind::Domain.named(name)) == live.terms.project.as_deref();
+            |name: &str| projects.owner(&ObjectKind::Domain.named(name)) == live.policy.project.as_deref();
         for (_, stack) in state.compose.iter().filter(|(name, _)| is_own(name)) {
             let mut good =
                 stack.entries().into_iter().filter(|release| release.result == ReleaseResult::Succeeded);

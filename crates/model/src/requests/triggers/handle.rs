@@ -11,10 +11,10 @@ use crate::{
     requests::{
         self,
         command::CreateWithTerms,
+        policy::RequestPolicy,
         run::control::Pause,
         shortened,
         spec_store::{self, SpecsId},
-        terms::RequestPolicy,
     },
     time::Timestamp,
 };
@@ -97,7 +97,8 @@ fn fire(state: &State, at: Timestamp, Fire { trigger: name, cause, request }: &F
     let mut trigger = find(state, name)?;
     let mut request = request.as_ref().map_err(shortened);
     let mut origin = TriggerOrigin { triggers: Vec::new(), due: None, cascade: None };
-    let (mut events, mut missed) = (Vec::new(), Vec::new());
+    let mut events = Vec::new();
+    let mut missed = Vec::new();
     match *cause {
         Cause::Due { first, newest, passed, mut next } => {
             let mut is_due = trigger.wakes_at() == Some(first)
@@ -124,7 +125,8 @@ fn fire(state: &State, at: Timestamp, Fire { trigger: name, cause, request }: &F
         Cause::End(number) => {
             let pending = state.triggers.pending.get(&number).filter(|pending| pending.trigger == *name);
             let pending = pending.ok_or_else(|| Rejection::TriggerNotDue { name: name.clone() })?;
-            (origin.triggers, origin.cascade) = (pending.earlier.clone(), pending.cascade);
+            origin.triggers = pending.earlier.clone();
+            origin.cascade = pending.cascade;
             events.push(Event::Trigger(TriggerEvent::Served(number)));
         }
         Cause::Webhook if trigger.paused.is_some() => {
@@ -139,16 +141,18 @@ fn fire(state: &State, at: Timestamp, Fire { trigger: name, cause, request }: &F
         }
         Cause::Caller => {}
     }
-    let (earlier, cascade) = (origin.triggers.clone(), origin.cascade);
-    let (mut reply, mut created) = (CommandOutput::Done, Vec::new());
+    let earlier = origin.triggers.clone();
+    let cascade = origin.cascade;
+    let mut reply = CommandOutput::Done;
+    let mut created = Vec::new();
     match request {
         Ok(request) => {
             origin.triggers.push(name.clone());
-            let terms = Arc::new(RequestPolicy { origin: Some(origin), ..(*request.terms).clone() });
+            let policy = Arc::new(RequestPolicy { origin: Some(origin), ..(*request.policy).clone() });
             (reply, created) = requests::run::handle::create_with_terms(
                 state,
                 at,
-                &CreateWithTerms { terms, ..request.clone() },
+                &CreateWithTerms { policy, ..request.clone() },
             )?;
             trigger.last = Some(LastRun { request: request.create.id, at, ended: None });
             if *cause == Cause::Webhook && state.allows(versions::V5) {

@@ -343,9 +343,15 @@ impl Triggers {
     /// Writes every row as if it were new.
     pub(crate) fn dump(&self, sink: &mut RowSink) {
         sink.replace(&Key::new(Table::Triggers), None, self.head.row());
-        self.iter().for_each(|(name, trigger)| sink.replace(&trigger_key(name), None, Some(trigger)));
-        self.pending().for_each(|(number, pending)| sink.replace(&pending_key(number), None, Some(pending)));
-        self.incidents().for_each(|(name, reason)| sink.replace(&incident_key(name), None, Some(reason)));
+        for (name, trigger) in self.iter() {
+            sink.replace(&trigger_key(name), None, Some(trigger));
+        }
+        for (number, pending) in self.pending() {
+            sink.replace(&pending_key(number), None, Some(pending));
+        }
+        for (name, reason) in self.incidents() {
+            sink.replace(&incident_key(name), None, Some(reason));
+        }
         for (name, retained) in &self.retained_pauses {
             sink.replace(&retained_pause_key(name), None, Some(retained));
         }

@@ -7,14 +7,14 @@ use super::{LastRun, Overlap, Trigger, TriggerSource, handle::changed};
 use crate::{
     ids::RequestId,
     machine::{event::Event, state::State, versions},
-    requests::{event::WorkflowEvent, terms::RequestPolicy},
+    requests::{event::WorkflowEvent, policy::RequestPolicy},
 };
 
 /// The change of a trigger by an event. `state` does not include the event yet.
 pub(super) fn follow(state: &State, event: &Event) -> Option<Event> {
     let (name, last) = match event {
-        Event::Workflow(WorkflowEvent::RequestCreated { request, terms, at, .. }) => {
-            (schedule_of_retry(state, terms)?, LastRun { request: request.id, at: *at, ended: None })
+        Event::Workflow(WorkflowEvent::RequestCreated { request, policy, at, .. }) => {
+            (schedule_of_retry(state, policy)?, LastRun { request: request.id, at: *at, ended: None })
         }
         Event::Workflow(WorkflowEvent::RequestEnded { request, state: ended, at, .. }) => {
             let name = state.requests.get(request)?.trigger()?;
@@ -31,13 +31,13 @@ pub(super) fn follow(state: &State, event: &Event) -> Option<Event> {
     Some(changed(name, Trigger { last: Some(last), ..(**state.triggers.get(name)?).clone() }))
 }
 
-/// The request of a schedule beside which a retry with these terms must not start.
-pub(crate) fn overlapped_by_retry(state: &State, terms: &RequestPolicy) -> Option<RequestId> {
-    state.triggers.get(schedule_of_retry(state, terms)?)?.running()
+/// The request of a schedule beside which a retry with this policy must not start.
+pub(crate) fn overlapped_by_retry(state: &State, policy: &RequestPolicy) -> Option<RequestId> {
+    state.triggers.get(schedule_of_retry(state, policy)?)?.running()
 }
 
-fn schedule_of_retry<'a>(state: &State, terms: &'a RequestPolicy) -> Option<&'a Arc<str>> {
-    let origin = terms.origin.as_ref().filter(|_| terms.retry_of.is_some() && terms.parent.is_none())?;
+fn schedule_of_retry<'a>(state: &State, policy: &'a RequestPolicy) -> Option<&'a Arc<str>> {
+    let origin = policy.origin.as_ref().filter(|_| policy.retry_of.is_some() && policy.parent.is_none())?;
     origin.triggers.last().filter(|name| is_exclusive(state, name))
 }
 

@@ -157,7 +157,8 @@ impl Schedule {
 
     /// The due times from `first` to `now`. After a long outage it stops counting, and skips to the last day.
     pub fn due(&self, first: Timestamp, now: Timestamp) -> Cause {
-        let (mut newest, mut passed) = (first, 0);
+        let mut newest = first;
+        let mut passed = 0;
         loop {
             if passed == PASSED_MAX {
                 let last_day = self.after(now.before(SignedDuration::from_hours(24).unsigned_abs()));

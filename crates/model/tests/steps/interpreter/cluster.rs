@@ -54,7 +54,8 @@ impl Cluster {
         for (node, name) in (2..).zip(MACHINES) {
             world.join_with(node, 999, &[BUILD, CONTAINER]);
             world.announce(node, 1 << 20, None);
-            let (node, name) = (NodeId(node), Some(name.into()));
+            let node = NodeId(node);
+            let name = Some(name.into());
             let set = SetLabels { node, name, is_reserved: None, values: BTreeMap::new() };
             world.apply(Command::Workers(WorkersCommand::SetLabels(Box::new(set)))).unwrap();
         }
@@ -72,7 +73,8 @@ impl Cluster {
 
     /// Runs the request in round 1, and retries the previous one in later rounds.
     pub(super) fn run(&mut self, round: u8, scenario: &Scenario) -> Outcome {
-        let (id, mut preview) = (request(round), rows(&self.start(round)));
+        let id = request(round);
+        let mut preview = rows(&self.start(round));
         let mut commands = commands_of_user(id, scenario);
         loop {
             self.world.prepare_tries();
@@ -116,8 +118,10 @@ impl Cluster {
 
     /// Returns the preview.
     fn start(&mut self, round: u8) -> Vec<PlannedJob> {
-        let (world, id) = (&mut self.world, request(round));
-        (self.started_at, self.signals) = (world.now(), BTreeMap::new());
+        let world = &mut self.world;
+        let id = request(round);
+        self.started_at = world.now();
+        self.signals = BTreeMap::new();
         let (jobs, command) = if round == 1 {
             let built = world.build(&self.request_type, &JsonMap::new()).unwrap();
             (preview::of_built(&built), built.into_command(id, "".into()))
@@ -164,13 +168,18 @@ impl Cluster {
 
     /// Records new approvals, and returns the coming decisions.
     fn decisions(&mut self, scenario: &Scenario) -> Vec<(Duration, Due)> {
-        let (at, mut due) = (self.now(), Vec::new());
+        let at = self.now();
+        let mut due = Vec::new();
         for (_, live, awaited) in self.world.state().requests.awaiting_after(None) {
-            let (job, try_no, step) = (awaited.spec.id, awaited.try_no, awaited.spec.name.to_string());
+            let job = awaited.spec.id;
+            let try_no = awaited.try_no;
+            let step = awaited.spec.name.to_string();
             let started =
                 StartedTry { at, step, values: in_args(&awaited.spec.args), environment: BTreeMap::new() };
             let started = self.tries.entry((job, try_no)).or_insert(started);
-            let (behaviour, by, comment) = (scenario.behaviour(started), "".into(), "".into());
+            let behaviour = scenario.behaviour(started);
+            let by = "".into();
+            let comment = "".into();
             let decision =
                 DecideApproval { request: live.id(), job, try_no, approved: !behaviour.fails, by, comment };
             due.push((started.at + behaviour.takes, Due::Decision(decision)));

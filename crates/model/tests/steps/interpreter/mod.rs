@@ -26,17 +26,20 @@ const CHECKED_EVERY: u64 = 40;
 /// Returns the states of the requests, or the first difference.
 fn compare(seed: u64, version: u32) -> Result<Vec<&'static str>, String> {
     // The rules of version 4 differ from the manual after stops, pauses, timeouts and rejections, and in retries.
-    let (mut dice, is_calm) = (Dice(seed), version < versions::V5);
+    let mut dice = Dice(seed);
+    let is_calm = version < versions::V5;
     let file = generator::generate(&mut dice, is_calm);
     let mut cluster = Cluster::new(&file, version, seed.is_multiple_of(CHECKED_EVERY));
-    let (mut memory, mut states) = (Memory::default(), Vec::new());
+    let mut memory = Memory::default();
+    let mut states = Vec::new();
     for round in 1..=if is_calm { 1 } else { ROUNDS } {
         let scenario = Scenario::generate(&mut dice, is_calm);
         let Some(expected) = reference::run(&file, &scenario, &mut memory) else { break };
         let found = cluster.run(round, &scenario);
         if found != expected {
             let texts: Vec<String> = file.texts().into_values().collect();
-            let (texts, difference) = (texts.join("\n"), difference(&expected, &found));
+            let texts = texts.join("\n");
+            let difference = difference(&expected, &found);
             return Err(format!("seed {seed}, after {states:?}\n{texts}\n{scenario:?}\n{difference}"));
         }
         states.push(found.state);

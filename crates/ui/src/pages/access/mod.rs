@@ -147,7 +147,8 @@ fn rules(shown: &Access) -> Markup {
     let may_change = *required || caller.roles.iter().any(|role| admin_roles.contains(role));
     let change = |label: &str, rule: &str, value: bool, question: &str| {
         let action = Action::post(label, "/cluster/v1/auth".to_owned(), question.to_owned());
-        let (body, refused) = (Some(json!({ rule: value })), shown.refused.clone());
+        let body = Some(json!({ rule: value }));
+        let refused = shown.refused.clone();
         html! { @if may_change { (Action { method: "PATCH", body, refused, ..action }.button()) } }
     };
     let tokens = if *required {

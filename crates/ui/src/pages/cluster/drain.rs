@@ -51,8 +51,9 @@ pub struct StuckInstance {
 impl Drain {
     /// `refused` is the reason why the reader cannot drain nodes.
     pub(super) fn shown(&self, votes: Option<&Votes>, refused: Option<&String>) -> Markup {
-        let (node, named) = (self.node, words::machine(self.node, self.name.as_deref()));
-        let (look, word, headline) = match (self.is_on, self.is_empty()) {
+        let node = self.node;
+        let named = words::machine(self.node, self.name.as_deref());
+        let (style, word, headline) = match (self.is_on, self.is_empty()) {
             (false, _) => (StatusStyle::Asks, "plan", format!("If node {named} is drained")),
             (true, false) => (StatusStyle::Again, "moves", format!("Node {named} hands over its work")),
             (true, true) if !self.pinned.is_empty() => (
@@ -65,8 +66,8 @@ impl Drain {
             }
         };
         html! {
-            div id={ "drain-" (node) } class={ "problem " (look.class()) } {
-                h2 { (icon(look, word)) " " (headline) }
+            div id={ "drain-" (node) } class={ "problem " (style.class()) } {
+                h2 { (icon(style, word)) " " (headline) }
                 (self.work())
                 @if let Some(votes) = votes { p { (self.may_stop(votes)) } }
                 div.actions {

@@ -127,13 +127,13 @@ fn table(shown: &Cluster) -> Block {
 }
 
 fn row(shown: &Cluster, machine: &Machine) -> Row {
-    let (look, word) = state(machine.state);
+    let (style, word) = state(machine.state);
     let cell = shown.cells.iter().find(|cell| cell.node == machine.id);
     let id = format!("m-{}", machine.id);
     let markup: Markup = html! {
         tr id=(id) {
             td {
-                (icon(look, word)) " " a href={ "/ui/nodes/" (machine.id) } { b { (machine.name) } } " " (word)
+                (icon(style, word)) " " a href={ "/ui/nodes/" (machine.id) } { b { (machine.name) } } " " (word)
                 (host_line(shown, machine.id))
             }
             td data-name="Node" { (machine.id) }

@@ -44,7 +44,8 @@ pub(crate) struct ObservedNode<'a> {
 impl<'a> ObservedNode<'a> {
     /// `best` is the status of the node that knows most about the others.
     pub(crate) fn of(view: &'a NodeView, best: &'a ClusterStatus) -> Self {
-        let (id, status) = (view.id, view.status.as_ref());
+        let id = view.id;
+        let status = view.status.as_ref();
         let behind = status.map_or(0, |status| behind(best.committed, status.applied));
         Self {
             id,
@@ -137,7 +138,8 @@ impl<'a> ObservedNode<'a> {
 
     /// The buttons that move work or leadership.
     pub(crate) fn actions(&self) -> Markup {
-        let (id, name) = (self.id, self.name());
+        let id = self.id;
+        let name = self.name();
         let Some(known) = self.known.filter(|known| !known.lost) else { return html! {} };
         let lead = Action::post(
             "Make leader",

@@ -220,7 +220,8 @@ fn names_and_errors_stay_text() {
 fn before_version_2_nodes_that_were_not_asked_are_not_called_silent() {
     let mut first = view(2);
     let status = first.status.as_mut().unwrap();
-    (status.members, status.version) = (vec![], Some(1));
+    status.members = vec![];
+    status.version = Some(1);
     let views = vec![silent(1, "the cluster has version 1"), first];
     let html = page(&shown(views)).content().into_string();
     assert!(html.contains("Only the leader knows which nodes are reachable."), "{html}");

@@ -42,7 +42,8 @@ impl Votes {
 
     /// The effect of another failure.
     pub(super) fn effect_of_a_failure(&self, has_leader: bool) -> (StatusStyle, String) {
-        let (up, all) = (self.up.len(), self.all);
+        let up = self.up.len();
+        let all = self.all;
         let response = format!("{up} of {all} voters respond");
         // The loss of a learner stops nothing.
         let node = if self.has_learners { "voter" } else { "node" };
@@ -52,8 +53,8 @@ impl Votes {
                 (StatusStyle::Bad, format!("{response}, but none leads: the cluster takes no writes"))
             }
             Some(0) => {
-                let look = if up < all { StatusStyle::Bad } else { StatusStyle::Asks };
-                (look, format!("{response}: no further {node} may fail"))
+                let style = if up < all { StatusStyle::Bad } else { StatusStyle::Asks };
+                (style, format!("{response}: no further {node} may fail"))
             }
             Some(1) => (StatusStyle::Good, format!("{response}: one more {node} may fail")),
             Some(more) => (StatusStyle::Good, format!("{response}: {more} more {node}s may fail")),
@@ -88,8 +89,8 @@ mod tests {
                 "2 of 3 voters respond, but none leads: the cluster takes no writes",
             ),
         ];
-        for (effect, look, words) in cases {
-            assert_eq!(effect, (look, words.to_owned()));
+        for (effect, style, words) in cases {
+            assert_eq!(effect, (style, words.to_owned()));
         }
     }
 

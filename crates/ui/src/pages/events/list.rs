@@ -61,10 +61,10 @@ pub(in crate::pages) fn row(prefix: &str, line: &FoldedEvent<'_>, types: &Types,
         Some(Part::Request { id, .. }) => args.get(id),
         _ => None,
     };
-    let (look, word) = look(sentence.effect);
+    let (style, word) = style(sentence.effect);
     let markup = html! {
         li id=(id) {
-            (icon(look, word))
+            (icon(style, word))
             p {
                 @for part in &sentence.parts { (shown(part, types)) }
                 @if let Some(args) = args.filter(|args| !args.is_empty()) {
@@ -81,7 +81,7 @@ pub(in crate::pages) fn row(prefix: &str, line: &FoldedEvent<'_>, types: &Types,
     Row::new(id, markup)
 }
 
-fn look(effect: Effect) -> (StatusStyle, &'static str) {
+fn style(effect: Effect) -> (StatusStyle, &'static str) {
     match effect {
         Effect::Good => (StatusStyle::Good, "good"),
         Effect::Bad => (StatusStyle::Bad, "failure"),

@@ -51,7 +51,8 @@ fn events() -> Vec<PastEvent> {
 fn found(place: PagePosition, events: Vec<PastEvent>) -> EventResults {
     let page = EventPage { events, next: Some("1-0".to_owned()), newer: Some("9-0".to_owned()) };
     let of_request = |text: &str| [(REQUEST.to_owned(), text.to_owned())];
-    let (types, args) = (of_request("upgrade-fleet").into(), of_request("hosts=[\"web-01\"]").into());
+    let types = of_request("upgrade-fleet").into();
+    let args = of_request("hosts=[\"web-01\"]").into();
     EventResults { place, page, types, args }
 }
 

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     page::Row,
-    pages::request::steps::{is_group, look},
+    pages::request::steps::{is_group, style},
     parts::{StatusStyle, since, took, until},
 };
 
@@ -51,15 +51,15 @@ impl Boxes<'_> {
 
     /// The head of a group.
     pub(super) fn head(&self, node: &Node<'_>, id: String, frame: Rectangle) -> Row {
-        let looks: Vec<StatusStyle> = node.elements.iter().map(|element| style_of(&[*element])).collect();
-        let count = |wanted: StatusStyle| looks.iter().filter(|look| **look == wanted).count();
+        let styles: Vec<StatusStyle> = node.elements.iter().map(|element| style_of(&[*element])).collect();
+        let count = |wanted: StatusStyle| styles.iter().filter(|style| **style == wanted).count();
         let content = html! {
             rect.target width=(frame.width) height=(frame.height) {}
             text x=(TEXT_LEFT) y="25" {
                 (name(node))
                 tspan.small {
                     @if has_called(node) { " · " (text::cut(node.called, SMALL, NAME_WIDTH_MAX)) }
-                    @if !looks.is_empty() { " · " (count(StatusStyle::Good)) " complete" }
+                    @if !styles.is_empty() { " · " (count(StatusStyle::Good)) " complete" }
                     @if count(StatusStyle::Bad) > 0 { " · " tspan.bad { (count(StatusStyle::Bad)) " failed" } }
                 }
             }
@@ -68,14 +68,14 @@ impl Boxes<'_> {
     }
 
     fn row(&self, node: &Node<'_>, id: String, frame: Rectangle, content: Markup) -> Row {
-        let look = style_of(&node.steps);
-        let class = look.class();
+        let style = style_of(&node.steps);
+        let class = style.class();
         let markup = html! {
             svg id=(id) x=(frame.x) y=(frame.y) width=(frame.width) height=(frame.height) {
-                a class=(class) href=((self.link)(job_of(&node.steps, look))) {
+                a class=(class) href=((self.link)(job_of(&node.steps, style))) {
                     title {
                         (node.name) @if has_called(node) { " (" (node.called) ")" } ": "
-                        @if node.tally.total() > 1 { (node.tally.words()) } @else { (word(look)) }
+                        @if node.tally.total() > 1 { (node.tally.words()) } @else { (word(style)) }
                         @if let Some(max) = node.steps[0].parallel { ", at most " (max) " at a time" }
                     }
                     (content)
@@ -97,7 +97,7 @@ impl Boxes<'_> {
         let called = text::cut(&job.called, SMALL, room - text::width(" · 59m 59s", SMALL));
         let tried = self.tries.get(job.id.as_str());
         let times = tried.map(|tried| (tried.started_at, tried.finished_at));
-        match (look(job).0, times) {
+        match (style(job).0, times) {
             _ if job.skipped => plain(html! { "skipped" }),
             (StatusStyle::Bad, _) if job.continued => plain(html! { "failed, continued" }),
             (StatusStyle::Good, Some((from, to @ Some(_)))) => {
@@ -147,7 +147,8 @@ fn reason(job: &OutlineItem) -> Option<&'static str> {
 
 /// The second line in a box that stands for several jobs, with a bar.
 fn of_many(tally: &StateCounts, room: i64) -> Markup {
-    let (total, failed) = (tally.total(), tally.count(StatusStyle::Bad));
+    let total = tally.total();
+    let failed = tally.count(StatusStyle::Bad);
     html! {
         @if total == 0 {
             text.small x=(TEXT_LEFT) y="32" { "no jobs" }
@@ -157,8 +158,8 @@ fn of_many(tally: &StateCounts, room: i64) -> Markup {
                 @if failed > 0 { " · " tspan.bad { (failed) " failed" } }
             }
             path.idle d={ "M" (TEXT_LEFT) " 35h" (room) } {}
-            @for (look, from, length) in bar(tally, room) {
-                path class=(look.class()) d={ "M" (TEXT_LEFT + from) " 35h" (length) } {}
+            @for (style, from, length) in bar(tally, room) {
+                path class=(style.class()) d={ "M" (TEXT_LEFT + from) " 35h" (length) } {}
             }
         }
     }
@@ -168,17 +169,18 @@ fn of_many(tally: &StateCounts, room: i64) -> Markup {
 fn bar(tally: &StateCounts, width: i64) -> Vec<(StatusStyle, i64, i64)> {
     const OTHERS: [StatusStyle; 5] =
         [StatusStyle::Runs, StatusStyle::Again, StatusStyle::Asks, StatusStyle::Bad, StatusStyle::Stopped];
-    let share = |look: StatusStyle| match tally.count(look) as i64 {
+    let share = |style: StatusStyle| match tally.count(style) as i64 {
         0 => 0,
         count => (count * width / tally.total() as i64).max(PART_WIDTH_MIN),
     };
     let others: i64 = OTHERS.into_iter().map(share).sum();
     let complete = share(StatusStyle::Good).min(width - others).max(0);
-    let lengths = [(StatusStyle::Good, complete)].into_iter().chain(OTHERS.map(|look| (look, share(look))));
+    let lengths =
+        [(StatusStyle::Good, complete)].into_iter().chain(OTHERS.map(|style| (style, share(style))));
     let mut from = 0;
     let mut parts = Vec::new();
-    for (look, length) in lengths.filter(|(_, length)| *length > 0) {
-        parts.push((look, from, length));
+    for (style, length) in lengths.filter(|(_, length)| *length > 0) {
+        parts.push((style, from, length));
         from += length;
     }
     parts

@@ -79,7 +79,8 @@ pub fn block(
     let tally = StateCounts::of(&outline.items.iter().collect::<Vec<_>>());
     let summary = has_summary.then(|| summary(&tally, &first, area.width));
     let rows = summary.into_iter().chain(rows).chain(squares).collect();
-    let (width, height) = (area.width + 2 * PADDING, area.height + top + PADDING);
+    let width = area.width + 2 * PADDING;
+    let height = area.height + top + PADDING;
     Block::list(ID, rows, |rows| {
         html! {
             div.graph tabindex="0" role="region"
@@ -124,8 +125,8 @@ impl Picture<'_> {
             let id = format!("g{level}-{}", node.steps[0].id);
             let frame = place.frame.moved(left, top);
             if node.inside.nodes.is_empty() {
-                for (look, _) in WORDS.iter().filter(|(look, _)| node.tally.count(*look) > 0) {
-                    self.first.entry(*look).or_insert_with(|| id.clone());
+                for (style, _) in WORDS.iter().filter(|(style, _)| node.tally.count(*style) > 0) {
+                    self.first.entry(*style).or_insert_with(|| id.clone());
                 }
             }
             if node.is_box() {
@@ -152,8 +153,11 @@ impl Picture<'_> {
 
 /// The path of a line in an area with this corner.
 fn path(line: &Line, left: i64, top: i64) -> String {
-    let (x, y) = (line.from.0 + left, line.from.1 + top);
-    let (bend, end, end_y) = (line.bend + left, line.to.0 + left, line.to.1 + top);
+    let x = line.from.0 + left;
+    let y = line.from.1 + top;
+    let bend = line.bend + left;
+    let end = line.to.0 + left;
+    let end_y = line.to.1 + top;
     if y == end_y {
         format!("M{x} {y}H{end}")
     } else if x == end {
@@ -167,11 +171,12 @@ fn path(line: &Line, left: i64, top: i64) -> String {
 /// The number of jobs by state. On a phone, a link leads to the first one, which may be out of sight.
 fn summary(tally: &StateCounts, first: &BTreeMap<StatusStyle, String>, width: i64) -> Row {
     let mut end = PADDING;
-    let parts = first.iter().map(|(look, id)| {
-        let text = format!("{} {}", tally.count(*look), word(*look));
-        let (from, length) = (end, text::width(&text, SMALL) + 36);
+    let parts = first.iter().map(|(style, id)| {
+        let text = format!("{} {}", tally.count(*style), word(*style));
+        let from = end;
+        let length = text::width(&text, SMALL) + 36;
         end += length;
-        (look.class(), id, text, from, length)
+        (style.class(), id, text, from, length)
     });
     let parts: Vec<_> = parts.take_while(|(.., from, length)| from + length <= width).collect();
     let id = format!("{ID}-summary");

@@ -135,7 +135,8 @@ impl<'a> Graph<'a> {
 
         let mut bundles: Vec<Vec<Vec<&'a OutlineItem>>> = Vec::new();
         // By layer: the number of its groups so far, and the bundle of the last ones.
-        let (mut seen, mut last) = (vec![0_usize; NODES_MAX], vec![None; NODES_MAX]);
+        let mut seen = vec![0_usize; NODES_MAX];
+        let mut last = vec![None; NODES_MAX];
         let mut places = Vec::new();
         for (steps, layer) in merged.into_iter().zip(&layers) {
             seen[*layer] += 1;
@@ -202,7 +203,8 @@ impl<'a> Node<'a> {
 
     /// The node of several steps for which there is no room.
     fn of_more(merged: Vec<Vec<&'a OutlineItem>>) -> Self {
-        let (count, is_single) = (merged.len(), merged.iter().all(|steps| steps.len() == 1));
+        let count = merged.len();
+        let is_single = merged.iter().all(|steps| steps.len() == 1);
         let steps: Vec<&'a OutlineItem> = merged.into_iter().flatten().collect();
         Self {
             name: Cow::Owned(format!("{count} more")),

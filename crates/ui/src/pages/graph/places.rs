@@ -78,12 +78,14 @@ impl Area {
         let mut shapes = Vec::new();
         for (at, column) in columns.iter().enumerate() {
             let width = column.iter().map(|node| places[*node].frame.width).max().unwrap_or(0);
-            let (mut height, mut last_top) = (0, 0);
+            let mut height = 0;
+            let mut last_top = 0;
             for node in column {
                 column_of[*node] = at;
                 let place = &mut places[*node];
                 place.widen(width);
-                (place.frame.y, last_top) = (height, height);
+                place.frame.y = height;
+                last_top = height;
                 height += place.frame.height + BOX_GAP;
             }
             let leave = last_top + PORT;
@@ -96,7 +98,8 @@ impl Area {
             place.frame = place.frame.moved(x, y);
         }
         let stems = columns.iter().flat_map(|column| column.windows(2)).map(|pair| {
-            let (upper, lower) = (places[pair[0]].frame, places[pair[1]].frame);
+            let upper = places[pair[0]].frame;
+            let lower = places[pair[1]].frame;
             let x = upper.x + STEM_LEFT;
             Line { from: (x, upper.y + upper.height), bend: x, to: (x, lower.y) }
         });
@@ -108,7 +111,9 @@ impl Area {
     fn widen(&mut self, width: i64) {
         if self.is_column && width > self.width {
             self.width = width;
-            self.places.iter_mut().for_each(|place| place.widen(width));
+            for place in &mut self.places {
+                place.widen(width);
+            }
         }
     }
 }
@@ -159,7 +164,8 @@ fn widest_remark(node: &Node<'_>) -> String {
 /// The nodes of a group, with consecutive ones together.
 fn columns(graph: &Graph<'_>) -> Vec<Vec<usize>> {
     let count = graph.nodes.len();
-    let (mut before, mut after) = (vec![Vec::new(); count], vec![Vec::new(); count]);
+    let mut before = vec![Vec::new(); count];
+    let mut after = vec![Vec::new(); count];
     for (from, to) in &graph.edges {
         before[*to].push(*from);
         after[*from].push(*to);

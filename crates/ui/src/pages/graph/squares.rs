@@ -45,7 +45,7 @@ struct Square<'a> {
     steps: &'a [&'a OutlineItem],
     /// The place of its first element.
     from: usize,
-    look: StatusStyle,
+    style: StatusStyle,
     has_link: bool,
 }
 
@@ -89,12 +89,12 @@ impl Elements<'_> {
     fn squares(&self, each: usize) -> Vec<Square<'_>> {
         let parts = self.steps.chunks(each).enumerate();
         let mut squares: Vec<Square<'_>> = parts
-            .map(|(at, steps)| Square { steps, from: at * each, look: style_of(steps), has_link: false })
+            .map(|(at, steps)| Square { steps, from: at * each, style: style_of(steps), has_link: false })
             .collect();
         let is_short = squares.len() <= self.links_max;
         let mut linked: Vec<usize> =
-            (0..squares.len()).filter(|at| is_short || squares[*at].look < StatusStyle::Good).collect();
-        linked.sort_by_key(|at| squares[*at].look);
+            (0..squares.len()).filter(|at| is_short || squares[*at].style < StatusStyle::Good).collect();
+        linked.sort_by_key(|at| squares[*at].style);
         for at in linked.into_iter().take(self.links_max) {
             squares[at].has_link = true;
         }
@@ -102,33 +102,36 @@ impl Elements<'_> {
     }
 
     fn row(&self, squares: &[Square<'_>], steps: &[&OutlineItem], pitch: usize) -> Markup {
-        let (mut shared, mut own) = (BTreeMap::<StatusStyle, String>::new(), Vec::new());
+        let mut shared = BTreeMap::<StatusStyle, String>::new();
+        let mut own = Vec::new();
         let mut column = 0;
         // A dashed line draws neighbours of the same colour.
         let belong =
-            |one: &Square<'_>, next: &Square<'_>| !one.has_link && !next.has_link && one.look == next.look;
+            |one: &Square<'_>, next: &Square<'_>| !one.has_link && !next.has_link && one.style == next.style;
         for run in squares.chunk_by(belong) {
-            let (x, y, width) = (column * pitch, (pitch - GAP) / 2, run.len() * pitch - GAP);
+            let x = column * pitch;
+            let y = (pitch - GAP) / 2;
+            let width = run.len() * pitch - GAP;
             let path = format!("M{x} {y}h{width}");
             if run[0].has_link {
                 own.push((&run[0], path));
             } else {
-                shared.entry(run[0].look).or_default().push_str(&path);
+                shared.entry(run[0].style).or_default().push_str(&path);
             }
             column += run.len();
         }
         // The key Tab goes only to squares that need a person.
         html! {
             @if !shared.is_empty() {
-                a href=((self.link)(job_of(steps, squares[0].look))) tabindex="-1" {
+                a href=((self.link)(job_of(steps, squares[0].style))) tabindex="-1" {
                     title { (self.names(steps, squares[0].from)) }
-                    @for (look, path) in &shared { path class=(look.class()) d=(path) {} }
+                    @for (style, path) in &shared { path class=(style.class()) d=(path) {} }
                 }
             }
             @for (square, path) in own {
-                a class=(square.look.class()) href=((self.link)(job_of(square.steps, square.look)))
-                    tabindex=[(square.look > StatusStyle::Asks).then_some("-1")] {
-                    title { (self.names(square.steps, square.from)) ": " (word(square.look)) }
+                a class=(square.style.class()) href=((self.link)(job_of(square.steps, square.style)))
+                    tabindex=[(square.style > StatusStyle::Asks).then_some("-1")] {
+                    title { (self.names(square.steps, square.from)) ": " (word(square.style)) }
                     path d=(path) {}
                 }
             }

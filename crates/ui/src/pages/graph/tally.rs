@@ -3,7 +3,7 @@
 use capstan_types::cluster::OutlineItem;
 
 use crate::{
-    pages::request::steps::{is_group, look},
+    pages::request::steps::{is_group, style},
     parts::StatusStyle,
 };
 
@@ -44,13 +44,13 @@ impl StateCounts {
             return;
         }
         // A skipped step does not keep its group from being complete.
-        let look = if step.skipped { StatusStyle::Good } else { look(step).0 };
-        self.jobs[look as usize] += 1;
-        self.waiting += usize::from(look == StatusStyle::Idle && step.waits.is_some());
+        let style = if step.skipped { StatusStyle::Good } else { style(step).0 };
+        self.jobs[style as usize] += 1;
+        self.waiting += usize::from(style == StatusStyle::Idle && step.waits.is_some());
     }
 
-    pub(super) fn count(&self, look: StatusStyle) -> usize {
-        self.jobs[look as usize]
+    pub(super) fn count(&self, style: StatusStyle) -> usize {
+        self.jobs[style as usize]
     }
 
     pub(super) fn total(&self) -> usize {
@@ -59,26 +59,30 @@ impl StateCounts {
 
     /// The number of jobs by state, such as `1 failed, 4 complete`.
     pub(super) fn words(&self) -> String {
-        let counted = WORDS.iter().filter(|(look, _)| self.count(*look) > 0);
+        let counted = WORDS.iter().filter(|(style, _)| self.count(*style) > 0);
         let words: Vec<String> =
-            counted.map(|(look, word)| format!("{} {word}", self.count(*look))).collect();
+            counted.map(|(style, word)| format!("{} {word}", self.count(*style))).collect();
         words.join(", ")
     }
 
     /// The most urgent status style, or how far the jobs are; `None` without jobs.
-    fn look(&self) -> Option<StatusStyle> {
-        let has = |look: &StatusStyle| self.count(*look) > 0;
+    fn style(&self) -> Option<StatusStyle> {
+        let has = |style: &StatusStyle| self.count(*style) > 0;
         let urgent = [StatusStyle::Bad, StatusStyle::Asks, StatusStyle::Again, StatusStyle::Runs]
             .into_iter()
             .find(has);
-        urgent.or(match [StatusStyle::Stopped, StatusStyle::Good, StatusStyle::Idle].map(|look| has(&look)) {
-            [true, ..] => Some(StatusStyle::Stopped),
-            // The next job starts soon, or the request has ended before it.
-            [_, true, true] => Some(if self.waiting > 0 { StatusStyle::Runs } else { StatusStyle::Stopped }),
-            [_, true, false] => Some(StatusStyle::Good),
-            [_, false, true] => Some(StatusStyle::Idle),
-            [_, false, false] => None,
-        })
+        urgent.or(
+            match [StatusStyle::Stopped, StatusStyle::Good, StatusStyle::Idle].map(|style| has(&style)) {
+                [true, ..] => Some(StatusStyle::Stopped),
+                // The next job starts soon, or the request has ended before it.
+                [_, true, true] => {
+                    Some(if self.waiting > 0 { StatusStyle::Runs } else { StatusStyle::Stopped })
+                }
+                [_, true, false] => Some(StatusStyle::Good),
+                [_, false, true] => Some(StatusStyle::Idle),
+                [_, false, false] => None,
+            },
+        )
     }
 }
 
@@ -88,19 +92,19 @@ pub(super) fn style_of(steps: &[&OutlineItem]) -> StatusStyle {
         return StatusStyle::Idle;
     }
     // A list without elements has no jobs.
-    let looks = steps.iter().map(|step| StateCounts::of(&[*step]).look().unwrap_or_else(|| look(step).0));
-    looks.min_by_key(|look| (*look == StatusStyle::Good, *look)).unwrap_or(StatusStyle::Idle)
+    let styles = steps.iter().map(|step| StateCounts::of(&[*step]).style().unwrap_or_else(|| style(step).0));
+    styles.min_by_key(|style| (*style == StatusStyle::Good, *style)).unwrap_or(StatusStyle::Idle)
 }
 
-pub(super) fn word(look: StatusStyle) -> &'static str {
-    WORDS[look as usize].1
+pub(super) fn word(style: StatusStyle) -> &'static str {
+    WORDS[style as usize].1
 }
 
 /// The job that a link to some steps opens: the first one with this status style, or else the first one that is not
 /// complete.
 pub(super) fn job_of<'a>(steps: &[&'a OutlineItem], wanted: StatusStyle) -> &'a str {
     let first = |fits: &dyn Fn(StatusStyle) -> bool| steps.iter().find_map(|step| first_job(step, fits));
-    let found = first(&|look| look == wanted).or_else(|| first(&|look| look != StatusStyle::Good));
+    let found = first(&|style| style == wanted).or_else(|| first(&|style| style != StatusStyle::Good));
     &found.or_else(|| first(&|_| true)).unwrap_or(steps[0]).id
 }
 
@@ -108,7 +112,7 @@ fn first_job<'a>(step: &'a OutlineItem, fits: &dyn Fn(StatusStyle) -> bool) -> O
     if is_group(step) {
         return step.items.iter().find_map(|inner| first_job(inner, fits));
     }
-    fits(look(step).0).then_some(step)
+    fits(style(step).0).then_some(step)
 }
 
 #[cfg(test)]
@@ -130,8 +134,8 @@ mod tests {
     }
 
     #[test]
-    fn words_are_in_the_order_of_the_looks() {
-        assert!(WORDS.iter().enumerate().all(|(at, (look, _))| *look as usize == at));
+    fn words_are_in_the_order_of_the_styles() {
+        assert!(WORDS.iter().enumerate().all(|(at, (style, _))| *style as usize == at));
     }
 
     #[test]
@@ -150,17 +154,18 @@ mod tests {
                 "c",
             ),
         ];
-        for (items, look, opened) in cases {
+        for (items, style, opened) in cases {
             let group = group(&items);
-            assert_eq!(style_of(&[&group]), look, "{items:?}");
-            assert_eq!(job_of(&[&group], look), opened, "{items:?}");
+            assert_eq!(style_of(&[&group]), style, "{items:?}");
+            assert_eq!(job_of(&[&group], style), opened, "{items:?}");
         }
     }
 
     #[test]
     fn a_job_that_waits_in_some_elements_does_not_run() {
         let of = |state: &str, waits| serde_json::from_value::<OutlineItem>(job("a", state, waits)).unwrap();
-        let (complete, waiting) = (of("COMPLETE", None), of("PENDING", Some("jobs")));
+        let complete = of("COMPLETE", None);
+        let waiting = of("PENDING", Some("jobs"));
         assert_eq!(style_of(&[&complete, &waiting]), StatusStyle::Idle);
         assert_eq!(style_of(&[&complete, &complete]), StatusStyle::Good);
         assert_eq!(StateCounts::of(&[&complete, &waiting, &complete]).words(), "2 complete, 1 not started");

@@ -213,7 +213,8 @@ fn ten_thousand_jobs_make_a_small_picture() {
         [("list", list, 30), ("flat", flat, 30), ("groups", groups, 30), ("chain", chain, 60)]
     {
         let block = picture(&steps, &[]);
-        let (bytes, rows) = (block.markup.0.len(), block.list.unwrap().rows.len());
+        let bytes = block.markup.0.len();
+        let rows = block.list.unwrap().rows.len();
         assert!(bytes < kib_max * 1024, "{name}: {bytes} bytes in {rows} rows");
     }
 }
@@ -225,7 +226,8 @@ fn states_change_only_rows() {
         let steps = [hosts(1_661, &STEPS, state), job("last", state(0, 0), &["0x0"])];
         picture(&steps, &[]).list.unwrap()
     };
-    let (idle, busy) = (list(&|_, _| "PENDING"), list(&half_done));
+    let idle = list(&|_, _| "PENDING");
+    let busy = list(&half_done);
     assert_eq!(idle.empty.0, busy.empty.0);
     let one_more = list(&|host, job| if (host, job) == (900, 0) { "RUNNING" } else { half_done(host, job) });
     let ids = |list: &crate::page::List| list.rows.iter().map(|row| row.id.clone()).collect::<Vec<_>>();

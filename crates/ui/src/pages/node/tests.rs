@@ -102,7 +102,8 @@ fn a_new_member_joins() {
 fn names_and_alarms_stay_text() {
     let mut odd = view(1);
     let status = odd.status.as_mut().unwrap();
-    (status.alarms, status.not_ready) = (vec![ODD.to_owned()], vec![ODD.to_owned()]);
+    status.alarms = vec![ODD.to_owned()];
+    status.not_ready = vec![ODD.to_owned()];
     let cell = CellDetail {
         status: cell(1),
         hosted: vec![hosted(ODD, 0, "RUNNING", ODD)],

@@ -17,7 +17,7 @@ use crate::{
 
 pub(super) fn top(shown: &Node, title: &str) -> Markup {
     let Machine { id, state, jobs, .. } = shown.machine;
-    let (look, word) = machines::state(state);
+    let (style, word) = machines::state(state);
     let drain = format!("/ui/cluster?drain={id}#drains");
     let actions = match (&shown.refused, state) {
         (Some(refused), _) => cannot_drain(refused),
@@ -31,7 +31,7 @@ pub(super) fn top(shown: &Node, title: &str) -> Markup {
     let address = &shown.host.address;
     facts.extend((!address.is_empty()).then(|| html! { "address " (address) }));
     facts.push(html! { "runs " (count(jobs, "job")) });
-    head(title, badge(look, word), actions, &facts)
+    head(title, badge(style, word), actions, &facts)
 }
 
 pub(super) fn problems(shown: &Node) -> Markup {

@@ -64,7 +64,7 @@ pub(super) fn approval(approval: &Approval, now: UtcTime) -> Markup {
 pub(super) fn update(UpdateCard { listed, requests }: &UpdateCard<'_>, now: UtcTime) -> Markup {
     let ListedUpdate { process_guid: guid, domain, service, update, lrp, last_lines, refused } = listed;
     let address = format!("/ui/processes/{}", encoded(guid));
-    let (look, word) = updates::state(update).unwrap_or((StatusStyle::Good, "complete"));
+    let (style, word) = updates::state(update).unwrap_or((StatusStyle::Good, "complete"));
     let failed = updates::failure(update).map(|failed| FailureKey::of_update(guid, failed));
     let keys = failed.into_iter().chain(lrp.as_ref().map(FailureKey::of_lrp));
     let keys: Vec<FailureKey> = keys.chain(requests.iter().copied().map(FailureKey::of_request)).collect();
@@ -85,11 +85,12 @@ pub(super) fn update(UpdateCard { listed, requests }: &UpdateCard<'_>, now: UtcT
     // The job has a copy, also if the cell is gone.
     let copied = requests.first().and_then(|request| deploy(request)?.lines()).unwrap_or_default();
     let evidence = updates::evidence(update, if last_lines.is_empty() { copied } else { last_lines });
-    card(Some(&id_of("u", guid)), &keys, problem(look, word, headline, evidence.as_deref(), actions))
+    card(Some(&id_of("u", guid)), &keys, problem(style, word, headline, evidence.as_deref(), actions))
 }
 
 pub(super) fn failure(listed: &ListedRequest, may_retry: bool, now: UtcTime) -> Markup {
-    let (request, address) = (&listed.request, listed.address());
+    let request = &listed.request;
+    let address = listed.address();
     let failure = listed.failure.as_ref();
     let headline = html! {
         a href=(address) { b { (request.kind) } } " failed"
@@ -119,7 +120,7 @@ pub(super) fn failure(listed: &ListedRequest, may_retry: bool, now: UtcTime) -> 
 pub(super) fn lrp(LrpCard { listed, requests }: &LrpCard<'_>) -> Markup {
     let LrpSummary { process_guid: guid, domain, crashed, unplaced, problem: reason, .. } = &listed.summary;
     let address = format!("/ui/processes/{}", encoded(guid));
-    let (look, word) = if *unplaced > 0 {
+    let (style, word) = if *unplaced > 0 {
         (StatusStyle::Bad, "has no cell")
     } else {
         (StatusStyle::Again, "starts again later")
@@ -145,12 +146,12 @@ pub(super) fn lrp(LrpCard { listed, requests }: &LrpCard<'_>) -> Markup {
     let mut keys = vec![FailureKey::of_lrp(listed)];
     keys.extend(requests.iter().copied().map(FailureKey::of_request));
     let evidence = Some(&*evidence).filter(|evidence| !evidence.is_empty());
-    card(Some(&id_of("p", guid)), &keys, problem(look, word, headline, evidence, actions))
+    card(Some(&id_of("p", guid)), &keys, problem(style, word, headline, evidence, actions))
 }
 
 pub(super) fn trigger(entry: &TriggerEntry, now: UtcTime) -> Markup {
     let name = format!("{}/{}", entry.request, entry.name);
-    let (look, word) =
+    let (style, word) =
         if entry.paused.is_some() { (StatusStyle::Again, "paused") } else { (StatusStyle::Bad, "missed") };
     let headline = html! {
         "trigger " a href={ "/ui/triggers?name=" (encoded(&entry.request)) } { b { (name) } }
@@ -160,7 +161,7 @@ pub(super) fn trigger(entry: &TriggerEntry, now: UtcTime) -> Markup {
             " missed a start " (since(miss.at, now)) " ago: " (shortened(&miss.reason, MESSAGE_CHARS_MAX))
         }
     };
-    let notice = problem(look, word, headline, None, dismiss::button());
+    let notice = problem(style, word, headline, None, dismiss::button());
     card(Some(&id_of("t", &name)), &[FailureKey::of_trigger(entry)], notice)
 }
 
@@ -184,8 +185,8 @@ fn id_of(prefix: &str, guid: &str) -> String {
     format!("{prefix}-{:016x}", xxh3_64(guid.as_bytes()))
 }
 
-pub(crate) fn finding(finding: &Finding, look: StatusStyle) -> Markup {
-    finding_with(finding, look, html! {})
+pub(crate) fn finding(finding: &Finding, style: StatusStyle) -> Markup {
+    finding_with(finding, style, html! {})
 }
 
 /// A finding that does not stop the cluster.
@@ -197,7 +198,7 @@ pub(super) fn minor_finding(finding: &Finding) -> Markup {
     )
 }
 
-fn finding_with(finding: &Finding, look: StatusStyle, button: Markup) -> Markup {
+fn finding_with(finding: &Finding, style: StatusStyle, button: Markup) -> Markup {
     let Finding { problem: headline, evidence, next_step, consequences, .. } = finding;
     let mut lines = vec![evidence.clone()];
     lines.extend(consequences.iter().map(|it| format!("so {}", it.problem)));
@@ -207,5 +208,5 @@ fn finding_with(finding: &Finding, look: StatusStyle, button: Markup) -> Markup 
         @if let Some(line) = line { (command(line)) }
         (button)
     };
-    problem(look, "problem", html! { (headline) }, Some(&lines.join("\n")), next)
+    problem(style, "problem", html! { (headline) }, Some(&lines.join("\n")), next)
 }

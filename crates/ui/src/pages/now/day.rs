@@ -49,11 +49,11 @@ impl Hour {
             (StatusStyle::Good, self.complete()),
         ];
         let mut top = HEIGHT;
-        let placed = parts.into_iter().filter(|(_, count)| *count > 0).map(|(look, count)| {
+        let placed = parts.into_iter().filter(|(_, count)| *count > 0).map(|(style, count)| {
             let height = (count.saturating_mul(HEIGHT) / highest.max(1)).max(PART_HEIGHT_MIN);
             let bottom = top;
             top = top.saturating_sub(height);
-            (look, top, bottom - top)
+            (style, top, bottom - top)
         });
         placed.collect()
     }
@@ -66,8 +66,9 @@ impl Day {
 }
 
 pub(super) fn day(day: &Day) -> Markup {
-    let (ended, failed, stopped) =
-        (day.sum(|hour| hour.ended), day.sum(|hour| hour.failed), day.sum(|hour| hour.stopped));
+    let ended = day.sum(|hour| hour.ended);
+    let failed = day.sum(|hour| hour.failed);
+    let stopped = day.sum(|hour| hour.stopped);
     let find = |state: &str| requests::address(&format!("state:{state} since:{}", day.from));
     let at_least = if day.has_more { "at least " } else { "" };
     html! {
@@ -114,8 +115,8 @@ fn chart(day: &Day) -> Markup {
                             (ago(day.hours.len() - 1 - place)) ": "
                             (hour.ended) " ended, " (hour.failed) " failed, " (hour.stopped) " stopped"
                         }
-                        @for (look, y, height) in hour.parts(highest) {
-                            rect class=(look.class()) x=(place * STEP) y=(y) width=(STEP - GAP)
+                        @for (style, y, height) in hour.parts(highest) {
+                            rect class=(style.class()) x=(place * STEP) y=(y) width=(STEP - GAP)
                                 height=(height) {}
                         }
                     }

@@ -81,7 +81,7 @@ pub(super) fn problems(shown: &Process) -> Markup {
 fn stranded(shown: &Process) -> Option<Markup> {
     let desired = shown.explanation.desired.as_ref().filter(|desired| desired.instances > 0)?;
     let cell_id = desired.pinned_to.as_deref()?;
-    let (look, why) = match shown.cells.iter().find(|cell| cell.cell_id == cell_id).map(|cell| cell.state) {
+    let (style, why) = match shown.cells.iter().find(|cell| cell.cell_id == cell_id).map(|cell| cell.state) {
         Some(CellState::Open | CellState::Away | CellState::Unknown) => return None,
         Some(CellState::Evacuating) => (StatusStyle::Asks, "is drained"),
         Some(CellState::Silent) => (StatusStyle::Bad, "is unreachable"),
@@ -91,7 +91,7 @@ fn stranded(shown: &Process) -> Option<Markup> {
         b { (shown.explanation.process_guid) } " is pinned to " (shown.cell_link(cell_id)) ", which " (why)
         ". No other cell may run it."
     };
-    Some(problem(look, "pinned", headline, None, html! {}))
+    Some(problem(style, "pinned", headline, None, html! {}))
 }
 
 /// The progress of a pull, for the row of an instance that waits for it.
@@ -120,13 +120,15 @@ mod tests {
     /// `db` is pinned to cell-1, and waits for its image.
     fn pulling(text: &str, error: Option<&str>) -> Process {
         let rootfs = format!("docker:///postgres#16@sha256:{}", "4f".repeat(32));
-        let (image, error) = ("postgres:16".to_owned(), error.map(str::to_owned));
+        let image = "postgres:16".to_owned();
+        let error = error.map(str::to_owned);
         let pull = ImagePull { image, since: at(600), progress: text.to_owned(), error };
         let starting = ExplainedRecord { pull: Some(pull), ..record(0, ActualLrpState::Claimed) };
         let mut shown = process("db", vec![starting]);
         shown.desired.as_mut().unwrap().manifest.rootfs.clone_from(&rootfs);
         let desired = shown.explanation.desired.as_mut().unwrap();
-        (desired.rootfs, desired.pinned_to) = (rootfs, Some("cell-1".to_owned()));
+        desired.rootfs = rootfs;
+        desired.pinned_to = Some("cell-1".to_owned());
         desired.volumes = vec![
             Mount { name: text.to_owned(), path: text.to_owned(), ..Mount::default() },
             Mount {

@@ -17,7 +17,8 @@ pub(super) fn block(shown: &Process) -> Block {
         InstanceStep::Crashed { reason } => Some((news, reason)),
         _ => None,
     });
-    let (guid, count) = (&shown.explanation.process_guid, crashes.clone().count());
+    let guid = &shown.explanation.process_guid;
+    let count = crashes.clone().count();
     let content = html! {
         h2 { "Recent crashes" }
         table.sheet {

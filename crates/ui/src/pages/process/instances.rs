@@ -92,7 +92,7 @@ pub(super) fn usage(shown: &Process) -> Block {
 fn row(shown: &Process, record: &ExplainedRecord, moves: Option<Move>) -> Row {
     let index = record.index;
     let id = format!("i-{index}{}", if record.evacuating { "-old" } else { "" });
-    let (look, word) = match (record.placement_error.is_empty(), moves) {
+    let (style, word) = match (record.placement_error.is_empty(), moves) {
         _ if record.idle && !record.stopping => (StatusStyle::Idle, "has exited with 0"),
         (true, _) => state(record.state, record.evacuating, record.stopping),
         (false, Some(Move::Drain)) => (StatusStyle::Again, "finds no other cell"),
@@ -104,7 +104,7 @@ fn row(shown: &Process, record: &ExplainedRecord, moves: Option<Move>) -> Row {
     let markup = html! {
         tr id=(id) {
             td {
-                (icon(look, word)) " "
+                (icon(style, word)) " "
                 a href={ "?index=" (index) "#output" } data-key="l" title="Show its output" {
                     b { "Instance " (index) }
                 }
@@ -162,7 +162,8 @@ fn place(shown: &Process, record: &ExplainedRecord) -> Markup {
 }
 
 fn times(shown: &Process, record: &ExplainedRecord) -> Markup {
-    let (began, now) = (moment(record.since), shown.now);
+    let began = moment(record.since);
+    let now = shown.now;
     match record.state {
         ActualLrpState::Crashed => html! {
             (since(began, now))
@@ -183,7 +184,8 @@ fn memory(shown: &Process, usage: &InstanceUse) -> Markup {
 }
 
 fn stop(shown: &Process, record: &ExplainedRecord) -> Markup {
-    let (guid, index) = (&shown.explanation.process_guid, record.index);
+    let guid = &shown.explanation.process_guid;
+    let index = record.index;
     let has_instance = matches!(record.state, ActualLrpState::Claimed | ActualLrpState::Running);
     if record.stopping || !shown.is_desired(record) || !has_instance {
         return html! {};
@@ -200,7 +202,8 @@ pub(super) fn replace(label: &str, guid: &str, index: u32, ask: String) -> Marku
 /// Links to the instances that are not on this page.
 fn others(shown: &Process) -> Markup {
     let all = || shown.explanation.records.iter().map(|record| record.index);
-    let (indices, last) = (indices_around(shown.index), all().next_back().unwrap_or(0));
+    let indices = indices_around(shown.index);
+    let last = all().next_back().unwrap_or(0);
     let before = all().rfind(|index| *index < indices.start);
     let after = all().find(|index| *index >= indices.end);
     html! {

@@ -41,11 +41,13 @@ struct Line {
     instance: String,
     text: String,
     is_stderr: bool,
-    look: Option<StatusStyle>,
+    style: Option<StatusStyle>,
 }
 
 pub(super) fn block(shown: &Process) -> Block {
-    let (guid, index, output) = (&shown.explanation.process_guid, shown.index, &shown.output);
+    let guid = &shown.explanation.process_guid;
+    let index = shown.index;
+    let output = &shown.output;
     let lines = lines(shown);
     let lines: Vec<OutputLine<'_>> = lines
         .iter()
@@ -54,7 +56,7 @@ pub(super) fn block(shown: &Process) -> Block {
             instance: output.is_merged.then_some(line.instance.as_str()),
             text: &line.text,
             is_stderr: line.is_stderr,
-            look: line.look,
+            style: line.style,
         })
         .collect();
     let grep = ("grep", output.grep.as_str());
@@ -72,8 +74,11 @@ pub(super) fn block(shown: &Process) -> Block {
 
 /// The heading, the way to all instances, and the search field.
 fn tools(shown: &Process) -> Markup {
-    let (guid, index, output) = (&shown.explanation.process_guid, shown.index, &shown.output);
-    let (path, indices) = (format!("/ui/processes/{guid}"), indices_around(index));
+    let guid = &shown.explanation.process_guid;
+    let index = shown.index;
+    let output = &shown.output;
+    let path = format!("/ui/processes/{guid}");
+    let indices = indices_around(index);
     let is_paged = shown.explanation.records.iter().any(|record| !indices.contains(&record.index));
     let index_text = index.to_string();
     let all =
@@ -98,13 +103,14 @@ fn tools(shown: &Process) -> Markup {
 
 /// The newest lines, and the starts and ends of instances among them.
 fn lines(shown: &Process) -> Vec<Line> {
-    let (guid, output) = (&shown.explanation.process_guid, &shown.output);
+    let guid = &shown.explanation.process_guid;
+    let output = &shown.output;
     let written = output.lines.iter().map(|InstanceLine { index, line, .. }| Line {
         at: line.at,
         instance: format!("{}/{index}", shortened(guid, 20)),
         text: shortened(&line.text, LINE_CHARS_MAX),
         is_stderr: line.stream == OutputStream::Stderr,
-        look: None,
+        style: None,
     });
     let mut lines: Vec<Line> = written.collect();
     if !output.grep.is_empty() {
@@ -115,7 +121,7 @@ fn lines(shown: &Process) -> Vec<Line> {
     let of_instances =
         of_instances.filter(|news| output.version.is_none_or(|version| news.version == version));
     for news in of_instances.filter(|news| first.is_none_or(|first| first <= news.at)) {
-        let (text, look) = match &news.step {
+        let (text, style) = match &news.step {
             InstanceStep::Wanted | InstanceStep::Healthy => continue,
             InstanceStep::Placed { node } => {
                 let name = shown.names.get(node).map(String::as_str);
@@ -131,7 +137,7 @@ fn lines(shown: &Process) -> Vec<Line> {
             InstanceStep::Ended => ("── stopped".to_owned(), StatusStyle::Idle),
         };
         let instance = format!("{}/{}", shortened(guid, 20), news.index);
-        lines.push(Line { at: news.at, instance, text, is_stderr: false, look: Some(look) });
+        lines.push(Line { at: news.at, instance, text, is_stderr: false, style: Some(style) });
     }
     // Of lines with the same time, the output of the instance comes first.
     lines.sort_by_key(|line| line.at);

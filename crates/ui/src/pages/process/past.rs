@@ -120,7 +120,8 @@ fn drawn(
         Some(first) => matches!(first.step, InstanceStep::Crashed { .. } | InstanceStep::Ended),
         None => record.state == ActualLrpState::Running,
     };
-    let (mut runs, mut crashes) = (Vec::new(), BTreeSet::new());
+    let mut runs = Vec::new();
+    let mut crashes = BTreeSet::new();
     let mut from = ran_before.then(|| scale.place(past.known_since));
     for news in past.of(record.index) {
         let place = scale.place(news.at);

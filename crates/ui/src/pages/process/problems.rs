@@ -12,7 +12,8 @@ use crate::{
 };
 
 pub(super) fn problems(shown: &Process) -> Markup {
-    let (records, moving) = (shown.explanation.records.iter(), moving(shown));
+    let records = shown.explanation.records.iter();
+    let moving = moving(shown);
     // Indices without any instance come first.
     let mut unplaced: BTreeMap<(Option<Move>, &str), Vec<&ExplainedRecord>> = BTreeMap::new();
     for record in records.filter(|record| !record.placement_error.is_empty()) {
@@ -40,7 +41,7 @@ fn without_cell(shown: &Process, moves: Option<Move>, reason: &str, records: &[&
     let [first, others @ ..] = records else { return html! {} };
     let wait = i64::try_from(shown.again_after.as_nanos()).unwrap_or(i64::MAX);
     let again_at = records.iter().map(|record| record.since.saturating_add(wait)).min();
-    let (look, one, many) = match moves {
+    let (style, one, many) = match moves {
         Some(Move::Drain) => {
             (StatusStyle::Again, "cannot leave its drained cell", "cannot leave their drained cells")
         }
@@ -64,16 +65,17 @@ fn without_cell(shown: &Process, moves: Option<Move>, reason: &str, records: &[&
             " With " code { "order: stop-first" } " under " code { "update" } ", it needs no extra room."
         }
     };
-    problem(look, one, headline, None, html! { a.go href="#room" { "Show the cells" } })
+    problem(style, one, headline, None, html! { a.go href="#room" { "Show the cells" } })
 }
 
 fn crashes(shown: &Process, index: u32, last_lines: Option<&str>) -> Markup {
-    let (guid, now) = (&shown.explanation.process_guid, shown.now);
+    let guid = &shown.explanation.process_guid;
+    let now = shown.now;
     let mut records = shown.explanation.records.iter();
     let Some(record) = records.find(|record| record.index == index && !record.evacuating) else {
         return html! {};
     };
-    let (look, then) = match (record.state, record.restart_at) {
+    let (style, then) = match (record.state, record.restart_at) {
         (ActualLrpState::Running, _) => {
             (StatusStyle::Again, html! { "Runs again for " (since(moment(record.since), now)) "." })
         }
@@ -94,5 +96,5 @@ fn crashes(shown: &Process, index: u32, last_lines: Option<&str>) -> Markup {
         a.go href={ "?index=" (index) "#output" } data-key="l" { "Output" }
         @if waits { (replace("Start now", guid, index, ask)) }
     };
-    problem(look, "crashes", headline, last_lines, actions)
+    problem(style, "crashes", headline, last_lines, actions)
 }

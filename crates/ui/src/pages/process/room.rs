@@ -73,7 +73,7 @@ fn outcome(desired: &ExplainedDesire, one_more: &OneMore) -> String {
 
 fn row(shown: &Process, desired: &ExplainedDesire, verdict: &CellVerdict) -> Markup {
     let cell = shown.cells.iter().find(|cell| cell.cell_id == verdict.cell_id);
-    let (look, word) = if verdict.verdict == Verdict::Fits {
+    let (style, word) = if verdict.verdict == Verdict::Fits {
         (StatusStyle::Good, "room")
     } else {
         (StatusStyle::Idle, "no room")
@@ -81,7 +81,7 @@ fn row(shown: &Process, desired: &ExplainedDesire, verdict: &CellVerdict) -> Mar
     html! {
         tr {
             td {
-                (icon(look, word)) " " (shown.cell_link(&verdict.cell_id))
+                (icon(style, word)) " " (shown.cell_link(&verdict.cell_id))
             }
             td data-name="Zone" { (verdict.zone) }
             td data-name="Instances here" { (verdict.instances) }

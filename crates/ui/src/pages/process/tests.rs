@@ -150,7 +150,8 @@ fn news(index: u32, seconds: u64, step: InstanceStep) -> InstanceNews {
 }
 
 fn line(seconds: u64, text: &str) -> InstanceLine {
-    let (at, stream) = (at(seconds), OutputStream::Stdout);
+    let at = at(seconds);
+    let stream = OutputStream::Stdout;
     InstanceLine {
         index: 0,
         node: 1,
@@ -221,7 +222,8 @@ fn problems_come_first_with_their_reasons_and_the_next_step() {
     ];
     shown.output.lines = vec![line(599, "out of memory"), line(602, "starting"), line(639, "out of memory")];
     let last_lines = "starting\nout of memory".to_owned();
-    (shown.crashing, shown.crashing_count) = (vec![CrashingInstance { index: 1, last_lines }], 2);
+    shown.crashing = vec![CrashingInstance { index: 1, last_lines }];
+    shown.crashing_count = 2;
     compare(&page(&shown), "process-problems.html");
 }
 
@@ -291,7 +293,9 @@ fn an_instance_that_cannot_leave_its_cell_still_runs() {
 fn a_deleted_process_shows_its_last_instances() {
     let stopping = ExplainedRecord { stopping: true, ..record(0, ActualLrpState::Running) };
     let mut shown = process("web", vec![stopping]);
-    (shown.desired, shown.explanation.desired, shown.explanation.one_more) = (None, None, None);
+    shown.desired = None;
+    shown.explanation.desired = None;
+    shown.explanation.one_more = None;
     compare(&page(&shown), "process-deleted.html");
 }
 
@@ -319,10 +323,11 @@ fn names_and_reasons_stay_text() {
     };
     let mut shown = process(ODD, vec![odd]);
     let desired = shown.desired.as_mut().unwrap();
-    (desired.manifest.domain, desired.manifest.rootfs) = (ODD.to_owned(), ODD.to_owned());
+    desired.manifest.domain = ODD.to_owned();
+    desired.manifest.rootfs = ODD.to_owned();
     shown.output.lines = vec![line(1, ODD)];
-    (shown.crashing, shown.crashing_count) =
-        (vec![CrashingInstance { index: 0, last_lines: ODD.to_owned() }], 1);
+    shown.crashing = vec![CrashingInstance { index: 0, last_lines: ODD.to_owned() }];
+    shown.crashing_count = 1;
     compare(&page(&shown), "process-odd.html");
 }
 
@@ -350,7 +355,8 @@ fn merged_lines_name_their_instance_and_a_search_keeps_the_selection() {
     for expected in ["web/0</b><span>first", "web/1</b><span>── stopped", "web/1</b><span>second"] {
         assert!(all.contains(expected), "{expected} in {all}");
     }
-    (shown.output.grep, shown.output.lines) = ("a|b".to_owned(), Vec::new());
+    shown.output.grep = "a|b".to_owned();
+    shown.output.lines = Vec::new();
     let searched = page(&shown).content().0;
     for expected in [r#"name="all" value="true""#, r#"name="grep" value="a|b""#, "No line matches."] {
         assert!(searched.contains(expected), "{expected} in {searched}");
@@ -375,7 +381,8 @@ fn a_process_on_every_cell_has_node_ids_as_indices() {
     let records = [4, 9, 700].map(|node| record(node, ActualLrpState::Running));
     let mut shown = Process { index: 4, ..process("exporter", records.into()) };
     let desired = shown.explanation.desired.as_mut().unwrap();
-    (desired.everywhere, desired.selector) = (true, "kind=worker".parse().unwrap());
+    desired.everywhere = true;
+    desired.selector = "kind=worker".parse().unwrap();
     let html = page(&shown).content().into_string();
     for expected in ["3 of 3 running", "one on each cell with ", r#"href="?index=700">Later"#] {
         assert!(html.contains(expected), "{expected} in {html}");

@@ -107,8 +107,9 @@ impl Version {
 pub(super) fn notice(shown: &Process) -> Markup {
     let guid = &shown.explanation.process_guid;
     let Some(update) = &shown.explanation.update else { return html! {} };
-    let Some((look, word)) = updates::state(update) else { return html! {} };
-    let (updated, all) = (u64::from(update.updated), u64::from(update.instances));
+    let Some((style, word)) = updates::state(update) else { return html! {} };
+    let updated = u64::from(update.updated);
+    let all = u64::from(update.instances);
     let headline = html! {
         b { (guid) } ": " (updates::sentence(update, shown.now))
         @if update.stage != UpdateStage::Complete {
@@ -119,7 +120,7 @@ pub(super) fn notice(shown: &Process) -> Markup {
         (updates::buttons(guid, update, shown.refused.as_ref()))
         (updates::output_link(guid, update))
     };
-    problem(look, word, headline, updates::evidence(update, &shown.failed_lines).as_deref(), actions)
+    problem(style, word, headline, updates::evidence(update, &shown.failed_lines).as_deref(), actions)
 }
 
 pub(super) fn block(shown: &Process, update: &LrpUpdate) -> Block {
@@ -138,7 +139,8 @@ pub(super) fn block(shown: &Process, update: &LrpUpdate) -> Block {
 }
 
 fn row(shown: &Process, update: &LrpUpdate, version: &Version) -> Row {
-    let (guid, number) = (&shown.explanation.process_guid, version.number);
+    let guid = &shown.explanation.process_guid;
+    let number = version.number;
     let may_revert = shown.refused.is_none() && version.was_complete && number != update.version;
     let id = format!("v-{number}");
     let markup = html! {
@@ -256,7 +258,8 @@ mod tests {
         let mut complete = updated(LrpUpdate { updated: 6, ..update(UpdateStage::Complete) });
         assert!(has_restart(&complete));
         assert!(!has_restart(&updated(update(UpdateStage::Rolling))));
-        (complete.explanation.update, complete.versions) = (None, vec![]);
+        complete.explanation.update = None;
+        complete.versions = vec![];
         assert!(has_restart(&complete), "it has no versions yet");
         complete.can_restart = false;
         assert!(!has_restart(&complete), "the cluster is too old");
@@ -268,7 +271,8 @@ mod tests {
         let mut shown = updated(update(UpdateStage::Rolling));
         let old = shown.explanation.records[4].clone();
         let new = &mut shown.explanation.records[4];
-        (new.version, new.state) = (8, ActualLrpState::Unclaimed);
+        new.version = 8;
+        new.state = ActualLrpState::Unclaimed;
         new.placement_error = "insufficient resources: memory".to_owned();
         shown.explanation.records.insert(5, ExplainedRecord { evacuating: true, ..old });
         let html = page(&shown).content().0;

@@ -134,7 +134,8 @@ impl Address {
 
     /// The steps of a group from a place on, one after the other.
     pub(super) fn to_steps(&self, group: &str, from: usize) -> Self {
-        let (view, others) = (self.view, self.others.clone());
+        let view = self.view;
+        let others = self.others.clone();
         Self { view, within: Some(group.to_owned()), from, others, ..Self::default() }
     }
 

@@ -31,7 +31,8 @@ pub(super) fn of_try(shown: &RequestView, job: &str, try_no: u32) -> Markup {
 }
 
 fn line(shown: &RequestView, artifact: &ArtifactEntry) -> Markup {
-    let (request, file) = (&shown.request.id, format!("{}.tar.gz", artifact.name));
+    let request = &shown.request.id;
+    let file = format!("{}.tar.gz", artifact.name);
     let remark = artifact.remark(request);
     html! {
         p.facts {

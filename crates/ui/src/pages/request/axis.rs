@@ -56,7 +56,8 @@ impl Axis {
         finished_at: Option<UtcTime>,
         now: UtcTime,
     ) -> Option<Self> {
-        let (start, newest) = (tries.first()?.started_at, tries.last()?.started_at);
+        let start = tries.first()?.started_at;
+        let newest = tries.last()?.started_at;
         let after = |moment| ms_between(start, moment);
         let last_end = tries.iter().filter_map(|tried| tried.finished_at).max().map_or(0, after);
         // The clocks of the nodes differ a little.
@@ -186,7 +187,10 @@ fn pieces(folds: &[TimeRange], end: u64) -> Vec<Piece> {
     let folded: u64 = folds.iter().map(|(from, to)| to - from).sum();
     let room = WIDTH - FOLD_WIDTH * folds.len() as u64;
     let unfolded = end.saturating_sub(folded).max(1);
-    let (mut pieces, mut at, mut x, mut shown) = (Vec::new(), 0, 0, 0);
+    let mut pieces = Vec::new();
+    let mut at = 0;
+    let mut x = 0;
+    let mut shown = 0;
     let mut add = |to: u64, is_folded: bool| {
         let width = if is_folded {
             FOLD_WIDTH
@@ -198,7 +202,8 @@ fn pieces(folds: &[TimeRange], end: u64) -> Vec<Piece> {
         if to > at {
             pieces.push(Piece { from: at, to, x, width, is_folded });
         }
-        (at, x) = (to, x + width);
+        at = to;
+        x += width;
     };
     for (from, to) in folds {
         add(*from, false);

@@ -72,7 +72,8 @@ mod tests {
 
     #[test]
     fn events_name_elements_and_not_the_request() {
-        let (at, request) = ("2026-11-21T02:14:07Z", "dc05ckj8di16o61bq710");
+        let at = "2026-11-21T02:14:07Z";
+        let request = "dc05ckj8di16o61bq710";
         let ended = json!({ "at": at, "id": request, "state": "FAIL" });
         assert_eq!(told("request_ended", &ended).unwrap(), "the request failed");
         let changed = json!({ "at": at, "id": request, "state": "RUNNING", "node": 2 });

@@ -15,9 +15,9 @@ use crate::{
 
 pub(super) fn block(shown: &RequestView, address: &Address) -> Block {
     let request = &shown.request;
-    let (look, word) = state(shown);
+    let (style, word) = state(shown);
     // Screen readers read each new state.
-    let state = html! { span role="status" { (badge(look, &word)) } };
+    let state = html! { span role="status" { (badge(style, &word)) } };
     let counts = &shown.outline.counts;
     let count = |state: &str| u64::from(counts.get(state).copied().unwrap_or(0));
     let total: u64 = counts.values().copied().map(u64::from).sum();
@@ -54,7 +54,7 @@ pub(super) fn state(shown: &RequestView) -> (StatusStyle, String) {
         "STOPPED" => return (StatusStyle::Stopped, "Stopped".to_owned()),
         _ => {}
     }
-    let (look, word) = match &*request.state {
+    let (style, word) = match &*request.state {
         _ if request.paused.is_some() => (StatusStyle::Again, "Paused"),
         _ if request.closing => (StatusStyle::Stopped, "Stopping"),
         "RUNNING" => (StatusStyle::Runs, "Running"),
@@ -67,7 +67,7 @@ pub(super) fn state(shown: &RequestView) -> (StatusStyle, String) {
     } else if !request.awaiting.is_empty() {
         (StatusStyle::Asks, format!("{word}, needs approval"))
     } else {
-        (look, word.to_owned())
+        (style, word.to_owned())
     }
 }
 
@@ -152,7 +152,8 @@ pub(super) fn ran(started: UtcTime, finished: Option<UtcTime>, now: UtcTime) -> 
 }
 
 fn facts(shown: &RequestView, jobs: &str) -> Vec<Markup> {
-    let (request, now) = (&shown.request, shown.now);
+    let request = &shown.request;
+    let now = shown.now;
     let mut facts: Vec<_> = request.title.iter().map(|title| html! { b { bdi { (title) } } }).collect();
     facts.push(match request.started_at {
         Some(started) => ran(started, request.finished_at, now),

@@ -24,17 +24,18 @@ const MARK_DISTANCE: u64 = 12;
 const COLUMNS: usize = 50;
 const COLUMN_WIDTH: u64 = WIDTH / COLUMNS as u64;
 
-/// The lane of a job. `tries` are its tries in their order, and `look` is that of the running one.
+/// The lane of a job. `tries` are its tries in their order, and `style` is that of the running one.
 /// `is_waiting` says whether the job waits for its next try.
-pub(super) fn of_job(axis: &Axis, tries: &[&JobTry], look: StatusStyle, is_waiting: bool) -> Markup {
+pub(super) fn of_job(axis: &Axis, tries: &[&JobTry], style: StatusStyle, is_waiting: bool) -> Markup {
     let Some(first) = tries.first() else { return html! {} };
-    let (mut bars, mut waits) = (BTreeMap::<StatusStyle, String>::new(), String::new());
+    let mut bars = BTreeMap::<StatusStyle, String>::new();
+    let mut waits = String::new();
     let mut free_from = axis.x(first.started_at);
     for tried in &tries[tries.len().saturating_sub(BARS_MAX)..] {
         let (from, to) = ends(axis, tried);
-        let look = if tried.finished_at.is_none() { look } else { StatusStyle::of_state(&tried.state) };
+        let style = if tried.finished_at.is_none() { style } else { StatusStyle::of_state(&tried.state) };
         line(&mut waits, free_from, from);
-        line(bars.entry(look).or_default(), from, to.max(from + BAR_WIDTH_MIN));
+        line(bars.entry(style).or_default(), from, to.max(from + BAR_WIDTH_MIN));
         free_from = to;
     }
     if is_waiting {
@@ -42,7 +43,7 @@ pub(super) fn of_job(axis: &Axis, tries: &[&JobTry], look: StatusStyle, is_waiti
     }
     let drawn = html! {
         @if !waits.is_empty() { path.wait d=(waits) {} }
-        @for (look, bars) in &bars { path class=(look.class()) d=(bars) {} }
+        @for (style, bars) in &bars { path class=(style.class()) d=(bars) {} }
     };
     lane(tries, drawn)
 }
@@ -110,11 +111,14 @@ fn load(axis: &Axis, tries: &[&JobTry]) -> Option<String> {
     }
     changes.sort_unstable();
     let mut highest = [0; COLUMNS];
-    let (mut running, mut column) = (0, 0);
+    let mut running = 0;
+    let mut column = 0;
     for (_, change, x) in changes {
         let next = usize::try_from(x / COLUMN_WIDTH).map_or(COLUMNS - 1, |next| next.min(COLUMNS - 1));
         let next = next.max(column);
-        highest[column..=next].iter_mut().for_each(|height| *height = running.max(*height));
+        for height in &mut highest[column..=next] {
+            *height = running.max(*height);
+        }
         running += change;
         highest[next] = running.max(highest[next]);
         column = next;

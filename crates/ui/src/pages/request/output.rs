@@ -47,7 +47,7 @@ pub(super) fn block(shown: &RequestView, address: &Address, bytes_max: usize) ->
     let first = first_fitting(lines.iter().map(|(_, text, ..)| &**text), bytes_max);
     let fitting: Vec<OutputLine<'_>> = lines[first..]
         .iter()
-        .map(|&(at, ref text, look, is_stderr)| OutputLine { at, instance: None, text, is_stderr, look })
+        .map(|&(at, ref text, style, is_stderr)| OutputLine { at, instance: None, text, is_stderr, style })
         .collect();
     let older = shown.tries.len().saturating_sub(address.from + tries.len());
     let from = |from: usize| Address { from, ..address.clone() };
@@ -80,13 +80,13 @@ fn of_try(tried: &JobTry, name: &str, read: &Result<Vec<JobOutputLine>, String>)
     if written.is_empty() && !has_failed {
         return written;
     }
-    let (look, why) = if has_failed {
+    let (style, why) = if has_failed {
         (StatusStyle::Bad, format!(": {}", reason(tried)))
     } else {
         (StatusStyle::Idle, String::new())
     };
     let head = format!("── {name}, try {} {}{why}", tried.try_no, state_word(&tried.state));
-    let head = (Some(tried.finished_at.unwrap_or(tried.started_at)), head, Some(look), false);
+    let head = (Some(tried.finished_at.unwrap_or(tried.started_at)), head, Some(style), false);
     [head].into_iter().chain(written).collect()
 }
 
@@ -120,7 +120,7 @@ mod tests {
         let written = Ok(vec![serde_json::from_value(line).unwrap()]);
         let failed = of_try(&tried("a", 2, "FAIL", 0, Some(10)), "a for b", &written);
         let lines: Vec<(&str, Option<StatusStyle>)> =
-            failed.iter().map(|(_, text, look, _)| (&**text, *look)).collect();
+            failed.iter().map(|(_, text, style, _)| (&**text, *style)).collect();
         let head = "── a for b, try 2 failed: exit status 1";
         assert_eq!(lines, [(head, Some(StatusStyle::Bad)), ("no route", Some(StatusStyle::Bad))]);
     }

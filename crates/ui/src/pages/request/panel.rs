@@ -14,7 +14,7 @@ use super::{
     artifacts,
     head::ran,
     problems::{decisions, reason},
-    steps::{LocatedJob, find, is_failure, look, state_word, wait},
+    steps::{LocatedJob, find, is_failure, state_word, style, wait},
     timeline::Tries,
     try_output,
 };
@@ -74,7 +74,7 @@ pub(super) fn blocks(
 
 fn top(shown: &RequestView, found: &LocatedJob<'_>, address: &Address) -> Markup {
     let job = found.job;
-    let (shape, word) = look(job);
+    let (shape, word) = style(job);
     html! {
         div.head {
             h2 { (icon(shape, word)) " " (found.name()) }
@@ -115,9 +115,9 @@ fn tabs(tries: &[&JobTry], opened: Option<&JobTry>, address: &Address, now: UtcT
         nav.tabs aria-label="Tries" {
             @if let Some(tried) = newer { a href=(to(tried)) { "Newer" } }
             @for tried in newest_first.iter().skip(from).take(TABS_MAX) {
-                @let look = StatusStyle::of_state(&tried.state);
+                @let style = StatusStyle::of_state(&tried.state);
                 a href=(to(tried)) aria-current=[is_open(tried).then_some("page")] {
-                    (icon(look, state_word(&tried.state))) " Try " (tried.try_no) " "
+                    (icon(style, state_word(&tried.state))) " Try " (tried.try_no) " "
                     small {
                         (took(tried.started_at, tried.finished_at, now))
                         @if tried.exit != 0 { " · exit " (tried.exit) }
@@ -162,11 +162,11 @@ fn approval(shown: &RequestView, job: &str) -> Markup {
 
 /// The decision about `subject`, such as a job.
 pub(super) fn decision_line(subject: &str, decision: &ApprovalDecision) -> Markup {
-    let (look, word) =
+    let (style, word) =
         if decision.approved { (StatusStyle::Good, "approved") } else { (StatusStyle::Bad, "rejected") };
     html! {
         p {
-            (icon(look, word)) " " (subject) " was " (word)
+            (icon(style, word)) " " (subject) " was " (word)
             @if !decision.by.is_empty() { " by " b { (decision.by) } }
             " at " (at(decision.at))
             @if !decision.comment.is_empty() { ": " (decision.comment) }

@@ -69,7 +69,8 @@ fn all_failed(shown: &RequestView) -> usize {
 
 /// Why the request starts no jobs; nothing if it does.
 fn not_running(shown: &RequestView) -> Markup {
-    let (request, now) = (&shown.request, shown.now);
+    let request = &shown.request;
+    let now = shown.now;
     if let Some(paused) = &request.paused {
         let headline = html! {
             "Paused" @if !paused.by.is_empty() { " by " b { (paused.by) } } " for " (since(paused.since, now))
@@ -139,7 +140,8 @@ pub(super) fn decisions(shown: &RequestView, awaited: &AwaitedApproval) -> Marku
 }
 
 fn failure(shown: &RequestView, found: &LocatedJob<'_>, tries: &[&JobTry], address: &Address) -> Markup {
-    let (job, elements) = (found.job, found.elements());
+    let job = found.job;
+    let elements = found.elements();
     // The steps of `finally` continue after a failure too, but it fails the request.
     let is_tolerated = found.is_continued() && shown.request.state != "FAIL";
     let headline = html! {
@@ -150,16 +152,16 @@ fn failure(shown: &RequestView, found: &LocatedJob<'_>, tries: &[&JobTry], addre
         @if let Some(tried) = tries.last() { ": " (reason(tried)) }
     };
     let lines = shown.ends.get(&job.id).map(Vec::as_slice).unwrap_or_default();
-    let look = if is_tolerated { StatusStyle::Again } else { StatusStyle::Bad };
+    let style = if is_tolerated { StatusStyle::Again } else { StatusStyle::Bad };
     if let Some(deploy) = FailedDeploy::find(lines.iter().map(|line| &*line.text)) {
-        return problem(look, "failed", headline, deploy.lines(), deploy.link());
+        return problem(style, "failed", headline, deploy.lines(), deploy.link());
     }
     let lines: Vec<String> = lines[lines.len().saturating_sub(LINES_MAX)..]
         .iter()
         .map(|line| shortened(&line.text, LINE_CHARS_MAX))
         .collect();
     let detail = (!lines.is_empty()).then(|| lines.join("\n"));
-    problem(look, "failed", headline, detail.as_deref(), html! {})
+    problem(style, "failed", headline, detail.as_deref(), html! {})
 }
 
 /// A failure without a failed job: that of a `noop` around a group, which no author wrote.

@@ -32,7 +32,7 @@ impl Columns for KeptColumns {
                 @if is_group(step) && complete > 0 && complete < total {
                     "keeps " (complete) ", runs " (total - complete)
                 } @else {
-                    (self.look(step).1)
+                    (self.style(step).1)
                 }
             }
         }
@@ -42,7 +42,7 @@ impl Columns for KeptColumns {
         size(group)
     }
 
-    fn look(&self, step: &OutlineItem) -> (StatusStyle, &'static str) {
+    fn style(&self, step: &OutlineItem) -> (StatusStyle, &'static str) {
         match &*step.state {
             "COMPLETE" => (StatusStyle::Good, "kept"),
             _ if step.try_no > 0 => (StatusStyle::Again, "runs again"),

@@ -141,9 +141,11 @@ impl Shape {
 pub fn given<N: AsRef<str>, V: AsRef<str>>(
     parameters: impl Iterator<Item = (N, V)>,
 ) -> (Map<String, Value>, HashMap<String, InvalidInput>) {
-    let (mut args, mut wrong) = (Map::new(), HashMap::new());
+    let mut args = Map::new();
+    let mut wrong = HashMap::new();
     for (name, text) in parameters.filter(|(_, text)| !text.as_ref().is_empty()) {
-        let (name, text) = (name.as_ref(), text.as_ref());
+        let name = name.as_ref();
+        let text = text.as_ref();
         let field =
             Shape::ALL.into_iter().find_map(|shape| Some((shape, name.strip_prefix(shape.prefix())?)));
         let Some((shape, name)) = field else { continue };
@@ -228,7 +230,8 @@ fn field(at: usize, arg: &FormArg) -> Markup {
         }
         (None, None) => (Shape::of(None, arg.is_list), String::new()),
     };
-    let (id, field) = (format!("arg-{at}"), format!("{}{name}", shape.prefix()));
+    let id = format!("arg-{at}");
+    let field = format!("{}{name}", shape.prefix());
     let is_required = *kind == ArgKind::Required;
     let default = Some(plain(default)).filter(|text| !default.is_null() && !text.is_empty());
     let ArgConstraints { is_boolean, choices, pattern } = &arg.accepts;
@@ -320,14 +323,16 @@ fn numbered(items: &[OutlineItem]) -> (Vec<OutlineItem>, HashMap<String, String>
             rename(&mut item.items, names);
         }
     }
-    let (mut items, mut names) = (items.to_vec(), HashMap::new());
+    let mut items = items.to_vec();
+    let mut names = HashMap::new();
     rename(&mut items, &mut names);
     (items, names)
 }
 
 /// The number of jobs by type, such as `3 jobs: 2 shell-command, 1 approval`.
 fn total(items: &[OutlineItem]) -> String {
-    let (mut types, mut left) = (BTreeMap::<&str, usize>::new(), items.iter().collect::<Vec<_>>());
+    let mut types = BTreeMap::<&str, usize>::new();
+    let mut left = items.iter().collect::<Vec<_>>();
     while let Some(item) = left.pop() {
         left.extend(&item.items);
         if !is_group(item) {
@@ -431,7 +436,8 @@ mod tests {
     fn a_checkbox_can_turn_a_default_off() {
         let shown = |value: Value| {
             let mut arg = arg("force", false, value);
-            (arg.accepts.is_boolean, arg.declared.default) = (true, json!("true"));
+            arg.accepts.is_boolean = true;
+            arg.declared.default = json!("true");
             field(0, &arg).into_string()
         };
         let checked = [json!(null), json!(true), json!("false"), json!(false)];
@@ -447,7 +453,8 @@ mod tests {
             arg.accepts.choices = vec!["<a>".to_owned(), "2".to_owned()];
             field(0, &arg).into_string()
         };
-        let (chosen, other) = (shown(json!(2)), shown(json!("qa")));
+        let chosen = shown(json!(2));
+        let other = shown(json!("qa"));
         assert!(chosen.contains("<option value=\"2\" selected>") && !chosen.contains("<a>"), "{chosen}");
         assert!(other.contains("value=\"qa\"") && other.contains("choices: &lt;a&gt;, 2"), "{other}");
     }
@@ -471,7 +478,8 @@ mod tests {
 
     #[test]
     fn the_command_is_safe_in_a_shell() {
-        let (text, list) = (json!("it's $(here)"), json!(["a"]));
+        let text = json!("it's $(here)");
+        let list = json!(["a"]);
         let line = command_line("pack-logs", &BTreeMap::from([("a", &text), ("b", &list)]));
         assert_eq!(line, r#"capstan request start pack-logs 'a=it'"'"'s $(here)' 'b:=["a"]'"#);
     }

@@ -81,7 +81,8 @@ impl LocatedJob<'_> {
 
     /// The name of the job with its elements, such as `start-agent for web-03`.
     pub(super) fn name(&self) -> String {
-        let (name, elements) = (&self.job.name, self.elements());
+        let name = &self.job.name;
+        let elements = self.elements();
         if elements.is_empty() { name.clone() } else { format!("{name} for {elements}") }
     }
 }
@@ -135,7 +136,7 @@ pub(in crate::pages) fn state_word(state: &str) -> &'static str {
 }
 
 /// The status style of a step, with its word.
-pub(in crate::pages) fn look(item: &OutlineItem) -> (StatusStyle, &'static str) {
+pub(in crate::pages) fn style(item: &OutlineItem) -> (StatusStyle, &'static str) {
     match &*item.state {
         _ if item.skipped => return (StatusStyle::Idle, "skipped"),
         "COMPLETE" | "FAIL" | "UNKNOWN" | "STOPPED" => {}
@@ -238,11 +239,11 @@ mod tests {
             "waits": { "reason": "approval" },
         });
         let group = step(json!({ "kind": "sequence", "state": "RUNNING", "items": [asking] }));
-        assert_eq!(look(&group), (StatusStyle::Asks, "needs approval"));
-        assert_eq!(look(&step(json!({ "state": "RUNNING" }))), (StatusStyle::Runs, "running"));
+        assert_eq!(style(&group), (StatusStyle::Asks, "needs approval"));
+        assert_eq!(style(&step(json!({ "state": "RUNNING" }))), (StatusStyle::Runs, "running"));
         let retry = json!({ "state": "RUNNING", "waits": { "reason": "retry" } });
-        assert_eq!(look(&step(retry)).0, StatusStyle::Again);
-        assert_eq!(look(&step(json!({ "waits": { "reason": "slot" } }))), (StatusStyle::Idle, "waits"));
+        assert_eq!(style(&step(retry)).0, StatusStyle::Again);
+        assert_eq!(style(&step(json!({ "waits": { "reason": "slot" } }))), (StatusStyle::Idle, "waits"));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use maud::{Markup, html};
 use super::{
     address::Address,
     choice::{Choice, Line, StepRange},
-    steps::{is_group, is_list, look, outcome, title},
+    steps::{is_group, is_list, outcome, style, title},
 };
 use crate::{
     page::{Block, Row},
@@ -28,8 +28,8 @@ pub(super) trait Columns {
     fn cells(&self, item: &OutlineItem) -> Markup;
 
     /// The status style of a step, with its word.
-    fn look(&self, item: &OutlineItem) -> (StatusStyle, &'static str) {
-        look(item)
+    fn style(&self, item: &OutlineItem) -> (StatusStyle, &'static str) {
+        style(item)
     }
 
     /// The text after the name of a group.
@@ -104,9 +104,9 @@ impl StepTable<'_> {
 
     fn step(&self, item: &OutlineItem, number: Option<usize>, level: usize) -> Row {
         let id = format!("s-{}", item.id);
-        let (look, word) = self.columns.look(item);
+        let (style, word) = self.columns.style(item);
         let title = title(item, number);
-        let name = html! { (icon(look, word)) " " b { (title) } };
+        let name = html! { (icon(style, word)) " " b { (title) } };
         let markup = html! {
             tr id=(id) class=[self.is_open_job(item).then_some("open")] {
                 td class={ "l" (level.min(LEVEL_MAX)) } {
@@ -182,8 +182,10 @@ pub(super) fn size(group: &OutlineItem) -> Markup {
 /// The number of jobs of a group, and of those that are complete, failed or running.
 fn counts(group: &OutlineItem) -> Markup {
     let count = |state: &str| group.counts.get(state).copied().unwrap_or(0);
-    let (total, complete): (u32, u32) = (group.counts.values().sum(), count("COMPLETE"));
-    let (failed, running) = (count("FAIL") + count("UNKNOWN"), count("RUNNING"));
+    let total: u32 = group.counts.values().sum();
+    let complete: u32 = count("COMPLETE");
+    let failed = count("FAIL") + count("UNKNOWN");
+    let running = count("RUNNING");
     html! {
         @if count("PENDING") == total { (amounts::count(total.into(), "job")) }
         @else { (complete) "/" (total) }

@@ -188,7 +188,8 @@ fn only_a_stored_artifact_has_a_link() {
     let mut shown = running();
     for (name, available) in [("build", true), ("old", false), (EVIL, true)] {
         let mut artifact = ArtifactEntry::default();
-        (artifact.name, artifact.available) = (name.to_owned(), available);
+        artifact.name = name.to_owned();
+        artifact.available = available;
         shown.artifacts.push(artifact);
     }
     let markup = page(&shown, &at_address("")).content().into_string();
@@ -415,7 +416,8 @@ fn names_stay_text_in_every_view() {
     });
     evil.events.events =
         past_events(&json!([{ "id": "1-0", "event": "job_decided", "data": decided, "by": EVIL }]));
-    (evil.may_start, evil.may_stop) = (Some(EVIL.to_owned()), Some(EVIL.to_owned()));
+    evil.may_start = Some(EVIL.to_owned());
+    evil.may_stop = Some(EVIL.to_owned());
     evil.retry_refused = Some(EVIL.to_owned());
     for query in ["job=a", "view=graph&job=a", "view=output", "view=events", "view=spec", "view=retry"] {
         let markup = page(&evil, &at_address(query)).content().into_string();

@@ -14,7 +14,7 @@ use super::{
     axis::Axis,
     choice::Choice,
     lane,
-    steps::{is_group, look, wait},
+    steps::{is_group, style, wait},
     table::{Columns, StepTable},
 };
 use crate::{page::Block, pages::text::shortened, parts::took};
@@ -31,7 +31,9 @@ impl<'a> Tries<'a> {
         for tried in tries {
             by_job.entry(&tried.job).or_default().push(tried);
         }
-        by_job.values_mut().for_each(|tries| tries.sort_by_key(|tried| tried.try_no));
+        for tries in by_job.values_mut() {
+            tries.sort_by_key(|tried| tried.try_no);
+        }
         Self(by_job)
     }
 
@@ -41,7 +43,8 @@ impl<'a> Tries<'a> {
 
     /// The tries of all jobs of a step.
     fn of(&self, step: &OutlineItem) -> Vec<&'a JobTry> {
-        let (mut tries, mut left) = (Vec::new(), vec![step]);
+        let mut tries = Vec::new();
+        let mut left = vec![step];
         while let Some(step) = left.pop() {
             left.extend(&step.items);
             if !is_group(step) {
@@ -86,7 +89,8 @@ pub(super) fn blocks(
 
 /// The jobs that only let time pass.
 fn waiting_jobs(items: &[OutlineItem]) -> HashSet<&str> {
-    let (mut found, mut left) = (HashSet::new(), items.iter().collect::<Vec<_>>());
+    let mut found = HashSet::new();
+    let mut left = items.iter().collect::<Vec<_>>();
     while let Some(item) = left.pop() {
         left.extend(&item.items);
         if matches!(&*item.called, "approval" | "sleep") && !is_group(item) {
@@ -117,7 +121,7 @@ impl Columns for Lanes<'_> {
             td.track {
                 @if let Some(axis) = &self.axis {
                     @if is_group(step) { (lane::of_group(axis, &tries)) }
-                    @else { (lane::of_job(axis, &tries, look(step).0, waits_for_try(step))) }
+                    @else { (lane::of_job(axis, &tries, style(step).0, waits_for_try(step))) }
                 }
             }
         }

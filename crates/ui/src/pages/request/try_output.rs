@@ -45,7 +45,7 @@ pub(super) fn block(shown: &RequestView, tried: &JobTry, address: &Address, byte
             instance: None,
             text,
             is_stderr: line.stream == OutputStream::Stderr,
-            look: line_style(tried, line),
+            style: line_style(tried, line),
         })
         .collect();
     let is_cut = !is_search && read.iter().any(|line| line.is_note);
@@ -59,7 +59,9 @@ pub(super) fn block(shown: &RequestView, tried: &JobTry, address: &Address, byte
 
 /// The choice of streams, the search field and the download.
 fn tools(shown: &RequestView, tried: &JobTry, address: &Address) -> Markup {
-    let (request, job, try_no) = (&shown.request.id, &tried.job, tried.try_no);
+    let request = &shown.request.id;
+    let job = &tried.job;
+    let try_no = tried.try_no;
     let file = format!("/cluster/v1/requests/{request}/jobs/{job}/output?try={try_no}&download");
     let kept = address.parameters().filter(|(name, _)| *name != "grep");
     html! {
@@ -113,7 +115,8 @@ pub(super) fn first_fitting<'a>(
     lines: impl DoubleEndedIterator<Item = &'a str> + ExactSizeIterator,
     bytes_max: usize,
 ) -> usize {
-    let (count, mut bytes) = (lines.len(), 0);
+    let count = lines.len();
+    let mut bytes = 0;
     let fitting = lines.rev().take_while(|line| {
         bytes += line.len() + LINE_BYTES;
         bytes <= bytes_max

@@ -60,7 +60,7 @@ pub struct FailedJob {
 
 impl ListedRequest {
     /// The state as a shape and in words.
-    pub(super) fn look(&self) -> (StatusStyle, &'static str) {
+    pub(super) fn style(&self) -> (StatusStyle, &'static str) {
         match self.request.state {
             State::Complete => (StatusStyle::Good, "complete"),
             State::Fail | State::Unknown | State::Reserved => (StatusStyle::Bad, "failed"),
@@ -118,7 +118,7 @@ pub(crate) fn table(
 
 fn row(listed: &ListedRequest, now: UtcTime) -> Row {
     let ListedRequest { request, args, jobs, failure, .. } = listed;
-    let (look, word) = listed.look();
+    let (style, word) = listed.style();
     let parts = [
         (StatusStyle::Good, u64::from(jobs.complete)),
         (StatusStyle::Runs, u64::from(jobs.running)),
@@ -130,7 +130,7 @@ fn row(listed: &ListedRequest, now: UtcTime) -> Row {
     let markup = html! {
         tr id=(id) {
             td.name {
-                (icon(look, word)) " " a href=(listed.address()) { (request.kind) } " "
+                (icon(style, word)) " " a href=(listed.address()) { (request.kind) } " "
                 small { (word) @if !request.state.is_final() { span.bad { (failed) } } }
             }
             td.about {

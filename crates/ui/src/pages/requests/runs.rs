@@ -16,9 +16,12 @@ const BAR_HEIGHT_MIN: u64 = 3;
 /// `listed` has the newest run first. The chart has it on the right, as time runs.
 pub(super) fn runs(listed: &[ListedRequest]) -> Markup {
     let took = || listed.iter().filter_map(|listed| took_ms(&listed.request));
-    let (shortest, longest) = (took().min().unwrap_or(0), took().max().unwrap_or(0));
+    let shortest = took().min().unwrap_or(0);
+    let longest = took().max().unwrap_or(0);
     let count = |state: State| listed.iter().filter(|listed| listed.request.state == state).count();
-    let (complete, failed, stopped) = (count(State::Complete), count(State::Fail), count(State::Stopped));
+    let complete = count(State::Complete);
+    let failed = count(State::Fail);
+    let stopped = count(State::Stopped);
     let counts = [
         (StatusStyle::Good, "complete", complete),
         (StatusStyle::Bad, "failed", failed),
@@ -35,8 +38,8 @@ pub(super) fn runs(listed: &[ListedRequest]) -> Markup {
                 }
             }
             figcaption.ended {
-                @for (look, word, count) in counts {
-                    @if count > 0 { span { (icon(look, word)) " " (count) " " (word) } }
+                @for (style, word, count) in counts {
+                    @if count > 0 { span { (icon(style, word)) " " (count) " " (word) } }
                 }
                 @if longest > 0 { span { "took " (duration(shortest)) " to " (duration(longest)) } }
             }
@@ -47,7 +50,7 @@ pub(super) fn runs(listed: &[ListedRequest]) -> Markup {
 /// A run that has not ended has the full height, because its duration is not known. The rows below have the
 /// same links, so the keyboard skips these.
 fn bar(listed: &ListedRequest, x: usize, longest: u64) -> Markup {
-    let (look, word) = listed.look();
+    let (style, word) = listed.style();
     let took = took_ms(&listed.request);
     let scaled = |took: u64| took.saturating_mul(HEIGHT) / longest.max(1);
     let height = took.map_or(HEIGHT, |took| scaled(took).max(BAR_HEIGHT_MIN));
@@ -58,7 +61,7 @@ fn bar(listed: &ListedRequest, x: usize, longest: u64) -> Markup {
                 @if !listed.args.is_empty() { " · " (listed.args) }
             }
             rect.around x=(x) width=(STEP) height=(HEIGHT) {}
-            rect class=(look.class()) x=(x) y=(HEIGHT - height) width=(STEP - GAP) height=(height) {}
+            rect class=(style.class()) x=(x) y=(HEIGHT - height) width=(STEP - GAP) height=(height) {}
         }
     }
 }

@@ -42,7 +42,8 @@ pub(crate) fn listed(number: u8, state: State) -> ListedRequest {
         State::Complete => 6,
         _ => 4,
     };
-    let (failed, running) = (u32::from(has_failed), u32::from(state == State::Running));
+    let failed = u32::from(has_failed);
+    let running = u32::from(state == State::Running);
     ListedRequest {
         request,
         args: format!("host=db{number}"),
@@ -72,7 +73,9 @@ fn failure() -> RequestFailure {
 pub(crate) fn odd(number: u8) -> ListedRequest {
     let mut odd = listed(number, State::Fail);
     let text = || ODD.to_owned();
-    (odd.request.kind, odd.request.user, odd.args) = (text(), text(), text());
+    odd.request.kind = text();
+    odd.request.user = text();
+    odd.args = text();
     let job = FailedJob { id: "aB3x".to_owned(), name: text(), element: text(), try_no: 1 };
     odd.failure = Some(RequestFailure { job: Some(job), reason: text(), output: text(), deploy: None });
     odd

@@ -88,7 +88,8 @@ pub fn difference_page(shown: &Difference) -> Page {
 
 /// Makes the older version current, if no other was pushed since the page was made.
 fn revert(shown: &Difference) -> Action {
-    let (from, to) = (&shown.from.version, &shown.to.version);
+    let from = &shown.from.version;
+    let to = &shown.to.version;
     let files = match shown.files.len() {
         1 => "1 file changes".to_owned(),
         count => format!("{count} files change"),
@@ -110,7 +111,8 @@ fn revert(shown: &Difference) -> Action {
 /// The changes of a file. `left` is the number of lines that the page may still have.
 fn file(changed: &ChangedFile, left: &mut usize) -> Markup {
     let ChangedFile { path, old, new } = changed;
-    let (old_text, new_text) = (old.as_deref().unwrap_or_default(), new.as_deref().unwrap_or_default());
+    let old_text = old.as_deref().unwrap_or_default();
+    let new_text = new.as_deref().unwrap_or_default();
     let what = match (old, new) {
         (None, _) => "new",
         (_, None) => "removed",

@@ -76,7 +76,8 @@ fn a_version_lists_its_files() {
 #[test]
 fn a_file_has_numbered_lines() {
     let shown = |text: &str, from: u64| {
-        let (version, path) = (version(7, 'b', None, "ann"), ODD.to_owned());
+        let version = version(7, 'b', None, "ann");
+        let path = ODD.to_owned();
         file_page(&SpecFile { version, path, text: text.to_owned(), from })
     };
     compare(&shown(&format!("sequences:\n\n  {ODD}:\n"), 1), "specs-file.html");

@@ -49,7 +49,7 @@ pub struct ListedTask {
 }
 
 impl ListedTask {
-    fn look(&self) -> (StatusStyle, &'static str) {
+    fn style(&self) -> (StatusStyle, &'static str) {
         match self.state {
             _ if self.failure.is_some() => (StatusStyle::Bad, "failed"),
             TaskState::Pending => (StatusStyle::Again, "waits for a cell"),
@@ -104,11 +104,11 @@ fn list(shown: &Tasks) -> Block {
 }
 
 fn row(task: &ListedTask, now: UtcTime) -> Row {
-    let (look, word) = task.look();
+    let (style, word) = task.style();
     let id = format!("t-{}", task.guid);
     let markup = html! {
         tr id=(id) {
-            td { (icon(look, word)) " " a href={ (PATH) "/" (encoded(&task.guid)) } { (task.guid) } }
+            td { (icon(style, word)) " " a href={ (PATH) "/" (encoded(&task.guid)) } { (task.guid) } }
             td data-name="State" { (word) }
             td data-name="Domain" { (task.domain_link()) }
             td data-name="Cell" { @if let Some(cell) = task.cell() { (cell) } }

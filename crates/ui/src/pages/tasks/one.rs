@@ -51,14 +51,14 @@ fn top(shown: &TaskDetail) -> Markup {
         let fact = html! { "The cluster has removed the task. Its cell still has the output." };
         return head(&name, badge(StatusStyle::Stopped, "removed"), all, &[fact]);
     };
-    let (look, word) = task.look();
+    let (style, word) = task.style();
     let facts = [
         Some(html! { "domain " (task.domain_link()) }),
         task.cell().map(|cell| html! { "on " (cell) }),
         Some(html! { "created " (at(task.created_at)) }),
         shown.ended_at.map(|ended| html! { "ended " (at(ended)) }),
     ];
-    head(&name, badge(look, word), all, &facts.into_iter().flatten().collect::<Vec<_>>())
+    head(&name, badge(style, word), all, &facts.into_iter().flatten().collect::<Vec<_>>())
 }
 
 fn lines(shown: &TaskDetail) -> Block {

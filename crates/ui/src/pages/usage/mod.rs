@@ -95,7 +95,9 @@ fn y(value: u64, top: u64) -> u64 {
 /// missing values.
 pub(super) fn paths(values: &[Option<u64>], width: usize, top: u64) -> (String, String) {
     let heights: Vec<Option<u64>> = values.iter().map(|value| value.map(|value| y(value, top))).collect();
-    let (mut line, mut area, mut x) = (String::new(), String::new(), width - values.len());
+    let mut line = String::new();
+    let mut area = String::new();
+    let mut x = width - values.len();
     for run in heights.chunk_by(|one, next| one.is_some() == next.is_some()) {
         if let Some(first) = run[0] {
             let step = |level: &[Option<u64>]| level[0].map(|y| format!("V{y}h{}", level.len()));

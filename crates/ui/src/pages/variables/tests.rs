@@ -21,7 +21,8 @@ fn a_list_has_names_and_no_values() {
 #[test]
 fn an_empty_list_says_what_belongs_there() {
     compare(&page(&Variables::default()), "variables-none.html");
-    let (prefix, after) = (ODD.to_owned(), "m".to_owned());
+    let prefix = ODD.to_owned();
+    let after = "m".to_owned();
     compare(&page(&Variables { prefix, after, ..Variables::default() }), "variables-no-match.html");
 }
 

@@ -32,7 +32,8 @@ fn requests_jobs_and_nodes_have_sentences() {
         data
     };
     let job = |try_no: u32, state: &str, decision: Value| {
-        let (request, name) = ("dc05", "release-it");
+        let request = "dc05";
+        let name = "release-it";
         json!({
             "request_id": request, "id": "aB3x", "name": name, "try": try_no, "state": state,
             "decision": decision,

@@ -99,16 +99,18 @@ struct Round {
 impl Round {
     /// The work for the next auction.
     fn work(&mut self, state: &State, at: Timestamp, is_braked: bool) -> Vec<AuctionWork> {
-        let (openings, has_unplaced) =
-            (self.auction.follow(state, is_braked), state.lrps.first_unplaced().is_some());
+        let openings = self.auction.follow(state, is_braked);
+        let has_unplaced = state.lrps.first_unplaced().is_some();
         self.has_new_cell = has_unplaced && (self.has_new_cell || openings.has_new_cell);
         self.has_freed_room = has_unplaced && (self.has_freed_room || openings.has_freed_room);
         if self.retry_due().is_some_and(|due| due <= at) {
-            (self.has_new_cell, self.again_before) = (false, at);
+            self.has_new_cell = false;
+            self.again_before = at;
         }
         let mut work = work(state, self.again_before.max(at.before(AGAIN_AFTER)), BATCH_MAX);
         if self.room_due().is_some_and(|due| due <= at) {
-            (self.has_freed_room, self.sought_at) = (false, at);
+            self.has_freed_room = false;
+            self.sought_at = at;
             work.extend(self.auction.work_that_fits(BATCH_MAX));
         }
         work

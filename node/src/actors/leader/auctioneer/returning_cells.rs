@@ -84,7 +84,9 @@ mod tests {
     /// The state of a stopped cluster: three nodes with cells.
     fn stopped() -> State {
         let mut state = State::default();
-        (1..=3).for_each(|node| add_cell(&mut state, secs(100), incarnation(node)));
+        for node in 1..=3 {
+            add_cell(&mut state, secs(100), incarnation(node));
+        }
         state
     }
 

@@ -70,7 +70,8 @@ impl Liveness {
     pub fn new(term: u64, tools: Tools) -> Self {
         let now = tools.clock.monotonic();
         let clock = LogClock::new(now);
-        let (workers, proposed) = (WorkerJudge::new(tools.workers.timing(), now), BTreeSet::new());
+        let workers = WorkerJudge::new(tools.workers.timing(), now);
+        let proposed = BTreeSet::new();
         Self { term, began: now, reception: Reception::new(now), clock, tools, workers, proposed }
     }
 
@@ -80,7 +81,8 @@ impl Liveness {
             return;
         }
         let cluster = self.tools.cluster.clone();
-        let (seen, view) = (cluster.heartbeats(), cluster.view());
+        let seen = cluster.heartbeats();
+        let view = cluster.view();
         let now = self.tools.clock.monotonic();
         let receiving_for = self.reception.poll(now, cluster.has_quorum());
         let mut lost_after = self.tools.owner_lost_after;
@@ -123,8 +125,11 @@ impl Liveness {
         if !self.proposed.insert(step.key()) {
             return;
         }
-        let (tools, actor, alarm) = (self.tools.clone(), ctx.address(), self.tools.alarm.clone());
-        let (key, command) = (step.key(), step.into_command(self.term));
+        let tools = self.tools.clone();
+        let actor = ctx.address();
+        let alarm = self.tools.alarm.clone();
+        let key = step.key();
+        let command = step.into_command(self.term);
         actix::spawn(async move {
             let _alarm = alarm;
             match tools.cluster.propose(command, ProposeOptions::progress()).await {

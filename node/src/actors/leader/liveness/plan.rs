@@ -347,7 +347,8 @@ mod tests {
         let id = RequestId([1; 12]);
         let (mut state, reports) = running(id);
         let begun = state.log_time();
-        let (minute, hour) = (Duration::from_secs(60), Duration::from_secs(3_600));
+        let minute = Duration::from_secs(60);
+        let hour = Duration::from_secs(3_600);
         let at = |state: &State, after| plan(&old_leader(&reports), state, begun.after(after));
         assert_eq!(at(&state, minute - Duration::from_nanos(1)), []);
         let [LivenessChange::Expire(expire)] = at(&state, minute)[..] else {
@@ -397,7 +398,8 @@ mod tests {
         };
         commit(&mut state, 10, Command::Lrp(LrpCommand::AnnounceCell(Box::new(announced))));
         let after = |silence| [seen(1, 1), SeenNode { silence, ..seen(2, 1) }, seen(3, 1)];
-        let (short, long) = (after(CELL_SILENT_AFTER), after(CELL_SILENT_AFTER + Duration::from_millis(1)));
+        let short = after(CELL_SILENT_AFTER);
+        let long = after(CELL_SILENT_AFTER + Duration::from_millis(1));
         assert_eq!(plan(&old_leader(&short), &state, Timestamp::ZERO), []);
         assert_eq!(plan(&old_leader(&long), &state, Timestamp::ZERO), [LivenessChange::Silence(incarnation)]);
         let interrupted = HeartbeatView { receiving_for: Duration::ZERO, ..old_leader(&long) };

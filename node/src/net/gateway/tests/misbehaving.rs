@@ -32,7 +32,8 @@ use crate::net::{
 #[test]
 fn a_worker_that_breaks_the_protocol_is_disconnected_and_harms_no_other() {
     run(async |world| {
-        let (bad, good) = (world.admit(1).await, world.admit(2).await);
+        let bad = world.admit(1).await;
+        let good = world.admit(2).await;
         let link = world.start_cell(good).await.link;
         let connected = link.is_connected();
         let request = |id| FromWorker::Request(id, Box::new(Request::Report(HostReport::Away)));
@@ -54,7 +55,9 @@ fn a_worker_that_breaks_the_protocol_is_disconnected_and_harms_no_other() {
                 wire.send(&bad.hello(0));
                 while !matches!(receive(&mut wire).await.unwrap(), ToWorker::Assignment(_)) {}
             }
-            messages.iter().for_each(|message| wire.send(message));
+            for message in &messages {
+                wire.send(message);
+            }
             let reason = loop {
                 if let ToWorker::Closed(closure) = receive(&mut wire).await.unwrap() {
                     break closure.to_string();
@@ -77,7 +80,8 @@ fn many_reports_are_slowed_down_without_losing_the_connection() {
         let machine = world.admit(1).await;
         let link = world.start_cell(machine).await.link;
         let ended = world.place("t", TaskDefinition::default(), machine).await;
-        let (connected, began) = (link.is_connected(), world.clock.monotonic());
+        let connected = link.is_connected();
+        let began = world.clock.monotonic();
         let reported = join_all((0..500).map(|_| link.report(ended.clone()))).await;
         assert!(reported.iter().all(Result::is_ok) && !connected.has_changed().unwrap());
         let took = (world.clock.monotonic() - began).as_secs_f64();
@@ -105,7 +109,8 @@ fn a_worker_without_work_cannot_fill_the_log() {
             skipped: false,
             artifact: None,
         });
-        let (request, job) = (RequestId([1; 12]), JobId(*b"jobA"));
+        let request = RequestId([1; 12]);
+        let job = JobId(*b"jobA");
         let stale = HostReport::TryEnded { request, job, try_no: TryNo(1), epoch: Epoch(1), report };
         let index = world.cluster.view().index();
         assert!(matches!(link.report(stale).await, Ok(ReportOutcome::Rejected(_))));
@@ -168,7 +173,8 @@ fn a_lease_counts_from_the_heartbeat_and_an_assignment_never_goes_back() {
         let mut wire = wires.recv().await.unwrap();
         let Some(FromWorker::Hello(_, Heartbeat { sent, .. })) = next(&mut wire).await else { panic!() };
         sleep(Duration::from_secs(1)).await;
-        let (timing, wall) = (Timing::default().workers(), world.clock.wall());
+        let timing = Timing::default().workers();
+        let wall = world.clock.wall();
         wire.send(&ToWorker::Acknowledged(Acknowledgement { sent, timing, wall, workers: 1 }));
         for index in [9, 8] {
             wire.send(&ToWorker::Assignment(Box::new(Assignment { index, ..Assignment::default() })));

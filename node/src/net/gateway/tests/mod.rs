@@ -25,8 +25,10 @@ use crate::net::{
 #[test]
 fn a_worker_gets_only_its_own_work_and_a_report_returns_with_its_effect() {
     run(async |world| {
-        let (one, two) = (world.admit(1).await, world.admit(2).await);
-        let (first, second) = (world.start_cell(one).await.link, world.start_cell(two).await.link);
+        let one = world.admit(1).await;
+        let two = world.admit(2).await;
+        let first = world.start_cell(one).await.link;
+        let second = world.start_cell(two).await.link;
         let large = TaskDefinition { annotation: "x".repeat(100_000).into(), ..TaskDefinition::default() };
         let ended = world.place("t", large, one).await;
         assigned(&first, |assignment| assignment.tasks.len() == 1).await;
@@ -66,13 +68,16 @@ fn a_worker_without_a_connection_keeps_its_work_and_gets_no_lease_until_it_retur
 #[test]
 fn a_worker_gets_a_secret_only_while_its_work_uses_it() {
     run(async |world| {
-        let (name, key): (SecretName, _) = ("db".parse().unwrap(), world.keys.create().await.unwrap());
+        let name: SecretName = "db".parse().unwrap();
+        let key = world.keys.create().await.unwrap();
         world.commit(Command::Secrets(SecretsCommand::UseKey { key: key.id(), replaces: None })).await;
         let sealed = key.seal(&name, 1, b"value", Default::default());
         let put = SecretsCommand::Put { name: name.clone(), revision: 1, key: key.id(), sealed };
         world.commit(Command::Secrets(put)).await;
-        let (one, two) = (world.admit(1).await, world.admit(2).await);
-        let (first, second) = (world.start_cell(one).await.link, world.start_cell(two).await.link);
+        let one = world.admit(1).await;
+        let two = world.admit(2).await;
+        let first = world.start_cell(one).await.link;
+        let second = world.start_cell(two).await.link;
         let definition =
             TaskDefinition { secrets: [("DB".into(), name.clone())].into(), ..Default::default() };
         let ended = world.place("t", definition, one).await;
@@ -89,7 +94,8 @@ fn a_worker_gets_a_secret_only_while_its_work_uses_it() {
 #[test]
 fn a_call_reaches_a_connected_worker_and_fails_for_another() {
     run(async |world| {
-        let (connected, absent) = (world.admit(1).await, world.admit(2).await);
+        let connected = world.admit(1).await;
+        let absent = world.admit(2).await;
         world.start_cell(connected).await;
         let transport = world.gateway.transport(Arc::new(NoPeers));
         let message = Opaque { number: 9, content: vec![7; 1_000_000].into() };
@@ -102,7 +108,8 @@ fn a_call_reaches_a_connected_worker_and_fails_for_another() {
             )
         };
         assert_eq!(call(connected.incarnation.node).await, Ok(PeerReply::Application(message.clone())));
-        let (node, reason) = (absent.incarnation.node, "the worker is not connected".to_owned());
+        let node = absent.incarnation.node;
+        let reason = "the worker is not connected".to_owned();
         assert_eq!(call(node).await, Err(PeerError::Unreachable { node, reason }));
     });
 }
@@ -116,7 +123,7 @@ fn a_copy_is_refused_while_the_original_is_connected_and_a_restart_is_not() {
         let ended = copy.task.await.unwrap();
         assert!(ended.to_string().contains("its data directory is a copy"), "{ended}");
         assert_eq!(*copy.link.lease().borrow(), None);
-        assert!(original.link.assignment().standing.is_admitted && *original.link.is_connected().borrow());
+        assert!(original.link.assignment().status.is_admitted && *original.link.is_connected().borrow());
 
         original.task.abort();
         let killed = world.clock.monotonic();
@@ -130,8 +137,11 @@ fn a_copy_is_refused_while_the_original_is_connected_and_a_restart_is_not() {
 #[test]
 fn a_lost_incarnation_and_a_revoked_key_end_the_link() {
     run(async |world| {
-        let (one, two, three) = (world.admit(1).await, world.admit(2).await, world.admit(3).await);
-        let (lost, given_up) = (world.start_cell(one).await, world.start_cell(two).await);
+        let one = world.admit(1).await;
+        let two = world.admit(2).await;
+        let three = world.admit(3).await;
+        let lost = world.start_cell(one).await;
+        let given_up = world.start_cell(two).await;
         let term = world.cluster.view().state().term();
         world.commit(Command::NodeLost { incarnation: one.incarnation, term }).await;
         world.gateway.roster().of_term(term).unwrap().give_up(two.incarnation);

@@ -107,7 +107,8 @@ impl Dialer for Cable {
 }
 
 fn connect(gateway: &Gateway, key: KeyHash) -> (Box<dyn Stream>, JoinHandle<()>) {
-    let ((near, far), gateway) = (duplex(4_096), gateway.clone());
+    let (near, far) = duplex(4_096);
+    let gateway = gateway.clone();
     (Box::new(near), runtime::spawn(async move { gateway.serve(Box::new(far), key).await }))
 }
 
@@ -137,7 +138,9 @@ fn facts() -> NodeFacts {
 
 impl Machine {
     pub(super) fn hello(&self, index: u64) -> FromWorker {
-        let (incarnation, newest, release) = (self.incarnation, versions::NEWEST, "1".into());
+        let incarnation = self.incarnation;
+        let newest = versions::NEWEST;
+        let release = "1".into();
         let hello = Hello { incarnation, disk: DiskId(1), facts: facts(), newest, release, index, hash: 0 };
         FromWorker::Hello(Box::new(hello), Heartbeat { sent: Duration::ZERO, has_alarm: false })
     }
@@ -180,7 +183,8 @@ impl World {
     }
 
     pub(super) async fn admit(&self, number: u8) -> Machine {
-        let ((invitation, hash), key) = (INVITATION, KeyHash([100 + number; 32]));
+        let (invitation, hash) = INVITATION;
+        let key = KeyHash([100 + number; 32]);
         let admit = AdmitWorker { invitation, hash, key, name: "w".into(), newest: versions::NEWEST };
         let output = self.commit(Command::Workers(WorkersCommand::Admit(Box::new(admit)))).await;
         let CommandOutput::Admitted { node } = output else { panic!("{output:?}") };
@@ -218,7 +222,7 @@ impl World {
     /// Starts a worker, and announces its cell.
     pub(super) async fn start_cell(&self, machine: Machine) -> Worker {
         let worker = self.start_worker(machine);
-        assigned(&worker.link, |assignment| assignment.standing.is_admitted).await;
+        assigned(&worker.link, |assignment| assignment.status.is_admitted).await;
         let announce = HostReport::Announce {
             zone: "z".into(),
             capacity: Capacity { memory_mb: 1, disk_mb: 1, containers: 99 },

@@ -87,7 +87,11 @@ fn time(element: &Element<'_>) -> Option<Timestamp> {
         _ => return None,
     };
     let part = |place: usize| rest.get(2 * place..2 * place + 2);
-    let (month, day, hour, minute, second) = (part(0)?, part(1)?, part(2)?, part(3)?, part(4)?);
+    let month = part(0)?;
+    let day = part(1)?;
+    let hour = part(2)?;
+    let minute = part(3)?;
+    let second = part(4)?;
     let moment = UtcTime::parse(&format!("{year}-{month}-{day}T{hour}:{minute}:{second}Z"))?;
     // A time beyond the year 2554 is as good as the last one.
     Some(Timestamp(u64::try_from(moment.unix_nanos().max(0)).unwrap_or(u64::MAX)))

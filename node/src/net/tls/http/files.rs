@@ -29,7 +29,7 @@ const READ_EVERY: Duration = Duration::from_secs(60);
 pub struct OwnCertificate {
     certificate: Arc<Path>,
     key: Arc<Path>,
-    standing: Arc<Mutex<CertificateHealth>>,
+    health: Arc<Mutex<CertificateHealth>>,
 }
 
 #[derive(Debug, Default)]
@@ -66,7 +66,7 @@ impl OwnCertificate {
     }
 
     fn new(certificate: PathBuf, key: PathBuf) -> Self {
-        Self { certificate: certificate.into(), key: key.into(), standing: Arc::default() }
+        Self { certificate: certificate.into(), key: key.into(), health: Arc::default() }
     }
 
     /// Reads the files every minute, and uses them when they have changed. Returns when `configs` has no
@@ -93,17 +93,17 @@ impl OwnCertificate {
 
     /// The problem for an operator, if the newest files are not in use.
     pub fn alarm(&self) -> Option<String> {
-        self.standing().problem.clone()
+        self.health().problem.clone()
     }
 
     /// The certificate in use, and when it expires; `None` without one.
     pub fn status(&self) -> Option<CertificateStatus> {
-        let expires_at = UtcTime::from_unix_nanos(self.standing().expires_at?.0);
+        let expires_at = UtcTime::from_unix_nanos(self.health().expires_at?.0);
         Some(CertificateStatus { file: self.certificate.display().to_string(), expires_at })
     }
 
-    fn standing(&self) -> MutexGuard<'_, CertificateHealth> {
-        self.standing.lock().expect("no holder of this lock panics")
+    fn health(&self) -> MutexGuard<'_, CertificateHealth> {
+        self.health.lock().expect("no holder of this lock panics")
     }
 
     /// Uses the files if they are not those that were `read` last. Keeps the former pair if they cannot be
@@ -123,7 +123,7 @@ impl OwnCertificate {
         let prepared = newest.as_ref().map_err(Clone::clone).and_then(|pair| self.prepare(pair, sessions));
         let problem = match prepared {
             Ok(prepared) => {
-                self.standing().expires_at = prepared.expires_at;
+                self.health().expires_at = prepared.expires_at;
                 prepared.show(configs);
                 tracing::info!(file = %self.certificate.display(), "clients get this certificate");
                 None
@@ -135,7 +135,7 @@ impl OwnCertificate {
                 Some(format!("{problem}: {effect}"))
             }
         };
-        self.standing().problem = problem;
+        self.health().problem = problem;
         *read = Some(newest);
     }
 
@@ -151,7 +151,8 @@ impl OwnCertificate {
         pair: &Pair,
         sessions: &Arc<ServerSessionMemoryCache>,
     ) -> Result<ServerCertificate, CertificateError> {
-        let (certificate, key) = (self.certificate.to_string_lossy(), self.key.to_string_lossy());
+        let certificate = self.certificate.to_string_lossy();
+        let key = self.key.to_string_lossy();
         PemPair::read((&*certificate, &pair.certificate[..]), (&*key, &pair.key[..]))?.prepare(sessions)
     }
 }
@@ -233,7 +234,8 @@ mod tests {
 
         let write = |name: &str, text: String| fs::write(path(name), text).unwrap();
         let pair = || generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-        let (CertifiedKey { cert: first, signing_key: first_key }, second) = (pair(), pair());
+        let CertifiedKey { cert: first, signing_key: first_key } = pair();
+        let second = pair();
         write("tls.pem", first.pem());
         write("key.pem", first_key.serialize_pem());
         own.renew(&mut read, &sessions, &configs).await;
@@ -259,8 +261,10 @@ mod tests {
     #[test]
     fn a_check_names_what_is_wrong_with_the_files() {
         let directory = tempfile::tempdir().unwrap();
-        let (chain_file, key_file) = (directory.path().join("tls.pem"), directory.path().join("key.pem"));
-        let (key, other) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
+        let chain_file = directory.path().join("tls.pem");
+        let key_file = directory.path().join("key.pem");
+        let key = KeyPair::generate().unwrap();
+        let other = KeyPair::generate().unwrap();
         let signed = |key: &KeyPair, year| {
             let mut params = CertificateParams::default();
             params.not_after = date_time_ymd(year, 1, 1);
@@ -268,7 +272,8 @@ mod tests {
         };
         let pem =
             |kind: &str, head: &str| format!("-----BEGIN {kind}-----\n{head}AAAA\n-----END {kind}-----\n");
-        let (good, private) = (signed(&key, 2100), key.serialize_pem());
+        let good = signed(&key, 2100);
+        let private = key.serialize_pem();
         let check = |chain: &str, key: &str| {
             fs::write(&chain_file, chain).unwrap();
             fs::write(&key_file, key).unwrap();

@@ -177,7 +177,8 @@ mod tests {
     async fn clients_may_offer_either_version_of_http_1() {
         let now = SystemClock.wall();
         let authority = RealAuthorities.make(None, now);
-        let (key, sessions) = (KeyPair::generate().unwrap(), ServerSessionMemoryCache::new(1));
+        let key = KeyPair::generate().unwrap();
+        let sessions = ServerSessionMemoryCache::new(1);
         let server = signed_config(&authority, &key, &basis(&authority, &["localhost"], now), &sessions);
         let server = TlsAcceptor::from(server.unwrap().config);
         for (offered, chosen) in [("http/1.0", "http/1.0"), ("h2 http/1.0 http/1.1", "http/1.1")] {
@@ -219,7 +220,8 @@ mod tests {
             let (ours, theirs) = duplex(64 * 1024);
             let name = ServerName::try_from("localhost").unwrap();
             let (shown, seen) = tokio::join!(server.accept(ours), client.connect(name, theirs));
-            let (mut shown, mut seen) = (shown.unwrap(), seen.unwrap());
+            let mut shown = shown.unwrap();
+            let mut seen = seen.unwrap();
             // The client reads its tickets together with the first response.
             shown.write_all(b"x").await.unwrap();
             shown.flush().await.unwrap();

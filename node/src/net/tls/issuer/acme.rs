@@ -186,7 +186,8 @@ async fn authorize(order: &mut Order) -> Result<(), AcmeError> {
 
 /// Blocks.
 pub(super) fn renewal_window(config: &Config, chain: &[u8]) -> Option<RenewalWindow> {
-    let (transport, certificate) = (Transport::new(config, None), identifier(chain)?);
+    let transport = Transport::new(config, None);
+    let certificate = identifier(chain)?;
     let directory = transport.get(&config.acme_directory)?;
     let base = directory.body()["renewalInfo"].as_str()?.trim_end_matches('/');
     let response = transport.get(&format!("{base}/{certificate}"))?;

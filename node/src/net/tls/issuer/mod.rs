@@ -104,7 +104,8 @@ struct PrivateKeys {
 
 impl Issuer for RealIssuer {
     fn generate_keys(&self, now: Timestamp) -> (PublicKeys, Vec<u8>) {
-        let (account, ca) = (new_key(), RealAuthorities.make(None, now));
+        let account = new_key();
+        let ca = RealAuthorities.make(None, now);
         let public =
             PublicKeys { ca: to_pem("CERTIFICATE", &ca.certificate), thumbprint: acme::thumbprint(&account) };
         let private = PrivateKeys { account: account.serialize_der(), ca };

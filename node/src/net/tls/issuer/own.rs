@@ -40,8 +40,8 @@ fn chain_problem(chain: &[CertificateDer<'_>], now: Timestamp) -> Option<String>
     let (leaf, issuers) = chain.split_first()?;
     let anchors = Vec::from_iter(issuers.iter().filter_map(|issuer| anchor_from_trusted_cert(issuer).ok()));
     let time = UnixTime::since_unix_epoch(Duration::from_nanos(now.0) + CLOCK_TOLERANCE);
-    let (algorithms, parsed) =
-        (default_provider().signature_verification_algorithms.all, EndEntityCert::try_from(leaf).ok()?);
+    let algorithms = default_provider().signature_verification_algorithms.all;
+    let parsed = EndEntityCert::try_from(leaf).ok()?;
     match parsed
         .verify_for_usage(algorithms, &anchors, &[], time, KeyUsage::server_auth(), None, None)
         .err()?

@@ -64,7 +64,9 @@ impl Transport {
             _ => self.agent.run(request.map(drop)),
         };
         let (mut parts, mut body) = response?.into_parts();
-        let (body, status, retry_after) = (body.read_to_vec()?, parts.status, retry_after(&parts.headers));
+        let body = body.read_to_vec()?;
+        let status = parts.status;
+        let retry_after = retry_after(&parts.headers);
         if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
             let problem: Value = serde_json::from_slice(&body).unwrap_or_default();
             let detail = problem["detail"].as_str().unwrap_or("no reason given").to_owned();
@@ -83,7 +85,8 @@ impl Transport {
 
     /// Signs a registration again, with the contact, which some CAs demand. `None` for any other JWS.
     fn with_contact(&self, body: &[u8]) -> Option<Vec<u8>> {
-        let ((contact, key), random) = (self.registration.as_deref()?, SystemRandom::new());
+        let (contact, key) = self.registration.as_deref()?;
+        let random = SystemRandom::new();
         let jws: Value = serde_json::from_slice(body).ok()?;
         let payload = BASE64_URL_SAFE_NO_PAD.decode(jws["payload"].as_str()?).ok()?;
         let mut payload: serde_json::Map<String, Value> = serde_json::from_slice(&payload).ok()?;

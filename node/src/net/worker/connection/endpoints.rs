@@ -54,7 +54,8 @@ impl WorkerLink {
     /// A table that has this name if it exists. Without a server it is the last one that was fetched; `None`
     /// if there is none.
     pub async fn endpoints(&self, name: &str) -> Option<Arc<EndpointTable>> {
-        let (cache, name) = (&self.0.endpoints, name.to_ascii_lowercase());
+        let cache = &self.0.endpoints;
+        let name = name.to_ascii_lowercase();
         let fetch = async {
             let _turn = cache.turn.lock().await;
             if cache.get(&name, FRESH_FOR).is_none()

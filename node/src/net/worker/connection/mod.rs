@@ -146,7 +146,8 @@ impl WorkerLink {
             endpoints: Cache::default(),
             blob_calls: Semaphore::new(BLOB_CALLS),
         });
-        let (link, timing) = (Self(Arc::clone(&shared)), parts.timing.workers());
+        let link = Self(Arc::clone(&shared));
+        let timing = parts.timing.workers();
         (link, Connection { shared, parts, requests: requested, timing, workers: 0, has_skew: false })
     }
 

@@ -24,7 +24,8 @@ impl Connection {
     /// nodes.
     pub async fn run(mut self, handler: CallHandler) -> DisconnectReason {
         let mut turn = self.parts.entropy.u64() as u32 as usize;
-        let (mut failures, mut duplicate_since) = (0, None);
+        let mut failures = 0;
+        let mut duplicate_since = None;
         loop {
             let addresses = self.addresses();
             turn += 1;
@@ -38,7 +39,8 @@ impl Connection {
                 Err(reason) => Closure::Retry(reason),
             };
             if self.shared.is_connected.send_replace(false) {
-                (failures, duplicate_since) = (0, None);
+                failures = 0;
+                duplicate_since = None;
             }
             let reason = closure.to_string();
             match closure {

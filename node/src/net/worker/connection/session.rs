@@ -74,8 +74,8 @@ impl<'a> Session<'a> {
         let mut timer = pin!(sleep_until(self.sent));
         loop {
             let timing = self.connection.timing;
-            let (next, late) =
-                (self.sent + timing.heartbeat, self.waits_since.map(|at| at + timing.response_max()));
+            let next = self.sent + timing.heartbeat;
+            let late = self.waits_since.map(|at| at + timing.response_max());
             let due = late.map_or(next, |late| late.min(next));
             if timer.deadline() != due {
                 timer.as_mut().reset(due);
@@ -190,7 +190,8 @@ impl<'a> Session<'a> {
 
     fn renew(&mut self, Acknowledgement { sent, timing, wall, workers }: Acknowledgement) {
         let connection = &mut *self.connection;
-        (connection.timing, connection.workers) = (timing.bounded(), workers);
+        connection.timing = timing.bounded();
+        connection.workers = workers;
         let now = connection.parts.clock.monotonic();
         // The leader counts time without heartbeats from a moment after the heartbeat was sent, but before this one.
         let mut from = sent.min(now);
@@ -216,14 +217,16 @@ impl<'a> Session<'a> {
         self.publish(assignment);
         if !self.is_assigned {
             tracing::info!("connected to a server");
-            (self.is_assigned, self.waits_since) = (true, None);
+            self.is_assigned = true;
+            self.waits_since = None;
             self.connection.shared.is_connected.send_replace(true);
         }
         Ok(())
     }
 
     fn publish(&self, assignment: Assignment) {
-        let (shared, index) = (&self.connection.shared, assignment.index);
+        let shared = &self.connection.shared;
+        let index = assignment.index;
         shared.assignment.send_replace(Arc::new(assignment));
         shared.changes.send_replace(index);
     }

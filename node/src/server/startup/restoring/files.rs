@@ -265,7 +265,8 @@ mod tests {
         let at = directory.path();
         let choose = |until| Files::choose(at, until);
         assert!(matches!(choose(None), Err(FilesError::NoBackup { .. })));
-        let (early, late) = (backup(at, "a.backup", 10, 5), backup(at, "b.backup", 20, 30));
+        let early = backup(at, "a.backup", 10, 5);
+        let late = backup(at, "b.backup", 20, 30);
         fs::write(at.join("c.backup"), "CAPSTAN BACKUP 1\n").unwrap();
         assert_eq!(choose(None).unwrap().backup, late);
         assert_eq!(choose(time("2026-12-18T12:30:00Z")).unwrap().backup, late);

@@ -59,8 +59,8 @@ pub(crate) async fn begin(
             repository::fetch(restoration, &Restic::new(&config.data, &config.name()), &config.data).await?,
         );
         // The old tokens may have been lost with the machines.
-        for wish in [ADMIN_TOKEN_WANTED, ISOLATION_WANTED] {
-            File::create(config.data.join(wish)).map_err(ServerError::data(&config.data))?;
+        for marker in [ADMIN_TOKEN_WANTED, ISOLATION_WANTED] {
+            File::create(config.data.join(marker)).map_err(ServerError::data(&config.data))?;
         }
     }
     let source = restoration.clone();
@@ -121,7 +121,8 @@ fn run(
     let restored = restored.map_err(|error| failed(&backup, error))?;
     drop(entries);
     if let Some(until) = restoration.until.filter(|until| logs_ended && restored.time < *until) {
-        let (end, until) = (files::shown(restored.time), files::shown(until));
+        let end = files::shown(restored.time);
+        let until = files::shown(until);
         warn!("the logs end at {end}, before --until {until}: any changes between these times are missing");
     }
     Ok((restored, keys))

@@ -58,7 +58,8 @@ impl ExecutorState {
         keeps_directory: bool,
     ) -> Result<(ProcessKey, Arc<Outcome>), StartRefused> {
         let key = ProcessKey::Call(self.calls.fetch_add(1, Ordering::Relaxed));
-        (spec.key, spec.deadline) = (key, Some(deadline));
+        spec.key = key;
+        spec.deadline = Some(deadline);
         let (sender, receiver) = oneshot::channel();
         self.known().calls.insert(key, (sender, keeps_directory));
         if let Err(refused) = Arc::clone(&self).start(spec).await {
@@ -72,7 +73,8 @@ impl ExecutorState {
     }
 
     pub(super) async fn start(self: Arc<Self>, spec: StartSpec) -> Result<StartOutcome, StartRefused> {
-        let (key, origin) = (spec.key, spec.origin());
+        let key = spec.key;
+        let origin = spec.origin();
         let response = self.client.start(spec)?;
         // Before the response: the end may come first.
         self.known().started.entry(key).or_insert(origin);
@@ -86,7 +88,8 @@ impl ExecutorState {
         if self.known().removed.remove(&key) {
             return;
         }
-        let (directory, shared) = (scratch::directory(self.jobs_in(), &key), Arc::clone(self));
+        let directory = scratch::directory(self.jobs_in(), &key);
+        let shared = Arc::clone(self);
         spawn_blocking(move || shared.remove_directory(&directory));
     }
 }
@@ -124,13 +127,13 @@ impl KnownProcesses {
     /// meanwhile.
     pub(super) fn standing_of(&self, entries: Vec<(ProcessKey, ProcessStage)>) -> Vec<RegisterEntry> {
         let tries = entries.into_iter().filter(|(key, _)| matches!(key, ProcessKey::Try(_)));
-        let standing = |(key, stage)| {
-            let standing = match stage {
+        let status = |(key, stage)| {
+            let status = match stage {
                 ProcessStage::Running => ProcessStatus::Running,
                 ProcessStage::Ended => ProcessStatus::Ended(Arc::clone(self.ended.get(&key)?)),
             };
-            Some(RegisterEntry { key, standing })
+            Some(RegisterEntry { key, status })
         };
-        tries.filter_map(standing).collect()
+        tries.filter_map(status).collect()
     }
 }

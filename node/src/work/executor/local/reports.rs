@@ -39,7 +39,9 @@ impl ExecutorState {
         let is_continued = inheritance.is_continued;
         {
             let mut known = self.known();
-            let (node, has_begun, started) = (known.node, known.has_begun, inheritance.tries.clone());
+            let node = known.node;
+            let has_begun = known.has_begun;
+            let started = inheritance.tries.clone();
             *known = KnownProcesses { node, has_begun, started, inheritance, ..KnownProcesses::default() };
         }
         let shared = Arc::clone(self);
@@ -62,7 +64,8 @@ impl ExecutorState {
                 Context { node: known.node, program: &origin.program, directory: &origin.directory };
             let mut outcome = Outcome::decide(&context, report, result);
             if let Some(error) = known.evicted.remove(&key) {
-                (outcome.end, outcome.error) = (TryEnd::Failed, error);
+                outcome.end = TryEnd::Failed;
+                outcome.error = error;
             }
             let outcome = Arc::new(outcome);
             if matches!(key, ProcessKey::Try(_)) {
@@ -92,7 +95,8 @@ impl ExecutorState {
             // The instances continue. If their processes seemed to end now, this node would report crashes.
             return self.known().calls.clear();
         }
-        let (data, has_begun) = (self.data.clone(), self.known().has_begun);
+        let data = self.data.clone();
+        let has_begun = self.known().has_begun;
         let kill = move || if has_begun { kill_marked(&data) } else { Ok(0) };
         match spawn_blocking(kill).await.map_err(io::Error::other) {
             Ok(Ok(0)) => {}

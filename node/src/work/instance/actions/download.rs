@@ -17,7 +17,8 @@ pub(super) async fn perform(driver: &dyn Driver, download: &Download, scope: Sco
         return Err(ActionFailure::cancelled());
     }
     say("start", format!("Downloading {artifact}...\n"));
-    let (fetching, unpacking) = (scope.inside(0), scope.inside(1));
+    let fetching = scope.inside(0);
+    let unpacking = scope.inside(1);
     let fetched = tokio::select! {
         biased;
         fetched = driver.fetch(download, &fetching) => {

@@ -99,7 +99,8 @@ async fn a_run_succeeds_with_status_zero_alone() {
 
 #[tokio::test(start_paused = true)]
 async fn a_cancelled_run_gets_sigterm_then_sigkill_and_is_waited_for() {
-    let (term, kill) = (Signal::Terminate, Signal::Kill);
+    let term = Signal::Terminate;
+    let kill = Signal::Kill;
     let cases = [
         ("serves", "cancelled", vec![(term, 1)], 1),
         ("deaf", "cancelled", vec![(term, 1), (kill, 11)], 11),

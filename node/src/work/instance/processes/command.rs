@@ -53,7 +53,8 @@ impl Command {
 
     /// Lets a helper run in place of the program, with the same environment.
     fn delegate(&mut self, subcommand: Subcommand, request: &impl Serialize) {
-        (self.program, self.invocation.args) = (PROGRAM.to_owned(), subcommand.args());
+        self.program = PROGRAM.to_owned();
+        self.invocation.args = subcommand.args();
         self.request = Some(helper::encode(request));
     }
 }
@@ -87,7 +88,8 @@ impl HostDriver {
         if self.contents.container.is_none() {
             return self.start(reader.process()).await;
         }
-        let (file, container) = (reader.file.to_string(), self.enter(&reader.user));
+        let file = reader.file.to_string();
+        let container = self.enter(&reader.user);
         let user = self.images()?.user.name.clone();
         let mut command = Command::of_binary(Invocation::of_host(Vec::new(), Vec::new()), user);
         command.delegate(

@@ -81,7 +81,8 @@ impl HostDriver {
         // Without a command, it only waits for the container.
         let waiter = self.spec(PROGRAM, self.enter("").invocation(), user);
         let (_, waiter) = self.spawn(waiter, Some(StepId::ROOT.named("started")))?;
-        let (started, end) = (waiter.await?.end, launcher.end.shared());
+        let started = waiter.await?.end;
+        let end = launcher.end.shared();
         let ended = end.clone();
         let executed = async move {
             tokio::select! {
@@ -121,7 +122,8 @@ impl HostDriver {
         contents: &ContainerContents,
         address: Option<Ipv4Addr>,
     ) -> Option<Membership> {
-        let (first, further) = (contents.network.as_ref()?, &contents.extras.networks);
+        let first = contents.network.as_ref()?;
+        let further = &contents.extras.networks;
         let listen = listen_address(self.environment.address);
         let tunnel = self.contents.private_ports().tunnel;
         let tunnel_port = tunnel.map(|it| TunnelPort {
@@ -159,7 +161,8 @@ impl HostDriver {
         let (address, name) = images.networks.identity(self.id.0).unzip();
         let network = self.membership(images, contents, address);
         let environment = self.environment.with_inside(network.as_ref().and_then(|network| network.address));
-        let (mut env, listen) = (environment.of_process(&[]), listen_address(self.environment.address));
+        let mut env = environment.of_process(&[]);
+        let listen = listen_address(self.environment.address);
         if contents.extras.like_docker && !self.environment.env.iter().any(|own| *own.name == *"PORT") {
             env.retain(|(name, _)| name != "PORT");
         }
@@ -175,7 +178,9 @@ impl HostDriver {
         };
         let mut extras = contents.extras.clone();
         let gateways = extras.extra_hosts.values_mut().flatten().filter(|address| *address == "host-gateway");
-        gateways.for_each(|address| *address = self.environment.address.to_string());
+        for address in gateways {
+            *address = self.environment.address.to_string();
+        }
         let sockets = self.sockets();
         let ports = self.ports.ports().iter().map(leased).chain(contents.publish.iter().copied());
         let proxy_port = self.contents.private_ports().proxy.map(|proxy| ProxyPort {

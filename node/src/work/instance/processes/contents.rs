@@ -147,7 +147,8 @@ impl HostDriver {
     }
 
     async fn mounts(&self) -> Result<Vec<Bind>, DriverError> {
-        let (mounts, volumes) = (self.contents.mounts.clone(), self.cell.volumes.clone());
+        let mounts = self.contents.mounts.clone();
+        let volumes = self.cell.volumes.clone();
         let host_user = self.contents.container.is_none().then(|| Arc::clone(&self.contents.user));
         let paths = self.contents.container.as_ref().map(|it| it.extras.paths.clone()).unwrap_or_default();
         let bind = move |mount: Mount| {

@@ -134,7 +134,8 @@ mod tests {
         const AGE_MAX: Duration = Duration::from_secs(60);
         let data = tempfile::tempdir().unwrap();
         let directories = CellDirectories::of(data.path());
-        let (kept, gone) = (InstanceId(1), InstanceId(2));
+        let kept = InstanceId(1);
+        let gone = InstanceId(2);
         let outputs = ["kept/0", "gone/0"].map(|output| directories.outputs.join(output));
         for directory in [directories.instance(kept), directories.instance(gone)].iter().chain(&outputs) {
             fs::create_dir_all(directory).unwrap();

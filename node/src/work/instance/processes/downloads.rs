@@ -124,8 +124,10 @@ mod tests {
     #[test]
     fn an_uncached_archive_is_removed_with_its_instance() {
         let directory = tempfile::tempdir().unwrap();
-        let (own, cached) = (path(directory.path(), "", INSTANCE), path(directory.path(), "a", INSTANCE));
-        let (part, other) = (part(directory.path(), INSTANCE, 3), path(directory.path(), "", InstanceId(8)));
+        let own = path(directory.path(), "", INSTANCE);
+        let cached = path(directory.path(), "a", INSTANCE);
+        let part = part(directory.path(), INSTANCE, 3);
+        let other = path(directory.path(), "", InstanceId(8));
         for file in [&own, &cached, &part, &other] {
             fs::write(file, "").unwrap();
         }

@@ -71,7 +71,8 @@ impl HostDriver {
             // A node of 0.2.0 began this step, and it had one place for all such archives.
             archive = downloads::path(directory, "", self.id);
         }
-        let (directory, spared) = (directory.clone(), archive.clone());
+        let directory = directory.clone();
+        let spared = archive.clone();
         let trimmed = spawn_blocking(move || downloads::trim(&directory, downloads::BYTES_MAX, &spared));
         trimmed.await.map_err(io::Error::other).flatten()?;
         Ok(FetchedArchive { archive, bytes })

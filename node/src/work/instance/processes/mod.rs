@@ -290,14 +290,16 @@ impl HostDriver {
         let runs = self.next_number.lock().expect("no holder panics").take().is_some();
         if runs {
             self.eviction.get_or_init(|| reason.to_owned());
-            let (host, id) = (self.cell.host.clone(), self.id);
+            let host = self.cell.host.clone();
+            let id = self.id;
             tokio::spawn(async move { host.end(id).await });
         }
         runs
     }
 
     fn note(&self) -> Note {
-        let (output, ports) = (self.output.clone(), self.ports.ports().to_vec());
+        let output = self.output.clone();
+        let ports = self.ports.ports().to_vec();
         Note::new(output, ports, self.has_namespace(), &self.contents.private_ports())
     }
 
@@ -342,8 +344,11 @@ impl HostDriver {
         let mut next = self.next_number.lock().expect("no holder panics");
         let number = next
             .ok_or_else(|| self.eviction.get().cloned().map_or(DriverError::Ended, DriverError::Process))?;
-        (spec.process.number, spec.step, *next) = (number, step, Some(number + 1));
-        let (process, host) = (spec.process, self.cell.host.clone());
+        spec.process.number = number;
+        spec.step = step;
+        *next = Some(number + 1);
+        let process = spec.process;
+        let host = self.cell.host.clone();
         let mut reply = Box::pin(maybe_done(async move { host.start(spec).await }));
         reply.as_mut().now_or_never();
         let started = async move {

@@ -106,7 +106,8 @@ impl Volumes {
     /// Deletes a volume, which may be missing.
     pub(crate) async fn delete(&self, name: &str, images: Option<&Images>) -> Result<(), DriverError> {
         const SCRIPT: &str = r#"[ -L "$1" ] || chmod -R u+rwX "$1" 2>/dev/null; rm -rf "$@""#;
-        let (volume, mut user) = (self.path(name), self.user.clone());
+        let volume = self.path(name);
+        let mut user = self.user.clone();
         let script = match images {
             // Only root can delete the files of all users.
             _ if geteuid().is_root() => {

@@ -66,7 +66,9 @@ impl InstanceRun {
             say_creating(&*self.driver, &self.definition.log_source);
         }
         self.driver.keep_stop_rules(self.stop_rules);
-        self.health.iter().for_each(|health| self.driver.expect_health(health));
+        if let Some(health) = &self.health {
+            self.driver.expect_health(health);
+        }
         let last = match open(&*self.driver, clearance).await {
             Err(OpenError::Refused(reason)) => Observation::Refused { reason },
             Err(OpenError::NoKey(reason)) => Observation::NoKey { reason },

@@ -285,7 +285,8 @@ async fn a_stop_is_never_a_crash() {
 
 #[tokio::test(start_paused = true)]
 async fn a_call_replaces_the_monitor_and_may_fail_twice_in_a_row() {
-    let (good, bad) = (Ok(()), Err("status 503".to_owned()));
+    let good = Ok(());
+    let bad = Err("status 503".to_owned());
     let results = [&bad, &good, &bad, &bad, &good, &bad, &bad, &bad];
     let mut fake = Fake::new([("app", Program::serves())]);
     fake.health = results.into_iter().cloned().collect();

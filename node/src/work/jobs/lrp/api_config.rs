@@ -130,7 +130,8 @@ impl ApiClientConfig {
 
 impl fmt::Debug for ApiClientConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (addresses, username) = (&self.addresses, &self.username);
+        let addresses = &self.addresses;
+        let username = &self.username;
         f.debug_struct("Surface")
             .field("addresses", addresses)
             .field("username", username)

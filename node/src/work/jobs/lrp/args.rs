@@ -102,7 +102,8 @@ fn scale(args: &JsonMap) -> Result<LrpOrder, ArgError> {
 }
 
 fn wait_running(args: &JsonMap) -> Result<LrpOrder, ArgError> {
-    let (timeout_ms, stable) = (timeout_arg(args, TIMEOUT, TIMEOUT_MAX)?, duration_arg(args, "stableFor")?);
+    let timeout_ms = timeout_arg(args, TIMEOUT, TIMEOUT_MAX)?;
+    let stable = duration_arg(args, "stableFor")?;
     if let Some(stable) = stable.filter(|stable| millis(*stable) >= timeout_ms) {
         let stable = humantime::format_duration(stable);
         return Err(ArgError::value("stableFor", stable, "expected less than the timeout"));

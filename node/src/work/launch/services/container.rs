@@ -38,7 +38,8 @@ impl ServiceContainer {
         let (output, writer) = io::pipe()?;
         let launcher = command(launch.invocation()).stdout(writer.try_clone()?).stderr(writer).spawn()?;
         let tail = Arc::new(Mutex::new(Vec::new()));
-        let (masks, kept) = (masks.clone(), Arc::clone(&tail));
+        let masks = masks.clone();
+        let kept = Arc::clone(&tail);
         let reader = thread::Builder::new().spawn(move || keep_tail(output, &masks, &kept))?;
         Ok(Self { name: launch.name.clone(), launcher, is_idle: launch.idle, tail, reader })
     }
@@ -95,7 +96,8 @@ pub(super) fn command(Invocation { args, env, .. }: Invocation) -> Command {
 }
 
 fn keep_tail(mut output: PipeReader, masks: &Masks, tail: &Mutex<Vec<u8>>) {
-    let (mut buffer, mut held) = ([0; 16 * 1024], Vec::new());
+    let mut buffer = [0; 16 * 1024];
+    let mut held = Vec::new();
     loop {
         let count = output.read(&mut buffer).unwrap_or(0);
         held.extend_from_slice(&buffer[..count]);

@@ -130,8 +130,11 @@ fn connect(
 ) -> io::Result<(PrivateNetwork, LaunchRequest)> {
     let dir = env::current_dir()?.join("services");
     fs::create_dir(&dir)?;
-    services.iter_mut().for_each(|service| service.container.dir = dir.join(&service.container.name));
-    let (file, first) = (dir.join("network.json"), services[0].clone());
+    for service in services.iter_mut() {
+        service.container.dir = dir.join(&service.container.name);
+    }
+    let file = dir.join("network.json");
+    let first = services[0].clone();
     let members = services.iter_mut().map(|service| &mut service.container);
     if let Some(container) = &mut job.container {
         let network = PrivateNetwork::create(file, members, container)?;

@@ -76,7 +76,8 @@ pub(super) fn serve(mut kernel: File, recorder: Arc<Recorder>) -> JoinHandle<io:
 
 /// The response to one request; `None` if none is expected.
 fn answer(request: &[u8], recorder: &Recorder) -> Option<Vec<u8>> {
-    let (opcode, unique) = (u32_at(request, 4), u64_at(request, 8));
+    let opcode = u32_at(request, 4);
+    let unique = u64_at(request, 8);
     let body = &request[HEADER_BYTES..];
     let result = match opcode {
         opcode::INIT => Ok(init()),
@@ -106,7 +107,8 @@ fn answer(request: &[u8], recorder: &Recorder) -> Option<Vec<u8>> {
 
 /// `fuse_init_out`: protocol 7.31, plain reads and writes.
 fn init() -> Vec<u8> {
-    let (big_writes, background) = (1 << 5, 16 | 12 << 16);
+    let big_writes = 1 << 5;
+    let background = 16 | 12 << 16;
     let head = fields(&[7, 31, 0, big_writes, background, WRITE_BYTES_MAX, 1]);
     [head, vec![0; 64 - 28]].concat()
 }

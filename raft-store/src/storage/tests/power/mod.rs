@@ -131,7 +131,9 @@ impl Run {
     /// The reports until that moment.
     fn reports_until(&self, moment: usize, before: &Reports) -> Reports {
         let mut reports = before.clone();
-        self.lines.iter().take_while(|(at, _)| *at <= moment).for_each(|(_, line)| reports.line(line));
+        for (_, line) in self.lines.iter().take_while(|(at, _)| *at <= moment) {
+            reports.line(line);
+        }
         reports
     }
 }
@@ -159,10 +161,14 @@ struct Tally {
 fn cut_power(cuts: usize, formatted: &Blocks, left_out: &str) -> Tally {
     let mut tally = Tally::default();
     let mut random = SmallRng::seed_from_u64(1);
-    let (mut disk, mut reports, mut found) = (formatted.clone(), Reports::default(), None);
+    let mut disk = formatted.clone();
+    let mut reports = Reports::default();
+    let mut found = None;
     loop {
         if tally.runs.is_multiple_of(RUNS_OF_A_DISK) {
-            (disk, reports, found) = (formatted.clone(), Reports::default(), None);
+            disk = formatted.clone();
+            reports = Reports::default();
+            found = None;
         }
         let run = Run::new(disk.clone(), found.as_ref(), &format!("write {} {left_out}", tally.runs));
         tally.runs += 1;
@@ -198,7 +204,9 @@ fn cut_power(cuts: usize, formatted: &Blocks, left_out: &str) -> Tally {
         }
         let (left, mut until, directory) = next.expect("nothing was wrong");
         until.restart_from(&directory.found);
-        (disk, reports, found) = (left, until, Some(directory));
+        disk = left;
+        reports = until;
+        found = Some(directory);
     }
 }
 

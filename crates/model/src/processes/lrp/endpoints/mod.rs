@@ -173,14 +173,18 @@ impl Endpoints {
             self.table.index = state.index();
         }
         let mut changes = Changes { table: &mut self.table, lrps: &state.lrps, index: state.index() };
-        diff(&seen.desired, &state.lrps.desired).for_each(|(guid, then, now)| changes.lrp(guid, then, now));
+        for (guid, then, now) in diff(&seen.desired, &state.lrps.desired) {
+            changes.lrp(guid, then, now);
+        }
         let keys = diff(&seen.actual, &state.lrps.actual).map(|(key, ..)| key);
         let mut guids = BTreeSet::from_iter(diff(&seen.desired, &state.lrps.desired).map(|(guid, ..)| guid));
         for key in keys.chain(diff(&seen.stranded, &state.lrps.stranded).map(|(key, ..)| key)) {
             changes.instance(key);
             guids.insert(&key.guid);
         }
-        guids.into_iter().for_each(|guid| changes.stranded(guid));
+        for guid in guids {
+            changes.stranded(guid);
+        }
         self.table.index != before
     }
 }
@@ -197,15 +201,24 @@ impl Changes<'_> {
         let names = |desired: Option<&Arc<DesiredRecord>>| {
             desired.map(|desired| names_of(desired)).unwrap_or_default()
         };
-        let (had, has) = (names(before), names(now));
-        had.difference(&has).for_each(|name| self.leave(name, guid));
-        has.difference(&had).for_each(|name| self.join(name, guid));
+        let had = names(before);
+        let has = names(now);
+        for name in had.difference(&has) {
+            self.leave(name, guid);
+        }
+        for name in has.difference(&had) {
+            self.join(name, guid);
+        }
         let count = |desired: Option<&Arc<DesiredRecord>>| desired.map_or(0, |desired| desired.instances());
-        let (had, has) = (count(before), count(now));
+        let had = count(before);
+        let has = count(now);
         // The records of a system LRP change whenever its number does.
         if had != has && !self.lrps.is_system(guid) {
-            let (lrps, from) = (self.lrps, ActualKey::new(guid, had.min(has)));
-            lrps.groups_from(from).for_each(|(key, _)| self.instance(key));
+            let lrps = self.lrps;
+            let from = ActualKey::new(guid, had.min(has));
+            for (key, _) in lrps.groups_from(from) {
+                self.instance(key);
+            }
         }
     }
 
@@ -214,13 +227,16 @@ impl Changes<'_> {
         self.table.lists.entry(name.clone()).or_insert_with(empty).lrps += 1;
         self.note(name);
         let lrps = self.lrps;
-        lrps.groups_of(guid).for_each(|(key, _)| self.set(name, key, listed(lrps, key).as_ref()));
+        for (key, _) in lrps.groups_of(guid) {
+            self.set(name, key, listed(lrps, key).as_ref());
+        }
     }
 
     fn leave(&mut self, name: &str, guid: &ProcessGuid) {
         let Some(list) = self.table.lists.get_mut(name) else { return };
         list.lrps -= 1;
-        let (is_over, first) = (list.lrps == 0, place(list, &ActualKey::new(guid, 0)));
+        let is_over = list.lrps == 0;
+        let first = place(list, &ActualKey::new(guid, 0));
         let from = self.table.instances.range(first..).map(|(place, _)| place);
         let own = from.take_while(|(of, key)| **of == *name && key.guid == *guid);
         for place in own.cloned().collect::<Vec<_>>() {
@@ -252,7 +268,9 @@ impl Changes<'_> {
         // An LRP that is gone has left its lists.
         let Some(desired) = self.lrps.desired(key.guid.as_str()) else { return };
 
-        names_of(desired).iter().for_each(|name| self.set(name, key, now));
+        for name in &names_of(desired) {
+            self.set(name, key, now);
+        }
     }
 
     fn set(&mut self, name: &str, key: &ActualKey, now: Option<&Instance>) {

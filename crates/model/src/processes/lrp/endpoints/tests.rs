@@ -192,7 +192,8 @@ proptest! {
     fn a_table_that_follows_changes_equals_one_computed_from_everything(
         steps in vec(vec(any_op(), 1..6), 1..20),
     ) {
-        let (mut state, mut endpoints) = (State::default(), Endpoints::default());
+        let mut state = State::default();
+        let mut endpoints = Endpoints::default();
         for lrp in 0..LRPS.len() {
             change(&mut state.lrps, &Op::Desire { lrp, routes: lrp, instances: INDEXES / 2 });
             for index in 0..INDEXES {
@@ -223,7 +224,8 @@ proptest! {
 
 #[test]
 fn the_zone_is_that_of_the_last_cell_of_the_node() {
-    let (mut state, mut endpoints) = (State::default(), Endpoints::default());
+    let mut state = State::default();
+    let mut endpoints = Endpoints::default();
     let cell = |zone: &str| {
         Arc::new(Cell {
             incarnation: Incarnation { node: NodeId(1), boot: 1, nonce: 0 },
@@ -272,7 +274,8 @@ fn fixed_tcp_ports_are_listed_if_the_address_of_the_cell_has_them() {
         (Kind::Stopping, &["80:80"], &[]),
     ];
     for (kind, fixed, expected) in cases {
-        let (mut state, mut endpoints) = (State::default(), Endpoints::default());
+        let mut state = State::default();
+        let mut endpoints = Endpoints::default();
         change(&mut state.lrps, &Op::Desire { lrp: 0, routes: 0, instances: 1 });
         let ports = fixed.iter().map(|port| port.parse().unwrap()).collect();
         let bindings = Some(Arc::new(Bindings { ports, ..Bindings::default() }));
@@ -287,7 +290,8 @@ fn fixed_tcp_ports_are_listed_if_the_address_of_the_cell_has_them() {
 
 #[test]
 fn dns_takes_short_names_without_dots() {
-    let (longest, too_long) = ("a".repeat(63), "a".repeat(64));
+    let longest = "a".repeat(63);
+    let too_long = "a".repeat(64);
     for name in ["web", "Web_2-b", &longest] {
         assert!(is_label(name), "{name}");
     }
@@ -298,7 +302,8 @@ fn dns_takes_short_names_without_dots() {
 
 #[test]
 fn windows_are_bounded_and_spread_evenly_over_all_lrps_of_a_name() {
-    let (mut state, mut endpoints) = (State::default(), Endpoints::default());
+    let mut state = State::default();
+    let mut endpoints = Endpoints::default();
     // The first two LRPs are named `x`. The last one has its guid as its name.
     for (lrp, routes) in [(0, 1), (1, 1), (2, 0)] {
         change(&mut state.lrps, &Op::Desire { lrp, routes, instances: INDEXES });
@@ -313,7 +318,9 @@ fn windows_are_bounded_and_spread_evenly_over_all_lrps_of_a_name() {
     for seed in 0..60 {
         let window = shown(&table.window("X", seed, 7));
         assert_eq!(window.keys().collect::<Vec<_>>(), ["x"]);
-        window["x"].1.iter().for_each(|endpoint| *counts.entry(endpoint.clone()).or_insert(0) += 1);
+        for endpoint in &window["x"].1 {
+            *counts.entry(endpoint.clone()).or_insert(0) += 1;
+        }
     }
     assert_eq!(counts, shown(table)["x"].1.iter().map(|endpoint| (endpoint.clone(), 7)).collect());
     assert_eq!(shown(&table.window("c", 5, 100))["c"], shown(table)["c"]);

@@ -42,7 +42,8 @@ impl<'a> ActiveRollout<'a> {
     }
 
     fn new(state: &'a State, guid: &ProcessGuid, progress: &'a RolloutCounts, at: Timestamp) -> Option<Self> {
-        let (desired, rollout) = (state.lrps.desired(guid.as_str())?, state.lrps.rollout(guid.as_str())?);
+        let desired = state.lrps.desired(guid.as_str())?;
+        let rollout = state.lrps.rollout(guid.as_str())?;
         Some(Self { desired, rollout, state, progress, at })
     }
 
@@ -322,7 +323,8 @@ impl<'a> ActiveRollout<'a> {
     /// The step for an index with copies of two versions, of which the newer one is not the wanted one.
     fn mend(&self, key: ActualKey, since: Timestamp) -> Option<RolloutStep> {
         let group = self.lrps().group(&key)?;
-        let (actual, copy) = (group.instance.as_ref()?, group.evacuating.as_ref()?);
+        let actual = group.instance.as_ref()?;
+        let copy = group.evacuating.as_ref()?;
         if self.suits(copy.version) && !self.suits(actual.version) {
             Some(RolloutStep::TakeBack { key })
         } else if actual.is_running() {

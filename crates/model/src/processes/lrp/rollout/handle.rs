@@ -41,7 +41,8 @@ pub(in crate::processes::lrp) fn apply(state: &State, at: Timestamp, apply: &App
     handle::check_definition(state, guid, definition, has)?;
     let mut draft = LrpDraft::new(state, at);
     let mut change = changed(state, &mut draft, desired, *draw);
-    (change.rollout.rules, change.rollout.request) = (*rules, *request);
+    change.rollout.rules = *rules;
+    change.rollout.request = *request;
     let program = Program { definition: definition.clone(), health: health.clone() };
     let mut known = [Some(change.rollout.wanted), change.rollout.good].into_iter().flatten();
     let comparable = |it: Program| if state.allows(versions::V5) { it.with_sorted_env() } else { it };
@@ -198,7 +199,8 @@ fn check_version(state: &State, guid: &ProcessGuid, if_version: Option<u32>) -> 
 /// The change of an LRP's last update. The present definition of an LRP without versions becomes the first
 /// one. It is good if any instance of it is healthy.
 fn changed<'a>(state: &State, draft: &'a mut LrpDraft, desired: &'a DesiredRecord, draw: u128) -> Change<'a> {
-    let (guid, term) = (&desired.guid, state.term());
+    let guid = &desired.guid;
+    let term = state.term();
     if let Some(known) = state.lrps.rollout(guid.as_str()) {
         return Change { draft, guid, rollout: (**known).clone(), term, draw };
     }

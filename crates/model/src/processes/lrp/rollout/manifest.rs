@@ -119,7 +119,8 @@ fn unless<T: PartialEq>(usual: T, value: T) -> Option<T> {
 /// A duration as manifests have it, such as `1h30m`, `10s` or `500ms`.
 pub(in crate::processes::lrp) fn duration(millis: u64) -> String {
     let units = [(3_600_000, "h"), (60_000, "m"), (1_000, "s"), (1, "ms")];
-    let (mut text, mut rest) = (String::new(), millis);
+    let mut text = String::new();
+    let mut rest = millis;
     for (unit, name) in units {
         if rest >= unit {
             text += &format!("{}{name}", rest / unit);

@@ -181,7 +181,9 @@ impl<'a> Trial<'a> {
     fn execute(&mut self, due: &[RolloutStep]) {
         let mut draft = LrpDraft::new(&self.state, self.at);
         let draw = self.draw();
-        due.iter().take(STEPS_MAX).for_each(|step| steps::execute(&self.state, &mut draft, step, draw));
+        for step in due.iter().take(STEPS_MAX) {
+            steps::execute(&self.state, &mut draft, step, draw);
+        }
         self.take(draft.into_events());
     }
 

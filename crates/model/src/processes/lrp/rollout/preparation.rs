@@ -32,9 +32,10 @@ pub(crate) fn upcoming(state: &State, key: &ActualKey, actual: &ActualRecord) ->
     if !is_due || actual.prepared == Some(wanted) {
         return None;
     }
-    let (cell, next) =
-        (state.lrps.host_of(actual.instance()?.cell)?, state.lrps.program(&key.guid, wanted)?.definition);
-    let (node, bindings) = (cell.incarnation.node, next.bindings());
+    let cell = state.lrps.host_of(actual.instance()?.cell)?;
+    let next = state.lrps.program(&key.guid, wanted)?.definition;
+    let node = cell.incarnation.node;
+    let bindings = next.bindings();
     let is_exclusive = actual.bindings.iter().chain(&bindings).any(|bindings| bindings.is_exclusive());
     let pin = bindings.and_then(|bindings| volumes::pin(&state.volumes, &bindings).ok()?);
     let may_stay = pin.is_none_or(|pin| pin == node) && state.matches(node, next.selector());
@@ -57,7 +58,8 @@ pub(in crate::processes::lrp) fn prepared(
     let Some(rollout) = state.lrps.rollout(key.guid.as_str()).filter(|_| is_awaited) else {
         return Ok(vec![]);
     };
-    let (mut draft, draw) = (LrpDraft::new(state, at), instance.instance_guid ^ u128::from(state.index()));
+    let mut draft = LrpDraft::new(state, at);
+    let draw = instance.instance_guid ^ u128::from(state.index());
     let mut change =
         Change { draft: &mut draft, guid: &key.guid, rollout: (**rollout).clone(), term: state.term(), draw };
     if let Some(error) = error {

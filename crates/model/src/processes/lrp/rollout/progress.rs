@@ -79,7 +79,9 @@ impl RolloutCounts {
         groups: impl Iterator<Item = (&'a ActualKey, &'a Group)>,
     ) -> Self {
         let mut progress = Self { wanted, ..Self::default() };
-        groups.for_each(|(key, group)| progress.add(key.index, group));
+        for (key, group) in groups {
+            progress.add(key.index, group);
+        }
         progress
     }
 
@@ -88,7 +90,7 @@ impl RolloutCounts {
     }
 
     pub(in crate::processes::lrp) fn add(&mut self, index: u32, group: &Group) {
-        match standing(self.wanted, group) {
+        match index_status(self.wanted, group) {
             Some(IndexStatus::Moving(motion)) => _ = self.moving.insert((motion, index)),
             Some(IndexStatus::Healthy { since }) => _ = self.healthy.insert((since, index)),
             Some(IndexStatus::Outdated { service, version }) => {
@@ -101,7 +103,7 @@ impl RolloutCounts {
 
     /// `group` is that of the last call of [`RolloutCounts::add`] for the index.
     pub(in crate::processes::lrp) fn remove(&mut self, index: u32, group: &Group) {
-        match standing(self.wanted, group) {
+        match index_status(self.wanted, group) {
             Some(IndexStatus::Moving(motion)) => _ = self.moving.remove(&(motion, index)),
             Some(IndexStatus::Healthy { since }) => _ = self.healthy.remove(&(since, index)),
             Some(IndexStatus::Outdated { service, version }) => {
@@ -130,7 +132,7 @@ impl RolloutCounts {
 }
 
 /// `None` without an ordinary record, because such an index is not desired.
-fn standing(wanted: u32, group: &Group) -> Option<IndexStatus> {
+fn index_status(wanted: u32, group: &Group) -> Option<IndexStatus> {
     let actual = group.instance.as_ref()?;
     let copy = group.evacuating.as_ref().filter(|copy| copy.stopping().is_none());
     let is_wanted = actual.version == wanted;

@@ -170,7 +170,8 @@ pub(in crate::processes::lrp) fn restore_lost_copy(
     key: &ActualKey,
     copy: &ActualRecord,
 ) {
-    let (lrps, at) = (&draft.lrps, draft.at);
+    let lrps = &draft.lrps;
+    let at = draft.at;
     let was_good = lrps.rollout(key.guid.as_str()).is_some_and(|rollout| {
         rollout.is_active() && rollout.good == Some(copy.version) && rollout.wanted != copy.version
     });

@@ -111,7 +111,9 @@ impl Search {
     }
 
     fn env(&mut self, env: &[EnvVar]) {
-        env.iter().filter_map(variable::fault).for_each(|fault| self.add(ActionProblem::Variable(fault)));
+        for fault in env.iter().filter_map(variable::fault) {
+            self.add(ActionProblem::Variable(fault));
+        }
     }
 
     fn inner(&mut self, action: Option<&Action>) {

@@ -74,7 +74,8 @@ impl Faults {
             );
         }
         let is_ordered = soft >= -1 && (hard == -1 || (0..=hard).contains(&soft));
-        let (field, found) = (format!("container.ulimits.{name}"), format!("soft {soft} and hard {hard}"));
+        let field = format!("container.ulimits.{name}");
+        let found = format!("soft {soft} and hard {hard}");
         self.must(is_ordered, &field, "a soft limit up to the hard one (-1 is unlimited)", found);
     }
 }

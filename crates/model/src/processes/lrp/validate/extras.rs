@@ -174,7 +174,8 @@ impl Faults {
         let is_name = |name: &str| is_host_name(name.strip_suffix('.').unwrap_or(name));
         for (_, (name, addresses)) in self.entries("extra_hosts", &Vec::from_iter(extra_hosts), PATHS_MAX) {
             self.must(is_name(name), "a key of extra_hosts", "a host name such as db", quote(name));
-            let (field, form) = ("a value of extra_hosts", "a list of IP addresses or host-gateway");
+            let field = "a value of extra_hosts";
+            let form = "a list of IP addresses or host-gateway";
             self.must(!addresses.is_empty(), field, form, "empty");
             for (_, address) in self.entries(field, addresses, MOUNTS_MAX) {
                 self.must(

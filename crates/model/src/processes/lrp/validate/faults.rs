@@ -159,14 +159,16 @@ impl Faults {
     }
 
     pub(crate) fn annotation(&mut self, annotation: &str) {
-        let (bytes, form) = (annotation.len(), format!("a string of at most {ANNOTATION_BYTES_MAX} bytes"));
+        let bytes = annotation.len();
+        let form = format!("a string of at most {ANNOTATION_BYTES_MAX} bytes");
         self.must(bytes <= ANNOTATION_BYTES_MAX, "annotation", &form, format!("one of {bytes}"));
     }
 
     pub(super) fn routes(&mut self, routes: &Routes) {
         let mut found = Self::new(MessageStyle::Manifest);
         for (name, value) in routes {
-            let (field, value) = (format!("routes.{}", cut(name)), value.get());
+            let field = format!("routes.{}", cut(name));
+            let value = value.get();
             found.must(value != "null", &field, "any value except null", value);
         }
         let hosts_bytes = routes.get(HOSTS).map_or(0, |value| value.get().len());

@@ -70,7 +70,8 @@ pub fn extended_manifest(manifest: &LrpManifest, extras: &Extras) -> Result<Vali
         "set",
     );
     faults.health_host(extras, own.health.as_ref().is_some_and(|health| health.http.is_some()));
-    let (stop, update) = (own.stop.clone().unwrap_or_default(), own.update.clone().unwrap_or_default());
+    let stop = own.stop.clone().unwrap_or_default();
+    let update = own.update.clone().unwrap_or_default();
     let mut rules = faults.rules(&stop, &update);
     let bindings = desired.as_ref().and_then(|desired| desired.definition.bindings());
     if extras.overlap {
@@ -205,7 +206,8 @@ impl Faults {
                 usual.on_failure
             }
         };
-        let (at_once, canaries) = (update.at_once.unwrap_or(usual.at_once), update.canaries.unwrap_or(0));
+        let at_once = update.at_once.unwrap_or(usual.at_once);
+        let canaries = update.canaries.unwrap_or(0);
         self.number("update.at_once", at_once, 1..=INSTANCES_MAX);
         self.number("update.canaries", canaries, 0..=INSTANCES_MAX);
         let mut time = |member, text: &Option<String>, usual, legal| {
@@ -296,7 +298,8 @@ mod tests {
         let wrong = "health.tcp must be one of the ports of the LRP (8080 9090) but is 1";
         assert_eq!(with(tcp(1)), Err(wrong.to_owned()));
         let mut published = valid();
-        (published.lrp.publish, published.own.health) = (vec!["15432:5432".to_owned()], Some(tcp(5432)));
+        published.lrp.publish = vec!["15432:5432".to_owned()];
+        published.own.health = Some(tcp(5432));
         let faults = manifest(&published).map(drop).unwrap_err().to_string();
         assert!(faults.contains("is 5432, which is only in publish; add it to ports too"), "{faults}");
         assert_eq!(

@@ -13,7 +13,8 @@ pub(super) fn compacted(routes: &Routes) -> BTreeMap<Arc<str>, Arc<str>> {
 /// Leaves out the whitespace that is not in a string.
 pub(super) fn compact(json: &str) -> String {
     let mut compacted = String::with_capacity(json.len());
-    let (mut in_string, mut escaped) = (false, false);
+    let mut in_string = false;
+    let mut escaped = false;
     for c in json.chars() {
         if !in_string && matches!(c, ' ' | '\t' | '\r' | '\n') {
             continue;

@@ -252,7 +252,8 @@ fn actions_say_what_they_lack() {
         // Only the first of several kinds in one wrapper is checked.
         (
             |d| {
-                let (upload, run) = (Some(Upload::default()), Some(Run::default()));
+                let upload = Some(Upload::default());
+                let run = Some(Run::default());
                 d.action = Some(Action { upload, run, ..Action::default() });
             },
             &["action", "to", "from", "user"],

@@ -25,9 +25,9 @@ use crate::{
         job::{is_noop, takes_slot},
         json::{self, JsonMap, JsonText},
         placement::locks::Lock,
+        policy::JobPolicy,
         spec::{Backoff, Node, NodeWork, Placement, RequestOptions, Sequence, Specs, Wait},
         steps::{StepError, StepsBuilder},
-        terms::JobTerms,
     },
 };
 
@@ -125,8 +125,9 @@ impl<D: FnMut() -> JobId> Builder<D> {
         };
         match progress {
             Ok(BuildProgress::Done(mut built)) => {
-                (built.terms.limit, built.terms.priority) = (self.limit.take(), self.priority);
-                built.terms.project = self.project.take();
+                built.policy.limit = self.limit.take();
+                built.policy.priority = self.priority;
+                built.policy.project = self.project.take();
                 built.limit_time(self.timeout.take());
                 BuildProgress::Done(built)
             }
@@ -158,8 +159,11 @@ impl<D: FnMut() -> JobId> Builder<D> {
         let value_of = |name: &str| self.args.iter().find(|arg| *arg.name == *name).map(|arg| &arg.value);
         self.limit =
             limit.as_ref().map(|limit| limit.resolve(value_of)).transpose().map_err(StepError::from)?;
-        self.limit.iter_mut().for_each(|limit| limit.supersede = *supersede);
-        (self.timeout, self.priority) = (sequence.timeout.clone(), *priority);
+        if let Some(limit) = &mut self.limit {
+            limit.supersede = *supersede;
+        }
+        self.timeout = sequence.timeout.clone();
+        self.priority = *priority;
         self.project.clone_from(&sequence.project);
         if self.steps.is_some() {
             return Ok(());
@@ -181,7 +185,9 @@ impl<D: FnMut() -> JobId> Builder<D> {
         if let Some(refused) = &self.refused {
             return Err(refused.clone());
         }
-        created.iter().for_each(|created| self.equal_jobs.note(created));
+        for created in &created {
+            self.equal_jobs.note(created);
+        }
         let mut calls = Vec::new();
         loop {
             created.into_iter().try_for_each(|created| self.take(created))?;
@@ -212,7 +218,8 @@ impl<D: FnMut() -> JobId> Builder<D> {
             }
             Err(error) => {
                 let spec = self.plan().spec(job);
-                let (job_type, name) = (spec.job_type.clone(), spec.name.clone());
+                let job_type = spec.job_type.clone();
+                let name = spec.name.clone();
                 Err(BuildError::NotCreated { path: self.calls.path(Some(at.node)), job_type, name, error })
             }
         }
@@ -298,7 +305,8 @@ impl<D: FnMut() -> JobId> Builder<D> {
         progress.expansions_left = count;
         let mut machines = machines.into_iter().flatten();
         for number in 0..count {
-            let (expansion, args) = (ExpansionAt { node: at, number }, elements.args(number, &args));
+            let expansion = ExpansionAt { node: at, number };
+            let args = elements.args(number, &args);
             let (name, selector) = match (machines.next(), &node.placement) {
                 (Some(Machine::Skipped(name)), _) => {
                     self.skip(expansion, node, &name)?;
@@ -344,7 +352,7 @@ impl<D: FnMut() -> JobId> Builder<D> {
         let sequence = self.calls.list[at.node.call].sequence;
         let job =
             self.plan().add_job(&node.name, &"noop".into(), sequence, [machine_element(machine)].into())?;
-        self.plan().set_terms(job, JobTerms { is_skipped: true, ..JobTerms::default() })?;
+        self.plan().set_policy(job, JobPolicy { is_skipped: true, ..JobPolicy::default() })?;
         self.end_expansion(at, Span { first: job, last: job }, JsonMap::new())
     }
 
@@ -399,7 +407,9 @@ impl<D: FnMut() -> JobId> Builder<D> {
         node: &Node,
         (at, selector): (ExpansionAt, Option<Selector>),
     ) -> Result<(), BuildError> {
-        let (retry, wait, backoff) = (node.retry, node.retry_wait.clone(), node.backoff.clone());
+        let retry = node.retry;
+        let wait = node.retry_wait.clone();
+        let backoff = node.backoff.clone();
         self.begin_call(called, args, CallAs { graph_name, retry, wait, backoff, caller: Some(at), selector })
     }
 
@@ -414,15 +424,19 @@ impl<D: FnMut() -> JobId> Builder<D> {
         let SequenceCall { sequence, part: around, .. } = self.calls.list[at.node.call];
         let own = selector.map(|selector| self.plan().add_part(selector, Some(job_type))).transpose()?;
         let shared = around.filter(|_| own.is_none() && takes_slot(job_type));
-        shared.into_iter().for_each(|part| self.plan().parts.require(part, job_type));
+        if let Some(part) = shared {
+            self.plan().parts.require(part, job_type);
+        }
         let job = self.plan().add_job(&node.name, job_type, sequence, args.clone())?;
         let id = self.plan().spec(job).id;
         self.plan().set_retry(job, node.retry, node.retry_wait.clone())?;
         let lock = node.lock.as_ref().map(|lock| lock.resolve(|name| args.get(name))).transpose();
-        let (timeout, backoff, secrets) = (node.timeout.clone(), node.backoff.clone(), node.secrets.clone());
-        self.plan().set_terms(
+        let timeout = node.timeout.clone();
+        let backoff = node.backoff.clone();
+        let secrets = node.secrets.clone();
+        self.plan().set_policy(
             job,
-            JobTerms {
+            JobPolicy {
                 timeout,
                 backoff,
                 lock: lock.map_err(StepError::from)?,
@@ -509,7 +523,9 @@ impl<D: FnMut() -> JobId> Builder<D> {
                 self.ready.push_back(NodeAt { call: at.call, node: next });
             }
         }
-        let (nodes_left, outer, caller) = (call.nodes_left, call.outer, call.caller);
+        let nodes_left = call.nodes_left;
+        let outer = call.outer;
+        let caller = call.caller;
         for job in before {
             self.plan().link(job, span.first);
         }
@@ -544,8 +560,8 @@ impl<D: FnMut() -> JobId> Builder<D> {
             plan.keep_outline(&self.calls.in_spec_order());
         }
         let request_type = self.calls.list[0].name.clone();
-        let (chain, terms) = plan.into_chain();
-        BuiltRequest { request_type, args: std::mem::take(&mut self.args), chain, terms, specs: None }
+        let (chain, policy) = plan.into_chain();
+        BuiltRequest { request_type, args: std::mem::take(&mut self.args), chain, policy, specs: None }
     }
 }
 

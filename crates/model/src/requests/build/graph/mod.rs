@@ -28,10 +28,10 @@ use crate::{
     requests::{
         command::{CreateRequest, CreateWithTerms, RequestArg},
         json::JsonMap,
+        policy::RequestPolicy,
         spec::Wait,
         spec_store::SpecsId,
         steps::FrameShape,
-        terms::RequestPolicy,
     },
 };
 
@@ -113,7 +113,7 @@ pub struct BuiltRequest {
     pub args: Vec<RequestArg>,
     pub chain: ValidChain,
     /// The parts that Spin Cycle does not have.
-    pub terms: RequestPolicy,
+    pub policy: RequestPolicy,
     /// The version of the cluster's specs from which it was built. The caller of the builder sets it, if
     /// known.
     pub specs: Option<SpecsId>,
@@ -122,28 +122,28 @@ pub struct BuiltRequest {
 impl BuiltRequest {
     /// Adds a timeout, unless the request has a shorter one. `finally` ignores it.
     pub fn limit_time(&mut self, timeout: Option<Wait>) {
-        let own = match &mut self.terms.frame {
+        let own = match &mut self.policy.frame {
             Some(frame) if frame.shape == FrameShape::Guarded => &mut Arc::make_mut(frame).steps[0].timeout,
-            _ => &mut self.terms.timeout,
+            _ => &mut self.policy.timeout,
         };
         *own = own.take().into_iter().chain(timeout).min_by_key(Wait::duration);
     }
 
     /// The request for a command that contains one.
-    pub fn with_terms(mut self, id: RequestId, user: Arc<str>) -> CreateWithTerms {
-        let terms = Arc::new(std::mem::take(&mut self.terms));
-        CreateWithTerms { create: Arc::new(self.into_request(id, user)), terms, data: Arc::default() }
+    pub fn with_policy(mut self, id: RequestId, user: Arc<str>) -> CreateWithTerms {
+        let policy = Arc::new(std::mem::take(&mut self.policy));
+        CreateWithTerms { create: Arc::new(self.into_request(id, user)), policy, data: Arc::default() }
     }
 
     /// The command that stores it.
     pub fn into_command(self, id: RequestId, user: Arc<str>) -> Command {
-        if self.terms.is_empty() {
+        if self.policy.is_empty() {
             return Command::CreateRequest(Arc::new(self.into_request(id, user)));
         }
-        Command::CreateWithTerms(self.with_terms(id, user))
+        Command::CreateWithTerms(self.with_policy(id, user))
     }
 
-    /// The stored part, without its terms.
+    /// The stored part, without its policy.
     pub fn into_request(self, id: RequestId, user: Arc<str>) -> CreateRequest {
         let Self { request_type, args, chain, specs, .. } = self;
         CreateRequest { id, request_type, user, args, chain, specs, trace_parent: None }

@@ -11,7 +11,8 @@ impl Calls {
     pub(super) fn in_spec_order(&self) -> Vec<usize> {
         let calls: BTreeMap<usize, &SequenceCall> =
             self.list.iter().map(|call| (call.outer.first, call)).collect();
-        let (mut order, mut left) = (Vec::new(), vec![self.list[0].outer.first]);
+        let mut order = Vec::new();
+        let mut left = vec![self.list[0].outer.first];
         while let Some(job) = left.pop() {
             order.push(job);
             let Some(call) = calls.get(&job) else { continue };

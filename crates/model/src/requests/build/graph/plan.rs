@@ -19,9 +19,9 @@ use crate::{
         },
         json::{self, JsonMap},
         placement::parts::{HostNeeds, HostSharing, PartList, PartPlace},
+        policy::{JobPolicy, RequestPolicy},
         run::parallel::{Expansion, ParallelSpec},
         spec::{Backoff, Wait},
-        terms::{JobTerms, RequestPolicy},
     },
 };
 
@@ -50,7 +50,7 @@ pub(super) struct ChainPlan<D> {
 
 struct NewJob {
     spec: JobSpec,
-    terms: JobTerms,
+    policy: JobPolicy,
     successors: BTreeSet<usize>,
 }
 
@@ -99,7 +99,7 @@ impl<D: FnMut() -> JobId> ChainPlan<D> {
         self.add_bytes(JOB_BYTES + name.len() + job_type.len() + json::size(&args))?;
         let spec =
             JobSpec { args, ..JobSpec::new(self.free_id()?, name.clone(), job_type.clone(), sequence) };
-        self.jobs.push(NewJob { spec, terms: JobTerms::default(), successors: BTreeSet::new() });
+        self.jobs.push(NewJob { spec, policy: JobPolicy::default(), successors: BTreeSet::new() });
         Ok(self.jobs.len() - 1)
     }
 
@@ -137,11 +137,11 @@ impl<D: FnMut() -> JobId> ChainPlan<D> {
     }
 
     /// Sets the time limit of each try of a job, and the growth of the wait between them.
-    pub(super) fn set_terms(&mut self, job: usize, terms: JobTerms) -> Result<(), BuildError> {
+    pub(super) fn set_policy(&mut self, job: usize, policy: JobPolicy) -> Result<(), BuildError> {
         self.add_bytes(
-            terms.timeout.as_ref().map_or(0, wait_size) + terms.backoff.as_ref().map_or(0, backoff_size),
+            policy.timeout.as_ref().map_or(0, wait_size) + policy.backoff.as_ref().map_or(0, backoff_size),
         )?;
-        self.jobs[job].terms = terms;
+        self.jobs[job].policy = policy;
         Ok(())
     }
 
@@ -152,8 +152,8 @@ impl<D: FnMut() -> JobId> ChainPlan<D> {
         job_type: Option<&Arc<str>>,
     ) -> Result<PartPlace, BuildError> {
         let words = selector.terms().flat_map(|(key, values)| values.iter().chain([key]));
-        let (bytes, known) =
-            (JOB_BYTES + words.map(|word| word.len() + 2).sum::<usize>(), self.parts.parts.len());
+        let bytes = JOB_BYTES + words.map(|word| word.len() + 2).sum::<usize>();
+        let known = self.parts.parts.len();
         let sharing = if job_type.is_some() { HostSharing::Alone } else { HostSharing::Part };
         let part = self.parts.add(HostNeeds::new(selector, job_type.into_iter().cloned().collect()), sharing);
         self.add_bytes(if self.parts.parts.len() > known { bytes } else { 0 })?;
@@ -164,7 +164,8 @@ impl<D: FnMut() -> JobId> ChainPlan<D> {
     pub(super) fn set_retry(&mut self, job: usize, retry: u32, wait: Option<Wait>) -> Result<(), BuildError> {
         self.add_bytes(wait.as_ref().map_or(0, wait_size))?;
         let spec = &mut self.jobs[job].spec;
-        (spec.retry, spec.retry_wait) = (retry, wait);
+        spec.retry = retry;
+        spec.retry_wait = wait;
         Ok(())
     }
 
@@ -204,13 +205,15 @@ impl<D: FnMut() -> JobId> ChainPlan<D> {
         let labels = std::mem::take(&mut self.labels);
         let bytes = labels.iter().map(|(_, label)| label.len()).sum::<usize>();
         if self.bytes + bytes <= LABELLED_BYTES_MAX {
-            labels.into_iter().for_each(|(job, label)| self.jobs[job].spec.bytes = label);
+            for (job, label) in labels {
+                self.jobs[job].spec.bytes = label;
+            }
         }
         // One byte: every job has room for more in a command.
         self.jobs[order[0]].spec.bytes = Label::Request.to_bytes();
     }
 
-    /// Orders the jobs by id. The terms of the request itself are not known here.
+    /// Orders the jobs by id. The policy of the request itself is not known here.
     pub(super) fn into_chain(self) -> (ValidChain, RequestPolicy) {
         let Self { jobs, mut sequences, backoffs, mut parallels, parts, .. } = self;
         let mut order: Vec<usize> = (0..jobs.len()).collect();
@@ -229,17 +232,17 @@ impl<D: FnMut() -> JobId> ChainPlan<D> {
                 *expansion = Expansion { first: ordered(expansion.first), last: ordered(expansion.last) };
             }
         }
-        let with_terms = jobs.iter().enumerate().filter(|(_, job)| job.terms != JobTerms::default());
-        let job_terms = with_terms.map(|(at, job)| (places[at], job.terms.clone())).collect();
-        let terms = RequestPolicy {
-            jobs: job_terms,
+        let with_policy = jobs.iter().enumerate().filter(|(_, job)| job.policy != JobPolicy::default());
+        let job_policy = with_policy.map(|(at, job)| (places[at], job.policy.clone())).collect();
+        let policy = RequestPolicy {
+            jobs: job_policy,
             sequences: backoffs,
             parts: parts.parts,
             ..RequestPolicy::default()
         };
         let mut specs: Vec<JobSpec> = jobs
             .into_iter()
-            .map(|NewJob { spec, terms: _, successors }| {
+            .map(|NewJob { spec, policy: _, successors }| {
                 let mut successors: Vec<JobPlace> = successors.into_iter().map(|at| places[at]).collect();
                 successors.sort_unstable();
                 JobSpec { successors, ..spec }
@@ -248,7 +251,7 @@ impl<D: FnMut() -> JobId> ChainPlan<D> {
         specs.sort_by_key(|spec| spec.id);
         let chain = ValidChain::try_from(ChainParts { jobs: specs, sequences, parallels })
             .expect("a builder builds valid chains");
-        (chain, terms)
+        (chain, policy)
     }
 }
 

@@ -22,7 +22,8 @@ pub(super) fn without_approvals(
         }
         let Some(approval) = approved_by.get(&place).copied() else { continue };
         if !is_approval(&spec.job_type) && !is_noop(&spec.job_type) {
-            let (job, approval) = (matching::path(chain, place), matching::path(chain, approval));
+            let job = matching::path(chain, place);
+            let approval = matching::path(chain, approval);
             return Err(RetryRefusal::Approved { job, approval });
         }
         for next in &spec.successors {

@@ -6,9 +6,9 @@ use super::{ArchivedRequest, RequestRetry};
 use crate::requests::{
     build::{chain::JobPlace, graph::BuiltRequest},
     job::{JobState, Mark},
+    policy::{JobData, RequestPolicy},
     request::RequestState,
     steps::{Frame, FrameShape},
-    terms::{JobData, RequestPolicy},
 };
 
 impl ArchivedRequest {
@@ -16,7 +16,7 @@ impl ArchivedRequest {
     /// that it has, or that of its spec.
     pub fn kept_in(&self, now: Option<&Frame>) -> Option<BTreeSet<JobPlace>> {
         self.kept_data().ok()?;
-        let frame = match (self.terms.frame.as_deref(), now) {
+        let frame = match (self.policy.frame.as_deref(), now) {
             (Some(frame), Some(now)) if frame.has_steps_of(now) && frame.item == now.item => frame,
             (None, None) => return self.complete().ok(),
             _ => return None,
@@ -33,9 +33,9 @@ impl ArchivedRequest {
 
     /// Continues it as `built`, which its step has built again.
     pub(crate) fn retry_as(&self, built: &BuiltRequest) -> Option<RequestRetry> {
-        let now = built.terms.frame.as_deref();
+        let now = built.policy.frame.as_deref();
         let kept = self.kept_in(now).filter(|_| self.detail.created.args == built.args)?;
-        let Some((frame, now)) = self.terms.frame.as_deref().zip(now) else { return self.retry().ok() };
+        let Some((frame, now)) = self.policy.frame.as_deref().zip(now) else { return self.retry().ok() };
         let places: BTreeMap<_, _> = if frame.shape == now.shape {
             kept.into_iter().map(|job| (job, job)).collect()
         } else {
@@ -46,8 +46,8 @@ impl ArchivedRequest {
         let retry_of = self.retry_of(&places);
         // Kept items leave their places to the others, wherever they are in the list.
         let chain = built.chain.without_expansions(&retry_of.kept);
-        let terms = RequestPolicy { retry_of: Some(retry_of), ..built.terms.clone() };
-        terms.check(&chain).ok()?;
+        let policy = RequestPolicy { retry_of: Some(retry_of), ..built.policy.clone() };
+        policy.check(&chain).ok()?;
         let data =
             self.kept_data().ok()?.iter().filter_map(|(job, map)| Some((*places.get(&job)?, map.clone())));
         let BuiltRequest { request_type, args, .. } = built;
@@ -55,7 +55,7 @@ impl ArchivedRequest {
             request_type: request_type.clone(),
             args: args.clone(),
             chain,
-            terms,
+            policy,
             data: JobData::new(data),
             specs: None,
         })

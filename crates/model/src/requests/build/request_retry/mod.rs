@@ -27,10 +27,10 @@ use crate::{
         command::{CreateRequest, CreateWithTerms, RequestArg},
         job::{JobState, Mark},
         json::JsonMap,
+        policy::{InvalidTerms, JobData, RequestPolicy, RetryOf, StepEnds},
         request::RequestState,
         spec_store::SpecsId,
         steps::{FrameShape, Workspace},
-        terms::{InvalidTerms, JobData, RequestPolicy, RetryOf, StepEnds},
         triggers::TriggerOrigin,
         view::RequestDetail,
     },
@@ -42,7 +42,7 @@ pub struct ArchivedRequest {
     /// Its args, chain, and the results of its jobs.
     pub detail: RequestDetail,
     /// The parts that Spin Cycle does not have.
-    pub terms: Arc<RequestPolicy>,
+    pub policy: Arc<RequestPolicy>,
     pub data: FinishedDataRow,
     /// By the job of each complete step.
     pub ends: BTreeMap<JobPlace, StepEnds>,
@@ -55,8 +55,8 @@ pub struct RequestRetry {
     /// As they are recorded.
     pub args: Vec<RequestArg>,
     pub chain: ValidChain,
-    /// Its terms, which also name the kept jobs.
-    pub terms: RequestPolicy,
+    /// Its policy, which also names the kept jobs.
+    pub policy: RequestPolicy,
     data: JobData,
     /// The specs from which its graph was built again; `None` for the old chain, which does not depend on
     /// specs.
@@ -140,33 +140,37 @@ impl ArchivedRequest {
     /// A retry with the old chain; approvals stay valid. Fails if nothing is left to run, or the job data was
     /// not kept.
     pub fn retry(&self) -> Result<RequestRetry, RetryRefusal> {
-        let (kept, data) = (self.complete()?, self.kept_data()?);
+        let kept = self.complete()?;
+        let data = self.kept_data()?;
         let CreateRequest { request_type, args, chain, .. } = &*self.detail.created;
-        let (request_type, args, chain) = (request_type.clone(), args.clone(), chain.clone());
+        let request_type = request_type.clone();
+        let args = args.clone();
+        let chain = chain.clone();
         let retry_of = Some(self.retry_of(&kept.into_iter().map(|job| (job, job)).collect()));
-        let terms = RequestPolicy {
+        let policy = RequestPolicy {
             retry_of,
             parent: None,
             not_before: None,
             origin: self.origin(),
-            ..(*self.terms).clone()
+            ..(*self.policy).clone()
         };
-        terms.check(&chain)?;
+        policy.check(&chain)?;
         // A step that runs again must not see its own earlier outputs.
         let of_kept = || {
             JobData::new(
-                data.iter().filter(|(job, _)| terms.keeps(*job)).map(|(job, map)| (job, map.clone())),
+                data.iter().filter(|(job, _)| policy.keeps(*job)).map(|(job, map)| (job, map.clone())),
             )
         };
-        let data = if terms.frame.is_some() { of_kept() } else { data.clone() };
-        Ok(RequestRetry { request_type, args, chain, terms, data, specs: None })
+        let data = if policy.frame.is_some() { of_kept() } else { data.clone() };
+        Ok(RequestRetry { request_type, args, chain, policy, data, specs: None })
     }
 
     /// A retry with a graph that was built again with [`Self::args_with`]; approvals need new decisions.
     /// Fails if a complete job is missing in it or follows an approval, or if the args change nothing.
     pub fn retry_with(&self, built: BuiltRequest, given: &JsonMap) -> Result<RequestRetry, RetryRefusal> {
-        let (complete, data) = (self.complete()?, self.kept_data()?);
-        if self.terms.frame.is_some() || built.terms.frame.is_some() {
+        let complete = self.complete()?;
+        let data = self.kept_data()?;
+        if self.policy.frame.is_some() || built.policy.frame.is_some() {
             return Err(RetryRefusal::ArgsOfSteps(self.detail.summary.id));
         }
         let known = |name: &Arc<str>| built.args.iter().any(|arg| arg.name == *name);
@@ -184,22 +188,23 @@ impl ArchivedRequest {
             .find(&approvals::without_approvals(old, complete)?)
             .map_err(|(job, mismatch)| RetryRefusal::Other { job: matching::path(old, job), mismatch })?;
         let changed = changed_args(&self.detail.created.args, &built.args);
-        let selector = |terms: &RequestPolicy, job| terms.part(job).map(|part| part.needs.selector.clone());
+        let selector = |policy: &RequestPolicy, job| policy.part(job).map(|part| part.needs.selector.clone());
         let moved =
-            found.iter().find(|(old, new)| selector(&self.terms, **old) != selector(&built.terms, **new));
+            found.iter().find(|(old, new)| selector(&self.policy, **old) != selector(&built.policy, **new));
         if let Some((job, _)) = moved {
             return Err(RetryRefusal::Other { job: matching::path(old, *job), mismatch: Mismatch::Machine });
         }
-        if !changed.is_empty() && matching.leaves_the_same(&found) && self.terms.parts == built.terms.parts {
+        if !changed.is_empty() && matching.leaves_the_same(&found) && self.policy.parts == built.policy.parts
+        {
             return Err(RetryRefusal::NoUse { args: changed });
         }
         let data =
             JobData::new(data.iter().filter_map(|(place, map)| Some((*found.get(&place)?, map.clone()))));
-        let terms =
-            RequestPolicy { retry_of: Some(self.retry_of(&found)), origin: self.origin(), ..built.terms };
-        terms.check(&built.chain)?;
+        let policy =
+            RequestPolicy { retry_of: Some(self.retry_of(&found)), origin: self.origin(), ..built.policy };
+        policy.check(&built.chain)?;
         let BuiltRequest { request_type, args, chain, specs, .. } = built;
-        Ok(RequestRetry { request_type, args, chain, terms, data, specs })
+        Ok(RequestRetry { request_type, args, chain, policy, data, specs })
     }
 
     /// `kept` has the old and the new place of each job.
@@ -210,9 +215,9 @@ impl ArchivedRequest {
 
     /// A retry belongs to the same trigger, and its steps read the same `request.scheduled_at`.
     fn origin(&self) -> Option<TriggerOrigin> {
-        let triggers = self.terms.origin.as_ref().map(|origin| origin.triggers.clone()).unwrap_or_default();
-        let due = Some(self.terms.scheduled_at(self.detail.summary.created_at));
-        let is_needed = self.terms.frame.is_some() || !triggers.is_empty();
+        let triggers = self.policy.origin.as_ref().map(|origin| origin.triggers.clone()).unwrap_or_default();
+        let due = Some(self.policy.scheduled_at(self.detail.summary.created_at));
+        let is_needed = self.policy.frame.is_some() || !triggers.is_empty();
         is_needed.then_some(TriggerOrigin { triggers, due, cascade: None })
     }
 
@@ -222,7 +227,7 @@ impl ArchivedRequest {
         }
         let places = self.detail.created.chain.places().zip(&self.detail.jobs);
         let complete = places.filter(|(_, job)| job.state == JobState::Complete);
-        let kept = complete.filter(|(place, job)| match self.terms.frame.as_deref() {
+        let kept = complete.filter(|(place, job)| match self.policy.frame.as_deref() {
             // The files of a workspace are gone, and `finally` always runs again.
             Some(_) if self.needs_its_workspace() => place.0 == 0,
             Some(frame) if frame.shape == FrameShape::Guarded => {
@@ -236,7 +241,7 @@ impl ArchivedRequest {
     /// Whether steps are left that need the files of earlier ones. Those of `finally` can do without, and must not cause
     /// a second deployment.
     fn needs_its_workspace(&self) -> bool {
-        let Some(frame) = self.terms.frame.as_deref() else { return false };
+        let Some(frame) = self.policy.frame.as_deref() else { return false };
         let is_complete = || self.detail.jobs[1].real_state() == JobState::Complete;
         frame.workspace != Workspace::None && !(frame.shape == FrameShape::Guarded && is_complete())
     }
@@ -254,22 +259,24 @@ impl ArchivedRequest {
 impl RequestRetry {
     /// Leaves out what the nodes of a cluster could not read.
     pub fn for_cluster(mut self, state: &State) -> Self {
-        if !state.allows(versions::V5) {
-            self.terms.retry_of.iter_mut().for_each(|retry_of| retry_of.ends.clear());
+        if !state.allows(versions::V5)
+            && let Some(retry_of) = &mut self.policy.retry_of
+        {
+            retry_of.ends.clear();
         }
         self
     }
 
     pub fn into_command(self, id: RequestId, user: Arc<str>) -> Command {
-        Command::CreateWithTerms(self.with_terms(id, user))
+        Command::CreateWithTerms(self.with_policy(id, user))
     }
 
     /// The request for a command that contains one.
-    pub fn with_terms(self, id: RequestId, user: Arc<str>) -> CreateWithTerms {
-        let Self { request_type, args, chain, terms, data, specs } = self;
+    pub fn with_policy(self, id: RequestId, user: Arc<str>) -> CreateWithTerms {
+        let Self { request_type, args, chain, policy, data, specs } = self;
         let create =
             Arc::new(CreateRequest { id, request_type, user, args, chain, specs, trace_parent: None });
-        CreateWithTerms { create, terms: Arc::new(terms), data: Arc::new(data) }
+        CreateWithTerms { create, policy: Arc::new(policy), data: Arc::new(data) }
     }
 }
 

@@ -71,7 +71,8 @@ pub(super) fn equal(a: &Value, b: &Value) -> Result<bool, Fault> {
 
 /// Whether a string equals a value of another type.
 fn spells(string: &Value, other: &Value) -> Result<bool, Fault> {
-    let (text, plain) = (string.as_str().unwrap_or_default().trim(), without_digits(other));
+    let text = string.as_str().unwrap_or_default().trim();
+    let plain = without_digits(other);
     let is_json = || {
         let parsed = serde_json::from_str::<serde_json::Value>(text);
         parsed.is_ok_and(|parsed| to_json(other).is_ok_and(|json| json.to_value() == parsed))

@@ -223,7 +223,8 @@ impl Evaluation<'_> {
 
     /// Those with names come last, as one value.
     fn arguments(&mut self, arguments: &[CallArg<'_>]) -> Result<Vec<Value>, Fault> {
-        let (mut values, mut named) = (Vec::new(), Vec::new());
+        let mut values = Vec::new();
+        let mut named = Vec::new();
         for argument in arguments {
             match argument {
                 CallArg::Pos(tree) => values.push(self.value(tree, Role::Result)?),
@@ -259,7 +260,8 @@ fn add(a: Value, b: Value, role: Role) -> Result<Value, Fault> {
     let are_strings = a.as_str().and(b.as_str()).is_some();
     let (a, b) = match number(&a).zip(number(&b)) {
         Some(_) if are_strings && role != Role::Result => {
-            let (a, b) = (quote(&a), quote(&b));
+            let a = quote(&a);
+            let b = quote(&b);
             return Err(Fault::Invalid(format!(
                 "{a} and {b} are strings; write | int to add them, or ~ to join them"
             )));

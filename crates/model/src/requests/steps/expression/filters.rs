@@ -146,7 +146,8 @@ fn select(list: &Value, path: &str, args: &[Value], wanted: bool, budget: &Budge
         [index.first(), index.last()].map(|end| end.map(Value::kind)) == [Some(value.kind()); 2]
             && boolean(value).is_none()
     };
-    let (mut kept, mut has_field) = (Vec::new(), None);
+    let mut kept = Vec::new();
+    let mut has_field = None;
     for element in elements(list)? {
         let value = field(&element, path, budget)?;
         has_field = has_field.max(Some(!value.is_undefined()));

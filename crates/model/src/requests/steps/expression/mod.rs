@@ -135,11 +135,13 @@ impl Expression {
         for separator in [" and ", " or ", " if ", " else ", "not ", "(", ")"] {
             code = code.replace(separator, &",".repeat(separator.len()));
         }
-        let (mut found, mut start) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut start = 0;
         for clause in code.split(',') {
             if let Some(operator) = clause.find(OPERATOR) {
                 let (left, right) = self.0[start..start + clause.len()].split_at(operator);
-                let (left, right) = (left.trim(), right.trim_start_matches(OPERATOR).trim());
+                let left = left.trim();
+                let right = right.trim_start_matches(OPERATOR).trim();
                 found.extend([(left, right), (right, left)]);
             }
             start += clause.len() + 1;
@@ -240,7 +242,8 @@ impl From<Error> for Fault {
 
 /// The source with a space for each byte of its string literals, so that offsets stay the same.
 pub(super) fn without_strings(source: &str) -> String {
-    let (mut quote, mut is_escaped) = (None, false);
+    let mut quote = None;
+    let mut is_escaped = false;
     let mut code = String::with_capacity(source.len());
     for c in source.chars() {
         let was_inside = quote.is_some();

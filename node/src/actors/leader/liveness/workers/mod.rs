@@ -64,7 +64,8 @@ impl WorkerJudge {
     ) -> Vec<LivenessChange> {
         // A shorter break makes no worker leave its gateway.
         if now.saturating_sub(self.polled) > self.timing.response_max() / 2 {
-            (self.receiving_since, self.judging_since) = (now, now);
+            self.receiving_since = now;
+            self.judging_since = now;
         }
         self.polled = now;
         let mut steps = Vec::new();
@@ -92,7 +93,8 @@ impl WorkerJudge {
     /// Counts the workers with problems, and sets the brake.
     fn survey(&mut self, table: &RosterTable, state: &State, now: Duration) -> WorkerHealth {
         let mut health = WorkerHealth::default();
-        let (mut running, mut silent) = (0, 0);
+        let mut running = 0;
+        let mut silent = 0;
         for (node, worker) in state.workers.iter().filter(|(_, worker)| !worker.is_revoked) {
             let Some(record) = &worker.record else { continue };
             let heard = table.heard(node);
@@ -100,7 +102,8 @@ impl WorkerJudge {
             let is_silent = now.saturating_sub(since) > self.timing.unreachable_after();
             // The time without heartbeats of a worker that has announced its end says nothing about the network.
             if !record.lost && !record.leaving {
-                (running, silent) = (running + 1, silent + usize::from(is_silent));
+                running += 1;
+                silent += usize::from(is_silent);
             }
             let problems = [
                 (&mut health.alarmed, heard.is_some_and(|heard| heard.has_alarm)),
@@ -109,7 +112,9 @@ impl WorkerJudge {
             if is_silent || record.lost {
                 count(&mut health.unreachable, state, node);
             } else {
-                problems.into_iter().filter(|(_, has)| *has).for_each(|(all, _)| count(all, state, node));
+                for (all, _) in problems.into_iter().filter(|(_, has)| *has) {
+                    count(all, state, node);
+                }
             }
         }
         if self.brake.is_on() {

@@ -37,15 +37,18 @@ impl Leader {
     /// With this many workers, which are cells and have just sent heartbeats.
     fn new(count: u8) -> Self {
         let timing = Timing::default().workers();
-        let (table, judge) = (RosterTable::new(1, timing), WorkerJudge::new(timing, Duration::ZERO));
+        let table = RosterTable::new(1, timing);
+        let judge = WorkerJudge::new(timing, Duration::ZERO);
         let mut leader =
             Self { state: founded(), table, judge, now: Duration::ZERO, workers: vec![], room: 512 };
-        let (invitation, hash) = (InvitationId([1; 8]), SecretHash([2; 32]));
+        let invitation = InvitationId([1; 8]);
+        let hash = SecretHash([2; 32]);
         let invite =
             InviteWorkers { id: invitation, hash, lifetime_secs: 60, uses: 255, terms: Default::default() };
         commit(&mut leader.state, Command::Workers(WorkersCommand::Invite(Box::new(invite))));
         for number in 0..count {
-            let (key, newest) = (KeyHash([100 + number; 32]), versions::NEWEST);
+            let key = KeyHash([100 + number; 32]);
+            let newest = versions::NEWEST;
             let admit = AdmitWorker { invitation, hash, key, name: format!("w{number}").into(), newest };
             commit(&mut leader.state, Command::Workers(WorkersCommand::Admit(Box::new(admit))));
         }
@@ -134,7 +137,8 @@ fn instances_move_after_10_s_if_the_gateway_saw_the_worker_fail_and_otherwise_af
 fn an_incarnation_is_refused_from_the_moment_at_which_its_loss_is_planned() {
     let mut leader = Leader::new(1);
     leader.run(30, 0..0);
-    let (now, worker) = (leader.now + Duration::from_secs(1), leader.workers[0]);
+    let now = leader.now + Duration::from_secs(1);
+    let worker = leader.workers[0];
     let steps = leader.judge.plan(&mut leader.table, &leader.state, now, 1, &BTreeSet::new());
     assert_eq!(steps, [LivenessChange::Lose(worker)]);
     let batch = Batch { gone: vec![], heartbeats: vec![heartbeat(worker)] };
@@ -151,7 +155,8 @@ fn silence_counts_anew_for_a_new_leader_and_after_a_break() {
     leader.now += Duration::from_secs(60);
     assert_eq!(leader.run(20, 1..2), (0, 0));
     let timing = Timing::default().workers();
-    (leader.table, leader.judge) = (RosterTable::new(2, timing), WorkerJudge::new(timing, leader.now));
+    leader.table = RosterTable::new(2, timing);
+    leader.judge = WorkerJudge::new(timing, leader.now);
     assert_eq!(leader.run(20, 1..2), (0, 0));
     assert_eq!(leader.run(10, 1..2), (1, 0));
     assert_eq!(leader.run(1, 1..2).1, 1);

@@ -22,7 +22,8 @@ status=$?; rm -rf "$dir"; exit $status"#;
 /// Unpacks a tgz or zip archive of the cell into the directory `to` of the container.
 pub(super) fn unpack(archive: &str, to: &str, container: &Enter) -> io::Result<()> {
     umask(Mode::from_bits_truncate(0o022));
-    let (mut file, mut magic) = (File::open(archive)?, [0; 2]);
+    let mut file = File::open(archive)?;
+    let mut magic = [0; 2];
     file.read_exact(&mut magic)?;
     if magic != *b"PK" {
         file.rewind()?;

@@ -50,8 +50,9 @@ async fn wait(
             report.done(&format!("{guid}: {update}"));
             return Ok(());
         }
-        let (now, index, guid) =
-            (update.version, update.cause(guid, version).map(|cause| cause.index), guid.to_owned());
+        let now = update.version;
+        let index = update.cause(guid, version).map(|cause| cause.index);
+        let guid = guid.to_owned();
         return Err(match failure {
             Some(DeploymentFailure::Update(reason)) if now == version => {
                 LrpJobError::VersionFailed { guid, version, reason, index }

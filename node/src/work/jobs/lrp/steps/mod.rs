@@ -107,7 +107,9 @@ async fn desire(
 fn is_same_definition(create: &DesiredLrpCreate, existing: &DesiredLrpCreate) -> bool {
     let definition = |lrp: &DesiredLrpCreate| {
         let mut members = serde_json::to_value(lrp).expect("wire types become JSON");
-        DesiredLrpUpdate::MEMBERS.iter().for_each(|name| members[name] = Value::Null);
+        for name in DesiredLrpUpdate::MEMBERS.iter() {
+            members[name] = Value::Null;
+        }
         members
     };
     definition(create) == definition(existing)
@@ -122,7 +124,8 @@ async fn wait_running(
     stable_for: Option<Duration>,
     report: &mut impl ProgressSink,
 ) -> Result<(), LrpJobError> {
-    let (mut watch, mut steady) = (Watch::new(wait_max), StabilityTimer::default());
+    let mut watch = Watch::new(wait_max);
+    let mut steady = StabilityTimer::default();
     loop {
         let (rollout, (desired, instances)) = watch.next(|| poll(client, guid), report).await?;
         if !rollout.is_done() {

@@ -115,7 +115,8 @@ fn there(memory_mb: u32) -> String {
 }
 
 fn instance(index: u32, state: &str, why: &str) -> Value {
-    let (crashed, unclaimed) = (state == "CRASHED", state == "UNCLAIMED");
+    let crashed = state == "CRASHED";
+    let unclaimed = state == "UNCLAIMED";
     json!({"process_guid": "p", "instance_guid": "", "cell_id": "", "domain": "d", "index": index, "address": "",
         "ports": null, "state": state, "crash_count": if crashed { 3 } else { 0 },
         "crash_reason": if crashed { why } else { "" }, "placement_error": if unclaimed { why } else { "" },

@@ -50,7 +50,9 @@ impl World {
     fn new<const V: usize, const L: usize>(voters: [u64; V], learners: [u64; L]) -> Self {
         let raft = RaftMembers { voters: vec![nodes(voters)], learners: nodes(learners) };
         let mut world = Self { state: State::default(), me: NodeId(1), raft, seen: BTreeMap::new() };
-        voters.into_iter().chain(learners).for_each(|node| world.add(node));
+        for node in voters.into_iter().chain(learners) {
+            world.add(node);
+        }
         world
     }
 
@@ -200,9 +202,9 @@ impl World {
 
     /// Raft's membership lacks this node.
     fn without(mut self, node: u64) -> Self {
-        self.raft.voters.iter_mut().chain([&mut self.raft.learners]).for_each(|set| {
+        for set in self.raft.voters.iter_mut().chain([&mut self.raft.learners]) {
             set.remove(&NodeId(node));
-        });
+        }
         self
     }
 

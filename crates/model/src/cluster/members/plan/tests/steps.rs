@@ -37,7 +37,8 @@ impl World {
         }
         let after = &self.raft.voters;
         let voters = |configuration: &[Nodes]| configuration.iter().flatten().copied().collect::<Nodes>();
-        let (had, have) = (voters(&before), voters(after));
+        let had = voters(&before);
+        let have = voters(after);
         self.raft.learners.extend(had.difference(&have));
         self.raft.learners.retain(|node| !have.contains(node));
         assert!(!can_split(&before, after), "{before:?} and {after:?} could decide on their own");

@@ -72,7 +72,8 @@ sequences:
 "#;
     let args = [("l", r#"["a","a","a"]"#)];
     for ids in [Ids::Ascending, Ids::Descending] {
-        let (old, new) = (chain(text, &args, Ids::Ascending), chain(text, &args, ids));
+        let old = chain(text, &args, Ids::Ascending);
+        let new = chain(text, &args, ids);
         let complete: BTreeSet<JobPlace> = expansions(&old).into_iter().take(2).collect();
         let found = ChainMatch::new(&old, &new).find(&complete).unwrap();
         let kept: BTreeSet<JobPlace> = found.into_values().collect();
@@ -98,7 +99,8 @@ sequences:
       a: {category: job, type: ok}
 "#;
     let args = [("l", r#"["1","2"]"#), ("m", r#"["1","2","3"]"#)];
-    let (old, new) = (chain(text, &args, Ids::Ascending), chain(text, &args, Ids::Descending));
+    let old = chain(text, &args, Ids::Ascending);
+    let new = chain(text, &args, Ids::Descending);
     let complete: BTreeSet<JobPlace> = old.places().filter(|place| *old.job(*place).name == *"a").collect();
     let found = found(&old, &new, &complete);
     assert_eq!(found.len(), 6);

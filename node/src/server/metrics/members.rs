@@ -195,7 +195,9 @@ pub(super) fn sample_cluster(state: &State, cluster: &ClusterHandle, raft: &Raft
     for (role, count) in [("voter", raft.voters.len()), ("learner", raft.learners.len())] {
         MEMBERS.as_gauge(&[role]).set(count as f64);
     }
-    let (mut up, mut draining, mut lost) = (0_u32, 0_u32, 0_u32);
+    let mut up = 0_u32;
+    let mut draining = 0_u32;
+    let mut lost = 0_u32;
     for (_, record) in state.nodes.iter().filter(|(node, _)| !state.is_gone(**node)) {
         let count = match &**record {
             record if record.lost => &mut lost,
@@ -216,7 +218,8 @@ pub(super) fn sample_cluster(state: &State, cluster: &ClusterHandle, raft: &Raft
     WAITING.as_gauge(&[]).set(unowned.filter(|live| live.may_begin()).count() as f64);
     MISSED.as_gauge(&[]).set(state.triggers.missing().count() as f64);
     STRANDED.as_gauge(&[]).set(stranded_lrps(state).len() as f64);
-    let (certificates, now) = (host_certificates(state), SystemClock.wall());
+    let certificates = host_certificates(state);
+    let now = SystemClock.wall();
     let failing = certificates.iter().filter(|certificate| is_certificate_failing(certificate, now));
     CERTIFICATES_FAILING.as_gauge(&[]).set(failing.count() as f64);
     let first_end = certificates.iter().filter_map(|certificate| certificate.expires_at).min();
@@ -251,7 +254,8 @@ pub(super) fn sample_node(state: &State, cluster: &ClusterHandle, raft: &RaftSta
     TERM.as_gauge(&[]).set(raft.term as f64);
     LAST_LOG.as_gauge(&[]).set(raft.last_log as f64);
     APPLIED.as_gauge(&[]).set(raft.applied as f64);
-    let (lags, stalled) = (cluster.peer_lags(), cluster.stalled_peers());
+    let lags = cluster.peer_lags();
+    let stalled = cluster.stalled_peers();
     // All nodes that ever joined, since a gauge keeps its last value.
     let present = state.members.present().map(|(peer, _)| peer);
     let peers =

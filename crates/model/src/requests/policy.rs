@@ -42,7 +42,7 @@ pub struct RequestPolicy {
     /// The time limit from its start. Time without an owner does not count.
     pub timeout: Option<Wait>,
     /// Only jobs that have any.
-    pub jobs: BTreeMap<JobPlace, JobTerms>,
+    pub jobs: BTreeMap<JobPlace, JobPolicy>,
     /// Only sequences with growing waits between their tries.
     pub sequences: BTreeMap<SequencePlace, Backoff>,
     /// The finished request that it retries.
@@ -81,7 +81,7 @@ pub struct RequestPolicy {
 
 /// The policy of one job, such as its timeout, backoff and lock.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct JobTerms {
+pub struct JobPolicy {
     /// The time limit of each try.
     pub timeout: Option<Wait>,
     /// The growth of the wait between its tries.
@@ -114,7 +114,7 @@ pub struct RetryOf {
 /// Of a kept step and the steps of its group, those that were skipped or did not complete, by name.
 pub type StepEnds = BTreeMap<Arc<str>, FinishedJob>;
 
-/// The reason why a request's policy (terms) does not fit its job graph (chain). Replies store these strings, so
+/// The reason why a request's policy does not fit its job graph (chain). Replies store these strings, so
 /// released ones must never change.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidTerms {
@@ -201,8 +201,8 @@ impl RequestPolicy {
         let sequences = chain.sequences().count();
         let places = self.jobs.keys().chain(kept).all(is_job)
             && self.sequences.keys().all(|sequence| sequence.at() < sequences)
-            && self.jobs.iter().all(|(job, terms)| {
-                terms.part.is_none() || self.part(*job).is_some() && takes_slot(&chain.job(*job).job_type)
+            && self.jobs.iter().all(|(job, policy)| {
+                policy.part.is_none() || self.part(*job).is_some() && takes_slot(&chain.job(*job).job_type)
             });
         let has_steps = |frame: &Arc<Frame>| {
             chain.places().filter(|job| frame.step(*job).is_some()).count() + 2 == chain.len()
@@ -227,7 +227,9 @@ impl RetryOf {
         }
         let mut parents = vec![0; chain.len()];
         for place in &self.kept {
-            chain.job(*place).successors.iter().for_each(|next| parents[next.at()] += 1);
+            for next in &chain.job(*place).successors {
+                parents[next.at()] += 1;
+            }
         }
         let reached = |place: &&JobPlace| parents[place.at()] == chain.parents(**place);
         if let Some(place) = self.kept.iter().find(|place| !reached(place)) {
@@ -263,7 +265,7 @@ impl RetryOf {
 impl LiveRequest {
     /// When the request times out; `None` if it has no timeout, or its time does not run now.
     pub fn deadline(&self) -> Option<Timestamp> {
-        let timeout = self.terms.timeout.as_ref()?.duration();
+        let timeout = self.policy.timeout.as_ref()?.duration();
         let counts = self.progress.owner.is_some() && self.progress.stopped_at.is_none();
         let started_at = self.progress.started_at.filter(|_| counts)?;
         mutant!("time-without-owner-counts", return Some(started_at.after(timeout)));
@@ -277,7 +279,7 @@ impl LiveRequest {
 
     /// The time limit of each try of a job; `None` while the try is only offered, or the request is being stopped.
     pub(super) fn countdown(&self, job: JobPlace) -> Option<Duration> {
-        let timeout = self.terms.try_timeout(job)?;
+        let timeout = self.policy.try_timeout(job)?;
         (self.progress.stopped_at.is_none() && !self.is_offered(job)).then(|| timeout.duration())
     }
 }
@@ -315,7 +317,8 @@ impl JobData {
         // Most jobs share the map of an earlier one, and maps are large, so a known map is not compared
         // again. Nodes may share different maps, but get the same result.
         let mut seen = BTreeMap::<*const JsonMap, u32>::new();
-        let (mut data, mut bytes) = (Self::default(), 0);
+        let mut data = Self::default();
+        let mut bytes = 0;
         for (place, map) in &jobs {
             let known = seen.get(&Arc::as_ptr(map)).or_else(|| numbers.get(&**map)).copied();
             let number = known.unwrap_or_else(|| u32::try_from(data.maps.len()).expect("a chain is bounded"));
@@ -407,7 +410,7 @@ mod tests {
     fn terms_that_do_not_fit_a_chain_are_refused() {
         let named = |name: &str| Arc::<str>::from(name);
         let of_job =
-            RequestPolicy { jobs: [(JobPlace(5), JobTerms::default())].into(), ..RequestPolicy::default() };
+            RequestPolicy { jobs: [(JobPlace(5), JobPolicy::default())].into(), ..RequestPolicy::default() };
         let factor = crate::requests::spec::Factor::try_from(2_000).unwrap();
         let backoff = Backoff { factor, wait_max: None };
         let of_sequence =
@@ -427,8 +430,8 @@ mod tests {
             ("in order", keeping(&[0, 1, 2]), Ok(())),
             ("nothing", keeping(&[]), Ok(())),
         ];
-        for (name, terms, expected) in cases {
-            assert_eq!(terms.check(&fan()), expected, "{name}");
+        for (name, policy, expected) in cases {
+            assert_eq!(policy.check(&fan()), expected, "{name}");
         }
     }
 
@@ -447,7 +450,8 @@ mod tests {
 
     #[test]
     fn data_is_the_same_whether_jobs_share_their_maps_or_not() {
-        let (small, large) = (map(10), map(1_000));
+        let small = map(10);
+        let large = map(1_000);
         let shared = [&small, &large, &small, &large].map(Arc::clone);
         let apart = [10, 1_000, 10, 1_000].map(map);
         let within = |bytes_max, maps: &[Arc<JsonMap>; 4]| {
