@@ -110,5 +110,9 @@ fn copy_body(response: Response<ureq::Body>) -> Result<(), String> {
     let mut body = response.into_body().into_reader().take(BODY_BYTES_MAX);
     let mut stdout = io::stdout().lock();
     io::copy(&mut body, &mut stdout).map_err(|error| format!("cannot read the response: {error}"))?;
+    let is_cut = body.limit() == 0 && body.into_inner().read(&mut [0]).is_ok_and(|count| count > 0);
+    if is_cut {
+        eprintln!("warning: the response has more than {BODY_BYTES_MAX} bytes; the output lacks the rest");
+    }
     stdout.flush().map_err(|error| format!("cannot write the response: {error}"))
 }
