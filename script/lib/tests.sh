@@ -163,7 +163,7 @@ run_sequences() {
   "$ROOT/tools/compose/compare" "$1" run "$(target_dir)/debug/sequences" "${@:2}" 2>"$log" || die "$(tail -n 100 "$log")"
 }
 
-# Debian 12 has only version 1 of docker-compose. docs/reference/compose-differences.md names the versions.
+# Debian 12 has only version 1 of docker-compose. docs/reference/compose.md names the versions.
 check_docker() {
   require_namespaces
   require "to compare with Docker" "${CONTAINER_PROGRAMS[@]}" curl jq dockerd:docker.io iptables

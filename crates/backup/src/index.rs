@@ -2,7 +2,7 @@
 //!
 //! A backup is one snapshot for each part, and then one with the file `index.json`, which names the parts with their
 //! checksums. So a backup exists only once it is complete. The tags of the snapshots let a cluster list the backups, and
-//! find the parts that none needs, without reading any file. `docs/reference/backup-format.md` describes all of it.
+//! find the parts that none needs, without reading any file. `docs/guides/data-backups.md` describes all of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

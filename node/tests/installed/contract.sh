@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The row `contract`: the probes of contract/ give the results of docs/reference/step-contract.md on the host, in an image
+# The row `contract`: the probes of contract/ give the results of docs/guides/running-steps.md on the host, in an image
 # as root, and in an image as a user.
 cp -r node/tests/installed/contract /run/shared/
 cd /run/shared/contract || exit

@@ -1,4 +1,4 @@
-//! The deadlines of `docs/operations/timing.md`, `workers.md` and `operating.md`.
+//! The deadlines of `docs/operations/staying-up.md` and `nodes.md`.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The deadlines of `docs/guides/retries.md`, `running-steps.md` and `docs/reference/job-scheduling.md`.
+//! The deadlines of `docs/guides/retries.md`, `running-steps.md` and `spreading.md`.
 
 use std::time::Duration;
 
