@@ -262,7 +262,7 @@ groups:
           severity: warning
           problem: unplaced_instances
         annotations:
-          summary: Some instances find no cell with enough room. Run capstan cluster doctor.
+          summary: Some instances find no node with enough room. Run capstan cluster doctor.
 
       - alert: CapstanMissedSchedule
         # Without `for`, because the next start of a schedule ends the problem.
@@ -280,7 +280,7 @@ groups:
           severity: warning
           problem: stranded_lrp
         annotations:
-          summary: An LRP is pinned to a cell that is unreachable, lost or drained. Run capstan cluster doctor.
+          summary: An LRP is pinned to a node that is unreachable, lost or drained. Run capstan cluster doctor.
 
       - alert: CapstanLostVolume
         expr: max(capstan_volumes_lost) > 0

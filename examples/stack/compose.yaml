@@ -4,7 +4,7 @@ x-app: &app
   image: postgres:16  # stands in for your own image: it has Perl and psql, so nothing needs a build
   entrypoint: [perl, /shop.pl]
   user: nobody
-  tmpfs: /var/lib/postgresql/data  # covers its VOLUME, which would tie each instance to its cell
+  tmpfs: /var/lib/postgresql/data  # covers its VOLUME, which would tie each instance to its node
   environment: {PGHOST: db, PGUSER: postgres, PGCONNECT_TIMEOUT: 3}
   volumes: [./shop.pl:/shop.pl:ro]
   secrets: [db_password]

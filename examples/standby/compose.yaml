@@ -13,11 +13,11 @@ services:
     <<: *postgres
     environment: {FOLLOWS: "${A_FOLLOWS:-}"}
     volumes: [a:/var/lib/postgresql/data, *start, *access]
-    x-capstan: {cell: "${A_NODE:-s1}"}
+    x-capstan: {node: "${A_NODE:-s1}"}
   b:
     <<: *postgres
     environment: {FOLLOWS: a}
     volumes: [b:/var/lib/postgresql/data, *start, *access]
-    x-capstan: {cell: "${B_NODE:-s2}"}
+    x-capstan: {node: "${B_NODE:-s2}"}
 volumes: {a: , b: }
 secrets: {db_password: {environment: DB_PASSWORD}}

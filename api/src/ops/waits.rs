@@ -55,7 +55,7 @@ fn of_replacement(state: &State, node: NodeId) -> Option<ClusterWait> {
     // The data of a machine that is gone comes back from a backup.
     let next = match is_away(state, node) {
         true => format!("capstan node remove {name} --lost"),
-        false => format!("capstan volume move {first} --cell {heir_name} --copy"),
+        false => format!("capstan volume move {first} --node {heir_name} --copy"),
     };
     let reason = format!("{name} still has {}: {}", count(volumes.len() as u64, "volume"), named(&volumes));
     let mut replacement = wait(operation, reason, next);

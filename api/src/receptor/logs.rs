@@ -109,7 +109,7 @@ pub(crate) async fn of_task(api: &Context, head: &RequestHead<'_>, guid: &str) -
             // An earlier task with this guid may have written to the same files.
             selection.from = of_version::not_before(Some(task.created_at), selection.from);
             let Some(cell) = task.cell() else {
-                return Err(LrpRefusal::Request(format!("task '{guid}' has not started on a cell")).into());
+                return Err(LrpRefusal::Request(format!("task '{guid}' has not started on a node")).into());
             };
             (cell.node, output.read(cell.node, selection.clone()).await?)
         }

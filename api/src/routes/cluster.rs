@@ -454,7 +454,7 @@ pub(super) const ROUTES: &[Route] = &[
     .responses(&[(200, json::<Vec<StoppingWork>>())])
     .scoped(ProjectAccess::Path(ObjectKind::Task))
     .by(serve!(|api, call| stopping::of_task(api, call.head, call.params[0]).await)),
-    get("list_cell_status", "/cluster/v1/cells", Granted(Read), "List cells with their capacity and use")
+    get("list_cell_status", "/cluster/v1/cells", Granted(Read), "List nodes with their capacity and use")
         .counted_as("list_lrps")
         .reads()
         .with(OF_CELLS)
@@ -466,7 +466,7 @@ pub(super) const ROUTES: &[Route] = &[
         "get_cell_status",
         "/cluster/v1/cells/{cell_id}",
         Granted(Read),
-        "Show a cell with its instances and tasks",
+        "Show a node with its instances and tasks",
     )
     .counted_as("list_lrps")
     .reads()

@@ -320,7 +320,7 @@ pub(super) const OF_CELLS: &[Parameter] = &[
     MACHINE_STATES,
     NODES,
     AFTER_NODE,
-    query("limit", Form::From(1), "The most cells, up to 1,000; without it the list is whole"),
+    query("limit", Form::From(1), "The most nodes, up to 1,000; without it the list is whole"),
 ];
 pub(super) const OF_EXPLANATIONS: &[Parameter] =
     &[query("index", Form::From(0), "Only the records of this index")];

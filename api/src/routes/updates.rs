@@ -82,7 +82,7 @@ pub(super) const ROUTES: &[Route] = &[
         "rebalance",
         "/cluster/v1/rebalance",
         Granted(WriteLrps),
-        "Spread running instances over the cells again",
+        "Spread running instances over the nodes again",
     )
     .counted_as("write_lrp")
     .writes()

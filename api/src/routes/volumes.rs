@@ -15,7 +15,7 @@ use crate::{cluster::volumes, context::auth::permission::Permission::Granted};
 const LOCATION_BYTES_MAX: usize = 1024;
 
 pub(super) const ROUTES: &[Route] = &[
-    get("list_volumes", "/cluster/v1/volumes", Granted(Read), "List volumes, their cells and their users")
+    get("list_volumes", "/cluster/v1/volumes", Granted(Read), "List volumes, their nodes and their users")
         .counted_as("read_lrp")
         .reads()
         .responses(&[(200, json::<VolumeList>())])
@@ -31,7 +31,7 @@ pub(super) const ROUTES: &[Route] = &[
         "create_volume",
         "/cluster/v1/volumes/{volume}",
         Granted(WriteLrps),
-        "Create a volume on a cell, unless it is there already",
+        "Create a volume on a node, unless it is there already",
     )
     .counted_as("write_lrp")
     .writes()
@@ -44,7 +44,7 @@ pub(super) const ROUTES: &[Route] = &[
         "move_volume",
         "/cluster/v1/volumes/{volume}/move",
         Granted(WriteCluster),
-        "Record that the directory of a volume was copied to another cell",
+        "Record that the directory of a volume was copied to another node",
     )
     .counted_as("write_lrp")
     .writes()
@@ -56,7 +56,7 @@ pub(super) const ROUTES: &[Route] = &[
         "transfer_volume",
         "/cluster/v1/volumes/{volume}/transfer",
         Granted(ExecInLrps),
-        "Export, import or move the data of a volume; also needs lrps:write, or cluster:write for a new cell",
+        "Export, import or move the data of a volume; also needs lrps:write, or cluster:write for a new node",
     )
     .counted_as("write_lrp")
     .writes()

@@ -315,7 +315,7 @@ async fn an_image_without_a_cell_for_it_is_a_problem_of_its_own() {
         step(&cluster.node.cluster, "unplaced", Some(key), "no room").await.unwrap();
     }
     let facts = cluster.diagnosis().await;
-    assert_eq!(facts["imageless_instances"], one("db", "no cell runs images"));
+    assert_eq!(facts["imageless_instances"], one("db", "no node runs images"));
     assert_eq!(facts["unplaced_instances"], one("web", "no room"));
     step(&cluster.node.cluster, "announce", None, "").await.unwrap();
     assert_eq!(cluster.diagnosis().await["imageless_instances"], Value::Null);

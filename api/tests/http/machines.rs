@@ -216,7 +216,7 @@ async fn an_explanation_names_and_calls_a_hundred_cells_at_most() {
     let explained = cluster.json("/cluster/v1/lrps/web/explain?index=117").await;
     assert_eq!((explained["records"].as_array().unwrap().len(), asked()), (1, vec![119]));
     let html = cluster.text("/ui/processes/web?index=117").await;
-    assert!(html.contains(">web-119</a>") && html.contains("70 more cells"), "{html}");
+    assert!(html.contains(">web-119</a>") && html.contains("70 more nodes"), "{html}");
     assert_eq!(asked(), Vec::from_iter(102..=119));
 }
 

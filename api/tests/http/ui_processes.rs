@@ -55,7 +55,7 @@ async fn a_process_shows_why_its_instances_do_not_run() {
     let html = page(&node, "/ui/processes/web?index=1").await;
     let problems = [
         "1 of 3 running",
-        "<b>web/2</b> has no cell: insufficient resources: memory.",
+        "<b>web/2</b> has no node: insufficient resources: memory.",
         "<b>web/1</b> crashed 3 times in a row: exit 137.",
         "starting\nreading 14 settings\nout of memory</pre>",
     ];
@@ -69,7 +69,7 @@ async fn a_process_shows_why_its_instances_do_not_run() {
     check(&page(&node, "/ui/processes/web?grep=(").await, &["is not a valid regular expression"]);
 
     let list = page(&node, "/ui/processes").await;
-    check(&list, &["1 of 3 instances running", "id=\"x-web\"", "1 without a cell"]);
+    check(&list, &["1 of 3 instances running", "id=\"x-web\"", "1 without a node"]);
     assert!(!list.contains("id=\"p-web\""), "a process is listed once: {list}");
     let problems = page(&node, "/ui/processes?problem=true&domain=shop").await;
     assert!(problems.contains("id=\"p-web\"") && !problems.contains("id=\"x-web\""), "{problems}");
@@ -179,7 +179,7 @@ async fn tasks_are_paged_and_the_search_field_finds_names() {
     }
     let rows = |html: &str| html.matches("<tr id=\"t-").count();
     let first = page(&node, "/ui/tasks").await;
-    check(&first, &["waits for a cell", "href=\"/ui/tasks?after=web-49\""]);
+    check(&first, &["waits for a node", "href=\"/ui/tasks?after=web-49\""]);
     let rest = "/ui/tasks?after=web-49";
     let problems = "/ui/tasks?after=web-49&problem=true";
     let rest = page(&node, rest).await;

@@ -41,7 +41,7 @@ pub struct Push {
     /// Read this archive of docker save or of an OCI layout instead; - is standard input
     #[arg(long, value_name = "FILE")]
     archive: Option<PathBuf>,
-    /// Platform of the cells that will run it, such as linux/arm64 [default: that of the servers]
+    /// Platform of the nodes that will run it, such as linux/arm64 [default: that of the servers]
     #[arg(long)]
     platform: Option<String>,
     #[command(flatten)]

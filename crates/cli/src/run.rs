@@ -64,7 +64,7 @@ pub struct Run {
     /// Run the command on one machine with these labels, such as role=db,gpu=a100|h100
     #[arg(long = "where", value_name = "LABELS", conflicts_with_all = ["file", "local", "everywhere"])]
     selector: Option<Selector>,
-    /// Run the command on every machine with these labels; without labels, on all
+    /// Run the command on every machine with these labels; without labels, on all but reserved workers
     #[arg(long, value_name = "LABELS", num_args = 0..=1, default_missing_value = "", conflicts_with_all = ["file", "local"])]
     everywhere: Option<Selector>,
     /// With --everywhere, the maximum number of machines that run it at once

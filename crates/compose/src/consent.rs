@@ -346,7 +346,7 @@ impl Inspector<'_> {
             Error::refused(format!("cannot check the data in the volume {}: {reason}", mount.volume), next)
         };
         if !self.can_compare(risk) {
-            let reason = "that needs cluster version 6 and an upgraded cell; a cell of 0.4.0 overwrites data with changed local files";
+            let reason = "that needs cluster version 6 and an upgraded node; a node of 0.4.0 overwrites data with changed local files";
             return Err(failed(reason, "upgrade all machines, and run capstan cluster finalize"));
         }
         let mut task = risk.task(backup, client.random() as u32);
@@ -372,7 +372,7 @@ impl Inspector<'_> {
             record::or_default(poller.read(read).await)?;
         }
         record::or_default(client.delete_task(guid).await)?;
-        let reason = if ended.failed { &ended.failure_reason } else { "its cell has sent no result" };
+        let reason = if ended.failed { &ended.failure_reason } else { "its node has sent no result" };
         found.ok_or_else(|| failed(reason, &format!("capstan task logs {guid}")))
     }
 }

@@ -86,7 +86,7 @@ fn as_json(project: &Project) -> Value {
 pub(crate) fn as_yaml(project: &Project) -> String {
     let cell = project.home.as_ref().map_or_else(|| "CELL".to_owned(), |(cell, _)| quoted(cell));
     let volumes =
-        project.volumes.keys().map(|name| format!("# capstan volume create {name} --cell {cell}\n"));
+        project.volumes.keys().map(|name| format!("# capstan volume create {name} --node {cell}\n"));
     let secrets = project.secrets.keys().map(|name| format!("# capstan secret put {name}\n"));
     let documents = project.services.iter().map(|service| match service.is_task {
         true => {

@@ -191,7 +191,7 @@ impl<'a> OneOffContainer<'a> {
                 return Ok(command);
             }
             for record in deployment.records.iter().filter(|record| !record.placement_error.is_empty()) {
-                observer.event(Event::Waiting(format!("{guid} finds no cell: {}", record.placement_error)));
+                observer.event(Event::Waiting(format!("{guid} finds no node: {}", record.placement_error)));
             }
         }
         Err(Error::timed_out(format!("{guid} has not started in time"), "capstan cell ls"))
@@ -342,7 +342,7 @@ pub(crate) fn share_data(
         copies.iter().filter(|part| survey.used(&part.mount.volume).is_some())
     {
         observer.note(format!(
-            "{} has the deployed files; local changes need cluster version 6 and an upgraded cell",
+            "{} has the deployed files; local changes need cluster version 6 and an upgraded node",
             mount.path
         ));
         lrp.files.retain(|file| !files.contains(file));

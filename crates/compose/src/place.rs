@@ -17,7 +17,7 @@ use crate::{
     survey::Survey,
 };
 
-const ENABLE_IMAGES: &str = "capstan cell ls; docs/guides/containers.md shows how to enable images on a cell";
+const ENABLE_IMAGES: &str = "capstan cell ls; docs/guides/containers.md shows how to enable images on a node";
 
 /// The cells chosen for the volumes and services of a stack.
 #[derive(Debug, Default)]
@@ -112,7 +112,7 @@ pub(crate) fn place(project: &mut Project, survey: &Survey, findings: &Findings)
             return placement;
         }
         let file = project.services.first().map_or("", |service| &*service.at.file);
-        findings.add(KeyLocation::of_file(file, 0).error("no open cell runs images", ENABLE_IMAGES));
+        findings.add(KeyLocation::of_file(file, 0).error("no open node runs images", ENABLE_IMAGES));
         return placement;
     };
     for name in project.volumes.keys() {
@@ -157,7 +157,7 @@ pub(crate) fn place(project: &mut Project, survey: &Survey, findings: &Findings)
             let cell = survey.name_of(cell);
             let other = survey.name_of(other);
             let text = format!("must run on {cell}, but its volume {volume} is on {other}");
-            findings.add(service.at.error(text, "change x-capstan.cell, or see capstan volume move --help"));
+            findings.add(service.at.error(text, "change x-capstan.node, or see capstan volume move --help"));
         }
     }
     let pins = project.services.iter().filter(|service| service.pin != Pin::Unset);
@@ -172,15 +172,15 @@ pub(crate) fn place(project: &mut Project, survey: &Survey, findings: &Findings)
                     let is_in_use = placement.volumes.values().any(|home| home == cell)
                         || survey.lrps.iter().any(|deployed| deployed.lrp.cell == *cell);
                     if is_in_use && placement.new_volumes.values().all(|home| home != cell) {
-                        at.note(format!("the cell of {name} is not running; its services wait for it"))
+                        at.note(format!("node {name} is not running; its services wait for it"))
                     } else {
                         at.error(
-                            format!("the cell of {name} is not running, so it takes nothing new"),
+                            format!("node {name} is not running, so it takes nothing new"),
                             "start it, or choose another machine",
                         )
                     }
                 }
-                Some(_) => at.error(format!("{name} is not a cell that runs images"), ENABLE_IMAGES),
+                Some(_) => at.error(format!("{name} is not a node that runs images"), ENABLE_IMAGES),
             });
         }
     }
@@ -198,7 +198,7 @@ fn existing_volumes(project: &Project, survey: &Survey, findings: &Findings) -> 
         let (text, next) = match existing.map(|existing| (existing.state, &existing.cell)) {
             None if volume.kind == VolumeKind::External => (
                 "is external, but does not exist".to_owned(),
-                format!("capstan volume create {name} --cell CELL"),
+                format!("capstan volume create {name} --node NODE"),
             ),
             None => continue,
             Some((VolumeState::Removing, cell)) => (
@@ -208,7 +208,7 @@ fn existing_volumes(project: &Project, survey: &Survey, findings: &Findings) -> 
             Some((VolumeState::Lost, cell)) => (
                 format!("was lost with {cell}"),
                 format!(
-                    "capstan volume move {name} --cell CELL, if CELL has the data; otherwise add --empty, and restore a backup"
+                    "capstan volume move {name} --node NODE, if NODE has the data; otherwise add --empty, and restore a backup"
                 ),
             ),
             Some((_, cell)) => {

@@ -332,7 +332,7 @@ impl Files {
         }
         self.take_lines(stream, |cut, take| {
             cut.finish(&mut *take);
-            take(&format!("[{bytes} bytes of output are missing: the disk of the cell was too slow]"));
+            take(&format!("[{bytes} bytes of output are missing: the disk of the node was too slow]"));
         });
     }
 
@@ -435,7 +435,7 @@ mod tests {
         drop(feed);
         recorder.queue.waiting().closed = true;
         Files::default().write_all(&recorder.queue);
-        let missing = "[22 bytes of output are missing: the disk of the cell was too slow]";
+        let missing = "[22 bytes of output are missing: the disk of the node was too slow]";
         assert_eq!(texts(directory.path()), ["before", missing]);
     }
 }

@@ -52,7 +52,7 @@ pub struct Download {
     pub from: String,
     /// A directory in the instance.
     pub to: String,
-    /// The key under which the cell keeps the archive for later downloads. If it is empty, the cell keeps
+    /// The key under which the node keeps the archive for later downloads. If it is empty, the node keeps
     /// nothing.
     pub cache_key: String,
     /// Names the source of the output.
@@ -103,7 +103,7 @@ pub struct Run {
     /// Environment variables, in addition to those of the instance.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
     pub env: Vec<EnvironmentVariable>,
-    /// The resource limits of the process. Without them, those of the cell apply.
+    /// The resource limits of the process. Without them, those of the node apply.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resource_limits: Option<ResourceLimits>,
     /// The user who owns the process.
@@ -118,7 +118,7 @@ pub struct Run {
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ResourceLimits {
-    /// The most open files. Without this field, the cell's own limit applies.
+    /// The most open files. Without this field, the node's own limit applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub nofile: Option<u64>,
 }

@@ -56,7 +56,7 @@ pub struct Container {
     pub stdin: bool,
 }
 
-/// A resource limit. -1 is unlimited. The cell lowers a value that is above its own limit.
+/// A resource limit. -1 is unlimited. The node lowers a value that is above its own limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -67,7 +67,7 @@ pub struct Ulimit {
     pub hard: i64,
 }
 
-/// Membership in a network. Its containers reach each other by name, on any TCP port and across cells.
+/// Membership in a network. Its containers reach each other by name, on any port and across nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
@@ -79,15 +79,15 @@ pub struct Network {
     pub names: Vec<String>,
 }
 
-/// A directory of the cell that outlives the instance: exactly one of `name` and `host`.
+/// A directory of the node that outlives the instance: exactly one of `name` and `host`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct Mount {
-    /// The name of a volume. It pins the LRP or task to the volume's cell.
+    /// The name of a volume. It pins the LRP or task to the volume's node.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// A path of the cell, at or below one in its setting `cell.folders`.
+    /// A path of the node, at or below one in its setting `cell.folders`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub host: String,
     /// An absolute path in the container. For a host process, a symlink relative to its working directory.
@@ -97,7 +97,7 @@ pub struct Mount {
     pub read_only: bool,
 }
 
-/// A file that the cell writes before each start. At or below the path of a volume it is copied into the
+/// A file that the node writes before each start. At or below the path of a volume it is copied into the
 /// volume, unless the volume already got this content.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]

@@ -37,7 +37,7 @@ pub struct Extras {
     /// Further entries of `/etc/hosts`: IP addresses or `host-gateway`, by host name.
     #[serde(skip_serializing_if = "is_default")]
     pub extra_hosts: BTreeMap<String, Vec<String>>,
-    /// The DNS servers for names outside the cluster. The default is those of the cell.
+    /// The DNS servers for names outside the cluster. The default is those of the node.
     #[serde(skip_serializing_if = "is_default")]
     pub dns: Vec<IpAddr>,
     /// The search domains in `/etc/resolv.conf`.
@@ -53,7 +53,7 @@ pub struct Extras {
     /// instances.
     #[serde(skip_serializing_if = "is_default")]
     pub endpoint_mode: String,
-    /// Selects Docker's behaviour: the cell sets no `PORT`, restarts wait only seconds, each `VOLUME` of the image
+    /// Selects Docker's behaviour: the node sets no `PORT`, restarts wait only seconds, each `VOLUME` of the image
     /// keeps its data, and an update stops the writer of a host path first.
     #[serde(skip_serializing_if = "is_default")]
     pub like_docker: bool,
@@ -76,7 +76,7 @@ pub struct Extras {
     /// The most processes and threads of each user in the container; 0 is unlimited.
     #[serde(skip_serializing_if = "is_default")]
     pub pids_limit: u32,
-    /// Devices of the cell, by path in the container. The setting `cell.devices` must list them.
+    /// Devices of the node, by path in the container. The setting `cell.devices` must list them.
     #[serde(skip_serializing_if = "is_default")]
     pub devices: BTreeMap<String, String>,
     /// Further groups of the container's processes, by name or id.

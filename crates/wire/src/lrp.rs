@@ -23,7 +23,7 @@ pub struct DesiredLrpCreate {
     pub process_guid: String,
     /// The domain that the LRP belongs to.
     pub domain: String,
-    /// The URL of the root file system: `preloaded:NAME`, or another scheme that a cell offers.
+    /// The URL of the root file system: `preloaded:NAME`, or another scheme that a node offers.
     pub rootfs: String,
     /// The desired number of instances.
     pub instances: i64,
@@ -78,33 +78,33 @@ pub struct DesiredLrpCreate {
     /// The network that the container joins.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub network: Option<Network>,
-    /// Directories of the cell that keep their content.
+    /// Directories of the node that keep their content.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
     pub volumes: Vec<Mount>,
-    /// Files that the cell writes before each start.
+    /// Files that the node writes before each start.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
     pub files: Vec<File>,
-    /// The only machine that may run it: its name or id. Responses have its cell id.
+    /// Diego's name for `node`. Responses have this field, with an id such as `cell-2`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub cell: String,
-    /// The labels that a cell must have, such as `{role: db}`. A list means any of its values.
+    /// The labels that a node must have, such as `{role: db}`. A list means any of its values.
     #[serde(
         rename = "where",
         skip_serializing_if = "Selector::is_empty",
         deserialize_with = "null_is_empty"
     )]
     pub selector: Selector,
-    /// Fixed ports of the cell, each `[ADDRESS:]HOST_PORT:PORT[/udp]`.
+    /// Fixed ports of the node, each `[ADDRESS:]HOST_PORT:PORT[/udp]`.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
     pub publish: Vec<String>,
     /// `always`, the default, restarts an instance after any exit. With `on-failure`, exit code 0 leaves it
     /// idle.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub restart: String,
-    /// The most instances on one cell.
+    /// The long form of `per_node`, which responses have.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub per_cell: Option<u32>,
-    /// Runs one instance on each cell with these labels; `{}` selects all cells. The cluster then sets
+    /// Runs one instance on each node with these labels; `{}` selects all nodes. The cluster then sets
     /// `instances`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub everywhere: Option<Selector>,

@@ -27,7 +27,7 @@ pub struct OwnMembers {
     /// The desired number of instances. Without it, an LRP keeps its number, and a new one gets 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub instances: Option<i64>,
-    /// The health check that the cell itself makes. It replaces `monitor`.
+    /// The health check that the node itself makes. It replaces `monitor`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,
     /// How instances stop.
@@ -41,7 +41,7 @@ pub struct OwnMembers {
     pub label: Option<String>,
 }
 
-/// A health check that the cell itself makes: exactly one of `http`, `tcp` and `command`.
+/// A health check that the node itself makes: exactly one of `http`, `tcp` and `command`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(default)]

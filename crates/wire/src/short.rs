@@ -1,4 +1,4 @@
-//! The short forms of manifests: `name`, `image`, `run`, `user`, and `env` as a map.
+//! The short forms of manifests: `name`, `image`, `run`, `user`, `node`, `per_node`, and `env` as a map.
 //!
 //! A reader takes [`ShortForms`] and the long form from the same object, and then expands the first into the
 //! second. So both report mistakes at their positions in the user's text, and `routes` stays as it was sent.
@@ -39,6 +39,10 @@ pub struct ShortForms {
     /// Environment variables of every process: a map, or a list of names and values. Numbers and booleans become
     /// strings as they are written.
     pub env: EnvMap,
+    /// The only node that may run it: its name or id. It is stored as `cell`.
+    pub node: Option<String>,
+    /// The most instances of an LRP on one node. It is stored as `per_cell`.
+    pub per_node: Option<u32>,
 }
 
 /// A command as people write it.
@@ -71,6 +75,7 @@ struct LongForm<'a> {
     guid: &'a mut String,
     domain: &'a mut String,
     rootfs: &'a mut String,
+    cell: &'a mut String,
     env: &'a mut Vec<EnvironmentVariable>,
     container: &'a mut Option<Container>,
     action: &'a mut Option<Action>,
@@ -85,8 +90,24 @@ impl ShortForms {
     /// # Errors
     /// A short field is invalid, or contradicts a long one.
     pub fn expand_lrp(self, lrp: &mut DesiredLrpCreate) -> Result<(), InvalidShortForm> {
-        let DesiredLrpCreate { process_guid, domain, rootfs, env, container, action, setup, monitor, .. } =
-            lrp;
+        if let Some(per_node) = self.per_node {
+            if lrp.per_cell.is_some() {
+                return Err(both("per_node", "per_cell"));
+            }
+            lrp.per_cell = Some(per_node);
+        }
+        let DesiredLrpCreate {
+            process_guid,
+            domain,
+            rootfs,
+            cell,
+            env,
+            container,
+            action,
+            setup,
+            monitor,
+            ..
+        } = lrp;
         let needs_action = setup.is_some();
         let guid_field = "process_guid";
         let other_actions = setup.iter_mut().chain(monitor).collect();
@@ -95,6 +116,7 @@ impl ShortForms {
             guid: process_guid,
             domain,
             rootfs,
+            cell,
             env,
             container,
             action,
@@ -108,8 +130,11 @@ impl ShortForms {
     /// # Errors
     /// As [`Self::expand_lrp`].
     pub fn expand_task(self, task: &mut TaskCreate) -> Result<(), InvalidShortForm> {
+        if self.per_node.is_some() {
+            return Err(invalid("per_node", "a task runs once, so it has no per_node; remove it".to_owned()));
+        }
         let needs_action = !task.result_file.is_empty();
-        let TaskCreate { task_guid: guid, domain, rootfs, env, container, action, .. } = task;
+        let TaskCreate { task_guid: guid, domain, rootfs, cell, env, container, action, .. } = task;
         let guid_field = "task_guid";
         let other_actions = Vec::new();
         self.expand(LongForm {
@@ -117,6 +142,7 @@ impl ShortForms {
             guid,
             domain,
             rootfs,
+            cell,
             env,
             container,
             action,
@@ -126,7 +152,13 @@ impl ShortForms {
     }
 
     fn expand(self, long: LongForm<'_>) -> Result<(), InvalidShortForm> {
-        let Self { name, image, run, user, env } = self;
+        let Self { name, image, run, user, env, node, per_node: _ } = self;
+        if let Some(node) = node {
+            if !long.cell.is_empty() {
+                return Err(both("node", "cell"));
+            }
+            *long.cell = node;
+        }
         if let Some(name) = name {
             if !long.guid.is_empty() && *long.guid != name {
                 return Err(both("name", long.guid_field));

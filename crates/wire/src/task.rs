@@ -40,7 +40,7 @@ pub struct TaskCreate {
     pub result_file: String,
     /// Unique among the tasks of all domains.
     pub task_guid: String,
-    /// The URL of the root file system: `preloaded:NAME`, or another scheme that a cell offers.
+    /// The URL of the root file system: `preloaded:NAME`, or another scheme that a node offers.
     pub rootfs: String,
     /// Diego's flag for containers without a user namespace. It has no effect.
     pub privileged: bool,
@@ -62,16 +62,16 @@ pub struct TaskCreate {
     /// The network that the container joins.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub network: Option<Network>,
-    /// Directories of the cell that keep their content.
+    /// Directories of the node that keep their content.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
     pub volumes: Vec<Mount>,
-    /// Files that the cell writes before each start.
+    /// Files that the node writes before each start.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
     pub files: Vec<File>,
-    /// The only machine that may run it: its name or id. Responses have its cell id.
+    /// Diego's name for `node`. Responses have this field, with an id such as `cell-2`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub cell: String,
-    /// The labels that a cell must have, such as `{role: db}`. A list means any of its values.
+    /// The labels that a node must have, such as `{role: db}`. A list means any of its values.
     #[serde(
         rename = "where",
         skip_serializing_if = "Selector::is_empty",

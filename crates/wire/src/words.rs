@@ -22,14 +22,14 @@ pub const EXIT_LINE: &str = "Exit status ";
 pub const HOST_PATH_WARNING: &str = "warning: the host path";
 
 /// The next step when an instance finds no cell beside its old copy.
-pub const MORE_ROOM: &str = "set order: stop-first under update, which needs no extra room, or add a cell";
+pub const MORE_ROOM: &str = "set order: stop-first under update, which needs no extra room, or add a node";
 /// The same for an instance without an old copy.
-pub const ROOM: &str = "capstan cell ls shows the room of the cells";
+pub const ROOM: &str = "capstan cell ls shows the room of the nodes";
 /// The same if no cell has the labels.
 pub const LABELS: &str = "capstan node ls shows the labels of the machines";
 /// The same for a system LRP.
 pub const AWAITS_MACHINE: &str =
-    "capstan node ls shows the labels of the machines; an instance starts as soon as a cell matches";
+    "capstan node ls shows the labels of the machines; an instance starts as soon as a node matches";
 /// The next step after a wait for the end of processes has failed.
 pub const AFTER_UNCONFIRMED_STOP: &str =
     "capstan node ls shows the state of the node; the stop continues, so do not reboot the machine yet";
@@ -189,7 +189,7 @@ pub fn pull(pull: &ImagePull) -> String {
         .image
         .parse()
         .map_or_else(|_| pull.image.clone(), |image: Image| image.without_digest().to_string());
-    let error = pull.error.as_ref().map(|error| format!("; the cell retries after an error: {error}"));
+    let error = pull.error.as_ref().map(|error| format!("; the node retries after an error: {error}"));
     format!("waits for the pull of {image}{}", error.unwrap_or_default())
 }
 

@@ -272,7 +272,7 @@ pub struct CellSettings {
     /// Run container images, which needs the package capstan-containers
     #[arg(id = "cell.images", long, value_name = "BOOL", action = Set, default_value_t = false)]
     pub images: bool,
-    /// Size of all images above which the cell deletes the least recently used layers
+    /// Size of all images above which the node deletes the least recently used layers
     #[arg(id = "cell.images_max", long, value_name = "SIZE", default_value_t = ByteSize::gib(20))]
     pub images_max: ByteSize,
     /// Registries that use plain HTTP or have no valid certificate; those on loopback always may
@@ -284,7 +284,7 @@ pub struct CellSettings {
     /// Allow containers to call link-local addresses, such as the metadata service of a cloud
     #[arg(id = "cell.link_local", long, value_name = "BOOL", action = Set, default_value_t = false)]
     pub link_local: bool,
-    /// Let slirp4netns carry the outgoing calls of new containers, as before 0.6; the cell then takes no work with egress rules
+    /// Let slirp4netns carry the outgoing calls of new containers, as before 0.6; the node then takes no work with egress rules
     #[arg(id = "cell.slirp4netns", long, value_name = "BOOL", action = Set, default_value_t = false)]
     pub slirp4netns: bool,
     /// Private addresses for containers [default: 172.17.0.0/16, or another range if the machine has a route there]

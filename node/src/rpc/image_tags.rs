@@ -104,7 +104,7 @@ impl TagResolver {
         }
         // Otherwise the bare tag would be stored, and an unchanged manifest would restart its instances.
         if matches!(error, ResolveError::NoCell) && self.awaits_cell() {
-            error = ResolveError::Unreachable("no cell that runs images is reachable".to_owned());
+            error = ResolveError::Unreachable("no node that runs images is reachable".to_owned());
         }
         Err(error)
     }

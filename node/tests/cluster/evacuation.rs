@@ -44,11 +44,11 @@ next: make room (capstan lrp explain {GUID} lists the missing resources), or cap
     assert_eq!(ran.code, 5);
     let drained = user.run(&["node", "drain", &node.to_string(), "--wait", "--wait-max", "3s"]).await;
     assert_eq!(drained.code, 5);
-    assert!(drained.err.contains(&format!("no other cell takes {GUID}/0")), "{}", drained.err);
+    assert!(drained.err.contains(&format!("no other node takes {GUID}/0")), "{}", drained.err);
     let shown = user.done(&["cell", "show", &cell]).await;
-    assert!(shown.contains("no other cell: insufficient resources: memory\n"), "{shown}");
+    assert!(shown.contains("no other node: insufficient resources: memory\n"), "{shown}");
     let explained = user.done(&["lrp", "explain", GUID]).await;
-    let still = format!("index 0 still runs on {name} in zone default, until another cell runs it");
+    let still = format!("index 0 still runs on {name} in zone default, until another node runs it");
     assert!(explained.lines().any(|line| line.starts_with(&still)), "{explained}");
 
     let now = actual(&mut cluster).await;

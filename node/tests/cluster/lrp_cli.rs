@@ -129,7 +129,7 @@ async fn events_show_the_changes_of_an_lrp_in_order() {
     let ports = format!("8080→{}", instance.ports[0].host_port);
     let expected = [
         ("desired_lrp_created", "some-app was created with 1 instance".to_owned()),
-        ("actual_lrp_created", "some-app/0 waits for a cell".to_owned()),
+        ("actual_lrp_created", "some-app/0 waits for a node".to_owned()),
         ("actual_lrp_changed", format!("some-app/0 starts on {cell}")),
         ("actual_lrp_changed", format!("some-app/0 runs on {cell} at 127.0.0.1 {ports}")),
         ("desired_lrp_removed", "some-app was deleted".to_owned()),
@@ -159,15 +159,15 @@ async fn explain_names_the_reason_if_an_lrp_does_not_run() {
     body["memory_mb"] = json!(1 << 30);
     let ran = user.run(&["lrp", "desire", &manifest(&cluster, &body), "--wait-max", "5s"]).await;
     assert_eq!(ran.code, 5, "{}", ran.err);
-    assert!(ran.err.contains("index 0 finds no cell: insufficient resources: memory\n"), "{}", ran.err);
+    assert!(ran.err.contains("index 0 finds no node: insufficient resources: memory\n"), "{}", ran.err);
     assert!(ran.err.ends_with("next: capstan lrp explain some-app\n"), "{}", ran.err);
     let explained = user.done(&["lrp", "explain", GUID]).await;
     let name = cluster.node(1).client().machine("3").await.unwrap().name;
     let expected = [
         "some-app has 1 desired instance with 1073741824 MiB of memory, from preloaded:host\n",
-        "\nindex 0 found no cell ",
-        ": insufficient resources: memory; the next try follows when a cell joins or has more room, at the latest after 30 s\n",
-        "\nOne more instance would find no cell: insufficient resources: memory.\n",
+        "\nindex 0 found no node ",
+        ": insufficient resources: memory; the next try follows when a node joins or has more room, at the latest after 30 s\n",
+        "\nOne more instance would find no node: insufficient resources: memory.\n",
         "  default        0        0  has too little memory\n",
         &format!("\n{name} "),
     ];

@@ -154,7 +154,7 @@ async fn an_instance_that_cannot_run_shows_the_reason() {
             "unplaced": unplaced, "problem": reason, "problem_index": 0,
         }])
     };
-    let expected = problem([0, 1], "index 0 has no cell: insufficient resources: memory");
+    let expected = problem([0, 1], "index 0 has no node: insufficient resources: memory");
     assert_eq!(call(&mut cluster, "GET", path, &Value::Null, 200).await, expected);
     call(&mut cluster, "DELETE", &format!("/v1/desired_lrps/{GUID}"), &Value::Null, 204).await;
 

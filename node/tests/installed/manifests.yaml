@@ -18,12 +18,12 @@ stop: {within: 1s}
 #$ prints "^$([[ $KIND == host ]] && echo capstan-work || echo app)$" capstan exec "$ID" -- id -un
 
 --- # overlap
-cell: $MACHINE
+node: $MACHINE
 run: until [ -e data/second ]; do sleep 0.1; done; echo "saw the next one"; exec sleep 600
 volumes: [{name: $ID, path: $TOPdata}]
 overlap: true
 stop: {within: 1s}
-#$ capstan volume create "$ID" --cell "$MACHINE"
+#$ capstan volume create "$ID" --node "$MACHINE"
 #$ apply
 #$ apply --set 'run=touch data/second; exec sleep 600' --set update.healthy_for=5s
 #$ prints 'saw the next one' capstan lrp logs "$ID" --version 1
@@ -95,7 +95,7 @@ stop: {after: 0s, within: 1s}
 
 --- # resources
 run: exec sleep 600
-per_cell: 1
+per_node: 1
 memory_mb: 64
 disk_mb: 32
 cpu_weight: 50
@@ -107,9 +107,10 @@ stop: {within: 1s}
 #$   prints 'memory would not be limited.*lacks the controller' capstan lrp explain "$ID"
 #$ fi
 #$ prints '64 MiB of memory and 32 MiB of disk' capstan lrp explain "$ID"
-#$ prints 'would find no cell.*per_cell' capstan lrp explain "$ID"
+#$ prints 'would find no node.*per_cell' capstan lrp explain "$ID"
 
 --- # idle
+per_cell: 1
 run: echo done
 restart: on-failure
 #$ apply

@@ -24,6 +24,6 @@ pub enum ResolveError {
     /// The registry or the cells do not respond. Another attempt may succeed.
     #[error("{0}")]
     Unreachable(String),
-    #[error("no live cell runs images")]
+    #[error("no live node runs images")]
     NoCell,
 }

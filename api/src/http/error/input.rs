@@ -101,7 +101,7 @@ pub(crate) enum InputError {
         guid: String,
     },
     /// Registries do not tell a missing image from a missing login.
-    #[error("cannot find the image {image}: {reason}; check its name, its tag and the login of the cells")]
+    #[error("cannot find the image {image}: {reason}; check its name, its tag and the login of the nodes")]
     NoSuchImage { image: String, reason: String },
     #[error("cannot read the digest of the image {image}: {reason}; try again, or name it as IMAGE@sha256:…")]
     RegistryUnreachable { image: String, reason: String },

@@ -229,7 +229,7 @@ pub enum SecretError {
 pub enum ExecError {
     #[error("there is no such session: it was closed or idle, its node restarted, or another token owns it")]
     NoSession,
-    #[error("the cell already has {count_max} exec sessions: end one of them")]
+    #[error("the node already has {count_max} exec sessions: end one of them")]
     TooMany { count_max: u32 },
     #[error("the session is at offset {expected}, not at {given}")]
     Offset { given: u64, expected: u64 },

@@ -98,7 +98,7 @@ fn late(_: Elapsed) -> ResolveError {
 fn failure(image: String, error: ResolveError) -> InputError {
     match error {
         ResolveError::NoCell => {
-            InputError::RegistryUnreachable { image, reason: "no cell runs images now".to_owned() }
+            InputError::RegistryUnreachable { image, reason: "no node runs images now".to_owned() }
         }
         ResolveError::Refused(reason) => InputError::NoSuchImage { image, reason },
         ResolveError::Unreachable(reason) => InputError::RegistryUnreachable { image, reason },

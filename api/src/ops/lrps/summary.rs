@@ -58,9 +58,9 @@ pub(crate) fn problem(state: &State, key: &ActualKey, actual: &ActualRecord) -> 
     let index = key.index;
     let state = match &actual.phase {
         InstancePhase::Unclaimed { placement_error } if !placement_error.is_empty() => {
-            return format!("index {index} has no cell: {placement_error}");
+            return format!("index {index} has no node: {placement_error}");
         }
-        InstancePhase::Unclaimed { .. } => format!("index {index} waits for a cell"),
+        InstancePhase::Unclaimed { .. } => format!("index {index} waits for a node"),
         InstancePhase::Claimed { instance, stopping: Some(_) } => {
             format!("index {index} is stopping on {}", state.names().cell(instance.cell.node))
         }

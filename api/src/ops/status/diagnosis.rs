@@ -59,7 +59,7 @@ pub(crate) fn of(api: &Context, state: &State) -> Diagnosis {
             unplaced.iter().map(|record| (&record.key.guid, placement_error(&record.actual.phase))),
         ),
         imageless_instances: counted(
-            imageless.iter().map(|record| (&record.key.guid, "no cell runs images")),
+            imageless.iter().map(|record| (&record.key.guid, "no node runs images")),
         ),
         stranded_lrps: counted(volumes::stranded_lrps(state).into_iter()),
         lost_volumes: counted(

@@ -43,7 +43,7 @@ pub(crate) struct RestoreChoice {
     #[arg(long = "as", value_name = "NAME")]
     copy: Option<String>,
     /// Name or id of the machine for lost and new volumes [default: the one with the most free memory]
-    #[arg(long, visible_alias = "node", value_name = "NODE")]
+    #[arg(long = "node", visible_alias = "cell", value_name = "NODE")]
     cell: Option<String>,
     #[command(flatten)]
     patience: WaitOptions,
@@ -192,7 +192,7 @@ async fn check_still_lost(client: &Client, console: &mut Console) -> Result<(), 
     let text =
         format!("some services stay down, because these lost volumes get no backups: {}", names(&needed));
     let next = format!(
-        "capstan backup restore volume/{first}, if it has an older one; or capstan volume move {first} --cell NODE --empty"
+        "capstan backup restore volume/{first}, if it has an older one; or capstan volume move {first} --node NODE --empty"
     );
     Err(Failure::new(Exit::Refused, text, next))
 }

@@ -24,7 +24,7 @@ pub struct Evacuate {
     /// Name or id of the machine
     #[arg(value_name = "NODE")]
     id: String,
-    /// Wait until the cell is empty, and report instances that no other cell takes
+    /// Wait until the node is empty, and report instances that no other node takes
     #[arg(short, long)]
     wait: bool,
     /// Time limit of --wait
@@ -58,7 +58,7 @@ pub(super) async fn run(
         Output::Table => console.line(format!("evacuating {name}"))?,
     }
     let undrain = format!("capstan node undrain {node} to let it take work again");
-    let wait = format!("capstan cell evacuate {name} --wait to see instances that no other cell takes");
+    let wait = format!("capstan cell evacuate {name} --wait to see instances that no other node takes");
     let next = if evacuate.wait { undrain } else { format!("{wait}, or {undrain}") };
     options.output.suggest(&next, console)
 }

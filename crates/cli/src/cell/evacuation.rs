@@ -51,7 +51,7 @@ impl<'a> Evacuation<'a> {
             let HostedInstance { process_guid, index, replacement_error, .. } = instance;
             if self.reported.insert((process_guid.clone(), *index, replacement_error.clone())) {
                 let line = format!(
-                    "{process_guid}/{index} stays, since no other cell takes it: {replacement_error}"
+                    "{process_guid}/{index} stays, since no other node takes it: {replacement_error}"
                 );
                 console.note(&escape::line(&line))?;
             }
@@ -71,7 +71,7 @@ impl<'a> Evacuation<'a> {
             return Failure::new(Exit::Unknown, format!("{message}; the evacuation continues"), next);
         }
         let message = format!(
-            "{message}; no other cell takes {}; no instance is stopped, and the evacuation continues",
+            "{message}; no other node takes {}; no instance is stopped, and the evacuation continues",
             escape::line(&named(&self.without_cell))
         );
         let guid = &self.without_cell[0].process_guid;
@@ -87,11 +87,11 @@ impl<'a> Evacuation<'a> {
 pub(crate) fn note_pinned(drain: &NodeDrain, console: &mut Console) -> Result<(), Failure> {
     for volume in &drain.left_volumes {
         let line =
-            format!("warning: the volume {volume} stays here, so its instance starts empty on another cell");
+            format!("warning: the volume {volume} stays here, so its instance starts empty on another node");
         console.note(&escape::line(&line))?;
     }
     for guid in &drain.pinned {
-        let line = format!("{guid} stays, because it is pinned to the cell; it stops if the machine does");
+        let line = format!("{guid} stays, because it is pinned to the node; it stops if the machine does");
         console.note(&escape::line(&line))?;
     }
     Ok(())

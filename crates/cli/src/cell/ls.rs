@@ -25,7 +25,7 @@ pub(super) async fn run(
     }
     let cells = client.cells_of(&query).await?;
     let now = (console.now)();
-    options.output.print_list(&cells, |cells| table(cells, now), "no cells", console)
+    options.output.print_list(&cells, |cells| table(cells, now), "no nodes", console)
 }
 
 fn table(cells: &[CellStatus], now: UtcTime) -> Table {

@@ -23,9 +23,9 @@ use crate::{
 
 #[derive(Debug, clap::Subcommand)]
 pub enum CellCommand {
-    /// List cells with the resources in use
+    /// List nodes with the resources in use
     Ls(MachineFilter),
-    /// Show a cell with its instances and tasks
+    /// Show a node with its instances and tasks
     Show(show::Show),
     /// Drain a cell's node: each instance keeps running until another cell runs a new one
     Evacuate(evacuate::Evacuate),
@@ -45,7 +45,7 @@ pub(crate) async fn run(
 
 fn about_cell(error: CallError) -> Failure {
     let missing = error.is_not_found();
-    Failure::from(error).suggesting_if(missing, "capstan cell ls lists the cells")
+    Failure::from(error).suggesting_if(missing, "capstan cell ls lists the nodes")
 }
 
 fn shade_of(state: CellState) -> Shade {

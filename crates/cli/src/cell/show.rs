@@ -90,7 +90,7 @@ fn instances(hosted: &[HostedInstance], now: UtcTime) -> Table {
     for instance in hosted {
         let state = match instance.state {
             _ if instance.stopping => "stopping",
-            _ if instance.evacuating => "runs until another cell runs it",
+            _ if instance.evacuating => "runs until another node runs it",
             ActualLrpState::Claimed => "starting",
             ActualLrpState::Running => "runs",
             ActualLrpState::Unclaimed | ActualLrpState::Crashed | ActualLrpState::Invalid => "unknown",
@@ -112,8 +112,8 @@ fn instances(hosted: &[HostedInstance], now: UtcTime) -> Table {
 /// The reason why an instance does not leave.
 fn why(instance: &HostedInstance) -> String {
     match &*instance.replacement_error {
-        _ if instance.pinned => "pinned to this cell".to_owned(),
+        _ if instance.pinned => "pinned to this node".to_owned(),
         "" => String::new(),
-        error => format!("no other cell: {error}"),
+        error => format!("no other node: {error}"),
     }
 }

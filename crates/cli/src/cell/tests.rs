@@ -84,7 +84,7 @@ web       1  runs   3 min ago  -          -
     assert_eq!(ran.out, expected);
     let ran = run(&node, &["cell", "show", "cell-9"]).await;
     assert_eq!(ran.exit, Exit::NotFound);
-    assert!(ran.err.ends_with("next: capstan cell ls lists the cells\n"), "{}", ran.err);
+    assert!(ran.err.ends_with("next: capstan cell ls lists the nodes\n"), "{}", ran.err);
 }
 
 #[tokio::test]

@@ -140,7 +140,7 @@ pub(super) async fn run(
                 Ok(None) if logs.follow => console.note(&format!("{service} has ended"))?,
                 Ok(None) => {}
                 Err(error) if error.is_not_found() && error.code() != Some("no_such_route") => {
-                    console.note(&format!("{service} has no output on any cell"))?;
+                    console.note(&format!("{service} has no output on any node"))?;
                 }
                 // One unreachable cell does not hide the output of the others.
                 Err(error) => {

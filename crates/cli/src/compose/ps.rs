@@ -289,7 +289,7 @@ fn of_run(service: String, guid: String, run: ComposeTask, has_ended: bool) -> S
     let (state, shade) = match run.failure {
         Some(reason) => (format!("failed: {reason}"), Shade::Bad),
         None if has_ended => ("exited 0".to_owned(), Shade::Plain),
-        None if run.cell_id.is_empty() => ("waits for a cell".to_owned(), Shade::Busy),
+        None if run.cell_id.is_empty() => ("waits for a node".to_owned(), Shade::Busy),
         None => ("running".to_owned(), Shade::Busy),
     };
     let cells = [run.cell_id].into_iter().filter(|cell| !cell.is_empty()).collect();

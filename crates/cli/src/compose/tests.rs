@@ -83,7 +83,7 @@ volumes: {data: }
     let outline: Vec<_> =
         ran.out.lines().filter(|line| line.starts_with(['#', '-']) || line.starts_with("name:")).collect();
     let task = "# a task, for capstan task create";
-    let volume = "# capstan volume create shop-data --cell CELL";
+    let volume = "# capstan volume create shop-data --node NODE";
     assert_eq!(
         outline,
         [volume, "---", "name: shop-db", "---", task, "name: shop-migrate", "---", "name: shop-web"]

@@ -207,12 +207,12 @@ impl ProxyOptions {
         if cells.is_empty() {
             Err(Failure::new(
                 Exit::Refused,
-                format!("no cell has {selector}"),
+                format!("no node has {selector}"),
                 "choose machines with --where",
             ))
         } else if names.is_empty() {
             let next = "install the package capstan-containers, or name an installed Traefik with --program";
-            Err(Failure::new(Exit::Refused, format!("no cell with {selector} runs images"), next))
+            Err(Failure::new(Exit::Refused, format!("no node with {selector} runs images"), next))
         } else if self.selector.is_none() && names.len() < cells.len() {
             Ok(with("name", names))
         } else {

@@ -134,7 +134,7 @@ pub(crate) fn check_room(plan: &LrpPlan) -> Result<(), Failure> {
     };
     let guid = &plan.process_guid;
     let error = &plan.placement_error;
-    Err(Failure::new(Exit::Refused, format!("{guid}/{index} finds no cell{place}: {error}"), next))
+    Err(Failure::new(Exit::Refused, format!("{guid}/{index} finds no node{place}: {error}"), next))
 }
 
 pub(crate) async fn show_plan(plan: &LrpPlan, client: &Client, console: &mut Console) -> Result<(), Failure> {
@@ -211,10 +211,10 @@ async fn room(plan: &LrpPlan, client: &Client) -> String {
             CellNames::replace(client, &mut cells).await;
             format!(", on {}", cells.join(", "))
         }
-        count => format!(", on {count} cells"),
+        count => format!(", on {count} nodes"),
     };
     match plan.more_memory_mb {
-        0 => format!("every copy finds a cell{cells}"),
-        more => format!("every copy finds a cell; {more} MiB more are needed during the update{cells}"),
+        0 => format!("every copy finds a node{cells}"),
+        more => format!("every copy finds a node; {more} MiB more are needed during the update{cells}"),
     }
 }

@@ -64,7 +64,7 @@ pub(super) fn note_misspelt_routes(
 /// Names the fields that the cells do not enforce.
 pub(super) fn note_not_enforced(members: &[String], console: &mut Console) -> Result<(), Failure> {
     if !members.is_empty() {
-        console.note(&format!("stored, but not enforced by the cells: {}", members.join(", ")))?;
+        console.note(&format!("stored, but not enforced by the nodes: {}", members.join(", ")))?;
     }
     if members.iter().any(|field| ["disk_mb", "egress_rules"].contains(&&**field)) {
         console.note("the setting diego_fields enforces disk_mb, and the egress_rules of containers")?;

@@ -64,7 +64,7 @@ async fn advise_on_volumes(
         volumes.iter().filter(|it| it.state == VolumeState::Lost).map(|it| &*it.name).collect();
     let next = if !lost.is_empty() {
         format!(
-            "capstan volume move {} --cell CELL, if CELL has the data; otherwise add --empty, and restore a backup",
+            "capstan volume move {} --node NODE, if NODE has the data; otherwise add --empty, and restore a backup",
             lost.join(" ")
         )
     } else if let Some(node) = volumes.first().and_then(|volume| parse_cell_id(&volume.cell))
@@ -103,7 +103,7 @@ fn show(explanation: &LrpExplanation, console: &mut Console) -> Result<(), Failu
             console.line(table(one_more).render(console))?;
         }
         if one_more.more_cells > 0 {
-            console.line(format!("{} more cells fit no better.", one_more.more_cells))?;
+            console.line(format!("{} more nodes fit no better.", one_more.more_cells))?;
         }
         for line in words::isolation(&one_more.cells) {
             console.line(escape::line(&line))?;

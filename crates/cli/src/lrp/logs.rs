@@ -36,11 +36,11 @@ pub struct Logs {
     /// [default: 0]
     #[arg(short, long)]
     index: Option<u32>,
-    /// Follow the output until ctrl-C, or until the index is gone or runs on another cell; with --all, until the
+    /// Follow the output until ctrl-C, or until the index is gone or runs on another node; with --all, until the
     /// LRP is gone
     #[arg(short, long)]
     follow: bool,
-    /// Only lines that match this regular expression; the cells search, and --tail counts matches
+    /// Only lines that match this regular expression; the nodes search, and --tail counts matches
     #[arg(long, value_name = "PATTERN", allow_hyphen_values = true)]
     grep: Option<String>,
     /// Only lines written after this time: a day or a time in UTC ('2026-11-20 14:00'), yesterday, or an age
@@ -129,7 +129,7 @@ pub(super) async fn run(logs: &Logs, options: &CallOptions, console: &mut Consol
     }
     if logs.follow {
         let next = last.map_or_else(|| format!("capstan lrp show {guid}"), |last| resume(logs, index, last));
-        console.note(&format!("{guid}/{index} is gone, or runs on another cell now\nnext: {next}"))?;
+        console.note(&format!("{guid}/{index} is gone, or runs on another node now\nnext: {next}"))?;
     }
     Ok(())
 }

@@ -25,7 +25,7 @@ pub struct Ls {
     /// Only LRPs of this domain
     #[arg(long)]
     domain: Option<String>,
-    /// Only LRPs with instances that crash, find no cell, or take long to start; with the reason
+    /// Only LRPs with instances that crash, find no node, or take long to start; with the reason
     #[arg(long)]
     problems: bool,
 }
@@ -110,7 +110,7 @@ fn table_of_problems(summaries: &[LrpSummary]) -> Table {
 }
 
 fn trouble(crashed: u32, unplaced: u32) -> Option<String> {
-    let parts = [(crashed, "crashed"), (unplaced, "without a cell")];
+    let parts = [(crashed, "crashed"), (unplaced, "without a node")];
     let problems: Vec<String> = parts
         .into_iter()
         .filter(|(count, _)| *count > 0)

@@ -90,9 +90,9 @@ impl GivenLrp {
             (_, Some("lrp_kind_changed")) => {
                 "keep everywhere as it is, or remove the LRP with capstan lrp rm"
             }
-            (_, Some("no_such_image")) => "correct the image, or give the cells a login for its registry",
+            (_, Some("no_such_image")) => "correct the image, or give the nodes a login for its registry",
             (_, Some("no_such_volume")) => {
-                "capstan volume create NAME --cell CELL, or correct its name; capstan volume ls lists the volumes"
+                "capstan volume create NAME --node NODE, or correct its name; capstan volume ls lists the volumes"
             }
             _ => return about_update(error, self.guid()),
         };

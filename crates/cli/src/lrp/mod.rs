@@ -64,9 +64,9 @@ pub enum LrpCommand {
     Logs(logs::Logs),
     /// Follow the events of LRPs
     Events(events::Events),
-    /// Explain where the instances of an LRP are, or why they have no cell
+    /// Explain where the instances of an LRP are, or why they have no node
     Explain(explain::Explain),
-    /// Spread instances over the cells again without downtime, and wait until they have moved
+    /// Spread instances over the nodes again without downtime, and wait until they have moved
     Rebalance(rebalance::Rebalance),
     /// Create an LRP through Diego's API, without versions; prefer `apply`
     #[command(after_help = crate::EXIT_CODES)]

@@ -99,7 +99,7 @@ async fn until(
         for ActualLrp { index, placement_error, .. } in
             instances.iter().filter(|it| !it.placement_error.is_empty())
         {
-            progress.say_once(format!("index {index} finds no cell: {placement_error}"), console)?;
+            progress.say_once(format!("index {index} finds no node: {placement_error}"), console)?;
         }
     }
     let waited = humantime::format_duration(wait.wait_max);

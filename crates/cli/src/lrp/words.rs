@@ -46,7 +46,7 @@ pub(super) fn desire(explanation: &LrpExplanation) -> String {
 /// The labels, the pin, the volumes and the fixed ports, which limit the choice of a cell.
 pub(super) fn constraints(desired: &ExplainedDesire) -> Vec<String> {
     let pin =
-        desired.pinned_to.iter().map(|cell| format!("it is pinned to {cell}, and no other cell may run it"));
+        desired.pinned_to.iter().map(|cell| format!("it is pinned to {cell}, and no other node may run it"));
     let volumes = desired.volumes.iter().map(|volume| format!("it mounts {}", mount(volume)));
     let ports = desired.publish.iter().map(|port| format!("it publishes the fixed port {port}"));
     let labels = match (desired.everywhere, desired.selector.is_empty()) {
@@ -56,7 +56,7 @@ pub(super) fn constraints(desired: &ExplainedDesire) -> Vec<String> {
         (false, false) => Some(format!("it needs a {}", cell_with(&desired.selector))),
         (false, true) => None,
     };
-    let per_cell = desired.per_cell.map(|count| format!("a cell may run at most {count} of its instances"));
+    let per_cell = desired.per_cell.map(|count| format!("a node may run at most {count} of its instances"));
     labels
         .into_iter()
         .chain(desired.unmatched.clone())
@@ -69,7 +69,7 @@ pub(super) fn constraints(desired: &ExplainedDesire) -> Vec<String> {
 
 /// As in `cell with role=db`.
 pub(super) fn cell_with(selector: &Selector) -> String {
-    if selector.is_empty() { "cell that is not reserved".to_owned() } else { format!("cell with {selector}") }
+    if selector.is_empty() { "node that is not reserved".to_owned() } else { format!("node with {selector}") }
 }
 
 /// As in `postgres:16 (sha256:4f1d0c9a77b2)`; `None` if the root file system is not an image.
@@ -123,7 +123,7 @@ pub(super) fn record(guid: &str, record: &ExplainedRecord, has_versions: bool, n
     let place = place(record);
     let mut text = match record.state {
         ActualLrpState::Running if record.evacuating => {
-            format!("index {index} still runs {place}, until another cell runs it")
+            format!("index {index} still runs {place}, until another node runs it")
         }
         ActualLrpState::Running if record.idle => {
             format!("index {index} {place} has exited with 0; it stays idle, because of restart: on-failure")
@@ -144,10 +144,10 @@ pub(super) fn record(guid: &str, record: &ExplainedRecord, has_versions: bool, n
         },
         ActualLrpState::Crashed => return crashed(guid, &index, record, now),
         ActualLrpState::Unclaimed if record.placement_error.is_empty() => {
-            format!("index {index} began to wait for a cell {since}; no auction has tried to place it yet")
+            format!("index {index} began to wait for a node {since}; no auction has tried to place it yet")
         }
         ActualLrpState::Unclaimed => format!(
-            "index {index} found no cell {since}: {}; the next try follows when a cell joins or has more room, at the \
+            "index {index} found no node {since}: {}; the next try follows when a node joins or has more room, at the \
              latest after 30 s",
             record.placement_error
         ),
@@ -156,7 +156,7 @@ pub(super) fn record(guid: &str, record: &ExplainedRecord, has_versions: bool, n
         }
     };
     if record.stopping {
-        text = format!("{text}; its cell is stopping it");
+        text = format!("{text}; its node is stopping it");
     }
     if record.crash_count > 0 {
         text = format!("{text}; it has crashed {}{}", times(record.crash_count), reason(record));
@@ -175,12 +175,12 @@ fn used(usage: &InstanceUse) -> String {
 pub(super) fn one_more(one_more: &OneMore) -> String {
     let winner = one_more.cells.iter().find(|cell| one_more.cell_id.as_ref() == Some(&cell.cell_id));
     let Some(winner) = winner else {
-        return format!("One more instance would find no cell: {}.", one_more.placement_error);
+        return format!("One more instance would find no node: {}.", one_more.placement_error);
     };
     let fits = |cell: &&CellVerdict| cell.verdict == Verdict::Fits;
     let others = || one_more.cells.iter().filter(fits).filter(|cell| cell.cell_id != winner.cell_id);
     let why = if others().next().is_none() {
-        "no other cell would take it".to_owned()
+        "no other node would take it".to_owned()
     } else if others().all(|cell| cell.zone_instances > winner.zone_instances) {
         format!("zone {} has the fewest instances", winner.zone)
     } else {
@@ -202,8 +202,8 @@ pub(super) fn verdict(cell: &CellVerdict) -> String {
         Verdict::Full => format!("has too little {}", cell.lacks.join(", ")),
         Verdict::Rootfs => "does not provide the rootfs".to_owned(),
         Verdict::Labels => "lacks a required label, or is reserved".to_owned(),
-        Verdict::PerCell => "has as many instances as per_cell allows".to_owned(),
-        Verdict::Pinned => "is not the cell that the LRP is pinned to".to_owned(),
+        Verdict::PerCell => "has as many instances as per_node allows".to_owned(),
+        Verdict::Pinned => "is not the node that the LRP is pinned to".to_owned(),
         Verdict::Port => format!("has other work on {}", cell.lacks.join(", ")),
         Verdict::Silent => "sends no heartbeats".to_owned(),
         Verdict::Evacuating => "takes nothing, because its node is drained".to_owned(),

@@ -114,7 +114,7 @@ pub(super) async fn run(
             console.line(format!("removed node {node}"))?;
             if loses_volumes && !restores {
                 console.note(
-                    "next: capstan backup restore --lost, or capstan volume move NAME --cell CELL --empty",
+                    "next: capstan backup restore --lost, or capstan volume move NAME --node NODE --empty",
                 )?;
             }
             if is_member {

@@ -48,7 +48,7 @@ pub struct Import {
     #[arg(default_value = "-")]
     file: PathBuf,
     /// Machine for a volume that is lost, or does not exist yet
-    #[arg(long, value_name = "NODE")]
+    #[arg(long = "node", visible_alias = "cell", value_name = "NODE")]
     cell: Option<String>,
     /// Give the files of an archive from another program to host processes, instead of containers
     #[arg(long)]
@@ -63,9 +63,9 @@ pub struct Move {
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
     /// Name or id of the machine
-    #[arg(long, value_name = "NODE")]
+    #[arg(long = "node", visible_alias = "cell", value_name = "NODE")]
     cell: String,
-    /// Copy the data, and then delete it on the old cell
+    /// Copy the data, and then delete it on the old node
     #[arg(long)]
     copy: bool,
     /// Recreate the volume of a removed node as an empty volume
@@ -103,7 +103,7 @@ pub(super) async fn import(
     let (kind, cell) = match (find(client, &name).await?, cell) {
         (None, None) => {
             let text = format!("there is no volume {name}");
-            return Err(Failure::new(Exit::NotFound, text, "add --cell NODE to create it"));
+            return Err(Failure::new(Exit::NotFound, text, "add --node NODE to create it"));
         }
         (None, cell) => (VolumeTransferKind::Create, cell),
         (Some(volume), cell) if volume.state == VolumeState::Lost => (VolumeTransferKind::Import, cell),
@@ -149,7 +149,7 @@ pub(super) async fn relocate(
             warn_of_other_cells(&moved, client, console).await?;
             if moved.state == VolumeState::Used {
                 console.note(
-                    "no data was copied; nothing starts with the volume unless that cell has its directory",
+                    "no data was copied; nothing starts with the volume unless that node has its directory",
                 )?;
                 if !was_lost {
                     console
@@ -203,7 +203,7 @@ async fn warn_of_other_cells(volume: &VolumeEntry, client: &Client, console: &mu
         let Ok(lrp) = client.desired_lrp(guid).await.map(|lrp| lrp.manifest) else { continue };
         if !lrp.cell.is_empty() && lrp.cell != volume.cell {
             console.note(&escape::line(&format!(
-                "warning: {guid} cannot start, because it requires {}: change its cell, and deploy it again",
+                "warning: {guid} cannot start, because it requires {}: change its node, and deploy it again",
                 lrp.cell
             )))?;
         }

@@ -23,13 +23,13 @@ use crate::{
 
 #[derive(Debug, clap::Subcommand)]
 pub enum VolumeCommand {
-    /// Create a volume on a cell; LRPs and tasks that mount it run only there
+    /// Create a volume on a node; LRPs and tasks that mount it run only there
     Create(Location),
-    /// List volumes with their cells and users
+    /// List volumes with their nodes and users
     Ls,
     /// Delete a volume with all its data
     Rm(Rm),
-    /// Move volumes to another cell; without --copy or --empty, their directories must already be there
+    /// Move volumes to another node; without --copy or --empty, their directories must already be there
     Move(data::Move),
     /// Write the data of a volume as a tar archive
     Export(data::Export),
@@ -42,7 +42,7 @@ pub struct Location {
     /// Name of the volume
     name: String,
     /// Name or id of the machine
-    #[arg(long, value_name = "NODE")]
+    #[arg(long = "node", visible_alias = "cell", value_name = "NODE")]
     cell: String,
 }
 

@@ -90,7 +90,7 @@ pub(super) async fn run(
     match (copied, after) {
         (_, Some(Some(volume))) if transfer.is_stored(&volume) => Ok(volume),
         (Ok(volume), None) => {
-            console.note("a cell has yet to finish; capstan volume ls shows when it has")?;
+            console.note("a node has yet to finish; capstan volume ls shows when it has")?;
             Ok(volume)
         }
         (Ok(volume), Some(after)) => Ok(after.unwrap_or(volume)),
@@ -116,7 +116,7 @@ impl Transfer<'_> {
         may_be_stored: &mut bool,
         console: &mut Console,
     ) -> Result<VolumeEntry, Failure> {
-        timeout(CELL_WAIT, self.await_sessions()).await.map_err(|_| failed("a cell does not respond"))??;
+        timeout(CELL_WAIT, self.await_sessions()).await.map_err(|_| failed("a node does not respond"))??;
         let (sender, pieces) = mpsc::channel(2);
         let mut output = None;
         match local {
@@ -130,7 +130,7 @@ impl Transfer<'_> {
         tokio::try_join!(download, deliver, self.follow(self.started.receiver.as_deref(), None))?;
         let is_export = self.started.receiver.is_none();
         let decided = self.until(|volume| is_export || self.is_stored(volume) || !self.is_active(volume));
-        let volume = timeout(CELL_WAIT, decided).await.map_err(|_| failed("a cell does not respond"))??;
+        let volume = timeout(CELL_WAIT, decided).await.map_err(|_| failed("a node does not respond"))??;
         volume.filter(|it| self.is_stored(it) || self.is_active(it)).ok_or_else(|| failed(ENDED))
     }
 
@@ -170,7 +170,7 @@ impl Transfer<'_> {
                 None => {}
                 Some(ExecEnd::ExitCode(0)) => return Ok(()),
                 Some(ExecEnd::ExitCode(_)) if errors.is_empty() => {
-                    return Err(failed("its process on the cell was killed"));
+                    return Err(failed("its process on the node was killed"));
                 }
                 Some(ExecEnd::ExitCode(_)) => return Err(failed(String::from_utf8_lossy(&errors).trim())),
                 Some(ExecEnd::Failure(reason)) => return Err(failed(&reason)),
@@ -259,7 +259,7 @@ impl Transfer<'_> {
     }
 }
 
-const ENDED: &str = "a cell has restarted or was lost, or this command has paused for too long";
+const ENDED: &str = "a node has restarted or was lost, or this command has paused for too long";
 
 fn failed(reason: &str) -> Failure {
     Failure::new(Exit::Refused, reason, "remove the cause, and run the command again")

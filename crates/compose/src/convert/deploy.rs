@@ -51,7 +51,7 @@ impl Converter<'_> {
                     "memory" | "cpus" | "pids" if kind == "limits" => self.limit(amount, manifest),
                     "memory" | "cpus" | "pids" => Err(no_effect(amount)),
                     "devices" => Err(amount.at.error(
-                        "cells have no device drivers",
+                        "nodes have no device drivers",
                         "list the paths in the service's key devices",
                     )),
                     _ => Err(unsupported(amount)),
@@ -160,7 +160,7 @@ impl Converter<'_> {
                         .error("contradicts deploy.update_config.order", "remove one of them"));
                 }
                 manifest.extras.overlap = true;
-                for rules in manifest.own.update.iter_mut() {
+                if let Some(rules) = &mut manifest.own.update {
                     rules.order = None;
                 }
                 Ok(())

@@ -167,16 +167,18 @@ impl<'a> Converter<'a> {
             "name" | "services" => Ok(()),
             "volumes" | "networks" | "secrets" | "configs" => field.entries().map(drop),
             "version" => Err(field.at.note("is obsolete, and has no effect")),
-            "x-capstan" => self.fields(field, |key, field| {
-                match key {
-                    "cell" => project.home = Some((field.string()?, field.at.clone())),
-                    "folders" if field.strings()?.iter().all(|path| path.starts_with('/')) => {
-                        directories.extend(field.strings()?);
+            "x-capstan" => check_one_pin(field).and_then(|()| {
+                self.fields(field, |key, field| {
+                    match key {
+                        "node" | "cell" => project.home = Some((field.string()?, field.at.clone())),
+                        "folders" if field.strings()?.iter().all(|path| path.starts_with('/')) => {
+                            directories.extend(field.strings()?);
+                        }
+                        "folders" => return Err(field.must_be("a list of absolute paths")),
+                        _ => return Err(unsupported(field)),
                     }
-                    "folders" => return Err(field.must_be("a list of absolute paths")),
-                    _ => return Err(unsupported(field)),
-                }
-                Ok(())
+                    Ok(())
+                })
             }),
             _ => Err(unsupported(field)),
         });
@@ -379,12 +381,12 @@ impl Service {
             return Err(at.error("a service that runs to completion runs once", next));
         }
         if let Some(volume) = self.volumes().next().filter(|_| !self.manifest.lrp.selector.is_empty()) {
-            let text = format!("mounts the volume {volume}, so it runs on the volume's cell");
-            return Err(at.error(text, "replace placement.constraints by x-capstan.cell"));
+            let text = format!("mounts the volume {volume}, so it runs on the volume's node");
+            return Err(at.error(text, "replace placement.constraints by x-capstan.node"));
         }
         if let Some(volume) = self.volumes().next().filter(|_| self.has_replicas() || self.pin == Pin::Any) {
-            let text = format!("mounts the volume {volume}, so it has one instance, on the volume's cell");
-            let next = if self.has_replicas() { "run one replica" } else { "remove x-capstan.cell" };
+            let text = format!("mounts the volume {volume}, so it has one instance, on the volume's node");
+            let next = if self.has_replicas() { "run one replica" } else { "remove x-capstan.node" };
             return Err(at.error(text, format!("{next}, or remove the volume")));
         }
         let ports = |service: &Self| -> Vec<Publish> {
@@ -399,7 +401,7 @@ impl Service {
             if let Some(port) = ports(other).iter().find(|port| own.iter().any(|own| own.collides_with(port)))
             {
                 let text = format!("{} has the host port {} too", other.name, port.host_side());
-                return Err(at.error(text, "change the port, or choose another cell with x-capstan.cell"));
+                return Err(at.error(text, "change the port, or choose another node with x-capstan.node"));
             }
         }
         if serde_json::to_vec(&self.manifest).map_or(0, |json| json.len()) > MANIFEST_BYTES_MAX {
@@ -474,6 +476,16 @@ fn needs_version_5(node: &Node) -> Finding {
 /// For a key that 0.3.0 accepted with a note.
 fn waits_for_version_5(node: &Node) -> Finding {
     node.at.note("has no effect before cluster version 5")
+}
+
+/// `cell` is the older spelling of `node`. Merged files can have both, and then neither may silently win.
+fn check_one_pin(extension: &Node) -> KeyResult {
+    match (extension.get("node"), extension.get("cell")) {
+        (Some(_), Some(cell)) => {
+            Err(cell.at.error("is another name for node, which is set too", "remove one of them"))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn unsupported(node: &Node) -> Finding {

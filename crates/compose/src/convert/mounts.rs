@@ -204,7 +204,7 @@ impl<'a> Converter<'a> {
             }
             MountSource::Host(path, _) if path.ends_with("docker.sock") && !self.is_listed(path) => {
                 let next = "remove it; docs/guides/endpoints.md shows how proxies find services";
-                return Err(node.at.error("cells have no Docker socket", next));
+                return Err(node.at.error("nodes have no Docker socket", next));
             }
             MountSource::Host(path, may_be_missing) => {
                 lrp.volumes.push(Mount { host: path.display().to_string(), ..mount });
@@ -212,7 +212,7 @@ impl<'a> Converter<'a> {
                     service.options(target).directory = true;
                 }
                 let text = format!(
-                    "{} is a path of the cell, whose setting cell.folders must allow it",
+                    "{} is a path of the node, whose setting cell.folders must allow it",
                     path.display()
                 );
                 return if self.is_listed(path) { Ok(()) } else { Err(node.at.note(text)) };
@@ -253,7 +253,7 @@ impl<'a> Converter<'a> {
             "driver" if field.text()? == "local" => Ok(()),
             "labels" => Err(no_effect(field)),
             "driver" | "driver_opts" => {
-                Err(field.at.error("a volume is a directory of one cell", "remove it"))
+                Err(field.at.error("a volume is a directory of one node", "remove it"))
             }
             _ => Err(unsupported(field)),
         })?;

@@ -44,7 +44,7 @@ impl Converter<'_> {
                 return Err(at.error(HOST_NAMESPACE, "remove it, and list the service's ports in ports"));
             }
             Some((_, at)) => {
-                let text = "containers may run on different cells, so they share no namespace";
+                let text = "containers may run on different nodes, so they share no namespace";
                 return Err(at.error(text, "remove it, and call the other service by its name"));
             }
         }

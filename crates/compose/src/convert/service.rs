@@ -34,7 +34,7 @@ const EXTRA_KEYS: [&str; 9] = [
     "links",
     "network_mode",
 ];
-pub(super) const HOST_NAMESPACE: &str = "containers share none of the cell's namespaces";
+pub(super) const HOST_NAMESPACE: &str = "containers share none of the node's namespaces";
 const HOST_PROCESS: &str = "remove it, or run a host process with an LRP";
 /// The keys that a misspelled one is compared with.
 const SUGGESTED: &str = "image build command entrypoint environment env_file ports volumes depends_on healthcheck \
@@ -86,15 +86,7 @@ impl Converter<'_> {
                 "scale" => own.instances = Some(field.number()?),
                 "deploy" => self.deploy(field, service)?,
                 "container_name" => service.add_name(field.text()?),
-                "x-capstan" => self.fields(field, |key, field| {
-                    service.pin = match key {
-                        "cell" if field.text()? == "any" => Pin::Any,
-                        "cell" => Pin::Cell(field.string()?),
-                        "hosts" | "port" | "tcp" | "egress" | "overlap" | "healthy_within" => return Ok(()),
-                        _ => return Err(unsupported(field)),
-                    };
-                    Ok(())
-                })?,
+                "x-capstan" => self.service_extension(field, service)?,
                 // Other functions read these.
                 "expose" if super::hosts::hosts_of(node).is_some() => {}
                 "environment" | "env_file" | "volumes" | "secrets" | "configs" | "networks"
@@ -118,6 +110,21 @@ impl Converter<'_> {
             Some(keys) => self.build(node, keys, service),
             None => node.required("image").map(drop),
         }
+    }
+
+    /// Reads the `x-capstan` of a service.
+    fn service_extension(&self, extension: &Node, service: &mut Service) -> KeyResult {
+        super::check_one_pin(extension)?;
+        self.fields(extension, |key, field| {
+            match key {
+                "node" | "cell" if field.text()? == "any" => service.pin = Pin::Any,
+                "node" | "cell" => service.pin = Pin::Cell(field.string()?),
+                // Other functions read these.
+                "hosts" | "port" | "tcp" | "egress" | "overlap" | "healthy_within" => {}
+                _ => return Err(unsupported(field)),
+            }
+            Ok(())
+        })
     }
 
     fn extra_key(&self, field: &Node, extras: &mut Extras) -> KeyResult {
@@ -168,7 +175,7 @@ impl Converter<'_> {
         if access.contains("rw") {
             Ok(())
         } else {
-            Err(item.at.note("has the permissions of the cell's device"))
+            Err(item.at.note("has the permissions of the node's device"))
         }
     }
 
@@ -198,7 +205,7 @@ impl Converter<'_> {
             "tty" => {}
             "privileged" if !field.flag()? => {}
             "privileged" => {
-                return Err(field.at.error("containers have no privileges on the cell", HOST_PROCESS));
+                return Err(field.at.error("containers have no privileges on the node", HOST_PROCESS));
             }
             "pid" | "ipc" | "uts" | "cgroup" | "userns_mode" if field.text()? == "host" => {
                 return Err(field.at.error(HOST_NAMESPACE, HOST_PROCESS));
@@ -214,7 +221,7 @@ impl Converter<'_> {
                     "no-new-privileges" | "no-new-privileges:true" => true,
                     "no-new-privileges:false" => false,
                     other if other.ends_with(":unconfined") || other == "label:disable" => {
-                        return Err(option.at.note("has no effect; the cell's profiles apply"));
+                        return Err(option.at.note("has no effect; the node's profiles apply"));
                     }
                     _ => return Err(option.at.error("Capstan supports only no-new-privileges", "remove it")),
                 };

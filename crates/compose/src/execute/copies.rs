@@ -43,7 +43,7 @@ impl Execution<'_> {
         let Some((first, _)) = skipped.first() else { return Ok(()) };
         let lines = skipped
             .iter()
-            .map(|(service, reason)| format!("{service} has its new version, but its cell {reason}"));
+            .map(|(service, reason)| format!("{service} has its new version, but its node {reason}"));
         Err(Error::Release(Error::Conflicts(lines.collect()).to_failure().of(first)))
     }
 

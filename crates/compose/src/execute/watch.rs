@@ -213,7 +213,7 @@ impl Watch {
             };
         };
         if !late.placement_error.is_empty() {
-            return format!("no cell: {}", late.placement_error);
+            return format!("no node: {}", late.placement_error);
         }
         if let Some(pull) = &late.pull {
             self.starts_since = None;

@@ -137,7 +137,7 @@ impl PackedImage {
         if super::is_platform(wanted, &found) {
             return Ok(());
         }
-        let next = format!("build it for {wanted}; if some cells are {found}, name that as its platform");
+        let next = format!("build it for {wanted}; if some nodes are {found}, name that as its platform");
         Err(Error::refused(format!("{name} is an image for {found}, not for {wanted}"), next))
     }
 

@@ -329,8 +329,8 @@ fn note_image_volumes(service: &Service, findings: &Findings) {
     let lrp = &service.manifest.lrp;
     let paths = service.manifest.extras.kept_paths(&lrp.volumes, lrp.container.as_ref()).join(", ");
     let lost = match lrp.cell.is_empty() && service.volumes().next().is_none() {
-        true => "after down, or if it moves because its cell is drained, or stays away for minutes",
-        false => "after down, or if you move it to another cell",
+        true => "after down, or if it moves because its node is drained, or stays away for minutes",
+        false => "after down, or if you move it to another node",
     };
     if !paths.is_empty() {
         findings.add(service.at.note(format!(

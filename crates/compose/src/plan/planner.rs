@@ -84,8 +84,8 @@ impl Planner<'_> {
             .unplaced
             .filter(|_| self.needs_room && !service.is_task && !self.takes_over_a_port(service))
         {
-            let text = format!("{}/{index} finds no cell: {}", service.guid(), effect.placement_error);
-            let next = "capstan cell ls shows the cells; x-capstan: {cell: NAME} chooses one";
+            let text = format!("{}/{index} finds no node: {}", service.guid(), effect.placement_error);
+            let next = "capstan cell ls shows the nodes; x-capstan: {node: NAME} chooses one";
             return Err(Error::refused(text, next));
         }
         Ok(effect)

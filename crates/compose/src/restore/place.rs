@@ -61,7 +61,7 @@ pub async fn place(
         if cell != manifest.lrp.cell {
             let guid = &manifest.lrp.process_guid;
             observer.note(format!(
-                "{guid} moves to {}; if x-capstan.cell names its old node, change that",
+                "{guid} moves to {}; if x-capstan.node names its old node, change that",
                 survey.name_of(&cell)
             ));
             manifest.lrp.cell = cell;
@@ -97,5 +97,5 @@ async fn emptiest(
     } else {
         "no node can run the services that have lost theirs"
     };
-    Err(Error::refused(text, "capstan cell ls; --cell NODE chooses one anyway"))
+    Err(Error::refused(text, "capstan cell ls; --node NODE chooses one anyway"))
 }

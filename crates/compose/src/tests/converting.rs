@@ -110,6 +110,7 @@ fn keys_become_fields() {
             json!({ "name": "shop", "names": ["web", "shop_web", "www.shop"] }),
         ),
         ("networks: [edge]\nnetworks: {edge: {external: true}}", "/network/name", json!("edge")),
+        ("x-capstan: {node: cell-2}", "/cell", json!("cell-2")),
         ("x-capstan: {cell: cell-2}\n    x-other: 1", "/cell", json!("cell-2")),
         ("volumes: [/data]", "/volumes/0/name", json!("shop-web-data")),
         (
@@ -151,10 +152,10 @@ fn no_key_is_dropped_silently() {
             ".deploy.resources.reservations.cpus: has no effect",
         ),
         ("depends_on: {db: {required: false}}", "note", ".depends_on.db: db is not an active service"),
-        ("volumes: [/:/a]", "note", ".volumes[0]: / is a path of the cell"),
+        ("volumes: [/:/a]", "note", ".volumes[0]: / is a path of the node"),
         ("volumes: [./none:/a:ro]", "note", ".volumes[0]: none does not exist, so the directory is empty"),
         ("build: [a]\n    pull_policy: never", "error", ".build: must be a mapping"),
-        ("privileged: true", "error", ".privileged: containers have no privileges on the cell"),
+        ("privileged: true", "error", ".privileged: containers have no privileges on the node"),
         (
             "enviroment: [A=1]",
             "error",
@@ -190,7 +191,7 @@ fn no_key_is_dropped_silently() {
         ("env_file: none.env", "error", ".env_file: cannot read none.env"),
         ("command: a 'b", "error", ".command: a quote is not closed"),
         ("volumes: [data:/a]", "error", ".volumes[0]: data is not declared"),
-        ("volumes: [/run/docker.sock:/a]", "error", ".volumes[0]: cells have no Docker socket"),
+        ("volumes: [/run/docker.sock:/a]", "error", ".volumes[0]: nodes have no Docker socket"),
         ("volumes: [./a:/a:rshared]", "error", ".volumes[0]: Capstan does not support the option rshared"),
         ("volumes: [{type: bind, source: ./a, target: /a}]", "error", ".volumes[0]: cannot read a"),
         (
@@ -230,7 +231,7 @@ networks: {edge: {driver: macvlan}}
              but is \"FLY\"",
             "compose.yaml:6: services.c: b has the host port 80 too",
             "compose.yaml:6: services.c.depends_on[0]: the services wait for each other: b → c → b",
-            "compose.yaml:7: services.d: mounts the volume shop-d-data, so it has one instance, on the volume's cell",
+            "compose.yaml:7: services.d: mounts the volume shop-d-data, so it has one instance, on the volume's node",
             "compose.yaml:8: services.e: image is missing",
             "compose.yaml:9: networks.edge.driver: Capstan does not support this",
         ]

@@ -126,9 +126,9 @@ fn impossible_cells_are_errors() {
         ),
         ("", with_volume("cell-7", VolumeState::Lost), "the volume shop-data was lost with cell-7"),
         ("volumes: {data: {external: true}}", cluster(), "the volume data is external, but does not exist"),
-        ("x-capstan: {cell: cell-4}", cluster(), "x-capstan.cell: s4 is not a cell that runs images"),
-        ("x-capstan: {cell: s5}", cluster(), "s5 is not running, so it takes nothing new"),
-        ("", Survey { cells: vec![], ..cluster() }, "no open cell runs images"),
+        ("x-capstan: {cell: cell-4}", cluster(), "x-capstan.cell: s4 is not a node that runs images"),
+        ("x-capstan: {node: s5}", cluster(), "s5 is not running, so it takes nothing new"),
+        ("", Survey { cells: vec![], ..cluster() }, "no open node runs images"),
     ];
     for (later, survey, expected) in cases {
         let found = cells(later, &survey);

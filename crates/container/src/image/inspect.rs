@@ -20,7 +20,7 @@ pub(super) fn print(store: &Store, reference: &str) -> Result<(), ImageError> {
         None => store.last_image(&image)?.map(|last| last.digest.clone()),
         given => given,
     };
-    let digest = digest.ok_or_else(|| ImageError::Temporary("the cell does not have it".to_owned()))?;
+    let digest = digest.ok_or_else(|| ImageError::Temporary("the node does not have it".to_owned()))?;
     let found = match store.open(&digest)? {
         Some(local) => local.config.defaults(digest),
         None => {

@@ -157,7 +157,7 @@ fn resolve(store: &Store, reference: &str) -> Result<(), ImageError> {
     let digest = match (tag::resolve(store, &image, false), store.last_image(&image)?) {
         // The caller decides: other cells may run a newer image, which this one would replace.
         (Err(error), Some(last)) if !matches!(error, ImageError::Refused(_)) => {
-            return Err(ImageError::Temporary(format!("{error}; a cell has {image}@{}", last.digest)));
+            return Err(ImageError::Temporary(format!("{error}; a node has {image}@{}", last.digest)));
         }
         (digest, _) => digest?,
     };

@@ -300,8 +300,8 @@ pub(super) fn read_download(blobs: &Path, manifest: &str) -> io::Result<ImageRec
     if os != "linux" || !Image::runs_on(&architecture, go_architecture()) {
         let found = found.escape_debug().to_string();
         return Err(io::Error::other(format!(
-            "the image is for {found:.50}, and this cell is {wanted}; build it for {wanted}, or label the \
-             cells of its platform and select them with 'where' (compose: deploy.placement.constraints)"
+            "the image is for {found:.50}, and this node is {wanted}; build it for {wanted}, or label the \
+             nodes of its platform and select them with 'where' (compose: deploy.placement.constraints)"
         )));
     }
     let count = manifest.layers.len();

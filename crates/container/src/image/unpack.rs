@@ -51,7 +51,7 @@ pub(super) fn unpack_file(blob: File, root: &Path, charge: SizeCheck) -> io::Res
         _ => return unpack(blob, root, charge),
     };
     let missing =
-        |_| io::Error::other(format!("it is compressed with {name}: install that program on this cell"));
+        |_| io::Error::other(format!("it is compressed with {name}: install that program on this node"));
     let mut child =
         tools::command(name).map_err(missing)?.arg("-d").stdin(blob).stdout(Stdio::piped()).spawn()?;
     let unpacked = unpack(child.stdout.take().expect("it is piped"), root, charge);

@@ -46,7 +46,7 @@ pub(super) fn open(
         Err(Errno::EXIST) => {}
         Err(error) => {
             let error = format!("cannot create the host path {}: {error}", path.display());
-            return Err(with_remedy(error, format_args!("on the cell, run mkdir -p {}", quoted(path))));
+            return Err(with_remedy(error, format_args!("on the node, run mkdir -p {}", quoted(path))));
         }
     }
     open(path, false, hand_over)
@@ -82,7 +82,7 @@ pub(super) fn warn(staged: &Path, path: &Path, user: (u32, u32), read_only: bool
         let chown = chown_command(path, user);
         report(format_args!(
             "{HOST_PATH_WARNING} {shown} has an owner outside the container, whose user cannot {verb} it; next: on the \
-             cell, share it with `setfacl -R -m u:{uid}:{rights},d:u:{uid}:{rights} {shown}`, or hand it over with `{chown}`"
+             node, share it with `setfacl -R -m u:{uid}:{rights},d:u:{uid}:{rights} {shown}`, or hand it over with `{chown}`"
         ));
     }
 }
@@ -93,7 +93,7 @@ pub(super) fn explain(error: io::Error, volume: &Path, user: (u32, u32)) -> io::
         return error;
     }
     let error = format!("{error}; its directory exists already, with an owner outside the container");
-    with_remedy(error, format_args!("on the cell, run {}", chown_command(volume, user)))
+    with_remedy(error, format_args!("on the node, run {}", chown_command(volume, user)))
 }
 
 fn chown_command(path: &Path, (uid, gid): (u32, u32)) -> String {

@@ -96,7 +96,7 @@ pub(crate) fn launch(launch: Launch) -> io::Result<u8> {
         }
     }
     if launch.extras.cpu_millis > 0 {
-        report("warning: this cell cannot limit CPU time\nnext: capstan cell show has the reason");
+        report("warning: this node cannot limit CPU time\nnext: capstan cell show has the reason");
     }
     if image.config.has_start_period() {
         report(format_args!(

@@ -82,7 +82,7 @@ impl Template {
             let (_, most) = getrlimit(resource)?;
             if hard > most {
                 report(format_args!(
-                    "warning: the ulimit {name} is lowered to {most}, the limit of this cell"
+                    "warning: the ulimit {name} is lowered to {most}, the limit of this node"
                 ));
             }
             limits.insert(constant, (soft.min(most), hard.min(most)));

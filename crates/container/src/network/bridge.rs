@@ -137,7 +137,7 @@ impl Neighbours {
             ip(&[format!("link add mtu {MTU} master members up type veth peer {peer}")], "join a bridge")
         };
         if let Err(error) = in_thread(|| namespaces.iter().enumerate().try_for_each(plug)) {
-            report(format_args!("warning: calls within this cell are slower: {error}"));
+            report(format_args!("warning: calls within this node are slower: {error}"));
             drop(fs::remove_file(neighbours.dir.join(mac)));
             neighbours.networks.clear();
         }

@@ -50,7 +50,7 @@ impl Owners {
         match (u32::try_from(id), self.containers) {
             (Ok(id @ ..IDS), Some(first)) => Ok(first[kind] + id),
             (Ok(..IDS), None) => {
-                Err(io::Error::other("it belongs to a container, and this cell runs no images"))
+                Err(io::Error::other("it belongs to a container, and this node runs no images"))
             }
             (Ok(id), _) if id > IDS && self.is_root => Ok(id - IDS - 1),
             _ => Ok(self.work[kind]),

@@ -50,7 +50,7 @@ fn a_tag_is_read_each_time_and_its_last_digest_serves_while_the_registry_fails()
     proxy.spoil("/manifests/", Fault::Status("503 Service Unavailable"));
     let refusal = cell.resolve(&image);
     assert_eq!(refusal.status.code(), Some(EXIT_TEMPORARY.into()));
-    assert!(refusal.stderr.ends_with(format!("a cell has {image}@{second}\n").as_bytes()));
+    assert!(refusal.stderr.ends_with(format!("a node has {image}@{second}\n").as_bytes()));
     proxy.spoil("/manifests/", Fault::Status("503 Service Unavailable"));
     let (pulled, progress) = cell.pull(&image);
     assert_eq!(pulled.digest, second);

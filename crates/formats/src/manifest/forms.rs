@@ -86,7 +86,7 @@ fn search(tree: &Tree, path: &str, message: &str, found: &mut Vec<(String, Posit
             for (name, member) in members {
                 let dot = if path.is_empty() { "" } else { "." };
                 let path = format!("{path}{dot}{}", name.value);
-                if has_name(message, &path) {
+                if has_name(message, long_form(&path)) {
                     found.push((path.clone(), name.at));
                 }
                 search(member, &path, message, found);
@@ -98,6 +98,15 @@ fn search(tree: &Tree, path: &str, message: &str, found: &mut Vec<(String, Posit
             }
         }
         Value::Null | Value::Bool(_) | Value::Count(_) | Value::Number(_) | Value::Text(_) => {}
+    }
+}
+
+/// The name by which the cluster knows a field.
+fn long_form(path: &str) -> &str {
+    match path {
+        "node" => "cell",
+        "per_node" => "per_cell",
+        other => other,
     }
 }
 
@@ -173,7 +182,7 @@ mod tests {
 
     #[test]
     fn members_in_a_message_are_found_in_the_file() {
-        let text = "monitor: {run: {path: m}}\nhealth: {http: /}\nstop:\n  after: 5\naction:\n  serial:\n    actions: [{run: {path: a}}]\n";
+        let text = "monitor: {run: {path: m}}\nhealth: {http: /}\nstop:\n  after: 5\naction:\n  serial:\n    actions: [{run: {path: a}}]\nnode: s9\n";
         let tree = tree_of(text).unwrap();
         let lines = |message: &str| -> Vec<(String, u64)> {
             named(&tree, message).into_iter().map(|(path, at)| (path, at.line)).collect()
@@ -183,7 +192,8 @@ mod tests {
             ("stop.after must be a duration such as 5s, not \"5\"", vec![found("stop.after", 4)]),
             ("remove health or monitor.", vec![found("monitor", 1), found("health", 2)]),
             ("action.serial.actions[0].run.path: wrong", vec![found("action.serial.actions[0].run.path", 7)]),
-            ("unhealthy monitors, stop_after, on-stop", vec![]),
+            ("cell must be a machine of the cluster", vec![found("node", 8)]),
+            ("unhealthy monitors, stop_after, on-stop on a node", vec![]),
         ];
         for (message, expected) in cases {
             assert_eq!(lines(message), expected, "{message}");

@@ -20,7 +20,7 @@ pub fn hindrance(state: &State, subject: &BackupSubject, volumes: &[VolumeName])
     if let Some(lost) = subjects::lost(state, volumes).next() {
         let next = match state.backups.newest(subject) {
             Some(_) => subject.restore_command(),
-            None => format!("capstan volume move {lost} --cell NODE --empty"),
+            None => format!("capstan volume move {lost} --node NODE --empty"),
         };
         return Some(BackupFailure::new(format!("the volume {lost} is lost"), next));
     }

@@ -39,7 +39,7 @@ pub enum TcpRouteError {
     #[error("routes.tcp-router has {0}: write a list of {{external_port: PORT, container_port: PORT}}")]
     Form(String),
     #[error(
-        "the ingress has no TCP port {0}: run capstan ingress enable with its options and --tcp-port {0}"
+        "the ingress has no TCP port {0}: run capstan ingress set --tcp-port {0}, and repeat the option for its other ports"
     )]
     NotListed(u16),
     #[error("the ingress serves its sites at the port {0}: choose another port for the TCP route")]

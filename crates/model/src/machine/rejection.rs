@@ -292,11 +292,11 @@ pub enum Rejection {
         crate::requests::triggers::WEBHOOK_CALLS_MAX
     )]
     WebhookTooFast { name: Arc<str> },
-    #[error("there is no volume {name}: create it with capstan volume create {name} --cell CELL")]
+    #[error("there is no volume {name}: create it with capstan volume create {name} --node NODE")]
     NoSuchVolume { name: VolumeName },
     #[error("{}", self.message(&MachineNames::default()))]
     VolumeExists { name: VolumeName, node: NodeId },
-    #[error("volume {name} is being removed: wait until its cell has deleted it")]
+    #[error("volume {name} is being removed: wait until its node has deleted it")]
     VolumeRemoving { name: VolumeName },
     /// It cannot be removed. `user` is such as `LRP db`.
     #[error("volume {name} is used by {user}: remove that first, and wait until it has stopped")]
@@ -339,7 +339,7 @@ pub enum Rejection {
     #[error("node {node} has the name {name} already: choose another, or rename that node first")]
     NameTaken { name: Arc<str>, node: NodeId },
     #[error(
-        "LRP {guid} runs on every matching cell, so it cannot be scaled: change everywhere, or the labels"
+        "LRP {guid} runs on every matching node, so it cannot be scaled: change everywhere, or the labels"
     )]
     SystemLrpScaled { guid: ProcessGuid },
     #[error("an update cannot add or remove everywhere: remove LRP {guid} first, or choose another name")]
@@ -387,7 +387,7 @@ impl Rejection {
                 names.cell(*pinned_to)
             ),
             Self::NoSuchCell { node } => format!(
-                "{} does not exist, is down or is being removed: capstan cell ls lists the cells",
+                "{} does not exist, is down or is being removed: capstan cell ls lists the nodes",
                 names.cell(*node)
             ),
             Self::NodeHasVolumes { node, volumes, count } => format!(

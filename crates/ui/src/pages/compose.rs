@@ -380,7 +380,7 @@ fn volume_table(shown: &ComposeDetail) -> Markup {
             }
         }
     };
-    table("Volumes", &["Name", "Source", "Cell", "State"], &rows)
+    table("Volumes", &["Name", "Source", "Node", "State"], &rows)
 }
 
 fn backups(shown: &ComposeDetail) -> Markup {
@@ -425,7 +425,7 @@ fn task_output(number: usize, task: &TaskOutput) -> Block {
     });
     let end = match task.lines.as_ref().err().or(task.failure.as_ref()) {
         Some(reason) => failure(reason),
-        None => html! { @if read.is_empty() { "Its cell has no output of this run." } },
+        None => html! { @if read.is_empty() { "Its node has no output of this run." } },
     };
     let raw = (!read.is_empty()).then(|| format!("/v1/tasks/{}/logs", encoded(&task.guid)));
     output(

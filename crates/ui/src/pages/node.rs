@@ -177,7 +177,7 @@ fn cell_facts(cell: &CellDetail, now: UtcTime) -> Markup {
     });
     let unlimited = &status.isolation.unlimited;
     html! {
-        h2 { "Cell in zone " (status.zone) }
+        h2 { "Zone " (status.zone) }
         dl.sizes {
             div { dt { "Memory reserved" } dd { (used(in_use.memory_mb, all.memory_mb)) } }
             div { dt { "Disk reserved" } dd { (used(in_use.disk_mb, all.disk_mb)) } }
@@ -231,9 +231,9 @@ fn instance_row(instance: &HostedInstance, now: UtcTime) -> Row {
             td {
                 (icon(style, word)) " "
                 a href={ "/ui/processes/" (guid) "?index=" (index) } { (guid) "/" (index) } " " (word)
-                @if instance.pinned { " " small.dim { "pinned to this cell" } }
+                @if instance.pinned { " " small.dim { "pinned to this node" } }
                 @if !instance.replacement_error.is_empty() {
-                    " " small.dim { "no other cell: " (instance.replacement_error) }
+                    " " small.dim { "no other node: " (instance.replacement_error) }
                 }
             }
             td data-name="Since" { (since(moment(instance.since), now)) }

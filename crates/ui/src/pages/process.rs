@@ -284,7 +284,7 @@ fn placement(desired: &ExplainedDesire) -> Option<Markup> {
         if *everywhere { Some("one".to_owned()) } else { per_cell.map(|max| format!("at most {max}")) };
     (count.is_some() || !selector.is_empty()).then(|| {
         html! {
-            @if let Some(count) = &count { (count) " on each cell" } @else { "on cells" }
+            @if let Some(count) = &count { (count) " on each node" } @else { "on nodes" }
             @if !selector.is_empty() {
                 " with " a href=(address("/ui/cluster", &[("where", &selector)])) { (selector) }
             }

@@ -247,7 +247,7 @@ fn heading(shown: &Processes, name: &str) -> Row {
 fn row(shown: &Processes, prefix: &str, lrp: &LrpSummary, after: Markup) -> Row {
     let LrpSummary { process_guid: guid, wanted, running, crashed, unplaced, problem, .. } = lrp;
     let (style, word) = if *unplaced > 0 {
-        (StatusStyle::Bad, "has no cell for all instances")
+        (StatusStyle::Bad, "has no node for all instances")
     } else if *crashed > 0 {
         (StatusStyle::Again, "crashes")
     } else if running < wanted {
@@ -280,7 +280,7 @@ fn row(shown: &Processes, prefix: &str, lrp: &LrpSummary, after: Markup) -> Row 
                 // The text is about one instance.
                 @if unplaced + crashed > 1 {
                     small.dim {
-                        @if *unplaced > 0 { " · " (unplaced) " without a cell" }
+                        @if *unplaced > 0 { " · " (unplaced) " without a node" }
                         @if *crashed > 0 { " · " (crashed) " crashed" }
                     }
                 }

@@ -19,12 +19,12 @@ use crate::{
 const USERS_MAX: usize = 10;
 
 pub fn page(shown: &NameMatches<VolumeEntry>) -> Page {
-    let none = "A volume is a directory on one cell that outlives instances. There is none yet.";
+    let none = "A volume is a directory on one node that outlives instances. There is none yet.";
     let listing = ListLayout {
         title: "Volumes",
         id: "volumes",
-        columns: html! { th { "Name" } th { "Cell" } th { "State" } th { "Mounted by" } },
-        none: empty(none, Some("capstan volume create NAME --cell CELL")),
+        columns: html! { th { "Name" } th { "Node" } th { "State" } th { "Mounted by" } },
+        none: empty(none, Some("capstan volume create NAME --node NODE")),
         same: "capstan volume ls",
     };
     listing.page(shown, |volume| {

@@ -55,7 +55,7 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
         Finding::new(
             Problem::Alarm,
             format!("the blob store has lost {}", count(store.lost_images.len() as u64, "image")),
-            format!("no cell can pull {}", store.lost_images.join(", ")),
+            format!("no node can pull {}", store.lost_images.join(", ")),
             NextStep::run("capstan image ls").after(
                 "push each again with compose up, image push or its pipeline, copy the directory blobs of a former \
                  server into the data directory of a server, or give them up with image rm; to see their users",

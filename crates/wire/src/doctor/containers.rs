@@ -19,8 +19,8 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
     let volumes = facts.lost_volumes.as_ref().map(|lost| {
         let problem = format!("{} on a removed node", number(lost, "volume is", "volumes are"));
         let next = NextStep::run(format!("capstan volume rm {}", lost.example)).after(format!(
-            "if another cell has its directory: capstan volume move {0} --cell CELL; add --empty to restore a \
-             backup into it; with an archive: capstan volume import {0} FILE --cell CELL; to give up its data",
+            "if another node has its directory: capstan volume move {0} --node NODE; add --empty to restore a \
+             backup into it; with an archive: capstan volume import {0} FILE --node NODE; to give up its data",
             lost.example
         ));
         Finding::new(Problem::LostVolume, problem, reason(lost), next)
@@ -35,9 +35,9 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
     });
     let stranded = facts.stranded_lrps.as_ref().map(|stranded| {
         let problem =
-            format!("{} pinned to a cell that takes no work", number(stranded, "LRP is", "LRPs are"));
+            format!("{} pinned to a node that takes no work", number(stranded, "LRP is", "LRPs are"));
         let next = NextStep::run(format!("capstan lrp explain {}", stranded.example)).after(
-            "start or undrain its node, or pin it to another cell; for details, and if its machine is gone",
+            "start or undrain its node, or pin it to another one; for details, and if its machine is gone",
         );
         Finding::new(Problem::StrandedLrp, problem, reason(stranded), next)
             .caused_by(seen.blocker_of_all(stranded))

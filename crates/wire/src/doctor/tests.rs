@@ -402,7 +402,7 @@ const PLANTED: &[(Plant, Problem, &str)] = &[
     (
         |all| facts(&mut all[0]).lost_volumes = Some(waiting("data", "it was on cell-4")),
         Problem::LostVolume,
-        "capstan volume move data --cell",
+        "capstan volume move data --node",
     ),
     (
         |all| facts(&mut all[2]).pulls = vec![pull("2026-11-20T14:10:00Z", Some("connection refused"))],
@@ -503,14 +503,14 @@ fn healthy_clusters_cause_no_findings() {
             facts(&mut all[0]).one_voter_is_enough = true;
         }),
         ("only one node makes backups", |all| {
-            for status in all[1..].iter_mut() {
+            for status in &mut all[1..] {
                 facts(status).backups = None;
             }
         }),
         ("a development cluster of four on a busy machine, without tokens and backups", |all| {
             *all = healthy(4);
             for status in all {
-                for node in status.nodes.iter_mut() {
+                for node in &mut status.nodes {
                     node.http = format!("127.0.0.1:864{}", node.id);
                 }
                 facts(status).auth_required = false;
@@ -603,7 +603,7 @@ fn a_lost_node_may_be_the_one_that_makes_backups() {
 #[test]
 fn an_outage_comes_first_and_other_findings_name_their_machine() {
     let mut all = [status(1, 3), status(2, 3), status(3, 3)];
-    for status in all.iter_mut() {
+    for status in &mut all {
         facts(status).time_ahead_seconds = Some(7_200);
     }
     let disk = json!({ "path": "/work", "free_bytes": 1, "total_bytes": 100, "reserve_bytes": 5 });

@@ -90,7 +90,7 @@ fn waiting(seen: &Observations<'_>) -> Vec<Finding> {
         Finding::new(Problem::WaitingRequests, problem, reason(waiting), next)
     });
     let instances = facts.unplaced_instances.as_ref().map(|waiting| {
-        let problem = format!("{} no cell", number(waiting, "instance finds", "instances find"));
+        let problem = format!("{} no node", number(waiting, "instance finds", "instances find"));
         let next = NextStep::run(format!("capstan lrp explain {}", waiting.example));
         Finding::new(Problem::UnplacedInstances, problem, reason(waiting), next)
             .caused_by(seen.blocker_of_all(waiting))

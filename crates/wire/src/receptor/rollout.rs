@@ -67,7 +67,7 @@ impl fmt::Display for Rollout {
         write!(f, "{} of {} running", self.running, self.wanted)?;
         let parts = [
             (self.starting, "starting"),
-            (self.unplaced, "waiting for a cell"),
+            (self.unplaced, "waiting for a node"),
             (self.crashed, "crashed"),
             (self.leaving, "stopping"),
         ];

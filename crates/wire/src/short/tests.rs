@@ -29,6 +29,19 @@ fn a_host_process_needs_only_a_name_and_a_command() {
 }
 
 #[test]
+fn node_and_cell_are_the_same() {
+    let old = expanded(&json!({"cell": "s1", "per_cell": 2}));
+    assert_eq!(expanded(&json!({"node": "s1", "per_node": 2})), old);
+
+    let mut task = TaskCreate::default();
+    let pinned = ShortForms { node: Some("s1".to_owned()), ..ShortForms::default() };
+    pinned.expand_task(&mut task).unwrap();
+    assert_eq!(task.cell, "s1");
+    let spread = ShortForms { per_node: Some(1), ..ShortForms::default() };
+    assert_eq!(spread.expand_task(&mut task).unwrap_err().field, "per_node");
+}
+
+#[test]
 fn with_an_image_the_command_is_process_1() {
     let lrp =
         expanded(&json!({"image": "shop/web:1.8", "run": "web", "user": "33", "container": {"init": true}}));
@@ -89,6 +102,8 @@ fn contradictions_and_invalid_values_are_refused() {
     let cases = [
         (r#"{"name":"a","process_guid":"b"}"#, "name is short for process_guid, which is set too"),
         (r#"{"image":"a","rootfs":"docker:///a"}"#, "image is short for rootfs"),
+        (r#"{"node":"a","cell":"b"}"#, "node is short for cell"),
+        (r#"{"per_node":1,"per_cell":2}"#, "per_node is short for per_cell"),
         (r#"{"run":"a","action":{}}"#, "run is short for action"),
         (r#"{"image":"a","run":"a","container":{"args":[]}}"#, "run is short for container.args"),
         (r#"{"image":"a","run":"a","container":{"entrypoint":[]}}"#, "run is short for container.entrypoint"),

@@ -315,7 +315,7 @@ fn task(news: &str, event: TaskEvent) -> Option<EventWords> {
     let (effect, words) = match (news, event.state.as_deref()) {
         ("created", _) => (Effect::Other, " was created"),
         ("removed", _) => (Effect::Other, " was removed"),
-        ("changed", Some("PENDING")) => (Effect::Waits, " waits for a cell"),
+        ("changed", Some("PENDING")) => (Effect::Waits, " waits for a node"),
         ("changed", Some("RUNNING")) => (Effect::Runs, " runs"),
         ("changed", Some("COMPLETED")) if event.failed => (Effect::Bad, " failed"),
         ("changed", Some("COMPLETED")) => (Effect::Good, " is complete"),
@@ -431,9 +431,9 @@ fn has_crashed(change: &ActualLrpChange) -> bool {
 fn instance(lrp: ActualLrp, has_crashed: bool, before: Option<ActualLrpState>) -> EventWords {
     let (effect, words, reason) = match if has_crashed { ActualLrpState::Crashed } else { lrp.state } {
         ActualLrpState::Unclaimed if lrp.placement_error.is_empty() => {
-            (Effect::Waits, " waits for a cell".to_owned(), "")
+            (Effect::Waits, " waits for a node".to_owned(), "")
         }
-        ActualLrpState::Unclaimed => (Effect::Bad, " has no cell".to_owned(), &*lrp.placement_error),
+        ActualLrpState::Unclaimed => (Effect::Bad, " has no node".to_owned(), &*lrp.placement_error),
         ActualLrpState::Claimed if before == Some(ActualLrpState::Running) => {
             (Effect::Other, " stops".to_owned(), "")
         }

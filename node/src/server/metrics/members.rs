@@ -41,7 +41,7 @@ const MISSED: Metric = Metric::gauge(
 const STRANDED: Metric = Metric::gauge(
     "capstan_lrps_stranded",
     &[],
-    "LRPs that are pinned to a cell that is unreachable, lost or drained",
+    "LRPs that are pinned to a node that is unreachable, lost or drained",
 );
 const CERTIFICATES_FAILING: Metric = Metric::gauge(
     "capstan_ingress_certificates_failing",

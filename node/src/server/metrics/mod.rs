@@ -49,15 +49,15 @@ const INSTANCES: Metric = Metric::gauge(
 );
 const TASKS: Metric =
     Metric::gauge("capstan_tasks", &["state"], "Tasks: pending, running, completed, resolving");
-const CELLS: Metric = Metric::gauge("capstan_cells", &["state"], "Cells: open, silent, evacuating");
+const CELLS: Metric = Metric::gauge("capstan_cells", &["state"], "Nodes: open, silent, evacuating");
 const CELLS_MEMORY: Metric =
-    Metric::gauge("capstan_cells_memory_bytes", &["state", "of"], "Memory of the cells: capacity and used");
+    Metric::gauge("capstan_cells_memory_bytes", &["state", "of"], "Memory of the nodes: capacity and used");
 const CELLS_DISK: Metric =
-    Metric::gauge("capstan_cells_disk_bytes", &["state", "of"], "Disk space of the cells: capacity and used");
+    Metric::gauge("capstan_cells_disk_bytes", &["state", "of"], "Disk space of the nodes: capacity and used");
 const CELLS_CONTAINERS: Metric = Metric::gauge(
     "capstan_cells_containers",
     &["state", "of"],
-    "Instances and tasks on the cells: capacity and used",
+    "Instances and tasks on the nodes: capacity and used",
 );
 
 /// The metrics of the cluster's work.

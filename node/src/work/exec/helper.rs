@@ -52,7 +52,7 @@ fn run(invitation: &Invitation, command: &[String]) -> io::Result<u8> {
     let enters_container = program == PROGRAM;
     if let Some(user) = invitation.user.as_deref().filter(|user| !enters_container && !runs_as(user)) {
         return Err(io::Error::other(format!(
-            "this cell runs all host processes as one user, not as {user}"
+            "this node runs all host processes as one user, not as {user}"
         )));
     }
     let (for_node, [stdin, stdout, stderr]) = match invitation.terminal {

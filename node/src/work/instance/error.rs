@@ -36,7 +36,7 @@ pub enum DriverError {
     EmptyCommand,
     #[error("the instance has ended")]
     Ended,
-    #[error("running as root is not allowed on this cell")]
+    #[error("running as root is not allowed on this node")]
     RootForbidden,
     #[error("the instance has no port {0}")]
     NoSuchPort(u16),
@@ -48,7 +48,7 @@ pub enum DriverError {
     HttpCheck(String, io::Error),
     #[error("the image's command needs an image")]
     NoImage,
-    #[error("this cell runs no images: set cell.images = true")]
+    #[error("this node runs no images: set cell.images = true")]
     ImagesDisabled,
     #[error("cannot pull {image}: {reason}")]
     Pull { image: String, reason: String },
@@ -65,19 +65,19 @@ pub enum DriverError {
     VolumeLock(String),
     #[error("volume {0}: {1}")]
     Volume(VolumeName, Box<Self>),
-    #[error("the host path {0} is not allowed on this cell: add it to cell.folders")]
+    #[error("the host path {0} is not allowed on this node: add it to cell.folders")]
     HostPathForbidden(String),
     #[error("the host path {0}: {1}")]
     HostPath(String, io::Error),
     #[error("rootfs {0} is not a valid image: {1}")]
     Rootfs(String, InvalidImage),
-    #[error("the instance does not run on this cell")]
+    #[error("the instance does not run on this node")]
     NotOnCell,
-    #[error("the device {0} is not allowed on this cell: add it to cell.devices")]
+    #[error("the device {0} is not allowed on this node: add it to cell.devices")]
     DeviceForbidden(String),
-    #[error("on a cell with cell.netns, publish needs an image")]
+    #[error("on a node with cell.netns, publish needs an image")]
     PublishNeedsImage,
-    #[error("this cell runs no commands")]
+    #[error("this node runs no commands")]
     NoExec,
     #[error("no address is free: enlarge cell.container_range")]
     NoAddress,

@@ -30,9 +30,9 @@ async fn desire_waits_until_all_instances_run_and_reports_obstacles() {
     let progress: Vec<&str> =
         ran.err.lines().map(|line| line.rsplit_once(", ").map_or(line, |cut| cut.0)).collect();
     let expected = [
-        "0 of 2 running, 1 starting, 1 waiting for a cell",
-        "index 1 finds no cell: insufficient resources: memory",
-        "1 of 2 running, 1 waiting for a cell",
+        "0 of 2 running, 1 starting, 1 waiting for a node",
+        "index 1 finds no node: insufficient resources: memory",
+        "1 of 2 running, 1 waiting for a node",
     ];
     assert_eq!(progress, expected);
 }

@@ -172,11 +172,11 @@ async fn a_container_is_shown_with_its_pin_its_ports_and_its_pull() {
         (&["ls"], "  postgres:16  data     5432:5432\n"),
         (
             &["explain", "web"],
-            "it is pinned to cell-2, and no other cell may run it\nit mounts data at /data\n",
+            "it is pinned to cell-2, and no other node may run it\nit mounts data at /data\n",
         ),
         (
             &["explain", "web"],
-            "waits for the pull of postgres:16; the cell retries after an error: 429; the pull began 1 min ago",
+            "waits for the pull of postgres:16; the node retries after an error: 429; the pull began 1 min ago",
         ),
     ];
     for (line, expected) in cases {

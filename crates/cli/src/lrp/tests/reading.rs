@@ -32,7 +32,7 @@ async fn lrps_with_problems_are_listed_with_the_reason() {
     };
     let list = json!([
         lrp("api", "e", [1, 0, 0, 0], "index 0 is not healthy yet on cell-1"),
-        lrp("web", "d", [3, 1, 1, 1], "index 2 has no cell: insufficient resources: memory"),
+        lrp("web", "d", [3, 1, 1, 1], "index 2 has no node: insufficient resources: memory"),
     ]);
     let node = node(vec![ok("GET /cluster/v1/lrps?problem=true ", list.to_string())]).await;
     let ran = run(&node, &["lrp", "ls", "--problems"]).await;

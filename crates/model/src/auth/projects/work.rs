@@ -183,7 +183,7 @@ impl<'a> References<'a> {
             self.add(ObjectKind::Domain, domain);
         }
         self.add_host_access(privileged, "the field privileged");
-        self.add_host_access(actions.into_iter().any(transfers), "a download or an upload by the cell");
+        self.add_host_access(actions.into_iter().any(transfers), "a download or an upload by the node");
     }
 
     /// All that a process can reach from inside. Aliases are local to their network, so they need no check.

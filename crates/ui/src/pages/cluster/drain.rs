@@ -106,7 +106,7 @@ impl Drain {
 
     fn work(&self) -> Markup {
         let moves = self.moves.iter().map(|(cell, instances)| match &**cell {
-            "" => format!("{instances} to a cell that is not chosen yet"),
+            "" => format!("{instances} to a node that is not chosen yet"),
             cell => format!("{instances} to {cell}"),
         });
         let moves: Vec<String> = moves.collect();
@@ -151,7 +151,7 @@ impl Drain {
                     li.bad {
                         "Without a place: "
                         a href={ "/ui/processes/" (guid) "?index=" (index) } { (guid) "/" (index) }
-                        ", " (reason) ". It stays until a cell has room."
+                        ", " (reason) ". It stays until a node has room."
                     }
                 }
                 @if more > 0 { li.bad { "Without a place: " b { (count(more, "more instance")) } "." } }

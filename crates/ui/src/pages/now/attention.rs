@@ -121,7 +121,7 @@ pub(super) fn lrp(LrpCard { listed, requests }: &LrpCard<'_>) -> Markup {
     let LrpSummary { process_guid: guid, domain, crashed, unplaced, problem: reason, .. } = &listed.summary;
     let address = format!("/ui/processes/{}", encoded(guid));
     let (style, word) = if *unplaced > 0 {
-        (StatusStyle::Bad, "has no cell")
+        (StatusStyle::Bad, "has no node")
     } else {
         (StatusStyle::Again, "starts again later")
     };
@@ -129,7 +129,7 @@ pub(super) fn lrp(LrpCard { listed, requests }: &LrpCard<'_>) -> Markup {
         a href=(address) { b { (guid) } } " " (runs(&listed.summary))
         small {
             (belonging(domain, listed.service.as_ref()))
-            @if *unplaced > 0 { " · " (unplaced) " without a cell" }
+            @if *unplaced > 0 { " · " (unplaced) " without a node" }
             @if *crashed > 0 { " · " (crashed) " crashed" }
             (deployed_by(requests))
         }

@@ -46,7 +46,7 @@ fn image(image: &Image) -> Markup {
 
 fn mount(Mount { name, host, path, read_only }: &Mount) -> Markup {
     html! {
-        @if name.is_empty() { code { (host) } " of the cell" }
+        @if name.is_empty() { code { (host) } " of the node" }
         @else { a href={ "/ui/volumes?name=" (encoded(name)) } { (name) } }
         " at " code { (path) }
         @if *read_only { ", read-only" }
@@ -89,7 +89,7 @@ fn stranded(shown: &Process) -> Option<Markup> {
     };
     let headline = html! {
         b { (shown.explanation.process_guid) } " is pinned to " (shown.cell_link(cell_id)) ", which " (why)
-        ". No other cell may run it."
+        ". No other node may run it."
     };
     Some(problem(style, "pinned", headline, None, html! {}))
 }

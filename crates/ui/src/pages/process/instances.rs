@@ -32,7 +32,7 @@ pub(super) fn block(shown: &Process) -> Block {
                 }
             } @else if shown.is_everywhere() {
                 @let unmatched = shown.explanation.desired.as_ref().and_then(|desired| desired.unmatched.as_deref());
-                (empty(unmatched.unwrap_or("No matching cell takes work."), Some("capstan cell ls")))
+                (empty(unmatched.unwrap_or("No matching node takes work."), Some("capstan cell ls")))
             } @else {
                 (empty("No instance is wanted now.", Some(&format!("capstan lrp scale {guid} 1"))))
             }
@@ -48,7 +48,7 @@ pub(super) fn block(shown: &Process) -> Block {
                         tr {
                             th { "Instance" }
                             @if shown.explanation.update.is_some() { th { "Version" } }
-                            th { "Cell" }
+                            th { "Node" }
                             th { "Since" }
                             th { "Memory" }
                             th { "CPU time" }
@@ -95,9 +95,9 @@ fn row(shown: &Process, record: &ExplainedRecord, moves: Option<Move>) -> Row {
     let (style, word) = match (record.placement_error.is_empty(), moves) {
         _ if record.idle && !record.stopping => (StatusStyle::Idle, "has exited with 0"),
         (true, _) => state(record.state, record.evacuating, record.stopping),
-        (false, Some(Move::Drain)) => (StatusStyle::Again, "finds no other cell"),
-        (false, Some(Move::Update)) => (StatusStyle::Again, "finds no cell beside its old copy"),
-        (false, None) => (StatusStyle::Bad, "has no cell"),
+        (false, Some(Move::Drain)) => (StatusStyle::Again, "finds no other node"),
+        (false, Some(Move::Update)) => (StatusStyle::Again, "finds no node beside its old copy"),
+        (false, None) => (StatusStyle::Bad, "has no node"),
     };
     let crashes = shown.past.crashes(record);
     let of_others = shown.past.all_crashes(index) - crashes;
@@ -114,7 +114,7 @@ fn row(shown: &Process, record: &ExplainedRecord, moves: Option<Move>) -> Row {
             @if let Some(update) = &shown.explanation.update {
                 td.usual[record.version == update.version] data-name="Version" { (record.version) }
             }
-            td data-name="Cell" { (place(shown, record)) }
+            td data-name="Node" { (place(shown, record)) }
             td data-name="Since" { (times(shown, record)) }
             td data-name="Memory" { @if let Some(usage) = &record.usage { (memory(shown, usage)) } }
             td data-name="CPU time" {
@@ -140,7 +140,7 @@ pub(crate) fn state(state: ActualLrpState, evacuating: bool, stopping: bool) -> 
         ActualLrpState::Running => (StatusStyle::Good, "runs"),
         ActualLrpState::Claimed => (StatusStyle::Runs, "starts"),
         ActualLrpState::Crashed => (StatusStyle::Again, "has crashed"),
-        ActualLrpState::Unclaimed => (StatusStyle::Again, "waits for a cell"),
+        ActualLrpState::Unclaimed => (StatusStyle::Again, "waits for a node"),
         ActualLrpState::Invalid => (StatusStyle::Idle, "is in an unknown state"),
     }
 }

@@ -170,6 +170,6 @@ fn next(record: Option<&ExplainedRecord>) -> &'static str {
         None => "This instance is gone. Nothing more will come.",
         Some(ActualLrpState::Running | ActualLrpState::Claimed) => "New lines appear here.",
         Some(ActualLrpState::Crashed) => "The instance has crashed, and writes again after its next start.",
-        Some(ActualLrpState::Unclaimed | ActualLrpState::Invalid) => "The instance waits for a cell.",
+        Some(ActualLrpState::Unclaimed | ActualLrpState::Invalid) => "The instance waits for a node.",
     }
 }

@@ -43,12 +43,12 @@ fn without_cell(shown: &Process, moves: Option<Move>, reason: &str, records: &[&
     let again_at = records.iter().map(|record| record.since.saturating_add(wait)).min();
     let (style, one, many) = match moves {
         Some(Move::Drain) => {
-            (StatusStyle::Again, "cannot leave its drained cell", "cannot leave their drained cells")
+            (StatusStyle::Again, "cannot leave its drained node", "cannot leave their drained nodes")
         }
         Some(Move::Update) => {
-            (StatusStyle::Again, "finds no cell beside its old copy", "find no cell beside their old copies")
+            (StatusStyle::Again, "finds no node beside its old copy", "find no node beside their old copies")
         }
-        None => (StatusStyle::Bad, "has no cell", "have no cell"),
+        None => (StatusStyle::Bad, "has no node", "have no node"),
     };
     let headline = html! {
         b { (guid) "/" (first.index) }
@@ -58,14 +58,14 @@ fn without_cell(shown: &Process, moves: Option<Move>, reason: &str, records: &[&
         }
         ": " (reason) ". "
         @if let Some(again_at) = again_at {
-            "Capstan tries again when a cell gets more room, and at the latest in "
+            "Capstan tries again when a node gets more room, and at the latest in "
             (until(moment(again_at), shown.now)) "."
         }
         @if moves == Some(Move::Update) {
             " With " code { "order: stop-first" } " under " code { "update" } ", it needs no extra room."
         }
     };
-    problem(style, one, headline, None, html! { a.go href="#room" { "Show the cells" } })
+    problem(style, one, headline, None, html! { a.go href="#room" { "Show the nodes" } })
 }
 
 fn crashes(shown: &Process, index: u32, last_lines: Option<&str>) -> Markup {

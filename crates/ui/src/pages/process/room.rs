@@ -40,7 +40,7 @@ fn cells(shown: &Process, desired: &ExplainedDesire, one_more: &OneMore) -> Mark
         table.sheet {
             thead {
                 tr {
-                    th { "Cell" }
+                    th { "Node" }
                     th { "Zone" }
                     th { "Instances here" }
                     th { "Memory reserved" }
@@ -49,7 +49,7 @@ fn cells(shown: &Process, desired: &ExplainedDesire, one_more: &OneMore) -> Mark
             }
             tbody { @for verdict in verdicts.iter().take(CELLS_MAX) { (row(shown, desired, verdict)) } }
         }
-        @if more > 0 { p.dim { (more) " more cells" } }
+        @if more > 0 { p.dim { (more) " more nodes" } }
     }
 }
 
@@ -61,13 +61,13 @@ fn outcome(desired: &ExplainedDesire, one_more: &OneMore) -> String {
             format!("One more instance would run on {}", words::machine(cell_id, name))
         }
         None if desired.unmatched.is_some() => {
-            format!("No cell can run it: {}", desired.unmatched.as_deref().unwrap_or_default())
+            format!("No node can run it: {}", desired.unmatched.as_deref().unwrap_or_default())
         }
-        None if one_more.cells.is_empty() => "No node is a cell, so instances cannot run".to_owned(),
+        None if one_more.cells.is_empty() => "No node has cell.enabled, so instances cannot run".to_owned(),
         None if desired.instances > 0 && desired.volumes.iter().any(|mount| !mount.name.is_empty()) => {
             "A process with a volume has only one instance".to_owned()
         }
-        None => "No cell has room for one more instance".to_owned(),
+        None => "No node has room for one more instance".to_owned(),
     }
 }
 
@@ -105,11 +105,11 @@ fn reason(desired: &ExplainedDesire, verdict: &CellVerdict, cell: Option<&CellSt
         Verdict::Rootfs => format!("does not have {}", desired.rootfs),
         Verdict::Silent => "sends no heartbeats".to_owned(),
         Verdict::Evacuating => "its node is drained".to_owned(),
-        Verdict::Pinned => "the process is pinned to another cell".to_owned(),
+        Verdict::Pinned => "the process is pinned to another node".to_owned(),
         Verdict::Port => format!("an instance has {}", verdict.lacks.join(", ")),
         Verdict::Labels if cell.is_some_and(|cell| cell.reserved) => "is reserved for other work".to_owned(),
         Verdict::Labels => format!("does not match {}", desired.selector),
-        Verdict::PerCell => "has as many instances as per_cell allows".to_owned(),
+        Verdict::PerCell => "has as many instances as per_node allows".to_owned(),
         Verdict::Unknown => "takes no instance".to_owned(),
     }
 }

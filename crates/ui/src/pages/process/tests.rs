@@ -281,12 +281,12 @@ fn an_instance_that_cannot_leave_its_cell_still_runs() {
     let html = page(&process("web", vec![replacement, old])).content().into_string();
     for part in [
         "1 of 1 running",
-        "<b>web/0</b> cannot leave its drained cell: insufficient resources: memory.",
-        "finds no other cell",
+        "<b>web/0</b> cannot leave its drained node: insufficient resources: memory.",
+        "finds no other node",
     ] {
         assert!(html.contains(part), "{part} in {html}");
     }
-    assert!(!html.contains("has no cell"), "{html}");
+    assert!(!html.contains("has no node"), "{html}");
 }
 
 #[test]
@@ -384,7 +384,7 @@ fn a_process_on_every_cell_has_node_ids_as_indices() {
     desired.everywhere = true;
     desired.selector = "kind=worker".parse().unwrap();
     let html = page(&shown).content().into_string();
-    for expected in ["3 of 3 running", "one on each cell with ", r#"href="?index=700">Later"#] {
+    for expected in ["3 of 3 running", "one on each node with ", r#"href="?index=700">Later"#] {
         assert!(html.contains(expected), "{expected} in {html}");
     }
     assert!(!html.contains("Scale") && !html.contains("lrp scale"), "{html}");

@@ -276,7 +276,7 @@ mod tests {
         new.placement_error = "insufficient resources: memory".to_owned();
         shown.explanation.records.insert(5, ExplainedRecord { evacuating: true, ..old });
         let html = page(&shown).content().0;
-        let headline = "<b>web/4</b> finds no cell beside its old copy: insufficient resources: memory.";
+        let headline = "<b>web/4</b> finds no node beside its old copy: insufficient resources: memory.";
         assert!(html.contains(headline) && !html.contains("drained"), "{html}");
     }
 

@@ -52,7 +52,7 @@ impl ListedTask {
     fn style(&self) -> (StatusStyle, &'static str) {
         match self.state {
             _ if self.failure.is_some() => (StatusStyle::Bad, "failed"),
-            TaskState::Pending => (StatusStyle::Again, "waits for a cell"),
+            TaskState::Pending => (StatusStyle::Again, "waits for a node"),
             TaskState::Running => (StatusStyle::Runs, "runs"),
             TaskState::Completed => (StatusStyle::Good, "complete"),
             TaskState::Resolving => (StatusStyle::Good, "complete, its callback is called"),
@@ -95,7 +95,7 @@ fn list(shown: &Tasks) -> Block {
         html! {
             table.sheet {
                 thead {
-                    tr { @for name in ["Task", "State", "Domain", "Cell", "Created", "Failure"] { th { (name) } } }
+                    tr { @for name in ["Task", "State", "Domain", "Node", "Created", "Failure"] { th { (name) } } }
                 }
                 tbody id="tasks-rows" { (rows) }
             }
@@ -111,7 +111,7 @@ fn row(task: &ListedTask, now: UtcTime) -> Row {
             td { (icon(style, word)) " " a href={ (PATH) "/" (encoded(&task.guid)) } { (task.guid) } }
             td data-name="State" { (word) }
             td data-name="Domain" { (task.domain_link()) }
-            td data-name="Cell" { @if let Some(cell) = task.cell() { (cell) } }
+            td data-name="Node" { @if let Some(cell) = task.cell() { (cell) } }
             td data-name="Created" { (since(task.created_at, now)) " ago" }
             td.changes data-name="Failure" {
                 @if let Some(reason) = &task.failure { (shortened(reason, REASON_CHARS_MAX)) }
@@ -124,7 +124,7 @@ fn row(task: &ListedTask, now: UtcTime) -> Row {
 fn nothing(filter: &Filter) -> Markup {
     let what = match filter {
         Filter { after: Some(_), .. } => "There are no more tasks.",
-        Filter { only_problems: true, .. } => "No task has failed, or waits for a cell.",
+        Filter { only_problems: true, .. } => "No task has failed, or waits for a node.",
         Filter { domain: Some(_), .. } => "There is no task in this domain.",
         Filter { .. } => {
             let what = "A task runs once, and the cluster removes it soon after its end. There is none now.";

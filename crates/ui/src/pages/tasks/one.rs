@@ -48,7 +48,7 @@ fn top(shown: &TaskDetail) -> Markup {
     let name = format!("Task {}", shown.guid);
     let all = html! { a.go href=(PATH) { "All tasks" } };
     let Some(task) = &shown.task else {
-        let fact = html! { "The cluster has removed the task. Its cell still has the output." };
+        let fact = html! { "The cluster has removed the task. Its node still has the output." };
         return head(&name, badge(StatusStyle::Stopped, "removed"), all, &[fact]);
     };
     let (style, word) = task.style();
@@ -72,7 +72,7 @@ fn lines(shown: &TaskDetail) -> Block {
     });
     let end = match (&shown.output, shown.task.as_ref().map(|task| task.state)) {
         (Err(reason), _) => failure(reason),
-        (_, Some(TaskState::Pending)) => html! { "The task waits for a cell." },
+        (_, Some(TaskState::Pending)) => html! { "The task waits for a node." },
         (_, Some(TaskState::Running)) => html! { "New lines appear here." },
         _ => html! { @if read.is_empty() { "The task wrote nothing." } },
     };

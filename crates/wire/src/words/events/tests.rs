@@ -148,13 +148,13 @@ fn processes_and_their_instances_have_sentences() {
         (
             "actual_lrp_created",
             json!({ "actual_lrp": actual("UNCLAIMED", json!({})) }),
-            "web/1 waits for a cell",
+            "web/1 waits for a node",
             Effect::Waits,
         ),
         (
             "actual_lrp_changed",
             changed(actual("UNCLAIMED", json!({ "placement_error": "no room" }))),
-            "web/1 has no cell: no room",
+            "web/1 has no node: no room",
             Effect::Bad,
         ),
         (

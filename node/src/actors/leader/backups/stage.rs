@@ -72,7 +72,7 @@ async fn check_cells(attempt: &Attempt, volumes: &[RestoredVolume]) -> Result<()
             );
             return Err(JobError::failed(
                 message,
-                "make room there; for lost volumes and for --as, --cell chooses another node",
+                "make room there; for lost volumes and for --as, --node chooses another node",
             ));
         }
     }

@@ -24,7 +24,7 @@ pub(super) async fn apply(
     let version = applied.version;
     report.done(&format!("the current version of {guid} is {version}"));
     if !not_enforced.is_empty() {
-        report.done(&format!("stored, but not enforced by the cells: {}", not_enforced.join(", ")));
+        report.done(&format!("stored, but not enforced by the nodes: {}", not_enforced.join(", ")));
     }
     let waited = wait(client, guid, version, wait_max, report).await;
     if let Some(index) = waited.as_ref().err().and_then(LrpJobError::index) {

@@ -75,10 +75,10 @@ fn obstacle(instance: &ActualLrp) -> String {
     };
     match instance.state {
         ActualLrpState::Unclaimed if !instance.placement_error.is_empty() => {
-            format!("index {index} finds no cell: {}", instance.placement_error)
+            format!("index {index} finds no node: {}", instance.placement_error)
         }
         _ if !crashes.is_empty() => crashes,
         ActualLrpState::Claimed => format!("index {index} is not healthy yet"),
-        _ => format!("index {index} waits for a cell"),
+        _ => format!("index {index} waits for a node"),
     }
 }

@@ -82,7 +82,7 @@ async fn desire(
         Ok(not_enforced) => {
             report.done(&format!("desired {guid}"));
             if !not_enforced.is_empty() {
-                report.done(&format!("stored, but not enforced by the cells: {}", not_enforced.join(", ")));
+                report.done(&format!("stored, but not enforced by the nodes: {}", not_enforced.join(", ")));
             }
             Ok(())
         }
@@ -107,7 +107,7 @@ async fn desire(
 fn is_same_definition(create: &DesiredLrpCreate, existing: &DesiredLrpCreate) -> bool {
     let definition = |lrp: &DesiredLrpCreate| {
         let mut members = serde_json::to_value(lrp).expect("wire types become JSON");
-        for name in DesiredLrpUpdate::MEMBERS.iter() {
+        for name in &DesiredLrpUpdate::MEMBERS {
             members[name] = Value::Null;
         }
         members
