@@ -166,7 +166,8 @@ fn check_policy(live: &LiveRequest) -> Result<(), String> {
     if control.timed_out_at.is_some() && live.progress.stopped_at.is_none() {
         return Err("it is out of time and not being stopped".into());
     }
-    if live.policy.timeout.is_none() && (control.timed_out_at.is_some() || !control.unowned.is_zero()) {
+    let is_time_counted = control.timed_out_at.is_some() || !control.unowned.is_zero();
+    if is_time_counted && live.policy.timeout.is_none() {
         return Err("its time is counted, and it has no timeout".into());
     }
     let overdue = |place: &JobPlace| {

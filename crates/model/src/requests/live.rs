@@ -148,7 +148,9 @@ impl LiveRequests {
             }
             WorkflowEvent::RequestOwned { request, owner, at } => {
                 self.change_request(*request, |LiveRequest { policy, progress, control, .. }| {
-                    if let Some(since) = progress.suspended_at.filter(|_| policy.timeout.is_some()) {
+                    if let Some(since) = progress.suspended_at
+                        && policy.timeout.is_some()
+                    {
                         control.unowned += at.since(since);
                     }
                     progress.owner = Some(*owner);
@@ -221,7 +223,8 @@ impl LiveRequests {
                 self.change_job(*request, *job, |job, kind| {
                     // A job that never ran in this try of its sequence counts as not reached.
                     let fresh = job.phase == JobPhase::Ready && job.tries_failed == 0;
-                    job.enter(if fresh { JobPhase::Pending } else { JobPhase::Stopped }, kind);
+                    let phase = if fresh { JobPhase::Pending } else { JobPhase::Stopped };
+                    job.enter(phase, kind);
                 });
             }
             WorkflowEvent::TryEnded(ended) => self.end_try(ended, sink),
@@ -314,7 +317,8 @@ impl LiveRequests {
             sequence::note_end(&live.created.chain, &mut live.failing, place);
         }
         self.indexes.remove_job(&key, &before);
-        if key.is_placed() && (has_ended || !job.phase.runs() && job.phase != JobPhase::Ready) {
+        let needs_host = job.phase.runs() || job.phase == JobPhase::Ready;
+        if key.is_placed() && (has_ended || !needs_host) {
             live.hosts.remove(&HostOf::Job(place));
             key.runner = None;
         }

@@ -199,18 +199,21 @@ impl RequestPolicy {
         let is_job = |place: &JobPlace| place.at() < chain.len();
         let kept = self.retry_of.iter().flat_map(|retry_of| &retry_of.kept);
         let sequences = chain.sequences().count();
-        let places = self.jobs.keys().chain(kept).all(is_job)
-            && self.sequences.keys().all(|sequence| sequence.at() < sequences)
-            && self.jobs.iter().all(|(job, policy)| {
-                policy.part.is_none() || self.part(*job).is_some() && takes_slot(&chain.job(*job).job_type)
-            });
-        let has_steps = |frame: &Arc<Frame>| {
-            chain.places().filter(|job| frame.step(*job).is_some()).count() + 2 == chain.len()
-        };
-        let is_last_free =
-            |frame: &Arc<Frame>| chain.places().last().is_some_and(|last| frame.step(last).is_none());
-        if !places || !self.frame.as_ref().is_none_or(|frame| has_steps(frame) && is_last_free(frame)) {
+        let has_valid_places = self.jobs.keys().chain(kept).all(is_job)
+            && self.sequences.keys().all(|sequence| sequence.at() < sequences);
+        if !has_valid_places {
             return Err(InvalidTerms::Place);
+        }
+        let fits_part = |job: JobPlace| self.part(job).is_some() && takes_slot(&chain.job(job).job_type);
+        if !self.jobs.iter().all(|(job, policy)| policy.part.is_none() || fits_part(*job)) {
+            return Err(InvalidTerms::Place);
+        }
+        if let Some(frame) = &self.frame {
+            let step_count = chain.places().filter(|job| frame.step(*job).is_some()).count();
+            let is_last_free = chain.places().last().is_some_and(|last| frame.step(last).is_none());
+            if step_count + 2 != chain.len() || !is_last_free {
+                return Err(InvalidTerms::Place);
+            }
         }
         self.retry_of.as_ref().map_or(Ok(()), |retry_of| retry_of.check(chain))
     }
@@ -280,7 +283,8 @@ impl LiveRequest {
     /// The time limit of each try of a job; `None` while the try is only offered, or the request is being stopped.
     pub(super) fn countdown(&self, job: JobPlace) -> Option<Duration> {
         let timeout = self.policy.try_timeout(job)?;
-        (self.progress.stopped_at.is_none() && !self.is_offered(job)).then(|| timeout.duration())
+        let is_counting = self.progress.stopped_at.is_none() && !self.is_offered(job);
+        is_counting.then(|| timeout.duration())
     }
 }
 

@@ -29,9 +29,10 @@ impl TraceParent {
         let span = u64::try_from(hex(16)?).ok()?;
         let flags = hex(2)?;
         // Later versions may add fields.
-        let is_valid =
-            version != 0xff && (version != 0 || fields.next().is_none()) && trace != 0 && span != 0;
-        (is_valid && flags & 1 == 1).then_some(Self { trace, span })
+        let has_valid_length = version != 0 || fields.next().is_none();
+        let is_valid = version != 0xff && has_valid_length && trace != 0 && span != 0;
+        let is_sampled = flags & 1 == 1;
+        (is_valid && is_sampled).then_some(Self { trace, span })
     }
 
     /// Makes this span the parent of the request that `command` creates.

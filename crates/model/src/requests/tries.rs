@@ -63,20 +63,16 @@ pub(super) fn write(
     }
     // A try that could not start has no times of its own.
     let time = |at: Timestamp| if at == Timestamp::ZERO { since.unwrap_or_default() } else { at };
+    let ran_on_node = !is_approval(&spec.job_type) && !is_child(&spec.job_type);
+    let has_outputs = live.step(ended.job).is_some() && !is_child(&spec.job_type);
     let row = TryRow {
         state: report.end.state(),
         exit: report.exit,
         error: shortened(&report.error),
-        node: runner
-            .map(|runner| runner.node)
-            .filter(|_| !is_approval(&spec.job_type) && !is_child(&spec.job_type)),
+        node: if ran_on_node { runner.map(|runner| runner.node) } else { None },
         started_at: time(report.started_at),
         finished_at: time(report.finished_at),
-        outputs: live
-            .step(ended.job)
-            .filter(|_| !is_child(&spec.job_type))
-            .map(|_| outputs(&report.job_data))
-            .unwrap_or_default(),
+        outputs: if has_outputs { outputs(&report.job_data) } else { Default::default() },
         artifact: report.artifact.as_deref().copied(),
     };
     sink.archive(&try_key(Table::Try, live.id(), spec.id, ended.try_no), &row);

@@ -134,8 +134,8 @@ impl LiveRequest {
     pub fn has_work_for(&self, owner: Incarnation) -> bool {
         let tally = self.tally();
         let is_paused = self.control.paused.is_some();
-        self.progress.owner == Some(owner)
-            && (tally.running_on_owner() > 0 || tally.retrying > 0 && !is_paused)
+        let will_retry = tally.retrying > 0 && !is_paused;
+        self.progress.owner == Some(owner) && (tally.running_on_owner() > 0 || will_retry)
     }
 
     /// The jobs with work, in the order of the chain.
@@ -264,14 +264,16 @@ impl State {
             mutant!("restart-stops-steps", return false);
             self.awaits_successor(owner) && !live.grace(place).is_zero()
         };
+        let (_, epoch) = live.runner(place);
+        let stops_for_handover = hands_over && !may_end() && !survives();
         RunningTry {
             live,
             place,
-            id: TryId { epoch: live.runner(place).1, ..live.try_id(owner, job, row.try_no) },
+            id: TryId { epoch, ..live.try_id(owner, job, row.try_no) },
             is_placed: live.is_placed(place),
             spec,
             job: row,
-            stop_requested: hands_over && !may_end() && !survives() || live.has_to_stop(row),
+            stop_requested: stops_for_handover || live.has_to_stop(row),
             stream_bytes_max: output::stream_bytes_max(live.tally().output_bytes),
             trace_parent: live.created.trace_parent,
         }

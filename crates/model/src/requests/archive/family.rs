@@ -95,7 +95,7 @@ impl<'a> EarlierChildren<'a> {
         let chain = live.chain();
         let next = self.oldest.as_ref().unwrap_or(&live.policy);
         let mut parents = chain.places().filter(|parent| chain.job(*parent).successors.contains(&job));
-        self.found.contains_key(&job) || self.is_incomplete && parents.all(|parent| next.keeps(parent))
+        self.found.contains_key(&job) || (self.is_incomplete && parents.all(|parent| next.keeps(parent)))
     }
 }
 
@@ -167,16 +167,20 @@ fn all_ends(
     let children = children(detail, newest);
     for (place, job) in chain.places().zip(&detail.jobs).filter(|(_, job)| is_wanted(job.state)) {
         let Some(step) = frame.step(place) else { continue };
-        let mut own = StepEnds::new();
-        own.extend(
-            (job.state != JobState::Complete || job.mark.is_some()).then(|| (step.name.clone(), *job)),
-        );
-        if let Some(child) = children.get(&place).filter(|_| step.each.is_none() && !step.inner().is_empty())
+        let mut step_ends = StepEnds::new();
+        if job.state != JobState::Complete || job.mark.is_some() {
+            step_ends.insert(step.name.clone(), *job);
+        }
+        let is_group = step.each.is_none() && !step.inner().is_empty();
+        if is_group
+            && let Some(child) = children.get(&place)
             && let Some((detail, policy)) = finished_with_policy(rows, *child)?
         {
-            own.extend(all_ends(rows, &detail, &policy, newest, |_| true)?.into_values().flatten());
+            step_ends.extend(all_ends(rows, &detail, &policy, newest, |_| true)?.into_values().flatten());
         }
-        ends.extend((!own.is_empty()).then_some((place, own)));
+        if !step_ends.is_empty() {
+            ends.insert(place, step_ends);
+        }
     }
     Ok(ends)
 }

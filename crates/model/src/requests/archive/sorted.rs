@@ -79,8 +79,14 @@ fn seek_all(lists: &mut [SortedList<'_>], from: ArchiveCursor) -> Result<SeekRes
     for list in &mut *lists {
         match list.seek(common.place)? {
             SeekResult::Nothing => return Ok(SeekResult::Nothing),
-            SeekResult::NotBefore(place) => (common, agreed) = (Candidate { place, is_sure: true }, 0),
-            SeekResult::Candidate(next) if next.place > common.place => (common, agreed) = (next, 1),
+            SeekResult::NotBefore(place) => {
+                common = Candidate { place, is_sure: true };
+                agreed = 0;
+            }
+            SeekResult::Candidate(next) if next.place > common.place => {
+                common = next;
+                agreed = 1;
+            }
             SeekResult::Candidate(same) => {
                 common.is_sure &= same.is_sure;
                 agreed += 1;

@@ -38,23 +38,23 @@ pub fn superseded_by(
         _ => return Ok(None),
     }
     let approvals = |id| {
-        extras(state, rows, id)
-            .map(|it| it.decisions.iter().filter(|(.., decision)| decision.approved).count())
+        let decisions = extras(state, rows, id)?.decisions;
+        Ok::<_, LoadError>(decisions.iter().filter(|(.., decision)| decision.approved).count())
     };
     let args = |id| match state.requests.get(&id) {
         Some(live) => Ok(Some(live.created.args.to_vec())),
         None => created_head(rows, id).map(|head| head.map(|head| head.args.to_vec())),
     };
-    let (own, Some(own_args)) = (policy(state, rows, request.id)?, args(request.id)?) else {
-        return Ok(None);
+    let own = policy(state, rows, request.id)?;
+    let Some(own_args) = args(request.id)? else { return Ok(None) };
+    let group = |policy: &RequestPolicy| {
+        policy.limit.clone().filter(|limit| limit.supersede.is_some()).map(|limit| limit.name)
     };
-    let group = |of: &RequestPolicy| {
-        of.limit.clone().filter(|limit| limit.supersede.is_some()).map(|limit| limit.name)
-    };
+    let has_group = group(&own).is_some();
     // A retry still ships what its original would have.
     let is_retry = is_awaiting && own.retry_of.is_some();
     let since = if is_retry { own.scheduled_at(request.created_at) } else { request.created_at };
-    let given = own_args.iter().filter(|arg| arg.given && !is_revision(&arg.name) && group(&own).is_none());
+    let given = own_args.iter().filter(|arg| arg.given && !is_revision(&arg.name) && !has_group);
     let filter = Filter {
         request_type: Some(request.request_type.to_string()),
         states: if is_awaiting { Vec::new() } else { vec![RequestState::Complete] },
@@ -62,20 +62,28 @@ pub fn superseded_by(
         args: given.filter_map(|arg| Some((arg.name.to_string(), arg.value.to_text()?))).collect(),
         ..Filter::default()
     };
-    let found = find(state, rows, &filter, Page { limit: Some(CANDIDATES), ..Page::default() }, ROWS)?;
+    let candidates = find(state, rows, &filter, Page { limit: Some(CANDIDATES), ..Page::default() }, ROWS)?;
     // A file that was not pushed may have any type.
-    let source = |of: &RequestPolicy| {
-        (of.project.clone(), of.frame.as_ref().is_some_and(|it| it.is_ad_hoc), group(of))
+    let source = |policy: &RequestPolicy| {
+        let is_ad_hoc = policy.frame.as_ref().is_some_and(|frame| frame.is_ad_hoc);
+        (policy.project.clone(), is_ad_hoc, group(policy))
     };
-    for later in found.requests.iter().filter(|later| later.created_at > since) {
+    for later in candidates.requests.iter().filter(|later| later.created_at > since) {
         let other = policy(state, rows, later.id)?;
-        if source(&other) == source(&own)
-            && (!is_awaiting || other.scheduled_at(later.created_at) > since)
-            && (group(&own).is_some()
-                || args(later.id)?.is_some_and(|args| target(&args) == target(&own_args)))
-            && (later.state == RequestState::Complete
-                || is_awaiting && approvals(later.id)? > approvals(request.id)?)
-        {
+        if source(&other) != source(&own) {
+            continue;
+        }
+        if is_awaiting && other.scheduled_at(later.created_at) <= since {
+            continue;
+        }
+        let has_same_target =
+            has_group || args(later.id)?.is_some_and(|args| target(&args) == target(&own_args));
+        if !has_same_target {
+            continue;
+        }
+        let is_ahead = later.state == RequestState::Complete
+            || (is_awaiting && approvals(later.id)? > approvals(request.id)?);
+        if is_ahead {
             return Ok(Some(later.id));
         }
     }

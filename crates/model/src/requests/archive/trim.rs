@@ -203,7 +203,8 @@ pub fn trim_requests_to(
         trim.whole.push(trimmed);
         logs_removed = 0;
     }
-    Ok((!trim.whole.is_empty() || trim.part.is_some() || !trim.children.is_empty()).then_some(trim))
+    let removes_rows = !trim.whole.is_empty() || trim.part.is_some() || !trim.children.is_empty();
+    Ok(removes_rows.then_some(trim))
 }
 
 /// A finished request, by its number.

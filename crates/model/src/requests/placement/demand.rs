@@ -59,14 +59,16 @@ impl Demand {
             return Some(Obstacle::NoGuardianService);
         }
         let Some(cell) = state.lrps.cell_on(node) else { return self.needs_cell.then_some(Obstacle::NoCell) };
-        let unlimited = cell.isolation.unlimited.iter().map(|it| it.limit).find(|limit| match limit {
+        let is_needed = |limit: &Limit| match limit {
             Limit::Memory => self.peak_mb > 0,
             Limit::Cpu => self.limits_cpu,
-        });
+        };
+        if let Some(limit) = cell.isolation.unlimited.iter().map(|unlimited| unlimited.limit).find(is_needed)
+        {
+            return Some(Obstacle::Unlimited(limit));
+        }
         let memory_mb = cell.capacity.memory_mb;
-        unlimited
-            .map(Obstacle::Unlimited)
-            .or((memory_mb < self.peak_mb).then_some(Obstacle::TooSmall { memory_mb }))
+        (memory_mb < self.peak_mb).then_some(Obstacle::TooSmall { memory_mb })
     }
 }
 

@@ -165,10 +165,10 @@ impl Queues {
 
     /// Whether a lock has room for a waiter. Unless that `overtakes` others, it must be the first.
     pub(super) fn admits(&self, lock: &Lock, claim: Claim, overtakes: bool) -> bool {
-        self.by_name.get(&lock.name).is_some_and(|queue| {
-            queue.waiters.get(&claim).is_some_and(|max| queue.holders.len() < *max as usize)
-                && (overtakes || queue.waiters.get_min().is_some_and(|(first, _)| *first == claim))
-        })
+        let Some(queue) = self.by_name.get(&lock.name) else { return false };
+        let has_room = queue.waiters.get(&claim).is_some_and(|max| queue.holders.len() < *max as usize);
+        let is_first = || queue.waiters.get_min().is_some_and(|(first, _)| *first == claim);
+        has_room && (overtakes || is_first())
     }
 
     /// The holders and waiters of each contested limit.

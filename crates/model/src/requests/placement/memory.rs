@@ -60,8 +60,8 @@ impl LiveRequests {
 
     /// Of the jobs that wait on a host: the first one of each size.
     fn first_by_memory(&self, machines: &State, host: Incarnation) -> impl Iterator<Item = (u32, SlotOrder)> {
-        let may_run = move |turn: &SlotOrder| {
-            self.get(&turn.1).is_some_and(|live| ownership::may_run(machines, live, host))
+        let may_run = move |(_, request, _): &SlotOrder| {
+            self.get(request).is_some_and(|live| ownership::may_run(machines, live, host))
         };
         let queues = self.indexes.ready_by_memory.range((host, 0)..=(host, u32::MAX));
         queues.filter_map(move |((_, memory_mb), turns)| {

@@ -67,7 +67,9 @@ impl RequestDraft<'_> {
         let knows_offers = self.machines.allows(versions::V5)
             && self.machines.workers.get(host.node).is_none_or(|worker| worker.newest >= versions::V5);
         let is_finally = || self.live.shapes_around(request).any(|shape| *shape == FrameShape::Finally);
-        (knows_offers && (self.proposer != Some(host) || is_finally())).then_some(Offer::Open)
+        let is_proposer = self.proposer == Some(host);
+        let needs_offer = knows_offers && (!is_proposer || is_finally());
+        needs_offer.then_some(Offer::Open)
     }
 
     /// Decides whether the next try of a job is an offer.

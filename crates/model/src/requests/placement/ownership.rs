@@ -45,7 +45,7 @@ pub(crate) fn lingers(machines: &State, owner: Incarnation) -> bool {
 
 /// Whether an owner or a host may start the jobs of a request. A drain waits for the workspaces on its node.
 pub(crate) fn may_run(machines: &State, live: &LiveRequest, owner: Incarnation) -> bool {
-    may_start(machines, owner) || lingers(machines, owner) && has_workspace_on(machines, live, owner.node)
+    may_start(machines, owner) || (lingers(machines, owner) && has_workspace_on(machines, live, owner.node))
 }
 
 /// Before version 5, any workspace counts: also one that is elsewhere, or has no host yet.
@@ -93,7 +93,8 @@ fn choose(machines: &State, live: &LiveRequests, request: &LiveRequest) -> Optio
 fn able<'a>(machines: &'a State, job_types: &'a [Arc<str>]) -> impl Iterator<Item = &'a NodeRecord> {
     let needs_slots = job_types.iter().any(|kind| takes_slot(kind));
     let can_run = move |record: &&NodeRecord| {
-        (record.slots > 0 || !needs_slots) && job_types.iter().all(|kind| offers(record, kind))
+        let has_needed_slots = record.slots > 0 || !needs_slots;
+        has_needed_slots && job_types.iter().all(|kind| offers(record, kind))
     };
     machines.nodes.values().map(|record| &**record).filter(|record| record.is_available()).filter(can_run)
 }
@@ -122,11 +123,12 @@ impl LiveRequests {
         let of_node = move |record: &'a Arc<NodeRecord>| {
             let incarnation = record.incarnation;
             let gone = self.owned_by_earlier(incarnation);
-            let newest = self
-                .owned_by(incarnation)
-                .filter(move |live| record.lost || !may_run(machines, live, incarnation) && is_idle(live));
+            let must_move = move |live: &&LiveRequest| {
+                record.lost || (!may_run(machines, live, incarnation) && is_idle(live))
+            };
             // A node that can get work keeps its requests, and need not be searched.
-            gone.chain(newest.take(if record.is_available() { 0 } else { usize::MAX }))
+            let limit = if record.is_available() { 0 } else { usize::MAX };
+            gone.chain(self.owned_by(incarnation).filter(must_move).take(limit))
         };
         let unowned = self.indexes.unowned_with(|job_types| can_run(machines, job_types));
         machines.nodes.values().flat_map(of_node).map(LiveRequest::id).chain(unowned)

@@ -65,7 +65,8 @@ impl LiveRequest {
     pub fn awaited_host(&self, job: JobPlace) -> Option<&Arc<HostNeeds>> {
         let waits = self.job_at(job).phase == JobPhase::Ready && self.host(job).is_none();
         let is_queued = waits && self.progress.owner.is_some() && self.control.paused.is_none();
-        self.policy.part(job).filter(|_| is_queued).map(|part| &part.needs)
+        let part = self.policy.part(job)?;
+        is_queued.then_some(&part.needs)
     }
 }
 
@@ -95,7 +96,8 @@ impl LiveRequests {
     }
 
     fn waiter(&self, turn: SlotOrder) -> Option<Waiter<'_>> {
-        let (live, job) = self.find(turn.1, turn.2)?;
+        let (_, request, job) = turn;
+        let (live, job) = self.find(request, job)?;
         let try_no = live.job_at(job).try_no;
         let shared = live.shared_host(job);
         let holders_max = live.policy.lock(job).map(|lock| lock.max as usize);
@@ -167,17 +169,20 @@ pub(crate) fn place_parts(state: &State, at: Timestamp, placements: &[PartPlacem
 
 /// Fails the jobs that still wait, and that no machine can host.
 pub(crate) fn fail_unmatched(state: &State, at: Timestamp, fail: &FailUnmatched) -> RequestDecision {
-    if let Some(first) = fail.jobs.first().filter(|_| !state.has_waited(fail.since, UNMATCHED_WAIT_MAX, at)) {
+    if let Some(first) = fail.jobs.first()
+        && !state.has_waited(fail.since, UNMATCHED_WAIT_MAX, at)
+    {
         return Err(Rejection::MayWait { request: first.request });
     }
     let mut draft = RequestDraft::new(state, at);
     // A reason costs a search of the machines, and neighbours have the same needs.
     let mut last: Option<(Arc<HostNeeds>, Option<String>)> = None;
     for &WaitingTry { request, job, after } in &fail.jobs {
-        let waiter = draft.live.find(request, job).and_then(|(live, job)| {
-            Some((live.awaited_host(job).filter(|_| live.job_at(job).try_no == after)?.clone(), job))
-        });
-        let Some((needs, job)) = waiter else { continue };
+        let Some((live, job)) = draft.live.find(request, job) else { continue };
+        let Some(needs) = live.awaited_host(job).cloned() else { continue };
+        if live.job_at(job).try_no != after {
+            continue;
+        }
         last.take_if(|(known, _)| *known != needs);
         if let (_, Some(reason)) = last.get_or_insert_with(|| (needs.clone(), state.why_no_host(&needs))) {
             sometimes!("a part fails because no machine matches");
@@ -265,9 +270,11 @@ impl RequestDraft<'_> {
             return None;
         }
         let may_start = |turn: &SlotOrder| {
-            self.live.waiter(*turn).and_then(|waiter| waiter.needs).is_some_and(|needs| {
-                self.fits(*turn, needs, host) && !self.yields_to_worker(*turn, needs, host)
-            }) && self.binding(turn.1, self.place_of(turn.1, turn.2)) == Binding::Free
+            let (_, request, job) = *turn;
+            let Some(needs) = self.live.waiter(*turn).and_then(|waiter| waiter.needs) else { return false };
+            self.fits(*turn, needs, host)
+                && !self.yields_to_worker(*turn, needs, host)
+                && self.binding(request, self.place_of(request, job)) == Binding::Free
         };
         self.live.first_waiters(self.machines, host.node).filter(may_start).min()
     }
@@ -278,11 +285,15 @@ impl RequestDraft<'_> {
         if workers.is_empty() || self.machines.is_worker(host.node) || !self.machines.allows(versions::V5) {
             return false;
         }
-        let mut all = workers.iter().filter_map(|(node, _)| Some(self.machines.record(node)?.incarnation));
-        workers.len() > WORKERS_COMPARED
-            || all.any(|worker| {
-                self.live.slots_taken(worker) == 0 && self.has_room(worker) && self.fits(turn, needs, worker)
-            })
+        if workers.len() > WORKERS_COMPARED {
+            return true;
+        }
+        let mut incarnations =
+            workers.iter().filter_map(|(node, _)| Some(self.machines.record(node)?.incarnation));
+        incarnations.any(|worker| {
+            let is_idle = self.live.slots_taken(worker) == 0;
+            is_idle && self.has_room(worker) && self.fits(turn, needs, worker)
+        })
     }
 
     /// Whether an incarnation takes new parts, and has a free slot.

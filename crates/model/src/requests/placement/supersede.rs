@@ -67,8 +67,10 @@ impl LiveRequests {
 
     fn only_waits(&self, live: &LiveRequest) -> bool {
         let family = || self.family(live.id());
-        live.progress.started_at.is_none()
-            || family().any(|member| member.awaiting().next().is_some())
-                && family().all(|member| member.tally().running == 0)
+        if live.progress.started_at.is_none() {
+            return true;
+        }
+        let awaits_approval = family().any(|member| member.awaiting().next().is_some());
+        awaits_approval && family().all(|member| member.tally().running == 0)
     }
 }

@@ -140,12 +140,12 @@ impl Prefix<'_> {
         let manifest = values(args, |key| key == "lrp");
         let secrets =
             manifest.flat_map(|manifest| values(manifest, |key| key == "secrets" || key == "secret_files"));
-        for value in
-            secrets.flat_map(|secrets| values(secrets, |_| true)).filter(|it| it.expressions().is_empty())
-        {
-            if let Some(mut name) =
-                value.render(&Scope::default()).ok().and_then(|it| it.to_text()?.parse().ok())
-            {
+        for value in secrets.flat_map(|secrets| values(secrets, |_| true)) {
+            if !value.expressions().is_empty() {
+                continue;
+            }
+            let Ok(literal) = value.render(&Scope::default()) else { continue };
+            if let Some(mut name) = literal.to_text().and_then(|text| text.parse().ok()) {
                 self.secret(&mut name);
                 *value = Data::Literal(JsonText::string(name.as_str()));
             }

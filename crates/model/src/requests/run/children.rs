@@ -237,13 +237,19 @@ impl RequestDraft<'_> {
             .map(|parent| (parent, live.report(state, self.at, is_v5), live.is_rejected(is_v5)));
         let is_child = delegated.is_some();
         let step_error = live.control.error.clone();
-        let superseded_by = live.control.superseded_by.filter(|_| state == RequestState::Stopped);
-        let error = (is_v5 && state == RequestState::Failed).then(|| live.error());
-        let error = error.or_else(|| superseded_by.map(|newer| format!("superseded by {newer}").into()));
-        let deadline = live.control.timed_out_at.or(live.deadline()).filter(|_| is_v5);
+        let error = match state {
+            RequestState::Failed if is_v5 => Some(live.error()),
+            RequestState::Stopped => {
+                live.control.superseded_by.map(|newer| format!("superseded by {newer}").into())
+            }
+            _ => None,
+        };
+        let deadline = if is_v5 { live.control.timed_out_at.or(live.deadline()) } else { None };
         self.record(WorkflowEvent::RequestEnded { request, state, at: self.at, is_child, error });
         let Some((Parent { request, job, try_no, .. }, report, is_rejected)) = delegated else { return };
-        if let Some(until) = deadline.filter(|_| self.request(request).holds_back_finally(job)) {
+        if let Some(until) = deadline
+            && self.request(request).holds_back_finally(job)
+        {
             self.record(WorkflowEvent::PauseLimited { request, until });
         }
         let is_rejected = is_rejected && report.end == TryEnd::Failed;

@@ -123,13 +123,17 @@ impl<'a> RequestDraft<'a> {
         let EndOfTry { mut report, cause } = ended;
         let live = self.request(request);
         retry::bound_data(self.machines, live, job, &mut report);
-        let stored_cause = cause.to_store(&report).filter(|_| self.machines.allows(versions::V6));
+        let stored_cause = if self.machines.allows(versions::V6) { cause.to_store(&report) } else { None };
         let then = retry::after_try(live, job, &mut report, cause, self.at);
         let then = live.conclude_step(job, &mut report, then);
-        let freed = live.runs_on(job).filter(|_| takes_slot(&live.chain().job(job).job_type));
+        let held_slot = takes_slot(&live.chain().job(job).job_type);
+        let freed = if held_slot { live.runs_on(job) } else { None };
         self.vacancies.extend(freed.map(|runner| (runner, true)));
-        let error = (report.end != TryEnd::Complete)
-            .then(|| if self.machines.allows(versions::V5) { report.reason() } else { report.error.clone() });
+        let error = match report.end {
+            TryEnd::Complete => None,
+            _ if self.machines.allows(versions::V5) => Some(report.reason()),
+            _ => Some(report.error.clone()),
+        };
         self.record(WorkflowEvent::TryEnded(Box::new(EndedTry {
             request,
             job,

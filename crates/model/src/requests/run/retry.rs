@@ -69,18 +69,21 @@ pub(super) fn after_try(
     mutant!("rejected-is-asked-again", cause = if cause.is_rejection() { Cause::Reported } else { cause });
     let stopped = live.progress.stopped_at.is_some();
     // A stop does not hide the failure of a child.
-    if cause.is_rejection() || matches!(cause, Cause::Child { .. }) && stopped && report.end == TryEnd::Failed
-    {
+    let has_child_failed = matches!(cause, Cause::Child { .. }) && report.end == TryEnd::Failed;
+    if cause.is_rejection() || (stopped && has_child_failed) {
         return AfterTry::Failed;
     }
     if cause == Cause::Overdue {
         fail_overdue(live, job, report);
     }
     let drained = cause == Cause::Drained && !stopped;
-    // A job that has to be killed for a user's stop has failed. For a drain it has not.
-    if drained && report.end == TryEnd::KilledStopping
-        || (drained || stopped) && matches!(report.end, TryEnd::Failed | TryEnd::Unknown | TryEnd::CutOff)
-    {
+    let counts_as_stopped = match report.end {
+        // A job that has to be killed for a user's stop has failed. For a drain it has not.
+        TryEnd::KilledStopping => drained,
+        TryEnd::Failed | TryEnd::Unknown | TryEnd::CutOff => drained || stopped,
+        _ => false,
+    };
+    if counts_as_stopped {
         report.end = TryEnd::Stopped;
     }
     let stop_reason = live.stop_reason();

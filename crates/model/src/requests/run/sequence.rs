@@ -157,9 +157,11 @@ impl LiveRequests {
         let parallels: Vec<ParallelPlace> = live.parallels.keys().copied().filter(is_inside).collect();
         for place in chain.members(sequence) {
             self.change_job(request, *place, |job, _| {
+                let is_first = *place == begin;
                 // The jobs before its first one are outside, and complete.
-                job.reset(if *place == begin { 0 } else { chain.parents(*place) });
-                if let Some(until) = retry_at.filter(|_| *place == begin) {
+                let parents_left = if is_first { 0 } else { chain.parents(*place) };
+                job.reset(parents_left);
+                if is_first && let Some(until) = retry_at {
                     job.phase = JobPhase::RetryWait { until };
                 }
             });

@@ -50,9 +50,11 @@ impl LiveRequest {
         if passes_artifact {
             step.pass_on_artifact(report);
         }
-        let inside = step.with_inner().skip(1).take_while(|_| report.skipped);
-        let read = inside.filter(|inner| inner.outputs.contains(STATE));
-        report.job_data.extend(read.map(|inner| (inner.output_key(STATE), JsonText::string("SKIPPED"))));
+        if report.skipped {
+            for inner in step.with_inner().skip(1).filter(|inner| inner.outputs.contains(STATE)) {
+                report.job_data.insert(inner.output_key(STATE), JsonText::string("SKIPPED"));
+            }
+        }
         let mut is_guarded = self.is_guarded() && job == GUARDED_JOB;
         if is_final && step.outputs.contains(STATE) {
             let state = match then {
@@ -62,9 +64,9 @@ impl LiveRequest {
                 _ => "FAIL",
             };
             report.job_data.insert(step.output_key(STATE), JsonText::string(state));
-            report
-                .job_data
-                .extend(is_guarded.then(|| (step.output_key("error"), JsonText::string(&report.error))));
+            if is_guarded {
+                report.job_data.insert(step.output_key("error"), JsonText::string(&report.error));
+            }
         }
         mutant!("finally-lost-at-takeover", is_guarded &= self.progress.epoch.0 <= 1);
         match then {

@@ -68,11 +68,14 @@ impl StepTry<'_> {
     pub(super) fn cache_user(&self) -> Option<CacheUser> {
         let root = self.state.requests.get(&self.live.root())?;
         let retry_of = root.policy.retry_of.as_ref().map(|retry_of| retry_of.request);
-        let started_at = root.progress.started_at.filter(|_| retry_of.is_none());
-        let began_at = started_at.unwrap_or_else(|| root.policy.scheduled_at(root.progress.created_at));
+        let began_at = match root.progress.started_at {
+            Some(started_at) if retry_of.is_none() => started_at,
+            _ => root.policy.scheduled_at(root.progress.created_at),
+        };
         // The children of one request may build different commits.
         let request = self.base.id();
-        Some(CacheUser { request, retry_of: retry_of.filter(|_| request == root.id()), began_at })
+        let retry_of = if request == root.id() { retry_of } else { None };
+        Some(CacheUser { request, retry_of, began_at })
     }
 }
 

@@ -141,31 +141,33 @@ impl Frame {
     /// holds for a step whose `where` reads outputs, or whose image is an output: not every worker pulls stored images.
     fn job_type(&self, step: &Step, scope: &Scope) -> Arc<str> {
         let is_known = |expression: &Expression| self.knows(expression, scope);
-        let runs =
-            step.condition.as_ref().map(|condition| is_known(condition).then(|| condition.holds(scope)));
-        // An expression that fails must fail its own step when that has its turn, and not the whole frame now.
-        let runs = runs.unwrap_or(Some(Ok(true))).and_then(Result::ok);
+        // `None` if it is not known yet whether the step runs.
+        let runs = match &step.condition {
+            None => Some(true),
+            // An expression that fails must fail its own step when that has its turn, and not the whole frame now.
+            Some(condition) if is_known(condition) => condition.holds(scope).ok(),
+            Some(_) => None,
+        };
         let is_usable = |expression: &Expression| {
             is_known(expression) && (self.shape == FrameShape::Single || expression.evaluate(scope).is_ok())
         };
-        let is_image_open = self.workspace == Workspace::None
-            && self.shape != FrameShape::Single
-            && step
-                .image(self.environment.image.as_ref())
-                .is_some_and(|image| image.only_expression().is_some_and(|it| !is_known(it)));
+        let has_unknown_image = || {
+            let Some(image) = step.image(self.environment.image.as_ref()) else { return false };
+            image.only_expression().is_some_and(|expression| !is_known(expression))
+        };
+        let is_image_open =
+            self.workspace == Workspace::None && self.shape != FrameShape::Single && has_unknown_image();
         let is_machine_open = is_image_open
             || self
                 .selector(step)
                 .is_some_and(|selector| runs.is_none() || !selector.expressions().into_iter().all(is_usable));
+        let waits_for_lock_or_resources = step.lock.is_some() || step.resources.is_some();
         let job_type = match &step.action {
             _ if step.each.is_some() => EACH,
             Action::Request { .. } => REQUEST,
             Action::Group { .. } => GROUP,
-            _ if runs == Some(false)
-                || runs.is_none() && (step.lock.is_some() || step.resources.is_some()) =>
-            {
-                GROUP
-            }
+            _ if runs == Some(false) => GROUP,
+            _ if runs.is_none() && waits_for_lock_or_resources => GROUP,
             Action::Approve(message) if runs.is_some() && message.expressions().all(is_usable) => "approval",
             Action::Approve(_) => GROUP,
             Action::Script(_) | Action::Program(_) if is_machine_open => GROUP,

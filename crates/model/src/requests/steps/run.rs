@@ -243,11 +243,12 @@ impl Scope {
         let is_named = |name: &str| {
             paths.iter().any(|path| path[0] == "args" && path.get(1).is_none_or(|named| *named == name))
         };
-        self.args.retain(|name, value| exports && is_exported(value) || is_named(name));
+        self.args.retain(|name, value| (exports && is_exported(value)) || is_named(name));
         let outputs: Vec<String> = outputs_read(std::iter::once(step)).collect();
         self.outputs.retain(|name, _| outputs.iter().any(|read| **name == **read));
         self.others.retain(|name, value| {
-            exports && &**name == "item" && is_exported(value) || paths.iter().any(|path| *path[0] == **name)
+            let is_variable = exports && &**name == "item" && is_exported(value);
+            is_variable || paths.iter().any(|path| *path[0] == **name)
         });
         self
     }

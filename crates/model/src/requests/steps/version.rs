@@ -18,18 +18,29 @@ impl Sequence {
     /// # Errors
     /// It has a key that this cluster does not know yet.
     pub fn check_version(&self, state: &State) -> Result<(), BuildError> {
-        let key =
-            self.frame.as_deref().filter(|_| !state.allows(versions::V5)).and_then(|frame| {
-                frame.v5_key().or_else(|| frame.reads_project().then_some("request.project"))
-            });
-        let key = key
-            .map(|key| (key, versions::V5))
-            .or_else(|| Some((self.v6_key().filter(|_| !state.allows(versions::V6))?, versions::V6)))
-            .or_else(|| Some((self.v7_key().filter(|_| !state.allows(versions::V7))?, versions::V7)));
-
-        key.map_or(Ok(()), |(key, version)| {
-            Err(BuildError::NeedsVersion { request_type: self.name.clone(), key, version })
-        })
+        let needs_version =
+            |key, version| Err(BuildError::NeedsVersion { request_type: self.name.clone(), key, version });
+        if !state.allows(versions::V5)
+            && let Some(frame) = self.frame.as_deref()
+        {
+            if let Some(key) = frame.v5_key() {
+                return needs_version(key, versions::V5);
+            }
+            if frame.reads_project() {
+                return needs_version("request.project", versions::V5);
+            }
+        }
+        if !state.allows(versions::V6)
+            && let Some(key) = self.v6_key()
+        {
+            return needs_version(key, versions::V6);
+        }
+        if !state.allows(versions::V7)
+            && let Some(key) = self.v7_key()
+        {
+            return needs_version(key, versions::V7);
+        }
+        Ok(())
     }
 
     fn v7_key(&self) -> Option<&'static str> {

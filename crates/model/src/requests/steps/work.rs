@@ -153,8 +153,10 @@ impl<'a> StepTry<'a> {
         let has_files = has_process && !self.step.has_job_type(COMPOSE_UP);
         let workspace = self.workspace().filter(|_| has_files);
         let owns_workspace = workspace.is_some() && self.owns_workspace();
-        let frame = self.base.policy.frame.as_ref().filter(|_| has_files);
-        let files = frame.map(|frame| frame.files.clone()).unwrap_or_default();
+        let files = match &self.base.policy.frame {
+            Some(frame) if has_files => frame.files.clone(),
+            _ => Default::default(),
+        };
         let caches = self.caches();
         let cache_user = self.cache_user().filter(|_| !caches.is_empty() && self.host_knows(versions::V6));
         let Step { name, action, outputs, services, transfers, resources, grace, cache_names, .. } =
@@ -171,12 +173,13 @@ impl<'a> StepTry<'a> {
             environment: self.environment,
             ..Step::new(name, action)
         };
-        if let Some(parent) = self.live.policy.parent.filter(|_| has_process) {
+        if has_process && let Some(parent) = self.live.policy.parent {
             step.environment.env.insert(REQUEST_ID.into(), Template::literal(&parent.root.to_string()));
         }
         let mut scope = self.scope.read_by(&step, has_process);
         if json::size(&scope.outputs) > READ_BYTES_MAX {
-            (scope, step.condition) = Default::default();
+            scope = Default::default();
+            step.condition = None;
             skipped = Err(format!(
                 "it reads more than {READ_BYTES_MAX} bytes of outputs; pass files in a workspace"
             ));
@@ -203,9 +206,10 @@ impl<'a> StepTry<'a> {
     }
 
     fn owns_workspace(&self) -> bool {
-        (self.environment.image.is_some()
+        let uses_container = self.environment.image.is_some()
             || self.step.called() == CONTAINER_JOB
-            || self.step.action.is_build())
+            || self.step.action.is_build();
+        uses_container
             && self.host_knows(versions::V5)
             && overlap::may_own(self.state, self.live, self.job, !self.host_knows(versions::V6))
     }
@@ -275,7 +279,9 @@ impl<'a> StepTry<'a> {
             keys.filter(|key| self.frame.base.is_none() || self.frame.private.contains(key)).collect();
         if !private.is_empty() {
             let later = self.frame.steps.iter().skip(self.job.0 as usize).flat_map(Step::with_inner);
-            outputs_read(later).for_each(|key| _ = private.remove(&*key));
+            for key in outputs_read(later) {
+                private.remove(&*key);
+            }
         }
         private
     }
@@ -297,9 +303,9 @@ impl<'a> StepTry<'a> {
 
     /// The request whose directory the try shares. Apply fails a step whose workspace is lost.
     fn workspace(&self) -> Option<RequestId> {
-        self.live
-            .workspace_holder()
-            .filter(|_| self.live.host(self.job).is_some_and(|host| host.has_workspace))
+        let holder = self.live.workspace_holder()?;
+        let host = self.live.host(self.job)?;
+        host.has_workspace.then_some(holder)
     }
 }
 
@@ -318,10 +324,14 @@ pub(super) fn outputs_read<'a>(steps: impl Iterator<Item = &'a Step>) -> impl It
 
 /// The outputs that have reached a job, and those that have reached the groups and lists around it.
 fn outputs_before(state: &State, live: &LiveRequest, job: JobPlace) -> JsonMap {
-    let parent =
-        live.policy.parent.filter(|_| live.policy.frame.as_ref().is_some_and(|frame| frame.base.is_some()));
-    let around = parent.and_then(|parent| Some((state.requests.get(&parent.request)?, parent.job)));
-    let mut outputs = around.map(|(live, job)| outputs_before(state, live, job)).unwrap_or_default();
+    let is_inner_frame = live.policy.frame.as_ref().is_some_and(|frame| frame.base.is_some());
+    let mut outputs = JsonMap::new();
+    if is_inner_frame
+        && let Some(parent) = live.policy.parent
+        && let Some(around) = state.requests.get(&parent.request)
+    {
+        outputs = outputs_before(state, around, parent.job);
+    }
     let mut add =
         |job: &Job| outputs.extend(job.data.iter().map(|(name, value)| (name.clone(), value.clone())));
     let is_item = matches!(live.shape(), Some(FrameShape::Each { .. }));
@@ -345,19 +355,16 @@ fn least_jobs(step: &Step, scope: &Scope) -> usize {
             let mut scope = scope.clone();
             scope.others.remove("item");
             let has_default = each.items.expressions().into_iter().any(Expression::has_default);
-            let count =
-                items(&each.items, &scope).ok().filter(|_| !has_default).map_or(1, |items| items.len());
+            let count = match items(&each.items, &scope) {
+                Ok(items) if !has_default => items.len(),
+                _ => 1,
+            };
             count.saturating_mul(least_jobs(inner, &scope)).max(1)
         }
         None => least_jobs(inner, scope),
     };
-    let is_sure = step.condition.is_none();
-    step.inner()
-        .iter()
-        .filter(|_| is_sure)
-        .map(count)
-        .fold(1, usize::saturating_add)
-        .min(FAMILY_JOBS_MAX as usize)
+    let inner_steps = if step.condition.is_none() { step.inner() } else { &[] };
+    inner_steps.iter().map(count).fold(1, usize::saturating_add).min(FAMILY_JOBS_MAX as usize)
 }
 
 /// The items of an `each`.

@@ -100,7 +100,7 @@ fn has_pinned_instance(state: &State, node: NodeId) -> bool {
     // Its record stays until the leader declares the node lost, which a new leader does later.
     let is_recorded = state.lrps.bound_to(node).any(|it| it.actual.is_pinned());
     let keeps_instances = matches!(state.lrps.restart_of(node), Some(Restart::Away { .. }));
-    is_waiting || is_recorded && !keeps_instances && state.allows(versions::V7)
+    is_waiting || (is_recorded && !keeps_instances && state.allows(versions::V7))
 }
 
 impl<'a> End<'a> {
@@ -285,14 +285,11 @@ impl<'a> End<'a> {
         for (_, stack) in state.compose.iter().filter(|(name, _)| is_own(name)) {
             let mut good =
                 stack.entries().into_iter().filter(|release| release.result == ReleaseResult::Succeeded);
-            for (name, service) in
-                good.rfind(|it| it.request.as_ref() == Some(&id)).iter().flat_map(|it| &it.services)
-            {
-                images.extend(
-                    Image::from_rootfs(&service.rootfs)
-                        .and_then(Result::ok)
-                        .map(|image| (name, image.to_string())),
-                );
+            let Some(release) = good.rfind(|release| release.request.as_ref() == Some(&id)) else { continue };
+            for (name, service) in &release.services {
+                if let Some(Ok(image)) = Image::from_rootfs(&service.rootfs) {
+                    images.insert(name, image.to_string());
+                }
             }
         }
         let json = JsonText::from(&serde_json::json!(images));
@@ -301,9 +298,8 @@ impl<'a> End<'a> {
 
     fn pending_for(&self, state: &State, name: &Arc<str>, trigger: &Trigger) -> Option<PendingStart> {
         let TriggerSource::After { states, args, .. } = &trigger.when else { return None };
-        if self.earlier.contains(name)
-            || !states.is_empty() && states.iter().all(|state| **state != *self.state)
-        {
+        let matches_state = states.is_empty() || states.iter().any(|state| **state == *self.state);
+        if self.earlier.contains(name) || !matches_state {
             return None;
         }
         let id = self.request.map(|live| live.root().to_string()).unwrap_or_default();
@@ -315,9 +311,9 @@ impl<'a> End<'a> {
             ("id", &id),
         ];
         let fields = fields.into_iter().chain(self.machine.as_ref().map(|(_, name)| ("machine", &**name)));
-        let all = self.request.iter().flat_map(|live| &live.created.args);
-        let read =
-            all.filter(|arg| args.contains(&arg.name) && arg.value.as_str().len() <= ARG_EXPORTED_BYTES_MAX);
+        let request_args = self.request.iter().flat_map(|live| &live.created.args);
+        let read = request_args
+            .filter(|arg| args.contains(&arg.name) && arg.value.as_str().len() <= ARG_EXPORTED_BYTES_MAX);
         Some(PendingStart {
             trigger: name.clone(),
             event: fields

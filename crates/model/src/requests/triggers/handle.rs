@@ -113,8 +113,9 @@ fn fire(state: &State, at: Timestamp, Fire { trigger: name, cause, request }: &F
             mutant!("next-not-moved", next = trigger.next);
             trigger.next = next;
             origin.due = Some(newest);
-            missed
-                .extend((passed > 0).then(|| (passed, "only the newest of several due starts runs".into())));
+            if passed > 0 {
+                missed.push((passed, "only the newest of several due starts runs".into()));
+            }
             if let (TriggerSource::Cron { overlap: Overlap::Skip, .. }, Some(running)) =
                 (&trigger.when, trigger.running())
             {
@@ -134,8 +135,10 @@ fn fire(state: &State, at: Timestamp, Fire { trigger: name, cause, request }: &F
         }
         Cause::Webhook => {
             let minute = at.as_secs() / 60;
-            trigger.calls = (minute, if trigger.calls.0 == minute { trigger.calls.1 + 1 } else { 1 });
-            if trigger.calls.1 > WEBHOOK_CALLS_MAX {
+            let (counted_minute, earlier_calls) = trigger.calls;
+            let calls = if counted_minute == minute { earlier_calls + 1 } else { 1 };
+            trigger.calls = (minute, calls);
+            if calls > WEBHOOK_CALLS_MAX {
                 return Err(Rejection::WebhookTooFast { name: name.clone() });
             }
         }
@@ -173,12 +176,7 @@ fn fire(state: &State, at: Timestamp, Fire { trigger: name, cause, request }: &F
         }));
     }
     // First the trigger, because the request may end in this entry.
-    Ok((
-        reply,
-        [changed(name, trigger)]
-            .into_iter()
-            .chain(events)
-            .chain(created.into_iter().map(Event::Workflow))
-            .collect(),
-    ))
+    events.insert(0, changed(name, trigger));
+    events.extend(created.into_iter().map(Event::Workflow));
+    Ok((reply, events))
 }

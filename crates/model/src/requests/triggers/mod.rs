@@ -266,7 +266,8 @@ impl Triggers {
         self.iter().filter_map(|(name, trigger)| {
             let missed = trigger.missed.as_ref()?;
             let is_active = matches!(trigger.when, TriggerSource::Cron { .. }) && trigger.paused.is_none();
-            (is_active && trigger.last.is_none_or(|last| last.at < missed.at)).then_some((name, missed))
+            let has_run_since = trigger.last.is_some_and(|last| last.at >= missed.at);
+            (is_active && !has_run_since).then_some((name, missed))
         })
     }
 

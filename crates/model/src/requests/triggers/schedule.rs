@@ -165,7 +165,10 @@ impl Schedule {
                 newest = last_day.filter(|due| *due <= now).map_or(newest, |due| due.max(newest));
             }
             match self.after(newest) {
-                Some(next) if next <= now => (newest, passed) = (next, passed + 1),
+                Some(next) if next <= now => {
+                    newest = next;
+                    passed += 1;
+                }
                 next => return Cause::Due { first, newest, passed, next },
             }
         }

@@ -151,10 +151,10 @@ impl<D: FnMut() -> JobId> Builder<D> {
         }
         self.steps =
             sequence.frame.as_ref().map(|frame| StepsBuilder::new(sequence, frame, given)).transpose()?;
-        self.args = self
-            .steps
-            .as_ref()
-            .map_or_else(|| record_args(sequence, given), |steps| Ok(steps.args.clone()))?;
+        self.args = match &self.steps {
+            Some(steps) => steps.args.clone(),
+            None => record_args(sequence, given)?,
+        };
         let RequestOptions { limit, supersede, priority, .. } = &sequence.options;
         let value_of = |name: &str| self.args.iter().find(|arg| *arg.name == *name).map(|arg| &arg.value);
         self.limit =
@@ -422,9 +422,9 @@ impl<D: FnMut() -> JobId> Builder<D> {
         selector: Option<Selector>,
     ) -> Result<Option<CreateCall>, BuildError> {
         let SequenceCall { sequence, part: around, .. } = self.calls.list[at.node.call];
-        let own = selector.map(|selector| self.plan().add_part(selector, Some(job_type))).transpose()?;
-        let shared = around.filter(|_| own.is_none() && takes_slot(job_type));
-        if let Some(part) = shared {
+        let own_part = selector.map(|selector| self.plan().add_part(selector, Some(job_type))).transpose()?;
+        let shared_part = if own_part.is_none() && takes_slot(job_type) { around } else { None };
+        if let Some(part) = shared_part {
             self.plan().parts.require(part, job_type);
         }
         let job = self.plan().add_job(&node.name, job_type, sequence, args.clone())?;
@@ -441,7 +441,7 @@ impl<D: FnMut() -> JobId> Builder<D> {
                 backoff,
                 lock: lock.map_err(StepError::from)?,
                 secrets,
-                part: own.or(shared),
+                part: own_part.or(shared_part),
                 is_skipped: false,
             },
         )?;

@@ -173,8 +173,8 @@ impl ArchivedRequest {
         if self.policy.frame.is_some() || built.policy.frame.is_some() {
             return Err(RetryRefusal::ArgsOfSteps(self.detail.summary.id));
         }
-        let known = |name: &Arc<str>| built.args.iter().any(|arg| arg.name == *name);
-        if let Some(arg) = given.keys().find(|name| !known(name)) {
+        let is_known = |name: &Arc<str>| built.args.iter().any(|arg| arg.name == *name);
+        if let Some(arg) = given.keys().find(|name| !is_known(name)) {
             let known = built.args.iter().map(|arg| arg.name.clone()).collect();
             return Err(RetryRefusal::UnknownArg {
                 request_type: built.request_type,
@@ -184,24 +184,31 @@ impl ArchivedRequest {
         }
         let old = &self.detail.created.chain;
         let matching = ChainMatch::new(old, &built.chain);
-        let found = matching
+        let new_places = matching
             .find(&approvals::without_approvals(old, complete)?)
             .map_err(|(job, mismatch)| RetryRefusal::Other { job: matching::path(old, job), mismatch })?;
         let changed = changed_args(&self.detail.created.args, &built.args);
         let selector = |policy: &RequestPolicy, job| policy.part(job).map(|part| part.needs.selector.clone());
-        let moved =
-            found.iter().find(|(old, new)| selector(&self.policy, **old) != selector(&built.policy, **new));
+        let moved = new_places
+            .iter()
+            .find(|(old, new)| selector(&self.policy, **old) != selector(&built.policy, **new));
         if let Some((job, _)) = moved {
             return Err(RetryRefusal::Other { job: matching::path(old, *job), mismatch: Mismatch::Machine });
         }
-        if !changed.is_empty() && matching.leaves_the_same(&found) && self.policy.parts == built.policy.parts
-        {
+        let has_no_effect = !changed.is_empty()
+            && matching.leaves_the_same(&new_places)
+            && self.policy.parts == built.policy.parts;
+        if has_no_effect {
             return Err(RetryRefusal::NoUse { args: changed });
         }
-        let data =
-            JobData::new(data.iter().filter_map(|(place, map)| Some((*found.get(&place)?, map.clone()))));
-        let policy =
-            RequestPolicy { retry_of: Some(self.retry_of(&found)), origin: self.origin(), ..built.policy };
+        let data = JobData::new(
+            data.iter().filter_map(|(place, map)| Some((*new_places.get(&place)?, map.clone()))),
+        );
+        let policy = RequestPolicy {
+            retry_of: Some(self.retry_of(&new_places)),
+            origin: self.origin(),
+            ..built.policy
+        };
         policy.check(&built.chain)?;
         let BuiltRequest { request_type, args, chain, specs, .. } = built;
         Ok(RequestRetry { request_type, args, chain, policy, data, specs })

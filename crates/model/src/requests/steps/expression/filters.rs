@@ -38,24 +38,27 @@ pub(super) static ENGINE: LazyLock<Environment<'static>> = LazyLock::new(|| {
 pub(super) fn apply(name: &str, value: &Value, args: &[Value], budget: &Budget) -> Result<Value, Fault> {
     let built_in = |value: Value| Ok(ENGINE.empty_state().apply_filter(name, &[&[value], args].concat())?);
     match (name, args) {
-        ("default", _) => built_in(if value.is_none() { Value::UNDEFINED } else { value.clone() }),
+        ("default", _) if value.is_none() => built_in(Value::UNDEFINED),
+        ("default", _) => built_in(value.clone()),
         ("tojson", []) if !value.is_undefined() => Ok(to_json(value)?.as_str().into()),
         // A later `default` may still replace it.
         _ if is_absent(value) => Ok(Value::UNDEFINED),
         _ if args.iter().any(Value::is_undefined) => Err(Fault::Missing),
         ("fromjson", []) => {
-            let json = JsonText::try_from(Arc::<str>::try_from(value.clone())?);
-            from_json(
-                json.map_err(|invalid| Fault::Invalid(format!("fromjson: {invalid}")))?.as_str(),
-                budget,
-            )
+            let text = Arc::<str>::try_from(value.clone())?;
+            let json =
+                JsonText::try_from(text).map_err(|invalid| Fault::Invalid(format!("fromjson: {invalid}")))?;
+            from_json(json.as_str(), budget)
         }
         ("pluck", [field]) => {
             let or_null = |value: Value| if value.is_undefined() { Value::from(()) } else { value };
             let of_each = elements(value)?.map(|element| element.get_item(field).map(or_null));
             Ok(of_each.collect::<Result<_, _>>()?)
         }
-        ("join", _) => join(value, from_args::<(Option<&str>,)>(args)?.0.unwrap_or_default()),
+        ("join", _) => {
+            let (separator,) = from_args::<(Option<&str>,)>(args)?;
+            join(value, separator.unwrap_or_default())
+        }
         ("replace", _) => replace(&to_json(value)?.to_plain(), from_args(args)?),
         ("select" | "reject", _) => select(value, "", args, name == "select", budget),
         ("selectattr" | "rejectattr", [path, test @ ..]) => {
@@ -63,7 +66,14 @@ pub(super) fn apply(name: &str, value: &Value, args: &[Value], budget: &Budget) 
         }
         ("min" | "max", []) => elements(value)?.try_fold(Value::UNDEFINED, |best, next| {
             weigh(&best, budget)?;
-            let wins = is_absent(&best) || !next.is_none() && order(&next, &best)?.is_gt() == (name == "max");
+            if is_absent(&best) {
+                return Ok(next);
+            }
+            if next.is_none() {
+                return Ok(best);
+            }
+            let is_greater = order(&next, &best)?.is_gt();
+            let wins = if name == "max" { is_greater } else { !is_greater };
             Ok(if wins { next } else { best })
         }),
         ("sort", _) => sort(value, args, budget)?.map_or_else(|| built_in(value.clone()), Ok),
