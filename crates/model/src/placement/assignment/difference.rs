@@ -71,7 +71,7 @@ impl Assignment {
             workspaces: (self.workspaces != newer.workspaces).then(|| newer.workspaces.clone()),
             volumes: changes(&self.volumes, &newer.volumes),
             networks: changes(&self.networks, &newer.networks),
-            policy: newer.policy.clone().filter(|_| self.policy != newer.policy),
+            policy: if self.policy == newer.policy { None } else { newer.policy.clone() },
             log_collector: (self.log_collector != newer.log_collector)
                 .then(|| newer.log_collector.clone().unwrap_or_default()),
         };

@@ -137,8 +137,10 @@ impl Assignment {
     }
 
     fn refresh_cell(&mut self, state: &State, me: Incarnation) {
-        let stranded =
-            state.lrps.stranded_on(me.node).filter(|it| it.actual.instance().is_some_and(|it| it.cell == me));
+        let stranded = state
+            .lrps
+            .stranded_on(me.node)
+            .filter(|record| record.actual.instance().is_some_and(|instance| instance.cell == me));
         let instances =
             state.lrps.on_cell(me).chain(stranded).filter_map(|record| AssignedInstance::of(state, record));
         set_all(&mut self.instances, instances.map(|(guid, given)| (guid, Arc::new(given))));
@@ -147,7 +149,10 @@ impl Assignment {
         let upcoming =
             self.instances.values().filter_map(|given| Some((given.key.guid.clone(), given.upcoming?)));
         let versions: BTreeSet<_> = running.map(|given| given.program_key()).chain(upcoming).collect();
-        let with_program = |key: (ProcessGuid, u32)| state.lrps.program(&key.0, key.1).map(|it| (key, it));
+        let with_program = |(guid, version): (ProcessGuid, u32)| {
+            let program = state.lrps.program(&guid, version)?;
+            Some(((guid, version), program))
+        };
         set_all(&mut self.programs, versions.into_iter().filter_map(with_program));
         set_all(&mut self.tasks, state.tasks.on_cell(me).map(|task| (task.guid.clone(), task.clone())));
     }

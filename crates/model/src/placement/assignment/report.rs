@@ -192,16 +192,16 @@ impl HostReport {
         };
         Ok(match self {
             Self::Announce { zone, capacity, rootfs, isolation, kept, network } => {
-                let network = network.filter(|_| state.allows(versions::V7));
+                let network = if state.allows(versions::V7) { network } else { None };
                 let announcement =
                     Box::new(Announcement { incarnation: from, zone, capacity, rootfs, isolation, network });
                 check_value(&announcement)?;
                 check_size(size_of_val(kept.as_slice()), REPORT_BYTES_MAX)?;
-                Command::Lrp(if state.allows(versions::UPDATES) {
-                    LrpCommand::AnnounceKept { announcement, kept }
+                if state.allows(versions::UPDATES) {
+                    Command::Lrp(LrpCommand::AnnounceKept { announcement, kept })
                 } else {
-                    LrpCommand::AnnounceCell(announcement)
-                })
+                    Command::Lrp(LrpCommand::AnnounceCell(announcement))
+                }
             }
             Self::Network(_) if !state.allows(versions::V7) => return Err(ForeignReport::NotOwn),
             Self::Network(network) => {
@@ -229,7 +229,7 @@ impl HostReport {
                     key,
                     reason,
                     draw,
-                    cause: cause.filter(|_| state.allows(versions::V5)),
+                    cause: if state.allows(versions::V5) { cause } else { None },
                 })
             }
             Self::Stopped { key, instance_guid } => {

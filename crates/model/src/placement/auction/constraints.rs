@@ -95,7 +95,8 @@ impl Constraints {
         mutant!("rules-placed-anywhere", return);
         let scope = network_policy::scope(state, network_policy::project_of(state, guid));
         self.needs_filter = network_policy::needs_filter(&scope, rootfs, sandbox, rules);
-        if self.needs_filter || scope.enforces_diego_fields && disk_mb > 0 {
+        let needs_disk_limit = scope.enforces_diego_fields && disk_mb > 0;
+        if self.needs_filter || needs_disk_limit {
             self.since = self.since.max(versions::V7);
         }
     }
@@ -110,8 +111,8 @@ impl Constraints {
             constraints.pin = Pin::Nowhere(reason.to_string().into());
         }
         constraints.selector = definition.selector().clone();
-        if let Some(target) =
-            definition.everywhere.as_ref().and_then(|_| state.lrps.desired(key.guid.as_str()))
+        if definition.everywhere.is_some()
+            && let Some(target) = state.lrps.desired(key.guid.as_str())
         {
             constraints.pin = Pin::To(NodeId(key.index.into()));
             constraints.selector = target.definition.selector().clone();
@@ -162,8 +163,8 @@ impl Constraints {
 
     /// Whether the binary of a node, or its slirp4netns, rules the work out.
     pub fn is_too_new_for(&self, state: &State, node: NodeId) -> bool {
-        state.workers.get(node).is_some_and(|worker| worker.newest < self.since)
-            || self.needs_filter && !network_policy::can_filter(state, node)
+        let has_old_binary = state.workers.get(node).is_some_and(|worker| worker.newest < self.since);
+        has_old_binary || (self.needs_filter && !network_policy::can_filter(state, node))
     }
 
     /// Whether the pin allows this node.

@@ -172,17 +172,19 @@ impl Auction {
     /// Why no cell of the current pool takes the work.
     fn why_not(&self, work: &AuctionWork) -> NoCell {
         let because = |message: String| self.no_cell(Other, &[], &message);
-        let cells = || self.pools.zones().flat_map(|(_, nodes)| nodes).map(|(_, node)| &self.cells[node]);
-        if cells().next().is_none() {
+        let in_pool = || self.pools.zones().flat_map(|(_, nodes)| nodes).map(|(_, node)| &self.cells[node]);
+        if in_pool().next().is_none() {
             return self.why_no_pool(&work.constraints.selector);
         }
-        let cells =
-            || cells().filter(|cell| !work.constraints.is_too_new_for(&self.state, cell.incarnation.node));
-        if cells().next().is_none() {
+        let new_enough =
+            || in_pool().filter(|cell| !work.constraints.is_too_new_for(&self.state, cell.incarnation.node));
+        if new_enough().next().is_none() {
             return because(format!("{NO_CELL}: each {}", too_old(work)));
         }
-        let below_limit = || cells().filter(|cell| !self.is_at_limit(cell.incarnation.node, work));
-        if let Some(limit) = work.constraints.per_cell.as_ref().filter(|_| below_limit().next().is_none()) {
+        let below_limit = || new_enough().filter(|cell| !self.is_at_limit(cell.incarnation.node, work));
+        if let Some(limit) = &work.constraints.per_cell
+            && below_limit().next().is_none()
+        {
             return because(format!("{NO_CELL}: each has the limit of per_cell, {}", limit.indexes_max));
         }
         let mut with_room = below_limit().filter(|cell| cell.lacks(work.needs).next().is_none());

@@ -175,10 +175,12 @@ impl Stack {
 
     /// Call it before a lock ends.
     pub(super) fn forget_deleted_volumes(&mut self, state: &State) {
-        let listed =
-            self.record().filter(|_| self.is_going_down()).into_iter().flat_map(|it| it.volumes.keys());
+        if !self.is_going_down() {
+            return;
+        }
+        let Some(record) = self.record() else { return };
         let is_deleted = |name: &&String| state.volumes.get(name).is_none_or(|volume| volume.is_removing);
-        let deleted = BTreeSet::from_iter(listed.filter(is_deleted).cloned());
+        let deleted = BTreeSet::from_iter(record.volumes.keys().filter(is_deleted).cloned());
         if !deleted.is_empty() {
             self.edit_record(state.index(), |record| record.forget_volumes(|name| deleted.contains(name)));
         }

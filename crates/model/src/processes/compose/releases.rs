@@ -98,8 +98,9 @@ impl Project<'_> {
 
     /// With so many of the newest releases.
     pub fn with_releases(&self, count: usize) -> ComposeProject {
-        let named = |is_it: fn(&Service<'_>) -> bool| {
-            self.services.iter().filter(|(_, it)| is_it(it)).map(|(name, _)| name.clone()).collect()
+        let names_where = |predicate: fn(&Service<'_>) -> bool| {
+            let matching = self.services.iter().filter(|(_, service)| predicate(service));
+            matching.map(|(name, _)| name.clone()).collect()
         };
         let entries = self.stack.entries();
         let newest = &entries[entries.len().saturating_sub(count)..];
@@ -108,24 +109,25 @@ impl Project<'_> {
         shown.name = self.name.to_string();
         shown.record = self.stack.record().cloned().unwrap_or_default();
         shown.record.releases = newest.iter().map(|entry| self.stack.with_hosts(entry)).collect();
-        shown.running = self.services.iter().map(|(name, it)| (name.clone(), it.released())).collect();
-        shown.unready = named(|service| !service.is_ready());
-        shown.stopped = named(|service| service.lrp.instances() == 0);
+        shown.running =
+            self.services.iter().map(|(name, service)| (name.clone(), service.released())).collect();
+        shown.unready = names_where(|service| !service.is_ready());
+        shown.stopped = names_where(|service| service.lrp.instances() == 0);
         shown.running_release = self.stack.run().map(|run| run.number);
         if let Some(last) = shown.record.releases.last_mut() {
             shown.differences = last.differences(&shown.running);
             last.result = self.result_of(last, &(&shown.differences | &shown.unready));
 
-            let good = entries.iter().rfind(|it| it.result == ReleaseResult::Succeeded);
+            let good = entries.iter().rfind(|entry| entry.result == ReleaseResult::Succeeded);
             let differs = |good: &&ComposeRelease| {
                 let mut running = shown.running.iter().filter(|(name, _)| !shown.stopped.contains(*name));
                 running.any(|(name, now)| {
-                    good.services.get(name).is_none_or(|it| it.fingerprint != now.fingerprint)
+                    good.services.get(name).is_none_or(|then| then.fingerprint != now.fingerprint)
                 })
             };
             shown.mixed = last.result != ReleaseResult::Succeeded && good.is_some_and(differs);
         }
-        shown.unready.extend(named(|service| service.state.lrps.exited_of_site(service.lrp) > 0));
+        shown.unready.extend(names_where(|service| service.state.lrps.exited_of_site(service.lrp) > 0));
         shown
     }
 

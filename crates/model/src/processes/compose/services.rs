@@ -116,8 +116,8 @@ impl<'a> Service<'a> {
         let rollout = self.state.lrps.rollout(self.lrp.guid.as_str());
         let is_complete = rollout.is_some_and(|it| it.stage == RolloutStage::Complete);
         let status = rollout::status(self.state, self.lrp, self.state.log_time());
-        self.lrp.instances() == 0
-            || is_complete && status.is_some_and(|status| status.updated >= self.lrp.instances())
+        let are_all_updated = status.is_some_and(|status| status.updated >= self.lrp.instances());
+        self.lrp.instances() == 0 || (is_complete && are_all_updated)
     }
 
     pub(super) fn has_failed(&self) -> bool {

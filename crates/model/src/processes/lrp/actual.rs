@@ -400,12 +400,16 @@ impl Group {
     /// An instance that stops gives way to a healthy copy too. If `domain` is given, records of other domains
     /// do not count.
     pub fn resolved(&self, domain: Option<&str>) -> Option<(Presence, &Arc<ActualRecord>)> {
-        let mut found = self.records().filter(|(_, actual)| domain.is_none_or(|d| *actual.domain == *d));
-        let first = found.next()?;
-        let Some(second) = found.next() else { return Some(first) };
-        let is_chosen =
-            first.1.is_running() && (first.1.stopping().is_none() || second.1.stopping().is_some());
-        Some(if is_chosen { first } else { second })
+        let mut records =
+            self.records().filter(|(_, actual)| domain.is_none_or(|domain| *actual.domain == *domain));
+        let (presence, first) = records.next()?;
+        if let Some((second_presence, second)) = records.next() {
+            let only_first_stops = first.stopping().is_some() && second.stopping().is_none();
+            if !first.is_running() || only_first_stops {
+                return Some((second_presence, second));
+            }
+        }
+        Some((presence, first))
     }
 
     pub(super) fn slot(&mut self, presence: Presence) -> &mut Option<Arc<ActualRecord>> {

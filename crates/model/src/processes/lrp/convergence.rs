@@ -199,8 +199,8 @@ fn without_second_run(draft: &mut LrpDraft, key: &ActualKey, take: impl FnOnce(&
         && !Restarts::of(&next).has_run
     {
         draft.change(key, |next| {
-            Arc::make_mut(next.bindings.get_or_insert_default()).restarts.get_or_insert_default().has_run =
-                true;
+            let bindings = Arc::make_mut(next.bindings.get_or_insert_default());
+            bindings.restarts.get_or_insert_default().has_run = true;
         });
     }
 }

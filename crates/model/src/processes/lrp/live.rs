@@ -69,9 +69,12 @@ impl Lrps {
     /// Whether no LRP, record, cell, update or restart has changed between two states. Compares only
     /// pointers, so it also returns `false` after a change that was undone.
     pub fn is_unchanged(&self, before: &Self) -> bool {
-        let is_same = self.desired.ptr_eq(&before.desired) && self.actual.ptr_eq(&before.actual);
-        let is_same = is_same && self.cells.ptr_eq(&before.cells) && self.rollouts.ptr_eq(&before.rollouts);
-        is_same && self.restarts.ptr_eq(&before.restarts) && self.stranded.ptr_eq(&before.stranded)
+        self.desired.ptr_eq(&before.desired)
+            && self.actual.ptr_eq(&before.actual)
+            && self.cells.ptr_eq(&before.cells)
+            && self.rollouts.ptr_eq(&before.rollouts)
+            && self.restarts.ptr_eq(&before.restarts)
+            && self.stranded.ptr_eq(&before.stranded)
     }
 
     /// Ordered by guid.

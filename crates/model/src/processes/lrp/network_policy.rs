@@ -106,16 +106,19 @@ pub fn plain_nodes(state: &State) -> impl Iterator<Item = NodeId> {
 pub(crate) fn differs_everywhere(before: &State, after: &State) -> bool {
     let projects = &after.auth.policy().projects;
     let closes_plain_ports =
-        |state: &State| state.certificates.config().is_some_and(|it| it.closes_plain_ports);
+        |state: &State| state.certificates.config().is_some_and(|config| config.closes_plain_ports);
     let has_other_rules = before.settings != after.settings
         || before.auth.policy().projects != *projects
         || closes_plain_ports(before) != closes_plain_ports(after);
-    let lists_endpoints = || {
-        after.settings.mapped_ports() != MappedPorts::Open
-            || projects.iter().any(|(_, project)| project.mapped_ports != MappedPorts::Open)
-    };
-    let has_other_flag = || refuses_plain_tunnels(before) != refuses_plain_tunnels(after);
-    has_other_rules || !after.lrps.is_unchanged(&before.lrps) && (lists_endpoints() || has_other_flag())
+    if has_other_rules {
+        return true;
+    }
+    if after.lrps.is_unchanged(&before.lrps) {
+        return false;
+    }
+    let lists_endpoints = after.settings.mapped_ports() != MappedPorts::Open
+        || projects.iter().any(|(_, project)| project.mapped_ports != MappedPorts::Open);
+    lists_endpoints || refuses_plain_tunnels(before) != refuses_plain_tunnels(after)
 }
 
 /// The nodes with instances whose closed ports may differ between two states.

@@ -74,12 +74,13 @@ pub(super) fn follow_all(state: &State, draft: &mut LrpDraft, guid: &ProcessGuid
 fn belongs(state: &State, draft: &LrpDraft, desired: &DesiredRecord, key: &ActualKey) -> bool {
     let node = NodeId(key.index.into());
     let has_proxy = || {
-        let hosted = draft.actual(key, Presence::Ordinary).filter(|actual| draft.lrps.is_hosted(actual));
-        hosted.is_some_and(|actual| actual.bindings.as_ref().is_some_and(|it| it.is_proxy))
+        let Some(actual) = draft.actual(key, Presence::Ordinary) else { return false };
+        draft.lrps.is_hosted(&actual) && actual.bindings.as_ref().is_some_and(|bindings| bindings.is_proxy)
     };
-    let Some(cell) = draft.lrps.cell_on(node).filter(|cell| !cell.silent || has_proxy()) else {
+    let Some(cell) = draft.lrps.cell_on(node) else { return false };
+    if cell.silent && !has_proxy() {
         return false;
-    };
+    }
     let has_instance =
         || draft.actual(key, Presence::Ordinary).is_some_and(|actual| actual.instance().is_some());
     state.matches(node, desired.definition.selector()) && (!cell.evacuating || has_instance())
@@ -87,10 +88,8 @@ fn belongs(state: &State, draft: &LrpDraft, desired: &DesiredRecord, key: &Actua
 
 /// Gives a drained cell the index of its stranded proxy back. The caller reinstates the instance.
 pub(super) fn readmit_proxy(state: &State, draft: &mut LrpDraft, key: &ActualKey, stranded: &ActualRecord) {
-    let (node, Some(desired)) = (NodeId(key.index.into()), draft.lrps.desired(key.guid.as_str()).cloned())
-    else {
-        return;
-    };
+    let Some(desired) = draft.lrps.desired(key.guid.as_str()).cloned() else { return };
+    let node = NodeId(key.index.into());
     let is_current = rollout::next_version(&draft.lrps, &desired, None) == stranded.version;
     if ingress::is_proxy(state, &key.guid)
         && draft.lrps.group(key).is_none()

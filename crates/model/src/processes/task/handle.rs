@@ -182,7 +182,8 @@ impl TaskDraft {
     /// A waiting task, unless it has changed since the auction.
     fn seen(&self, guid: &Guid, updated_at: Timestamp) -> Option<Arc<Task>> {
         let task = self.tasks.get(guid.as_str())?;
-        (task.phase == TaskPhase::Pending && task.updated_at == updated_at).then(|| task.clone())
+        let is_unchanged = task.phase == TaskPhase::Pending && task.updated_at == updated_at;
+        is_unchanged.then(|| task.clone())
     }
 
     pub(super) fn change(&mut self, before: &Arc<Task>, phase: TaskPhase) {

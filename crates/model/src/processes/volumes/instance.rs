@@ -42,20 +42,26 @@ fn attached_with(volumes: &Volumes, prefix: String) -> impl Iterator<Item = (&Vo
 /// not move it. A drain does, and so does an update of its selector. If it is the only instance, it also waits for a
 /// node that has stopped or was lost.
 pub fn home(state: &State, key: &ActualKey, definition: &Definition) -> Option<NodeId> {
-    let (_, volume) =
-        attached(&state.volumes, key).filter(|(_, it)| it.was_used && state.allows(versions::V6))?;
+    let (_, volume) = attached(&state.volumes, key)?;
+    if !volume.was_used || !state.allows(versions::V6) {
+        return None;
+    }
     let node = volume.node;
     let record = state.record(volume.node)?;
+    let is_deselected =
+        || !state.matches(node, definition.selector()) && changes_selector(state, key, definition);
     let is_released = record.draining
         || state.is_leaving(node)
         || state.is_gone(node)
         || definition.everywhere.is_some()
         || definition.sandbox.kept_paths().is_empty()
-        || !state.matches(node, definition.selector()) && changes_selector(state, key, definition);
-    let wait = state.settings.instance_volume_wait().filter(|_| is_single(state, key));
-    let mut is_awaited = wait.is_some_and(|wait| {
-        !record.lost || record.lost_at.is_some_and(|at| !state.has_waited(at, wait, state.log_time()))
-    });
+        || is_deselected();
+    let mut is_awaited = match state.settings.instance_volume_wait() {
+        Some(wait) if is_single(state, key) => {
+            !record.lost || record.lost_at.is_some_and(|at| !state.has_waited(at, wait, state.log_time()))
+        }
+        _ => false,
+    };
     mutant!("own-volume-not-awaited", is_awaited = false);
     let is_open = state.lrps.cell_on(node).is_some_and(|cell| !cell.evacuating);
     (!is_released && (is_open || is_awaited)).then_some(node)
@@ -84,9 +90,13 @@ pub(crate) fn is_at_home(state: &State, key: &ActualKey, actual: &ActualRecord) 
 
 /// The index that has just moved away from this volume. It gets its next one with the following event.
 pub(crate) fn left_by(state: &State, VolumeEvent { name, now }: &VolumeEvent) -> Option<ActualKey> {
-    let key = owner(name.as_str()).filter(|_| now.is_some_and(|volume| volume.was_left))?;
+    let key = owner(name.as_str())?;
+    if !now.is_some_and(|volume| volume.was_left) {
+        return None;
+    }
     let actual = state.lrps.group(&key)?.instance.as_ref().filter(|actual| actual.instance().is_some())?;
-    (actual.bindings.as_ref()?.has_own_volume && attached(&state.volumes, &key).is_none()).then_some(key)
+    let lacks_volume = actual.bindings.as_ref()?.has_own_volume && attached(&state.volumes, &key).is_none();
+    lacks_volume.then_some(key)
 }
 
 /// The name of a kept path in the volume. They are side by side, because one path may be below another.

@@ -142,8 +142,9 @@ impl Transfer {
 
     /// The nodes that have work in the present phase.
     pub fn actors(&self) -> impl Iterator<Item = NodeId> + use<> {
-        let sender = self.sender().filter(|_| self.phase != TransferPhase::Installing);
-        sender.into_iter().chain(self.receiver().filter(|_| self.phase != TransferPhase::Discarding))
+        let sender = if self.phase == TransferPhase::Installing { None } else { self.sender() };
+        let receiver = if self.phase == TransferPhase::Discarding { None } else { self.receiver() };
+        sender.into_iter().chain(receiver)
     }
 }
 
@@ -321,8 +322,11 @@ pub(super) fn set_aside(
     let name = set_aside_name(name, revision);
     let is_free = state.volumes.get(name.as_str()).is_none();
     mutant!("replaced-data-not-recorded", return None);
+    if !is_meant || !is_free || transfer.restore_job().is_none() {
+        return None;
+    }
     let now = Some(Volume { was_used: true, ..Volume::new(node, revision) });
-    (is_meant && is_free && transfer.restore_job().is_some()).then_some(VolumeEvent { name, now })
+    Some(VolumeEvent { name, now })
 }
 
 /// A late report changes nothing, nor does that of another node.
@@ -374,18 +378,19 @@ pub(crate) fn follow(state: &State, event: &Event) -> Vec<VolumeEvent> {
         Event::Members(_) | Event::WorkerChanged { .. } | Event::NewCluster { .. } => None,
         _ => return Vec::new(),
     };
+    let is_new_cluster = matches!(event, Event::NewCluster { .. });
     // A restored state may be older than the disks, so it must not ask a worker to delete anything.
     let is_over = |transfer: Transfer| {
-        let is_copying = transfer.phase == TransferPhase::Copying;
-        matches!(event, Event::NewCluster { .. }) && transfer.phase != TransferPhase::Installing
-            || transfer.actors().any(|node| state.is_gone(node) || is_copying && ended == Some(node))
+        if is_new_cluster && transfer.phase != TransferPhase::Installing {
+            return true;
+        }
+        let lost_session = |node| transfer.phase == TransferPhase::Copying && ended == Some(node);
+        transfer.actors().any(|node| state.is_gone(node) || lost_session(node))
     };
     let change = |(name, volume): (&VolumeName, &Volume)| {
         let now = match volume.transfer? {
             transfer if is_over(transfer) => end(state, name, *volume),
-            transfer @ Transfer { kind: TransferKind::Move { to }, .. }
-                if matches!(event, Event::NewCluster { .. }) =>
-            {
+            transfer @ Transfer { kind: TransferKind::Move { to }, .. } if is_new_cluster => {
                 let transfer = Some(Transfer { kind: TransferKind::Recover { to }, ..transfer });
                 Some(Volume { transfer, ..*volume })
             }

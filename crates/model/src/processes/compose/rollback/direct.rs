@@ -75,13 +75,13 @@ impl Planner<'_> {
         let running = || self.project.services.iter().filter(|(_, service)| service.lrp.instances() > 0);
         for (volume, _) in written(definition).filter(|_| wanted.instances != Some(0)) {
             let keeps = |other: &String| {
-                let later = target.services.get(other).filter(|it| it.instances != Some(0));
-                let later = later.and_then(|it| self.find_version(other, it).ok());
+                let later = target.services.get(other).filter(|service| service.instances != Some(0));
+                let later = later.and_then(|service| self.find_version(other, service).ok());
                 !plan.changes.contains(other)
                     || later.is_some_and(|(_, definition)| writes(definition, volume))
             };
-            let writers =
-                Vec::from_iter(running().filter(|(_, it)| writes(&it.lrp.definition, volume)).map(|it| it.0));
+            let writing = running().filter(|(_, service)| writes(&service.lrp.definition, volume));
+            let writers = Vec::from_iter(writing.map(|(writer, _)| writer));
             let is_new = writers.iter().all(|writer| *writer != name);
             if let Some(giver) = writers.into_iter().find(|writer| is_new && !keeps(writer)) {
                 return Err(format!("{name} would start while {giver} still writes to the volume {volume}"));

@@ -69,10 +69,10 @@ impl<'a> Planner<'a> {
         let mut last_run =
             BTreeMap::from_iter(in_use.map(|(name, service)| (name, &*service.lrp.definition)));
         for (name, service) in shown.record.releases.last().iter().flat_map(|last| &last.services) {
-            let manifest = project.stack.manifest(&service.manifest);
-            let removed =
-                manifest.filter(|_| service.instances != Some(0) && !project.services.contains_key(name));
-            last_run.extend(removed.map(|manifest| (&**name, &*manifest.definition)));
+            let is_removed = service.instances != Some(0) && !project.services.contains_key(name);
+            if is_removed && let Some(manifest) = project.stack.manifest(&service.manifest) {
+                last_run.insert(&**name, &*manifest.definition);
+            }
         }
         Self {
             project,

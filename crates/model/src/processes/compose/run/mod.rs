@@ -226,8 +226,10 @@ impl Stack {
     pub(super) fn fail(&mut self, state: &State, name: &str, failure: &ReleaseFailure) {
         let Some(run) = self.run().cloned() else { return };
         let is_atomic = self.release(run.number).is_some_and(|release| release.is_atomic);
-        if !is_atomic || run.stage != ReleaseStage::Deploying || failure.kind == ReleaseFailureKind::Overtaken
-        {
+        let needs_undo = is_atomic
+            && run.stage == ReleaseStage::Deploying
+            && failure.kind != ReleaseFailureKind::Overtaken;
+        if !needs_undo {
             return self.end(state, name, Some(failure));
         }
         sometimes!("a failed release is undone");

@@ -81,8 +81,10 @@ impl Change<'_> {
         routes.insert(HOSTS.into(), hosts);
         // Their return would put options into effect for hosts that nobody has checked the right to.
         let is_unchecked = declared::has_options(&routes) && !self.rollout.good_hosts_have_options;
-        (!is_unchecked || !self.draft.allows(versions::V6))
-            .then(|| Update { routes: Some(routes), ..Update::default() })
+        if is_unchecked && self.draft.allows(versions::V6) {
+            return None;
+        }
+        Some(Update { routes: Some(routes), ..Update::default() })
     }
 
     /// Starts the instances of the wanted version that wait after crashes, with a new crash count.

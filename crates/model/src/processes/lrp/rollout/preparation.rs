@@ -40,8 +40,8 @@ pub(crate) fn upcoming(state: &State, key: &ActualKey, actual: &ActualRecord) ->
     let pin = bindings.and_then(|bindings| volumes::pin(&state.volumes, &bindings).ok()?);
     let may_stay = pin.is_none_or(|pin| pin == node) && state.matches(node, next.selector());
     let can_pull = Image::from_rootfs(&next.rootfs).is_some() && cell.rootfs.runs_images();
-    let is_useful =
-        (is_exclusive || rollout.rules.order == ReplacementOrder::StopFirst) && may_stay && can_pull;
+    let stops_first = is_exclusive || rollout.rules.order == ReplacementOrder::StopFirst;
+    let is_useful = stops_first && may_stay && can_pull;
     (is_useful && state.allows_on(node, versions::V6)).then_some(wanted)
 }
 

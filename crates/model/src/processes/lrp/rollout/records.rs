@@ -177,19 +177,18 @@ pub(in crate::processes::lrp) fn restore_lost_copy(
     });
     let gives_way = draft.actual(key, Presence::Ordinary).is_some_and(|new| {
         let serves = new.is_running() && lrps.is_hosted(&new);
-        let is_exclusive = new.bindings.as_ref().is_some_and(|bindings| bindings.is_exclusive())
-            && (!new.overlaps() || lrps.is_hosted(&new));
+        let has_exclusive_bindings = new.bindings.as_ref().is_some_and(|bindings| bindings.is_exclusive());
+        let is_exclusive = has_exclusive_bindings && (!new.overlaps() || lrps.is_hosted(&new));
         new.version != copy.version && new.stopping().is_none() && !serves && !is_exclusive
     });
     if draft.allows(versions::V5) && was_good && copy.stopping().is_none() && gives_way {
         sometimes!("an index returns to the good version after the loss of its old copy");
         draft.renew(key, copy.version);
         measure_again(draft, &key.guid, |rollout| {
-            (!rollout.has_lost_copy).then(|| Rollout {
-                has_lost_copy: true,
-                progress_at: at,
-                ..rollout.clone()
-            })
+            if rollout.has_lost_copy {
+                return None;
+            }
+            Some(Rollout { has_lost_copy: true, progress_at: at, ..rollout.clone() })
         });
     }
 }

@@ -200,32 +200,46 @@ impl Faults {
     /// Refuses options that would have no effect at their path.
     fn path_options(&mut self, path: &str, options: &PathOptions, extras: &Extras, sent: &SandboxFields<'_>) {
         let PathOptions { subpath, nocopy, mount, directory, secret, mode, uid, gid, image, .. } = options;
-        let tmpfs =
-            || sent.container.iter().flat_map(|it| &it.tmpfs).filter_map(|tmpfs| tmpfs.split(':').next());
-        let is_volume =
-            sent.volumes.iter().any(|it| it.path.trim_end_matches('/') == path && !it.name.is_empty());
-        let is_file = sent.files.iter().any(|file| file.path == path)
-            || !image.is_empty() && tmpfs().all(|it| it != path);
-        let is_mounted =
-            is_file && mount == "rw" || mount == "ro" && (is_file || tmpfs().any(|it| it == path));
+        let tmpfs_paths = || {
+            let mounts = sent.container.iter().flat_map(|container| &container.tmpfs);
+            mounts.filter_map(|tmpfs| tmpfs.split(':').next())
+        };
+        let is_tmpfs = tmpfs_paths().any(|tmpfs_path| tmpfs_path == path);
+        let is_volume = sent
+            .volumes
+            .iter()
+            .any(|volume| volume.path.trim_end_matches('/') == path && !volume.name.is_empty());
+        let is_from_image = !image.is_empty() && !is_tmpfs;
+        let is_file = is_from_image || sent.files.iter().any(|file| file.path == path);
+        let is_mounted = match mount.as_str() {
+            "rw" => is_file,
+            "ro" => is_file || is_tmpfs,
+            _ => false,
+        };
+
         let is_below = |top: &str| Path::new(path).starts_with(top);
-        let has_parent =
-            sent.volumes.iter().any(|it| it.path == path || it.host.is_empty() && is_below(&it.path))
-                || tmpfs()
-                    .any(|top| is_below(top) && extras.paths.get(top).is_some_and(|it| it.mount == "ro"));
-        let has_mode = is_volume || *directory || !secret.is_empty() || is_mounted && !is_file;
+        let is_read_only = |top: &str| extras.paths.get(top).is_some_and(|options| options.mount == "ro");
+        let is_in_volume = sent
+            .volumes
+            .iter()
+            .any(|volume| volume.path == path || (volume.host.is_empty() && is_below(&volume.path)));
+        let is_in_read_only_tmpfs = tmpfs_paths().any(|top| is_below(top) && is_read_only(top));
+        let has_parent = is_in_volume || is_in_read_only_tmpfs;
+
+        let is_mounted_tmpfs = is_mounted && !is_file;
+        let has_mode = is_volume || *directory || !secret.is_empty() || is_mounted_tmpfs;
         let is_plain =
             subpath.split('/').all(|part| !matches!(part, "" | "." | "..") && !part.contains('\0'));
         let is_stored = image.parse().is_ok_and(|image: Image| image.is_stored() && image.digest.is_some());
         let rules = [
             (
                 "image",
-                image.is_empty() || is_stored && (is_volume || is_mounted),
+                image.is_empty() || (is_stored && (is_volume || is_mounted)),
                 "the form images.capstan/NAME@sha256:…, and mount or a named volume there",
             ),
             (
                 "subpath",
-                subpath.is_empty() || is_volume && is_plain,
+                subpath.is_empty() || (is_volume && is_plain),
                 "a named volume there, and a relative path without . and ..",
             ),
             ("nocopy", !nocopy || is_volume, "a named volume there"),
@@ -238,7 +252,7 @@ impl Faults {
             ("secret", secret.is_empty() || sent.secret_files.contains_key(secret), "a key of secret_files"),
             (
                 "mode",
-                mode.is_empty() || has_mode && options.permissions().is_some(),
+                mode.is_empty() || (has_mode && options.permissions().is_some()),
                 "an octal number, for a secret, a directory or a volume",
             ),
             (

@@ -17,7 +17,8 @@ pub(crate) fn is_request_uri(text: &str) -> bool {
 fn after_scheme(url: &str) -> Option<&str> {
     let (scheme, rest) = url.split_once(':')?;
     let legal = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'+' | b'-' | b'.');
-    (scheme.starts_with(|c: char| c.is_ascii_alphabetic()) && scheme.bytes().all(legal)).then_some(rest)
+    let is_scheme = scheme.starts_with(|c: char| c.is_ascii_alphabetic()) && scheme.bytes().all(legal);
+    is_scheme.then_some(rest)
 }
 
 /// Whether two hexadecimal digits follow each `%`.
