@@ -216,17 +216,22 @@ fn stack_and_service(state: &State, guid: &str) -> Option<(String, String)> {
 
 /// The release that has deployed a version of a service.
 fn release_of(state: &State, stack: &str, guid: &str, version: u32) -> Option<u32> {
-    let releases = state.compose.get(stack)?.entries();
+    let mut releases = state.compose.get(stack)?.entries().into_iter();
     let created_at = state.lrps.desired(guid).and_then(|lrp| {
-        state.lrps.versions_of(&lrp.guid).find(|(number, _)| *number == version).map(|(_, it)| it.at)
+        let (_, stored) = state.lrps.versions_of(&lrp.guid).find(|(number, _)| *number == version)?;
+        Some(stored.at)
     });
     let release = match created_at {
-        Some(created_at) => releases
-            .into_iter()
-            .rfind(|it| it.at.is_some_and(|at| at.unix_nanos() <= i128::from(created_at.0))),
-        None => releases
-            .into_iter()
-            .find(|it| it.services.values().any(|it| it.process_guid == guid && it.version == version)),
+        Some(created_at) => {
+            let created_nanos = i128::from(created_at.0);
+            releases.rfind(|release| release.at.is_some_and(|at| at.unix_nanos() <= created_nanos))
+        }
+        None => releases.find(|release| {
+            release
+                .services
+                .values()
+                .any(|service| service.process_guid == guid && service.version == version)
+        }),
     };
     release.map(|release| release.number)
 }

@@ -13,7 +13,8 @@ fn check_all(auth: &Auth) -> Result<(), String> {
         return Err(format!("{} tokens", auth.tokens_len()));
     }
     for token in auth.tokens() {
-        if token.issuer.as_ref().is_some_and(|name| auth.policy().issuers.iter().all(|own| own.name != *name))
+        if let Some(name) = &token.issuer
+            && auth.policy().issuers.iter().all(|issuer| issuer.name != *name)
         {
             return Err(format!("token {} has outlived its issuer", token.id));
         }

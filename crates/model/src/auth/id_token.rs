@@ -146,11 +146,12 @@ impl<'a> IdToken<'a> {
         }
         // `email_verified` says nothing about another address.
         let has_email = !self.payload["email"].is_null();
-        if !has_email && issuer.reads("email")
-            || has_email
-                && self.payload["email"] == user_info["email"]
-                && self.payload["email_verified"].is_null()
-        {
+        let takes_email = if has_email {
+            self.payload["email"] == user_info["email"] && self.payload["email_verified"].is_null()
+        } else {
+            issuer.reads("email")
+        };
+        if takes_email {
             for name in ["email", "email_verified"] {
                 self.payload[name] = user_info[name].clone();
             }

@@ -167,7 +167,8 @@ pub fn is_secure_url(url: &str) -> bool {
     let host = with_port.map_or(authority, |(host, _)| host).trim_matches(['[', ']']);
     let is_loopback = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
     let is_plain = is_word(url) && !url.contains('#') && !host.is_empty() && !host.contains('@');
-    is_plain && (scheme == "https" || scheme == "http" && is_loopback)
+    let is_local_http = scheme == "http" && is_loopback;
+    is_plain && (scheme == "https" || is_local_http)
 }
 
 /// Replaces all issuers, and revokes the tokens of those that change.
@@ -178,7 +179,8 @@ pub(super) fn set(auth: &Auth, issuers: &[Issuer]) -> Decision<AuthEvent> {
     for (at, issuer) in issuers.iter().enumerate() {
         issuer.check(auth)?;
         let is_same = |other: &&Issuer| {
-            other.name == issuer.name || other.url == issuer.url && other.audience == issuer.audience
+            let accepts_same_tokens = other.url == issuer.url && other.audience == issuer.audience;
+            other.name == issuer.name || accepts_same_tokens
         };
         if let Some(other) = issuers[..at].iter().find(is_same) {
             let reason = format!("{} has the same issuer and audience: merge their grants", other.name);

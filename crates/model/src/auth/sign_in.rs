@@ -73,12 +73,16 @@ pub(super) fn create_code(auth: &Auth, now: Timestamp, create: &CreateCode) -> D
     let parent = origin.map_or(by.id, |origin| origin.parent);
     // Expired tokens are removed in the order of their ends, so a child must end before its parent.
     let latest = by.expires_at.map(|end| end.before(Duration::from_nanos(1)));
-    let ends_at = |wait| latest.map_or(now.after(wait), |latest| latest.min(now.after(wait)));
+    let ends_at = |wait| {
+        let end = now.after(wait);
+        latest.map_or(end, |latest| latest.min(end))
+    };
 
-    let count = auth.children(parent).count();
-    let first = auth.children(parent).min_by_key(|t| t.expires_at);
-    let replaced =
-        first.filter(|_| count >= CHILDREN_MAX).map(|token| AuthEvent::TokenRemoved { id: token.id });
+    let is_full = auth.children(parent).count() >= CHILDREN_MAX;
+    let replaced = match auth.children(parent).min_by_key(|token| token.expires_at) {
+        Some(first) if is_full => Some(AuthEvent::TokenRemoved { id: first.id }),
+        _ => None,
+    };
     if replaced.is_none() && auth.tokens_len() >= TOKENS_MAX {
         return Err(Rejection::too_many("tokens", TOKENS_MAX));
     }

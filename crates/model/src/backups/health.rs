@@ -25,10 +25,11 @@ pub fn hindrance(state: &State, subject: &BackupSubject, volumes: &[VolumeName])
         return Some(BackupFailure::new(format!("the volume {lost} is lost"), next));
     }
     let unfit_release = state.backups.status(subject)?.unfit_release?;
-    (subjects::release_of(state, subject) == Some(unfit_release)).then(|| {
-        let message = "a restore has replaced its data, and failed before its release";
-        BackupFailure::new(message, subject.restore_command())
-    })
+    if subjects::release_of(state, subject) != Some(unfit_release) {
+        return None;
+    }
+    let message = "a restore has replaced its data, and failed before its release";
+    Some(BackupFailure::new(message, subject.restore_command()))
 }
 
 /// The problem of a subject that gets backups.

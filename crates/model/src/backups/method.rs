@@ -182,7 +182,8 @@ pub fn directory_in(sandbox: &Sandbox, name: &VolumeName, path: &str) -> Option<
     let subpath = Path::new(options.map_or("", |options| &options.subpath));
     let parts = subpath.iter().chain(path.strip_prefix(&*mount.path).ok()?).map(|part| part.to_str());
     let parts: Vec<&str> = parts.collect::<Option<_>>()?;
-    (mount.source == MountOrigin::Volume(name.clone()) && !parts.contains(&"..")).then(|| parts.join("/"))
+    let is_inside = mount.source == MountOrigin::Volume(name.clone()) && !parts.contains(&"..");
+    is_inside.then(|| parts.join("/"))
 }
 
 /// Puts the volumes into the groups that a backup takes together, in their order.
@@ -197,11 +198,11 @@ pub fn groups(
     let guids = |name: &VolumeName| Vec::from_iter(writers(state, name).map(|lrp| lrp.guid.to_string()));
     let mut groups: Vec<Vec<(VolumeName, Method)>> = Vec::new();
     for (name, method) in volumes {
-        let own = guids(&name);
+        let own_writers = guids(&name);
         let shares_pause = |(other, other_method): &(VolumeName, Method)| {
             mutant!("volumes-of-a-service-paused-apart", return false);
             let are_paused = matches!((&method, other_method), (Method::Pause(_), Method::Pause(_)));
-            are_paused && guids(other).iter().any(|guid| own.contains(guid))
+            are_paused && guids(other).iter().any(|guid| own_writers.contains(guid))
         };
         let mut group =
             Vec::from_iter(groups.extract_if(.., |group| group.iter().any(shares_pause)).flatten());
@@ -211,9 +212,11 @@ pub fn groups(
     groups.sort_by_cached_key(|group| {
         let is_live = group.iter().any(|(_, method)| *method == Method::Live);
         let writers = group.iter().flat_map(|(name, _)| guids(name));
-        let first = writers.filter_map(|guid| start_order.iter().position(|other| *other == guid)).min();
-        let is_paused = matches!(group[0].1, Method::Pause(_));
-        (is_live, first.unwrap_or(usize::MAX), is_paused)
+        let first_start =
+            writers.filter_map(|guid| start_order.iter().position(|other| *other == guid)).min();
+        let (_, first_method) = &group[0];
+        let is_paused = matches!(first_method, Method::Pause(_));
+        (is_live, first_start.unwrap_or(usize::MAX), is_paused)
     });
     groups
 }

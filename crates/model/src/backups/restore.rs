@@ -171,16 +171,19 @@ impl PlannedRestore<'_> {
         let mut warnings = Vec::from_iter(
             self.backup.damage().map(|damage| format!("the check of this backup has failed: {damage}")),
         );
-        let is_boundary = |it: &&&BackupRecord| {
-            it.cluster == self.backup.cluster
-                && it.lineage != self.backup.lineage
-                && ends_lineage(it, &backups)
+        let is_of_other_lineage = |other: &BackupRecord| {
+            other.cluster == self.backup.cluster && other.lineage != self.backup.lineage
         };
-        let before = backups.iter().filter(|it| it.at < self.backup.at).rfind(is_boundary);
+        let mut earlier = backups.iter().filter(|other| other.at < self.backup.at);
+        let before = earlier.rfind(|other| is_of_other_lineage(other) && ends_lineage(other, &backups));
         // A move or a restore also begins a lineage, but loses nothing.
-        let is_larger = |it: &BackupRecord| it.bytes > self.backup.bytes + self.backup.bytes / 10;
-        let is_recent = |it: &BackupRecord| now.since(it.at) < BOUNDARY_WARNING;
-        if let Some(before) = before.filter(|it| self.is_default_backup && is_recent(it) && is_larger(it)) {
+        let is_larger = |other: &BackupRecord| other.bytes > self.backup.bytes + self.backup.bytes / 10;
+        let is_recent = |other: &BackupRecord| now.since(other.at) < BOUNDARY_WARNING;
+        if let Some(before) = before
+            && self.is_default_backup
+            && is_recent(before)
+            && is_larger(before)
+        {
             warnings.push(format!(
                 "a volume was emptied or replaced before this backup; the last backup before that is {}, with {}",
                 named(before),
@@ -188,10 +191,7 @@ impl PlannedRestore<'_> {
             ));
         }
         warnings.extend(self.earlier_release(state, &backups, now));
-        if backups
-            .last()
-            .is_some_and(|it| it.cluster == self.backup.cluster && it.lineage != self.backup.lineage)
-        {
+        if backups.last().is_some_and(|newest| is_of_other_lineage(newest)) {
             warnings.push("a volume was emptied, moved or replaced after this backup".to_owned());
         }
         warnings.extend(self.newer_data(state));
@@ -204,12 +204,13 @@ impl PlannedRestore<'_> {
             subjects::release_of(state, &self.target).filter(|it| Some(*it) == self.backup.release)?;
         let earlier = backups.iter().rfind(|it| it.release < self.backup.release)?;
         let is_recent = now.since(earlier.at) < RELEASE_WARNING;
-        (self.is_default_backup && !self.only_lost && is_recent).then(|| {
-            format!(
-                "this backup has the present release {running}; the last one before that is {}",
-                named(earlier)
-            )
-        })
+        if !self.is_default_backup || self.only_lost || !is_recent {
+            return None;
+        }
+        Some(format!(
+            "this backup has the present release {running}; the last one before that is {}",
+            named(earlier)
+        ))
     }
 
     /// The volumes that have survived may have seen the migrations of a later release.

@@ -107,7 +107,7 @@ pub fn entry(state: &State, record: &BackupRecord) -> BackupEntry {
 }
 
 pub fn job(state: &State, job: &RepositoryJob) -> BackupJob {
-    let stack = job.subject.stack().filter(|_| job.kind == BackupJobKind::Restore);
+    let stack = if job.kind == BackupJobKind::Restore { job.subject.stack() } else { None };
     let release = stack.and_then(|name| state.compose.get(name)?.release_of(&job.ticket()));
 
     let mut shown = BackupJob::default();
@@ -116,7 +116,7 @@ pub fn job(state: &State, job: &RepositoryJob) -> BackupJob {
     shown.subject = job.subject.clone();
     shown.by = job.by.as_deref().unwrap_or_default().to_owned();
     shown.at = Some(time(job.at));
-    shown.waiting = job.obstacle(state, state.log_time()).filter(|_| !job.has_ended);
+    shown.waiting = if job.has_ended { None } else { job.obstacle(state, state.log_time()) };
     shown.progress.clone_from(&job.progress);
     shown.lines.clone_from(&job.lines);
     shown.line_count = job.line_count;
@@ -129,22 +129,30 @@ pub fn job(state: &State, job: &RepositoryJob) -> BackupJob {
 
 /// Without `has_restic`.
 pub fn health(state: &State, is_visible: impl Fn(&BackupSubject) -> bool, now: Timestamp) -> BackupHealth {
-    let mut found = BackupHealth::default();
-    found.enabled = state.backups.enabled().is_some();
+    let mut summary = BackupHealth::default();
+    summary.enabled = state.backups.enabled().is_some();
     for (subject, volumes) in subjects::all(state).iter().filter(|(subject, _)| is_visible(subject)) {
-        let of_repository = health::of_repository(state).filter(|_| *subject == BackupSubject::Cluster);
+        let of_repository =
+            if *subject == BackupSubject::Cluster { health::of_repository(state) } else { None };
         let problem = of_repository.or_else(|| health::problem(state, subject, volumes, now));
-        if let Some(problem) = problem.filter(|_| found.problems.len() < NAMED_MAX) {
-            found.problems.insert(subject.clone(), problem);
+        if let Some(problem) = problem
+            && summary.problems.len() < NAMED_MAX
+        {
+            summary.problems.insert(subject.clone(), problem);
         }
-        let with_data = volumes.iter().filter(|name| {
-            state.volumes.get(name.as_str()).is_some_and(|volume| subjects::has_content(state, name, volume))
-        });
-        found.unprotected.extend(with_data.filter(|_| !found.enabled).map(ToString::to_string));
+        if !summary.enabled {
+            let with_data = volumes.iter().filter(|name| {
+                state
+                    .volumes
+                    .get(name.as_str())
+                    .is_some_and(|volume| subjects::has_content(state, name, volume))
+            });
+            summary.unprotected.extend(with_data.map(ToString::to_string));
+        }
     }
-    found.unprotected_count = found.unprotected.len() as u64;
-    found.unprotected.truncate(NAMED_MAX);
-    found
+    summary.unprotected_count = summary.unprotected.len() as u64;
+    summary.unprotected.truncate(NAMED_MAX);
+    summary
 }
 
 fn time(at: Timestamp) -> UtcTime {

@@ -70,20 +70,22 @@ pub(crate) fn handle(
                 blob.is_committed = true;
                 blob.holders.extend(holders);
             };
-            Vec::from_iter(
-                state.blobs.get(*id).filter(|_| all_stay).map(|blob| BlobEvent::changed(*id, blob, commit)),
-            )
+            match state.blobs.get(*id) {
+                Some(blob) if all_stay => vec![BlobEvent::changed(*id, blob, commit)],
+                _ => vec![],
+            }
         }
         BlobCommand::Report { node, .. } if state.is_gone(*node) => vec![],
         BlobCommand::Report { node, held, missing } => {
             let committed = |id: &BlobId| Some((*id, state.blobs.get(*id).filter(|blob| blob.is_committed)?));
-            let held = held.iter().filter_map(committed);
-            let held =
-                held.map(|(id, blob)| BlobEvent::changed(id, blob, |blob| _ = blob.holders.insert(*node)));
-            let missing = missing.iter().filter_map(committed);
-            let missing =
-                missing.map(|(id, blob)| BlobEvent::changed(id, blob, |blob| _ = blob.holders.remove(node)));
-            held.chain(missing).collect()
+            let mut events = Vec::new();
+            for (id, blob) in held.iter().filter_map(committed) {
+                events.push(BlobEvent::changed(id, blob, |blob| _ = blob.holders.insert(*node)));
+            }
+            for (id, blob) in missing.iter().filter_map(committed) {
+                events.push(BlobEvent::changed(id, blob, |blob| _ = blob.holders.remove(node)));
+            }
+            events
         }
         BlobCommand::Expire => {
             expired(state, at).take(BATCH_BLOBS).map(|id| BlobEvent::Blob { id, now: None }).collect()

@@ -211,11 +211,15 @@ impl Blobs {
         let before = self.by_id.remove(&id);
         if let Some(before) = &before {
             self.bytes -= counted(before);
-            before.requests.iter().for_each(|request| _ = self.by_request.remove(&(*request, id)));
+            for request in &before.requests {
+                self.by_request.remove(&(*request, id));
+            }
         }
         if let Some(now) = now {
             self.bytes += counted(&now);
-            now.requests.iter().for_each(|request| _ = self.by_request.insert((*request, id)));
+            for request in &now.requests {
+                self.by_request.insert((*request, id));
+            }
             self.by_id.insert(id, now);
         }
         before

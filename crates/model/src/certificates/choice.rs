@@ -24,17 +24,21 @@ pub fn choose<'a>(
     now: Timestamp,
 ) -> BTreeMap<&'a str, Vec<usize>> {
     // An expired certificate must not hide a valid one.
-    let valid = all.iter().filter(|it| it.expires_at > now);
-    let guarded: BTreeSet<String> = valid
-        .flat_map(|it| [Some(it.host.clone()), (!it.names.contains(&it.host)).then(|| wildcard(&it.host))])
-        .flatten()
-        .collect();
+    let mut guarded = BTreeSet::<String>::new();
+    for valid in all.iter().filter(|candidate| candidate.expires_at > now) {
+        guarded.insert(valid.host.clone());
+        if !valid.names.contains(&valid.host) {
+            guarded.insert(wildcard(&valid.host));
+        }
+    }
     let is_usable = |index: &usize| all[*index].expires_at > now || all[*index].names.is_disjoint(&guarded);
     let mut usable: Vec<usize> = (0..all.len()).filter(is_usable).collect();
 
     let mut by_name = BTreeMap::<&str, BTreeSet<usize>>::new();
     for index in &usable {
-        all[*index].names.iter().for_each(|name| _ = by_name.entry(name).or_default().insert(*index));
+        for name in &all[*index].names {
+            by_name.entry(name).or_default().insert(*index);
+        }
     }
     let best_name = |host: &'a String| {
         let (name, _) = by_name.get_key_value(&**host).or_else(|| by_name.get_key_value(&*wildcard(host)))?;
@@ -47,8 +51,11 @@ pub fn choose<'a>(
     usable.sort_by_key(|index| (all[*index].is_own, all[*index].expires_at));
     for index in usable {
         let names = || all[index].names.iter().map(String::as_str);
-        if names().all(|name| !needed.contains(name) || by_name[name].len() > 1) {
-            names().for_each(|name| _ = by_name.entry(name).or_default().remove(&index));
+        let is_redundant = names().all(|name| !needed.contains(name) || by_name[name].len() > 1);
+        if is_redundant {
+            for name in names() {
+                by_name.entry(name).or_default().remove(&index);
+            }
         }
     }
     let chosen = best_names.into_iter().map(|(host, name)| {

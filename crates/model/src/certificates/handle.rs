@@ -95,9 +95,10 @@ pub(crate) fn handle(
         |host: &str, source: &CertificateOrigin| plan::source(state, host).as_ref() == Some(source);
     Ok(match command {
         CertificateCommand::Configure { config, lost_keys } => configure(state, config.as_ref(), lost_keys),
-        CertificateCommand::Retry { host } => {
-            Vec::from_iter(all.by_host.contains_key(host).then(|| with_attempts(state, host, None)))
+        CertificateCommand::Retry { host } if all.by_host.contains_key(host) => {
+            vec![with_attempts(state, host, None)]
         }
+        CertificateCommand::Retry { .. } => vec![],
         CertificateCommand::SetKeys { .. } if all.keys().is_some() => vec![],
         CertificateCommand::SetKeys { public, private } => {
             vec![private.put(state, at, keys_secret())?, setup(all.config(), Some(public))]
@@ -113,7 +114,7 @@ pub(crate) fn handle(
             // The next leader repeats an interrupted attempt soon, but not two in a row.
             let is_repeat = before.is_some_and(|before| before.is_open);
             sometimes!("an interrupted order is repeated", is_repeat);
-            let wait = back_off(if is_repeat { count } else { 1 });
+            let wait = if is_repeat { back_off(count) } else { back_off(1) };
             let next_at = plan::retry_at(state, host, at, wait, Duration::ZERO);
             let error = before.and_then(|before| before.error.clone());
             let attempts = Attempts { source: source.clone(), count, is_open: true, next_at, error };
@@ -125,12 +126,11 @@ pub(crate) fn handle(
             forget(state, host)
         }
         CertificateCommand::Fail { host, source, error, retry_after } => {
-            Vec::from_iter(all.attempts(host, source).map(|before| {
-                let next_at = plan::retry_at(state, host, at, back_off(before.count), *retry_after);
-                let error = Some(error.clone());
-                let attempts = Attempts { is_open: false, next_at, error, ..before.clone() };
-                with_attempts(state, host, Some(attempts))
-            }))
+            let Some(before) = all.attempts(host, source) else { return Ok(vec![]) };
+            let next_at = plan::retry_at(state, host, at, back_off(before.count), *retry_after);
+            let error = Some(error.clone());
+            let attempts = Attempts { is_open: false, next_at, error, ..before.clone() };
+            vec![with_attempts(state, host, Some(attempts))]
         }
         CertificateCommand::Store { host, source, expires_at, lifetime, pem } => {
             if !is_wanted(host, source) || !all.by_host.contains_key(host) {
@@ -151,12 +151,11 @@ pub(crate) fn handle(
         CertificateCommand::Reschedule { host, expires_at, wait } => {
             let is_meant =
                 |issued: &&IssuedCertificate| issued.expires_at == *expires_at && issued.source.is_acme();
-            Vec::from_iter(all.issued(host).filter(is_meant).map(|issued| {
-                sometimes!("the CA moves a renewal");
-                let issued = Some(IssuedCertificate { renew_at: Some(at.after(*wait)), ..issued.clone() });
-                let now = Some(Arc::new(HostRecord { issued, ..(*all.by_host[host]).clone() }));
-                CertificateEvent::Host { host: host.clone(), now }
-            }))
+            let Some(issued) = all.issued(host).filter(is_meant) else { return Ok(vec![]) };
+            sometimes!("the CA moves a renewal");
+            let issued = Some(IssuedCertificate { renew_at: Some(at.after(*wait)), ..issued.clone() });
+            let now = Some(Arc::new(HostRecord { issued, ..(*all.by_host[host]).clone() }));
+            vec![CertificateEvent::Host { host: host.clone(), now }]
         }
     })
 }

@@ -42,12 +42,12 @@ pub(super) fn retry_at(
     let mut asked = asked.min(RETRY_AFTER_LONGEST);
     mutant!("retry-after-ignored", asked = Duration::ZERO);
     mutant!("waits-beyond-expiry", return at.after(wait.max(asked)));
-    let in_use = state.certificates.issued(host).filter(|_| state.allows(versions::V6));
+    let in_use = if state.allows(versions::V6) { state.certificates.issued(host) } else { None };
     let Some(&IssuedCertificate { expires_at, renew_at, .. }) = in_use else {
         return at.after(wait.max(asked));
     };
     let left = expires_at.since(at);
-    at.after(if left.is_zero() {
+    let delay = if left.is_zero() {
         // The site is down, so its waits begin again below an hour.
         wait.min((at.since(expires_at) / 2).max(back_off(4))).max(asked)
     } else if wait.max(asked) < left {
@@ -56,7 +56,8 @@ pub(super) fn retry_at(
         sometimes!("the expiry shortens a back-off");
         let shortest = renew_at.map_or(LAST_WAIT, |renew_at| LAST_WAIT.min(expires_at.since(renew_at) / 8));
         (left / 2).max(shortest).max(Duration::from_secs(1)).min(left)
-    })
+    };
+    at.after(delay)
 }
 
 /// The hosts that should have a certificate.

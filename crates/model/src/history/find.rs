@@ -97,11 +97,9 @@ pub fn find_events(
         events.extend(search.walk(Direction::Back, limit - events.len())?);
     }
     let Search { range, seen, oldest, newest, .. } = search;
-    Ok(FoundEvents {
-        events,
-        older: oldest.or(named).filter(|_| seen.start > range.start),
-        newer: newest.or(named).filter(|_| seen.end < range.end),
-    })
+    let older = if seen.start > range.start { oldest.or(named) } else { None };
+    let newer = if seen.end < range.end { newest.or(named) } else { None };
+    Ok(FoundEvents { events, older, newer })
 }
 
 /// The number of the first event for which `is_reached` holds, or the end of the range. It has to hold for

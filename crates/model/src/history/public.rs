@@ -328,12 +328,14 @@ fn of_workflow(event: &WorkflowEvent, state: &State) -> Option<PublicEvent> {
         WorkflowEvent::TryStarted { request, job, try_no, .. } => {
             PublicEvent::Job(JobNews::Started(JobTry::of(state, *request, *job, *try_no)))
         }
-        WorkflowEvent::TryEnded(ended) => PublicEvent::Job(JobNews::Ended {
-            job: JobTry::of(state, ended.request, ended.job, ended.try_no),
-            state: ended.report.end.state(),
-            error: (ended.report.end.state() == JobState::Failed && state.allows(versions::V5))
-                .then(|| shortened(&ended.report.reason())),
-        }),
+        WorkflowEvent::TryEnded(ended) => {
+            let has_error = ended.report.end.state() == JobState::Failed && state.allows(versions::V5);
+            PublicEvent::Job(JobNews::Ended {
+                job: JobTry::of(state, ended.request, ended.job, ended.try_no),
+                state: ended.report.end.state(),
+                error: has_error.then(|| shortened(&ended.report.reason())),
+            })
+        }
         WorkflowEvent::RequestPaused { request, by, .. } => {
             PublicEvent::Request(RequestNews::Paused { request: *request, by: by.clone() })
         }

@@ -164,8 +164,8 @@ impl From<StoredEvent> for PublicEvent {
             StoredEvent::ActualRemoved(key, presence, actual) => {
                 LrpEvent::ActualRemoved { key, presence, actual }
             }
-            StoredEvent::DesiredReplaced { before, after } => {
-                LrpEvent::DesiredChanged { before: before.0.with(before.1), after: after.0.with(after.1) }
+            StoredEvent::DesiredReplaced { before: (old_head, old_row), after: (new_head, new_row) } => {
+                LrpEvent::DesiredChanged { before: old_head.with(old_row), after: new_head.with(new_row) }
             }
             StoredEvent::Updated(news) => LrpEvent::Updated(news),
             StoredEvent::OfVersions { event, before, after } => {

@@ -91,16 +91,19 @@ pub(crate) fn rank(lrps: &Lrps, desired: &mut Arc<DesiredRecord>, ranks_ports: b
     let kept: BTreeMap<_, _> = before.into_iter().flat_map(|before| ranks(before)).collect();
     let is_port = |name: &str| name.starts_with(':');
     let rank = |host: &Arc<str>| {
+        if let Some(rank) = kept.get(host) {
+            return *rank;
+        }
         let others = || claimants(lrps, host).filter(|(_, other)| other.guid != desired.guid);
-        // Before cluster version 5, a waiting claim got the rank 0 too.
-        let ally =
-            others().enumerate().find(|(place, (rank, other))| is_ally(other) && (*place == 0 || *rank > 0));
         let is_shared = !is_port(host) || &*desired.definition.domain != DEFAULT_DOMAIN;
-        let shared = ally.filter(|_| is_shared).map(|(_, (rank, _))| rank);
-        kept.get(host)
-            .copied()
-            .or(shared)
-            .unwrap_or_else(|| others().next_back().map_or(0, |(last, _)| last + 1))
+        for (place, (rank, other)) in others().enumerate() {
+            // Before cluster version 5, a waiting claim got the rank 0 too.
+            let has_valid_rank = place == 0 || rank > 0;
+            if is_shared && is_ally(other) && has_valid_rank {
+                return rank;
+            }
+        }
+        others().next_back().map_or(0, |(last, _)| last + 1)
     };
     let names = ranks(desired).map(|(name, _)| name).filter(|name| ranks_ports || !is_port(name));
     let ranked = names.map(|name| (name.clone(), rank(&name)));

@@ -74,8 +74,8 @@ impl Sites {
 
     /// Whether some visitors are refused.
     pub fn is_restricted(&self, site: &Site) -> bool {
-        let admits_all =
-            |list: &Vec<String>| ["0.0.0.0/0", "::/0"].iter().all(|all| list.iter().any(|it| it == all));
+        let is_listed = |list: &[String], range: &str| list.iter().any(|listed| listed == range);
+        let admits_all = |list: &Vec<String>| is_listed(list, "0.0.0.0/0") && is_listed(list, "::/0");
         !self.allow_lists(site).into_iter().all(admits_all)
     }
 }

@@ -154,10 +154,12 @@ fn admit(
     }
     // Unrelated applications have the default domain.
     let is_ally = |other: &DesiredRecord| {
-        other.guid == *guid
-            || other.definition.domain == definition.domain && &*definition.domain != DEFAULT_DOMAIN
+        let shares_domain =
+            other.definition.domain == definition.domain && &*definition.domain != DEFAULT_DOMAIN;
+        other.guid == *guid || shares_domain
     };
-    let owner = routes::claimants(&state.lrps, &claim(port)).map(|(_, it)| it).find(|it| has_right(&it.guid));
+    let owner =
+        routes::claimants(&state.lrps, &claim(port)).map(|(_, lrp)| lrp).find(|lrp| has_right(&lrp.guid));
     if let Some(owner) = owner.filter(|owner| !is_ally(owner)) {
         return Err(TcpRouteError::Taken { port, lrp: owner.guid.to_string() });
     }

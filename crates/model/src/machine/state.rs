@@ -148,9 +148,14 @@ impl State {
 
     /// The earliest time at which a wait can begin; `None` while the cluster is held.
     pub(crate) fn waits_from(&self) -> Option<Timestamp> {
-        // The first version does not know this rule.
-        let cluster = self.cluster.filter(|_| self.allows(versions::MEMBERS));
-        (!self.is_held()).then(|| cluster.map_or(Timestamp::ZERO, |cluster| cluster.founded_at))
+        if self.is_held() {
+            return None;
+        }
+        match self.cluster {
+            // The first version does not know this rule.
+            Some(cluster) if self.allows(versions::MEMBERS) => Some(cluster.founded_at),
+            _ => Some(Timestamp::ZERO),
+        }
     }
 
     /// The time for which a request may stay suspended. `None` if there is no limit, or if no request can
@@ -206,8 +211,11 @@ impl State {
         match self.members.get(node) {
             Some(Member::Present(_)) => false,
             Some(Member::Removed(_)) => true,
-            // Later servers are members before they have a record.
-            None => self.members.are_known() && self.nodes.contains_key(&node) || self.is_forgotten(node),
+            None => {
+                // Later servers are members before they have a record.
+                let was_left_out = self.members.are_known() && self.nodes.contains_key(&node);
+                was_left_out || self.is_forgotten(node)
+            }
         }
     }
 

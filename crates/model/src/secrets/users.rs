@@ -90,8 +90,12 @@ pub fn secrets_of_lrp(state: &State, lrp: &DesiredRecord) -> BTreeSet<SecretName
     let good = state.lrps.rollout(lrp.guid.as_str()).and_then(|rollout| rollout.good);
     for (number, version) in state.lrps.versions_of(&lrp.guid) {
         let refs = version.definition.secret_refs();
+        if refs.is_empty() {
+            continue;
+        }
         let mut records = state.lrps.groups_of(&lrp.guid).flat_map(|(_, group)| group.records());
-        if !refs.is_empty() && (good == Some(number) || records.any(|(_, actual)| actual.version == number)) {
+        let is_in_use = good == Some(number) || records.any(|(_, actual)| actual.version == number);
+        if is_in_use {
             names.extend(refs.names().cloned());
         }
     }

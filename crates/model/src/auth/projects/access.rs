@@ -47,7 +47,8 @@ pub fn authorise_in(
     if project.is_some_and(|project| is_granted(policy, caller, operation, acl, project)) {
         return Ok(());
     }
-    let is_open = operation == Operation::ReadRequests || !policy.strict && acl == Some(&Acl::default());
+    let has_open_acl = !policy.strict && acl == Some(&Acl::default());
+    let is_open = operation == Operation::ReadRequests || has_open_acl;
     let roles = if is_open { Vec::new() } else { sufficient_roles(policy, operation, acl) };
     let because = OutOfScope::Role { object: object.to_static(), owner: project.map(Arc::from), roles };
     Err(because.deny(caller, operation))
@@ -55,17 +56,17 @@ pub fn authorise_in(
 
 /// Refuses an operation that the caller may do in no project. It admits a call whose objects are checked later.
 pub fn authorise_somewhere(policy: &AuthPolicy, caller: &Caller, operation: Operation) -> Result<(), Denial> {
-    authorise(policy, caller, operation, None).or_else(|denied| {
-        let own = || caller.roles.iter().filter_map(|role| Some(policy.projects.split(role)?.1));
-        if own().any(|project| is_granted(policy, caller, operation, None, project)) {
-            return Ok(());
-        }
-        let live = own().find(|project| operation.can_be_scoped() && policy.projects.get(project).is_some());
-        let roles = sufficient_roles(policy, operation, None);
-        Err(live.map_or(denied, |project| {
-            OutOfScope::Nowhere { project: project.into(), roles }.deny(caller, operation)
-        }))
-    })
+    let Err(denied) = authorise(policy, caller, operation, None) else { return Ok(()) };
+    let own_projects =
+        || caller.roles.iter().filter_map(|role| policy.projects.split(role)).map(|(_, project)| project);
+    if own_projects().any(|project| is_granted(policy, caller, operation, None, project)) {
+        return Ok(());
+    }
+    let live =
+        own_projects().find(|project| operation.can_be_scoped() && policy.projects.get(project).is_some());
+    let Some(project) = live else { return Err(denied) };
+    let roles = sufficient_roles(policy, operation, None);
+    Err(OutOfScope::Nowhere { project: project.into(), roles }.deny(caller, operation))
 }
 
 /// Whether the roles that are scoped to this project grant an operation.

@@ -102,8 +102,10 @@ impl ProjectChange {
             (ProjectAction::Remove, Some(_)) => {
                 let roles = state.auth.tokens().flat_map(|token| token.roles.iter());
                 let in_use: BTreeSet<&str> =
-                    roles.filter_map(|role| Some(role.rsplit_once('@')?.1)).collect();
-                projects.live.values_mut().for_each(|other| _ = other.sources.remove(&name));
+                    roles.filter_map(|role| role.rsplit_once('@')).map(|(_, project)| project).collect();
+                for other in projects.live.values_mut() {
+                    other.sources.remove(&name);
+                }
                 projects.removed.insert(name);
                 projects.removed.retain(|name| in_use.contains(&**name));
             }

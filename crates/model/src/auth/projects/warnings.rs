@@ -60,8 +60,10 @@ pub fn role_warnings(policy: &AuthPolicy, roles: &[Arc<str>]) -> Vec<String> {
         (None, Some((name, project))) => Some(format!(
             "role {role} does not grant {name}, and {READS_ALL}; write a scoped role as {name}@{project}"
         )),
-        (None, None) => (is_any_scoped && !only_monitor(slice::from_ref(role)))
-            .then(|| format!("role {role} is not scoped, so it {READS_ALL}")),
+        (None, None) if is_any_scoped && !only_monitor(slice::from_ref(role)) => {
+            Some(format!("role {role} is not scoped, so it {READS_ALL}"))
+        }
+        (None, None) => None,
     };
     roles.iter().filter_map(warning).collect()
 }

@@ -235,12 +235,19 @@ fn remove(state: &State, at: Timestamp, node: NodeId, by: &Arc<str>) -> Decision
     };
     let is_leaving = present.role == Role::Leaving;
     let record = state.nodes.get(&node);
-    if record.is_some_and(|record| !record.lost && (!is_leaving || state.has_work(record.incarnation))) {
-        return Err(Rejection::NodeActive { node });
+    if let Some(record) = record
+        && !record.lost
+    {
+        let has_drained = is_leaving && !state.has_work(record.incarnation);
+        if !has_drained {
+            return Err(Rejection::NodeActive { node });
+        }
     }
     let removed = RemovedMember { key: present.key, at, by: Arc::clone(by), changed: state.index() };
     let mut events = vec![changed(node, Member::Removed(removed))];
-    events.extend(record.into_iter().flat_map(|record| nodes::end(state, record)));
+    if let Some(record) = record {
+        events.extend(nodes::end(state, record));
+    }
     events.extend(labels::remove(state, node));
     Ok((CommandOutput::Done, events))
 }

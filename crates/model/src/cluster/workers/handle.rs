@@ -131,9 +131,10 @@ pub fn to_forget(state: &State, at: Timestamp) -> impl Iterator<Item = NodeId> {
     let lost = overdue(ForgetReason::Lost, state.settings.forget_after())
         .filter(|(_, node)| state.volumes.kept_on(*node).next().is_none());
     let leaving = state.workers.unsettled(ForgetReason::Leaving);
-    let all = leaving.chain(overdue(ForgetReason::NotStarted, Some(STARTS_WITHIN))).chain(lost);
-    all.map(|(_, node)| node)
-        .filter(|node| state.record(*node).is_none_or(|record| !state.has_work(record.incarnation)))
+    let not_started = overdue(ForgetReason::NotStarted, Some(STARTS_WITHIN));
+    let is_idle =
+        |node: &NodeId| state.record(*node).is_none_or(|record| !state.has_work(record.incarnation));
+    leaving.chain(not_started).chain(lost).map(|(_, node)| node).filter(is_idle)
 }
 
 fn forget(state: &State, node: NodeId) -> Vec<Event> {

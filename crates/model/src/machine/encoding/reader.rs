@@ -213,9 +213,10 @@ struct Variant<'a, 'de> {
 
 impl<'a, 'de> Variant<'a, 'de> {
     fn with_content(self, is_expected: bool) -> Result<&'a mut Reader<'de>> {
-        (self.has_content == is_expected)
-            .then_some(self.reader)
-            .ok_or_else(|| DecodeError::of("a variant has another form"))
+        if self.has_content != is_expected {
+            return Err(DecodeError::of("a variant has another form"));
+        }
+        Ok(self.reader)
     }
 }
 

@@ -91,7 +91,12 @@ impl RowSink {
         if let Some(new) = new {
             encode_into(&mut self.new, new);
         }
-        if old.is_some() == new.is_some() && (old.is_none() || self.old == self.new) {
+        let is_unchanged = match (old, new) {
+            (None, None) => true,
+            (Some(_), Some(_)) => self.old == self.new,
+            _ => false,
+        };
+        if is_unchanged {
             return;
         }
         if old.is_some() {
