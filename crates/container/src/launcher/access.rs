@@ -36,9 +36,8 @@ pub(super) fn open(
 ) -> io::Result<OwnedFd> {
     // A container may have put a symlink on the way since the node checked the path.
     let opened = openat2(CWD, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), ResolveFlags::NO_SYMLINKS);
-    let (Err(Errno::NOENT), Some(parent), Some(name), true) =
-        (&opened, path.parent(), path.file_name(), creates)
-    else {
+    let must_create = creates && matches!(opened, Err(Errno::NOENT));
+    let (true, Some(parent), Some(name)) = (must_create, path.parent(), path.file_name()) else {
         return opened.cannot(format_args!("open {} without symlinks", path.display()));
     };
     match mkdirat(open(parent, true, hand_over)?, name, Mode::RWXU) {
@@ -59,21 +58,23 @@ pub(super) fn warn(staged: &Path, path: &Path, user: (u32, u32), read_only: bool
     }
     let (flag, verb, rights) = if read_only { ("-r", "read", "rX") } else { ("-w", "write to", "rwX") };
     let is_denied = || {
-        let status = tools::command("test")
-            .and_then(|mut test| test.arg(flag).arg(staged).uid(user.0).gid(user.1).status());
+        let (uid, gid) = user;
+        let status =
+            tools::command("test").and_then(|mut test| test.arg(flag).arg(staged).uid(uid).gid(gid).status());
         status.is_ok_and(|status| !status.success())
     };
     let shown = quoted(path);
-    let is_foreign = fs::metadata(staged).is_ok_and(|found| [0, UNMAPPED].contains(&found.uid()));
-    if SYSTEM_PATHS.split(' ').any(|system| path == Path::new(system)) {
+    let is_foreign = fs::metadata(staged).is_ok_and(|metadata| [0, UNMAPPED].contains(&metadata.uid()));
+    let is_system_path = SYSTEM_PATHS.split(' ').any(|system| path == Path::new(system));
+    let is_mounted_read_only =
+        || statvfs(staged).is_ok_and(|mount| mount.f_flag.contains(StatVfsMountFlags::RDONLY));
+    if is_system_path {
         if is_denied() {
             report(format_args!(
                 "{HOST_PATH_WARNING} {shown} belongs to the machine; containers cannot {verb} it"
             ));
         }
-    } else if !read_only
-        && statvfs(staged).is_ok_and(|mount| mount.f_flag.contains(StatVfsMountFlags::RDONLY))
-    {
+    } else if !read_only && is_mounted_read_only() {
         report(format_args!(
             "{HOST_PATH_WARNING} {shown} is read-only; next: add it to ReadWritePaths with systemctl edit capstan-guardian"
         ));
@@ -104,8 +105,8 @@ fn chown_command(path: &Path, (uid, gid): (u32, u32)) -> String {
 fn on_machine(kind: &str, id: u32) -> u32 {
     let map = fs::read_to_string(format!("/proc/self/{kind}_map")).unwrap_or_default();
     let numbers: Vec<u32> = map.split_whitespace().flat_map(str::parse).collect();
-    let range =
-        numbers.as_chunks().0.iter().find(|[inside, _, count]| (*inside..inside + count).contains(&id));
+    let (ranges, _) = numbers.as_chunks();
+    let range = ranges.iter().find(|[inside, _, count]| (*inside..inside + count).contains(&id));
     range.map_or(id, |[inside, outside, _]| id - inside + outside)
 }
 

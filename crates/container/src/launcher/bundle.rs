@@ -106,10 +106,7 @@ pub(super) fn prepare(plan: &Plan, user: &Identity) -> io::Result<Vec<StagedMoun
         bundle.owner.0 = shared::GROUP + CONTAINER_ROOT;
     }
     for file in &plan.copies {
-        let moved =
-            launch.extras.paths.iter().filter(|(_, it)| file.path.rsplit('/').next() == Some(&it.secret));
-        let usual = moved.clone().next().is_none().then_some(&file.path);
-        for path in moved.map(|(path, _)| path).chain(usual) {
+        for path in launch.secret_paths(file) {
             bundle.write(path, file.content()?, file.mode, true)?;
         }
     }
@@ -126,6 +123,14 @@ impl Launch {
         self.container.tmpfs.iter().filter_map(|tmpfs| tmpfs.split(':').next())
     }
 
+    /// The paths to which the manifest has moved a secret, or else its usual one.
+    fn secret_paths<'a>(&'a self, secret: &'a FileContent) -> Vec<&'a String> {
+        let name = secret.path.rsplit('/').next();
+        let moved = self.extras.paths.iter().filter(|(_, options)| name == Some(&options.secret));
+        let paths: Vec<_> = moved.map(|(path, _)| path).collect();
+        if paths.is_empty() { vec![&secret.path] } else { paths }
+    }
+
     /// The deepest mount at or above a path, and the rest of the path.
     pub(super) fn holder<'a>(&self, path: &'a Path) -> Option<(&str, &'a Path)> {
         let tops = self.mounts.iter().map(|mount| &*mount.path).chain(self.tmpfs_paths());
@@ -135,17 +140,21 @@ impl Launch {
 
     /// The mount of the volume that a file is copied into, and the path below it.
     pub(super) fn volume_of<'a>(&self, file: &'a FileContent) -> Option<(&str, &'a Path)> {
-        let is_volume =
-            |top| self.mounts.iter().any(|it| it.path == top && matches!(it.source, BindSource::Volume(_)));
-        self.holder(file.path.as_ref())
-            .filter(|(top, _)| is_volume(*top) && self.options(&file.path).mount.is_empty())
+        let (top, rest) = self.holder(file.path.as_ref())?;
+        let is_in_volume = self
+            .mounts
+            .iter()
+            .any(|mount| mount.path == top && matches!(mount.source, BindSource::Volume(_)));
+        let has_own_mount = !self.options(&file.path).mount.is_empty();
+        (is_in_volume && !has_own_mount).then_some((top, rest))
     }
 
     /// The directories to create in the mount at `top`: their paths, and the parts below it.
     pub(super) fn directories(&self, top: &str) -> impl Iterator<Item = (&str, &Path)> {
-        let all = self.extras.paths.iter().filter(|(_, options)| options.directory);
-        all.filter_map(move |(path, _)| {
-            Some((&**path, self.holder(path.as_ref()).filter(|it| it.0 == top)?.1))
+        let directories = self.extras.paths.iter().filter(|(_, options)| options.directory);
+        directories.filter_map(move |(path, _)| {
+            let (holder, rest) = self.holder(path.as_ref())?;
+            (holder == top).then_some((path.as_str(), rest))
         })
     }
 }
@@ -172,10 +181,10 @@ impl<'a> Bundle<'a> {
             BindSource::Shared(dir) => drop(self.bind(dir, path, *read_only)?),
             BindSource::Owned(dir) | BindSource::Workspace(dir) => {
                 shared::give(dir, self.owner).cannot(format_args!("give {path} to the container's user"))?;
-                Path::new(path)
-                    .parent()
-                    .map_or(Ok(()), |parent| self.create_in_root(parent))
-                    .cannot(format_args!("create the directories above {path}"))?;
+                if let Some(parent) = Path::new(path).parent() {
+                    self.create_in_root(parent)
+                        .cannot(format_args!("create the directories above {path}"))?;
+                }
                 self.bind(dir, path, *read_only)?;
             }
             BindSource::CopyOf(_) => {}
@@ -192,7 +201,8 @@ impl<'a> Bundle<'a> {
             let new = path_of(&above).join(name);
             // It may exist. crun reports any other cause.
             if fs::create_dir(&new).is_ok() {
-                chown(new, Some(self.owner.0), Some(self.owner.1))?;
+                let (uid, gid) = self.owner;
+                chown(new, Some(uid), Some(gid))?;
             }
         }
         Ok(())
@@ -205,10 +215,9 @@ impl<'a> Bundle<'a> {
         let in_image = path_in_image(&mount.path)?;
         // A local directory belongs to the user who runs in it. Only root can use one with the owner from the image.
         let is_of_user = launch.extras.like_docker && options.nocopy && self.owner.0 != CONTAINER_ROOT;
+        let uses_image = options.uid.is_none() && !is_of_user;
         let seed = Seed {
-            source: in_image
-                .as_deref()
-                .filter(|source| source.is_dir() && options.uid.is_none() && !is_of_user),
+            source: in_image.as_deref().filter(|source| source.is_dir() && uses_image),
             user: self.owner_of(&options),
             read_only: mount.read_only,
             options: &options,
@@ -224,7 +233,9 @@ impl<'a> Bundle<'a> {
         };
         let fill = || {
             top.apply(dir, dir)?;
-            launch.offer(mount).map_or(Ok(()), |offer| self.copy(&offer))?;
+            if let Some(offer) = launch.offer(mount) {
+                self.copy(&offer)?;
+            }
             volume::open_below(dir, subpath, 0o755)
         };
         let opened = fill().map_err(|error| access::explain(error, dir, self.owner))?;
@@ -232,12 +243,18 @@ impl<'a> Bundle<'a> {
         if !options.subpath.is_empty() && staged.is_dir() {
             seed.apply(dir, &staged)?;
         } else if staged.is_file() && options.uid.is_some() {
-            chown(&staged, Some(seed.user.0), Some(seed.user.1))?;
+            let (uid, gid) = seed.user;
+            chown(&staged, Some(uid), Some(gid))?;
         }
         access::warn(&staged, dir, self.owner, mount.read_only);
-        let nested = launch.extras.image_volumes.iter().flatten().filter(|_| !mount.read_only);
-        for path in nested.filter(|path| **path != mount.path) {
-            if let Some((_, rest)) = launch.holder(path.as_ref()).filter(|(top, _)| *top == mount.path) {
+        if mount.read_only {
+            return Ok(());
+        }
+        for path in launch.extras.image_volumes.iter().flatten() {
+            if *path != mount.path
+                && let Some((holder, rest)) = launch.holder(path.as_ref())
+                && holder == mount.path
+            {
                 self.seed_image_volume(dir, &subpath.join(rest), path)?;
             }
         }
@@ -264,14 +281,20 @@ impl<'a> Bundle<'a> {
 
     fn copy(&self, offer: &Offer) -> io::Result<()> {
         if !self.launch.extras.like_docker || offer.files.is_empty() {
-            for (path, mode) in offer.directories.iter().filter(|_| self.conflicts.is_empty()) {
-                volume::open_below(&offer.volume, path, *mode)?;
+            if self.conflicts.is_empty() {
+                for (path, mode) in &offer.directories {
+                    volume::open_below(&offer.volume, path, *mode)?;
+                }
             }
             return volume::copy_files(&offer.volume, &offer.files);
         }
         // A new mount of a single file cannot start without it.
         let is_new = offer.volume.join(&offer.subpath).symlink_metadata().is_err();
-        if (self.conflicts.is_empty() || is_new) && !offer.open()?.copy()? {
+        if !self.conflicts.is_empty() && !is_new {
+            return Ok(());
+        }
+        let is_complete = offer.open()?.copy()?;
+        if !is_complete {
             report(format_args!(
                 "{} to {}, because a program has written there",
                 VolumeComparison::NOT_COPIED,
@@ -312,8 +335,9 @@ impl<'a> Bundle<'a> {
                 .launch
                 .mounts
                 .iter()
-                .any(|it| it.path == top && matches!(it.source, BindSource::Host(_)));
-            if let Some(outer) = self.staged.iter().find(|outer| outer.path == top && !is_host)
+                .any(|mount| mount.path == top && matches!(mount.source, BindSource::Host(_)));
+            if !is_host
+                && let Some(outer) = self.staged.iter().find(|outer| outer.path == top)
                 && let Ok(rest) = Path::new(path).strip_prefix(top)
             {
                 let _ = volume::create_mount_point(&outer.source, rest, is_dir);
@@ -339,9 +363,13 @@ impl<'a> Bundle<'a> {
 
     fn write(&mut self, path: &str, mut content: impl Read, mode: u32, read_only: bool) -> io::Result<()> {
         let options = self.launch.options(path);
-        let file = match self.in_tree(path).filter(|_| options.mount != "rw" && options.image.is_empty()) {
-            Some((tree, rest)) => volume::create_mount_point(tree, &rest, false).map(|()| tree.join(rest))?,
-            None => self.create(path, read_only, false)?,
+        let may_be_in_tree = options.mount != "rw" && options.image.is_empty();
+        let file = match self.in_tree(path) {
+            Some((tree, rest)) if may_be_in_tree => {
+                volume::create_mount_point(tree, &rest, false)?;
+                tree.join(rest)
+            }
+            _ => self.create(path, read_only, false)?,
         };
         io::copy(&mut content, &mut File::create(&file)?)?;
         self.hand_over(&file, path, mode)
@@ -349,7 +377,8 @@ impl<'a> Bundle<'a> {
 
     fn owner_of(&self, options: &PathOptions) -> (u32, u32) {
         let id = |id: Option<u16>, default| id.map_or(default, |id| u32::from(id) + CONTAINER_ROOT);
-        (id(options.uid, self.owner.0), id(options.gid, self.owner.1))
+        let (default_uid, default_gid) = self.owner;
+        (id(options.uid, default_uid), id(options.gid, default_gid))
     }
 
     /// Gives a new file the owner and the mode of its path in the container.

@@ -87,8 +87,11 @@ pub(super) fn exec(
     let console = UnixListener::bind(CONSOLE)?;
     console.set_nonblocking(true)?;
     let spawned = spawn(exec.args(["--tty", "--console-socket", CONSOLE]), pipes, run)?;
-    let terminal = spawned.ok().map(|_| receive_fd(&console.accept()?.0)).transpose();
-    Ok((spawned, terminal.cannot("get the terminal")?))
+    if spawned.is_err() {
+        return Ok((spawned, None));
+    }
+    let terminal = console.accept().and_then(|(socket, _)| receive_fd(&socket));
+    Ok((spawned, Some(terminal.cannot("get the terminal")?)))
 }
 
 fn spawn(
@@ -99,12 +102,8 @@ fn spawn(
     crun.args(["--pid-file", PID_FILE, ID]).stdin(stdin).stdout(stdout).stderr(stderr);
     let status = run(crun).cannot("run crun")?;
     if status.success() {
-        return fs::read_to_string(PID_FILE)?
-            .trim()
-            .parse()
-            .map(Pid::from_raw)
-            .map(Ok)
-            .map_err(io::Error::other);
+        let pid = fs::read_to_string(PID_FILE)?.trim().parse().map_err(io::Error::other)?;
+        return Ok(Ok(Pid::from_raw(pid)));
     }
     match fs::read_to_string(LOG).unwrap_or_default() {
         log if log.is_empty() => Err(io::Error::other(format!("crun failed: {status}"))),

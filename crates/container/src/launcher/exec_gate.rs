@@ -47,7 +47,7 @@ fn follow(crun: &mut Command, prepare: impl FnOnce(Pid)) -> io::Result<ExitStatu
     let mut status = None;
     let mut program = None;
     let mut known = BTreeSet::new();
-    while status.is_none() || status == Some(0) && program.is_none() {
+    while status.is_none() || (status == Some(0) && program.is_none()) {
         match waitpid(None, Some(WaitPidFlag::__WALL | WaitPidFlag::__WNOTHREAD)) {
             Ok(WaitStatus::Exited(pid, code)) if pid == root => status = Some(code << 8),
             Ok(WaitStatus::Signaled(pid, signal, _)) if pid == root => status = Some(signal as i32),

@@ -52,8 +52,15 @@ impl SecondStage<'_> {
         drop(reader);
         // It must never return, because the callers' destructors belong to the first stage.
         let ended = panic::catch_unwind(AssertUnwindSafe(|| follow(first_stage).and_then(|()| run(self))));
-        let code = ended.ok().and_then(|ended| ended.map_err(report).ok());
-        process::exit(code.unwrap_or(EXIT_FAILED).into())
+        let code = match ended {
+            Ok(Ok(code)) => code,
+            Ok(Err(error)) => {
+                report(error);
+                EXIT_FAILED
+            }
+            Err(_panic) => EXIT_FAILED,
+        };
+        process::exit(code.into())
     }
 }
 
@@ -103,10 +110,11 @@ fn run(SecondStage { plan, entrance, listeners, bridges }: SecondStage<'_>) -> i
     }
     let network = match sockets {
         Some(sockets) => {
-            thread::Builder::new().spawn(move || sockets.open_when_healthy(listeners)).map(|_| None)
+            thread::Builder::new().spawn(move || sockets.open_when_healthy(listeners))?;
+            None
         }
-        None => Network::start(&plan.launch, container, listeners, bridges, connections).map(Some),
-    }?;
+        None => Some(Network::start(&plan.launch, container, listeners, bridges, connections)?),
+    };
 
     let signals = SignalFd::with_flags(&signals(), SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
     let stop_signal = match plan.launch.container.stop_signal.to_ascii_uppercase() {

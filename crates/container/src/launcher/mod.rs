@@ -86,10 +86,10 @@ pub(crate) fn launch(launch: Launch) -> io::Result<u8> {
     // No layer is deleted while this value exists.
     let image =
         image::acquire(&launch.store, &launch.image).map_err(|error| io::Error::other(error.to_string()))?;
-    for path in image.config.volumes.iter().filter(|_| !launch.is_of_job) {
-        if !launch.only_compares()
-            && !launch.mounts.iter().any(|mount| Path::new(path).starts_with(&mount.path))
-        {
+    let should_keep_data = !launch.is_of_job && !launch.only_compares();
+    for path in &image.config.volumes {
+        let is_mounted = launch.mounts.iter().any(|mount| Path::new(path).starts_with(&mount.path));
+        if should_keep_data && !is_mounted {
             report(format_args!(
                 "warning: the image keeps data in {path}, which is lost without a volume there"
             ));
@@ -105,7 +105,7 @@ pub(crate) fn launch(launch: Launch) -> io::Result<u8> {
     }
     let mut plan = Plan::new(launch, &image.config, image.layers.clone())?;
     let mut in_use = Vec::new();
-    for (path, options) in plan.launch.extras.paths.iter().filter(|(_, it)| !it.image.is_empty()) {
+    for (path, options) in plan.launch.extras.paths.iter().filter(|(_, options)| !options.image.is_empty()) {
         let files = image::acquire(&plan.launch.store, &options.image).map_err(io::Error::other)?;
         let [layer] = &files.layers[..] else {
             return Err(io::Error::other(format!("the image of {path} must have one layer")));
@@ -211,12 +211,14 @@ fn command(container: &Container, image: &ImageConfig) -> io::Result<Vec<String>
         Some(entrypoint) => (entrypoint, &[][..]),
         None => (&image.entrypoint, &*image.cmd),
     };
-    let command = [entrypoint, container.args.as_deref().unwrap_or(args)].concat();
+    let mut command = [entrypoint, container.args.as_deref().unwrap_or(args)].concat();
     if command.is_empty() {
         return Err(io::Error::other("the image has no command: set container.entrypoint or container.args"));
     }
-    let init = container.init.then(|| [INIT.to_owned(), "--".to_owned()]);
-    Ok(init.into_iter().flatten().chain(command).collect())
+    if container.init {
+        command.splice(..0, [INIT.to_owned(), "--".to_owned()]);
+    }
+    Ok(command)
 }
 
 /// The files of a directory, as all users of a container see them below `path`.
@@ -290,7 +292,8 @@ pub(crate) fn pid_of(child: &Child) -> Pid {
 
 /// The status of a process as a shell shows it.
 fn exit_code(code: Option<i32>, signal: Option<i32>) -> u8 {
-    code.or(signal.map(|signal| 128 + signal)).and_then(|code| code.try_into().ok()).unwrap_or(EXIT_FAILED)
+    let status = code.or(signal.map(|signal| 128 + signal));
+    status.and_then(|status| status.try_into().ok()).unwrap_or(EXIT_FAILED)
 }
 
 #[cfg(test)]

@@ -88,7 +88,14 @@ pub(super) fn open_in_root(root: &File, path: &str, flags: OFlags) -> io::Result
     let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
     let open = || openat2(root, path, flags | OFlags::CLOEXEC, Mode::empty(), resolve);
     // The kernel gives up on `..` during any rename on the machine.
-    match (0..100).map(|_| open()).find(|opened| !matches!(opened, Err(Errno::AGAIN))).unwrap_or_else(open) {
+    let mut opened = open();
+    for _ in 0..100 {
+        if !matches!(opened, Err(Errno::AGAIN)) {
+            break;
+        }
+        opened = open();
+    }
+    match opened {
         Err(Errno::NOENT) => Ok(None),
         opened => opened.map(|fd| Some(fd.into())).cannot(format_args!("open {path} in the container")),
     }

@@ -38,11 +38,16 @@ pub(super) fn config(
 ) -> io::Result<Value> {
     let ids = [json!({"containerID": 0, "hostID": CONTAINER_ROOT, "size": IDS})];
     let has_network = launch.sockets.is_none();
-    let kinds =
-        ["user", "mount", "pid", "ipc", "uts", "cgroup"].into_iter().chain(has_network.then_some("network"));
-    let namespaces = Vec::from_iter(kinds.map(|kind| json!({"type": kind})));
-    let mut sysctls = BTreeMap::from_iter(network::SYSCTLS.into_iter().filter(|_| has_network));
+    let mut kinds = vec!["user", "mount", "pid", "ipc", "uts", "cgroup"];
+    let mut sysctls = BTreeMap::new();
+    if has_network {
+        kinds.push("network");
+        sysctls.extend(network::SYSCTLS);
+    }
+    let namespaces = Vec::from_iter(kinds.iter().map(|kind| json!({"type": kind})));
     sysctls.extend(launch.extras.sysctls.iter().map(|(name, value)| (&**name, &**value)));
+    let masked_paths = if *nests { "" } else { MASKED };
+    let read_only_paths = if *nests { "" } else { READ_ONLY };
     Ok(json!({
         "ociVersion": "1.0.2",
         "root": {"path": Path::new(BUNDLE).join(ROOT), "readonly": launch.container.read_only},
@@ -54,8 +59,8 @@ pub(super) fn config(
             "uidMappings": ids,
             "gidMappings": ids,
             "sysctl": sysctls,
-            "maskedPaths": Vec::from_iter(MASKED.split_whitespace().filter(|_| !nests)),
-            "readonlyPaths": Vec::from_iter(READ_ONLY.split_whitespace().filter(|_| !nests)),
+            "maskedPaths": Vec::from_iter(masked_paths.split_whitespace()),
+            "readonlyPaths": Vec::from_iter(read_only_paths.split_whitespace()),
             "seccomp": seccomp::of_machine(capabilities)?,
         },
     }))
@@ -81,25 +86,40 @@ fn mounts(launch: &Launch, binds: &[StagedMount]) -> Vec<Value> {
     // Only the owner of a network namespace may mount sysfs.
     let usual = usual.into_iter().filter(|(path, ..)| launch.sockets.is_none() || !path.starts_with("/sys"));
     for (path, kind, options) in usual.chain(tmpfs) {
-        let options = options.split_terminator(',');
-        // In crun 1.8, `exec` does not undo an earlier `noexec`.
-        let is_lifted =
-            |default: &str| options.clone().any(|option| default.strip_prefix("no") == Some(option));
-        let defaults = ["nosuid", "nodev", "noexec"].into_iter().filter(|default| !is_lifted(default));
-        // The default of crun depends on its version.
-        let lacks_mode = kind == "tmpfs" && !options.clone().any(|option| option.starts_with("mode="));
-        let options = defaults.chain(options.clone()).chain(lacks_mode.then_some("mode=1777"));
-        let mount =
-            json!({"destination": path, "type": kind, "source": kind, "options": Vec::from_iter(options)});
+        let options = with_default_options(kind, options);
+        let mount = json!({"destination": path, "type": kind, "source": kind, "options": options});
         mounts.insert(Path::new(path), mount);
     }
     for StagedMount { source, path, read_only } in binds {
         let mut options = vec!["rbind"];
-        options.extend(read_only.then_some("ro"));
-        // For the mounts below it. crun 1.8 refuses this option for a file.
-        options.extend((*read_only && source.is_dir()).then_some("rro"));
+        if *read_only {
+            options.push("ro");
+            // For the mounts below it. crun 1.8 refuses this option for a file.
+            if source.is_dir() {
+                options.push("rro");
+            }
+        }
         let mount = json!({"destination": path, "type": "bind", "source": source, "options": options});
         mounts.insert(Path::new(path), mount);
     }
     mounts.into_values().collect()
+}
+
+/// Splits the options for a file system of this kind, and adds the defaults that they do not override.
+fn with_default_options<'a>(kind: &str, options: &'a str) -> Vec<&'a str> {
+    let given = Vec::from_iter(options.split_terminator(','));
+    let mut options = Vec::new();
+    for (default, opposite) in [("nosuid", "suid"), ("nodev", "dev"), ("noexec", "exec")] {
+        // In crun 1.8, `exec` does not undo an earlier `noexec`.
+        if !given.contains(&opposite) {
+            options.push(default);
+        }
+    }
+    options.extend(&given);
+    // The default of crun depends on its version.
+    let has_mode = given.iter().any(|option| option.starts_with("mode="));
+    if kind == "tmpfs" && !has_mode {
+        options.push("mode=1777");
+    }
+    options
 }

@@ -32,7 +32,7 @@ impl Launch {
             .extras
             .paths
             .iter()
-            .filter(|(_, it)| !it.mount.is_empty() || !it.secret.is_empty())
+            .filter(|(_, options)| !options.mount.is_empty() || !options.secret.is_empty())
             .map(|(path, _)| path);
         let others = self.mounts.iter().map(|other| &other.path).chain(mounted).chain(self.unmounted());
         let others = others.map(String::as_str).chain(self.tmpfs_paths()).filter(|path| *path != mount.path);
@@ -56,9 +56,13 @@ impl Launch {
 
     /// The conflicts in all volumes. One of them stops the whole copy, because the volumes may belong together.
     pub(super) fn conflicts(&self) -> io::Result<Vec<String>> {
-        let offers = self.mounts.iter().filter_map(|mount| self.offer(mount));
-        let offers = offers.filter(|offer| self.extras.like_docker && !offer.files.is_empty());
-        Ok(offers.map(|offer| offer.open()?.obstacles()).collect::<io::Result<Vec<_>>>()?.concat())
+        let mut conflicts = Vec::new();
+        for offer in self.mounts.iter().filter_map(|mount| self.offer(mount)) {
+            if self.extras.like_docker && !offer.files.is_empty() {
+                conflicts.extend(offer.open()?.obstacles()?);
+            }
+        }
+        Ok(conflicts)
     }
 }
 
@@ -67,13 +71,11 @@ pub(super) fn compare(plan: &Plan) -> io::Result<()> {
     let launch = packed::expanded(plan)?;
     let offers = Vec::from_iter(launch.mounts.iter().filter_map(|mount| launch.offer(mount)));
     for offer in &offers {
-        let backup = launch.extras.one_off.as_ref().and_then(|one_off| one_off.replace.get(&offer.path));
-        let backup = offers.iter().find(|other| Some(&other.path) == backup && other.volume != offer.volume);
-        writeln!(
-            io::stdout(),
-            "{}",
-            serde_json::json!(offer.open()?.compare(backup.map(|it| &*it.volume))?)
-        )?;
+        let backup_path = launch.extras.one_off.as_ref().and_then(|one_off| one_off.replace.get(&offer.path));
+        let backup =
+            offers.iter().find(|other| Some(&other.path) == backup_path && other.volume != offer.volume);
+        let comparison = offer.open()?.compare(backup.map(|backup| &*backup.volume))?;
+        writeln!(io::stdout(), "{}", serde_json::json!(comparison))?;
     }
     Ok(())
 }

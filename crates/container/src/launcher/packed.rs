@@ -27,18 +27,18 @@ fn add(source: &Path, path: &str, given: &Launch, launch: &mut Launch) -> io::Re
     if given.files.iter().any(|file| file.path == path) {
         return Ok(());
     }
-    let found = fs::symlink_metadata(source)?;
-    let mode = found.mode() & 0o1777;
+    let metadata = fs::symlink_metadata(source)?;
+    let mode = metadata.mode() & 0o1777;
     let mut options = PathOptions::default();
-    if found.uid() != CONTAINER_ROOT {
+    if metadata.uid() != CONTAINER_ROOT {
         let inside = |id: u32| u16::try_from(id.checked_sub(CONTAINER_ROOT)?).ok();
-        options.uid = inside(found.uid());
-        options.gid = inside(found.gid());
+        options.uid = inside(metadata.uid());
+        options.gid = inside(metadata.gid());
     }
-    if found.is_file() {
+    if metadata.is_file() {
         let source = Some(source.to_owned());
         launch.files.push(FileContent { path: path.to_owned(), base64: String::new(), mode, source });
-    } else if found.is_dir() && given.holder(path.as_ref()).is_some() {
+    } else if metadata.is_dir() && given.holder(path.as_ref()).is_some() {
         let children = fs::read_dir(source)?.collect::<io::Result<Vec<_>>>()?;
         options.directory = children.is_empty() || mode != 0o755 || options.uid.is_some();
         options.mode = format!("{mode:o}");

@@ -87,10 +87,11 @@ impl Template {
             }
             limits.insert(constant, (soft.min(most), hard.min(most)));
         }
-        let (_, most) = limits.get("RLIMIT_NPROC").copied().unwrap_or(getrlimit(Resource::RLIMIT_NPROC)?);
+        let (_, processes_max) =
+            limits.get("RLIMIT_NPROC").copied().unwrap_or(getrlimit(Resource::RLIMIT_NPROC)?);
         let wanted =
-            [launch.extras.pids_limit, launch.extras.max_pids].into_iter().filter(|it| *it > 0).min();
-        let pids_limit = wanted.map(|wanted| most.min(wanted.into()));
+            [launch.extras.pids_limit, launch.extras.max_pids].into_iter().filter(|limit| *limit > 0).min();
+        let pids_limit = wanted.map(|wanted| processes_max.min(wanted.into()));
         let usual = [("PATH", SYSTEM_PATH), ("HOSTNAME", launch.hostname())];
         let usual = usual.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
         Ok(Self {
@@ -134,9 +135,12 @@ impl Template {
     pub(super) fn identify(&self, root: &File, user: &str, dir: &str) -> io::Result<Identity> {
         let user = if user.is_empty() { &self.user } else { user };
         let mut identity = find_user(user, &read(root, "/etc/passwd")?, &read(root, "/etc/group")?)?;
-        identity.groups.extend(self.has_shared_dir.then_some(shared::GROUP));
+        if self.has_shared_dir {
+            identity.groups.push(shared::GROUP);
+        }
         for group in &self.group_add {
-            identity.groups.push(find_user(&format!(":{group}"), "", &read(root, "/etc/group")?)?.gid);
+            let root_in_group = find_user(&format!(":{group}"), "", &read(root, "/etc/group")?)?;
+            identity.groups.push(root_in_group.gid);
         }
         let is_at_home = self.starts_at_home
             && matches!(open_in_root(root, &identity.home, OFlags::DIRECTORY), Ok(Some(_)));
@@ -156,18 +160,19 @@ impl Template {
         variables.extend(self.env.iter().chain(env).map(|(name, value)| (&**name, &**value)));
         let mut limits = self.limits.clone();
         if let Some(open_files) = open_files {
-            let open_files = open_files.min(getrlimit(Resource::RLIMIT_NOFILE)?.1);
+            let (_, hard_limit) = getrlimit(Resource::RLIMIT_NOFILE)?;
+            let open_files = open_files.min(hard_limit);
             limits.insert("RLIMIT_NOFILE".to_owned(), (open_files, open_files));
         }
         let limits =
             limits.iter().map(|(name, (soft, hard))| json!({"type": name, "soft": soft, "hard": hard}));
-        let all = &self.capabilities;
+        let capabilities = &self.capabilities;
         Ok(json!({
             "args": command,
             "cwd": identity.dir,
             "env": Vec::from_iter(variables.iter().map(|(name, value)| format!("{name}={value}"))),
             "user": {"uid": identity.uid, "gid": identity.gid, "additionalGids": identity.groups, "umask": self.umask},
-            "capabilities": {"bounding": all, "effective": all, "permitted": all},
+            "capabilities": {"bounding": capabilities, "effective": capabilities, "permitted": capabilities},
             "noNewPrivileges": self.no_new_privileges,
             "rlimits": Vec::from_iter(limits),
         }))
@@ -176,23 +181,30 @@ impl Template {
 
 /// As in Docker, a name overrides `ALL`, and an added name overrides a dropped one.
 pub(super) fn capabilities(add: &[String], drop: &[String]) -> io::Result<Vec<String>> {
+    /// Returns the named capabilities, and whether `ALL` is among the names.
     fn parse(names: impl IntoIterator<Item = impl AsRef<str>>) -> io::Result<(CapabilitySet, bool)> {
-        names.into_iter().try_fold((CapabilitySet::empty(), false), |(set, has_all), name| {
+        let mut set = CapabilitySet::empty();
+        let mut has_all = false;
+        for name in names {
             match name.as_ref().to_ascii_uppercase().trim_start_matches("CAP_") {
-                "ALL" => Ok((set, true)),
+                "ALL" => has_all = true,
                 name => match CapabilitySet::from_name(name) {
-                    Some(capability) => Ok((set | capability, has_all)),
-                    None => Err(io::Error::other(format!("there is no capability {name}"))),
+                    Some(capability) => set |= capability,
+                    None => return Err(io::Error::other(format!("there is no capability {name}"))),
                 },
             }
-        })
+        }
+        Ok((set, has_all))
     }
     let (added, adds_all) = parse(add)?;
     let (dropped, drops_all) = parse(drop)?;
-    let base = match (adds_all, drops_all) {
-        (true, _) => CapabilitySet::all(),
-        (false, true) => CapabilitySet::empty(),
-        (false, false) => parse(USUAL_CAPABILITIES.split_whitespace())?.0,
+    let base = if adds_all {
+        CapabilitySet::all()
+    } else if drops_all {
+        CapabilitySet::empty()
+    } else {
+        let (usual, _) = parse(USUAL_CAPABILITIES.split_whitespace())?;
+        usual
     };
     Ok(base.difference(dropped).union(added).iter_names().map(|(name, _)| format!("CAP_{name}")).collect())
 }
@@ -223,25 +235,26 @@ fn find_user(spec: &str, passwd: &str, group: &str) -> io::Result<Identity> {
     };
     let (user, group_name) = spec.split_once(':').unwrap_or((spec, ""));
     let user = if user.is_empty() { "0" } else { user };
+    // The fields are the name, the password, the uid, the gid, a comment and the home.
     let account = entries(passwd, 6).find(|entry| entry[0] == user || entry[2] == user);
     let (name, uid, gid, home) = match &account {
         Some(entry) => (Some(entry[0]), entry[2], entry[3], entry[5]),
         None if user == "root" => (None, "0", "0", "/"),
         None => (None, user, "0", "/"),
     };
-    let (gid, groups) = if group_name.is_empty() {
+    // The fields are the name, the password, the gid and the members.
+    let (gid, further_groups) = if group_name.is_empty() {
         let memberships =
             entries(group, 4).filter(|entry| entry[3].split(',').any(|member| Some(member) == name));
         (gid, memberships.filter_map(|entry| id("group", entry[2]).ok()).collect())
     } else {
-        (
-            entries(group, 3).find(|entry| entry[0] == group_name).map_or(group_name, |entry| entry[2]),
-            Vec::new(),
-        )
+        let named_group = entries(group, 3).find(|entry| entry[0] == group_name);
+        (named_group.map_or(group_name, |entry| entry[2]), Vec::new())
     };
     let uid = id("user", uid)?;
     let gid = id("group", gid)?;
-    let groups = [gid].into_iter().chain(groups.into_iter().filter(|group| *group != gid)).collect();
+    let mut groups = vec![gid];
+    groups.extend(further_groups.into_iter().filter(|group| *group != gid));
     Ok(Identity { uid, gid, groups, home: home.to_owned(), dir: PathBuf::new() })
 }
 

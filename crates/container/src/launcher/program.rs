@@ -22,8 +22,11 @@ use crate::{
 
 /// If the `process` of a created container is certain to fail, this reports why, and returns the exit code.
 pub(super) fn failure(container: Pid, process: &Value) -> Option<u8> {
-    let program =
-        process["args"][2].as_str().filter(|_| process["args"][0] == INIT && process["args"][1] == "--")?;
+    let starts_through_init = process["args"][0] == INIT && process["args"][1] == "--";
+    if !starts_through_init {
+        return None;
+    }
+    let program = process["args"][2].as_str()?;
     let path =
         process["env"].as_array()?.iter().find_map(|variable| variable.as_str()?.strip_prefix("PATH="))?;
     let cwd = Path::new(process["cwd"].as_str()?);
@@ -31,17 +34,23 @@ pub(super) fn failure(container: Pid, process: &Value) -> Option<u8> {
     let root = File::open(format!("/proc/{container}/root")).ok()?;
     let mut code = EXIT_NOT_FOUND;
     let mut reason = format!("executable file `{program}` not found");
-    for dir in if program.contains('/') { "" } else { path }.split(':') {
+    let search_path = if program.contains('/') { "" } else { path };
+    for dir in search_path.split(':') {
         let Some(file) = open(&root, &cwd.join(dir).join(program)).ok()? else { continue };
         let metadata = file.metadata().ok()?;
         let is_owner = user == 0 || u64::from(metadata.uid()) == user + u64::from(CONTAINER_ROOT);
-        if !metadata.is_file() || metadata.mode() & if is_owner { 0o111 } else { 0o011 } == 0 {
+        let execute_bits = if is_owner { 0o111 } else { 0o011 };
+        let is_executable = metadata.is_file() && metadata.mode() & execute_bits != 0;
+        if !is_executable {
             code = EXIT_NOT_EXECUTABLE;
             reason = format!("`{program}` is not executable");
         } else {
-            let missing =
-                interpreter(&file).filter(|name| matches!(open(&root, &cwd.join(name)), Ok(None)))?;
-            reason = format!("the interpreter `{}` of `{program}` was not found", missing.escape_debug());
+            let interpreter = interpreter(&file)?;
+            let is_missing = matches!(open(&root, &cwd.join(&interpreter)), Ok(None));
+            if !is_missing {
+                return None;
+            }
+            reason = format!("the interpreter `{}` of `{program}` was not found", interpreter.escape_debug());
         }
     }
     report(reason);

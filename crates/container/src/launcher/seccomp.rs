@@ -75,12 +75,13 @@ fn convert(profile: Profile, arch: &str, capabilities: &[String]) -> Value {
     let is_native = |name: &String| name == arch;
     let is_held = |name: &String| capabilities.contains(name);
     let applies = |Rule { includes, excludes, .. }: &Rule| {
-        (includes.arches.is_empty() || includes.arches.iter().any(is_native))
-            && includes.caps.iter().all(is_held)
-            && !excludes.arches.iter().any(is_native)
-            && !excludes.caps.iter().any(is_held)
+        let is_for_this_arch = includes.arches.is_empty() || includes.arches.iter().any(is_native);
+        let has_capabilities = includes.caps.iter().all(is_held);
+        let is_excluded = excludes.arches.iter().any(is_native) || excludes.caps.iter().any(is_held);
+        is_for_this_arch && has_capabilities && !is_excluded
     };
-    let own = own_rules(capabilities.iter().any(|name| name == "CAP_SYS_ADMIN"));
+    let is_admin = capabilities.iter().any(|name| name == "CAP_SYS_ADMIN");
+    let own = own_rules(is_admin);
     let replaced: Vec<String> = own.iter().flat_map(|rule| rule.names.clone()).collect();
     let kept = profile.syscalls.into_iter().filter(applies).map(|mut rule| {
         rule.names.retain(|name| !replaced.contains(name));
@@ -99,22 +100,25 @@ fn convert(profile: Profile, arch: &str, capabilities: &[String]) -> Value {
 
 /// As Docker does, these close the keyrings and nested user namespaces, which open much of the kernel.
 fn own_rules(is_admin: bool) -> Vec<Rule> {
-    let rule = |names: &[&str], refusal: Option<Errno>, new_user: Option<i32>| Rule {
+    let rule = |names: &[&str], refusal: Option<Errno>, args: Option<Vec<Value>>| Rule {
         names: names.iter().map(ToString::to_string).collect(),
         action: if refusal.is_some() { "SCMP_ACT_ERRNO" } else { "SCMP_ACT_ALLOW" }.to_owned(),
-        args: new_user.map(|bit| {
-            let mask = CloneFlags::CLONE_NEWUSER.bits();
-            vec![json!({"index": 0, "op": "SCMP_CMP_MASKED_EQ", "value": mask, "valueTwo": mask * bit})]
-        }),
+        args,
         errno_ret: refusal.map(|errno| errno as u32),
         includes: Condition::default(),
         excludes: Condition::default(),
     };
     let mut rules = vec![rule(&["add_key", "keyctl", "request_key"], Some(Errno::ENOSYS), None)];
     if !is_admin {
+        let mask = CloneFlags::CLONE_NEWUSER.bits();
+        let masked_flags_equal = |value: i32| {
+            vec![json!({"index": 0, "op": "SCMP_CMP_MASKED_EQ", "value": mask, "valueTwo": value})]
+        };
+        let without_new_user = masked_flags_equal(0);
+        let with_new_user = masked_flags_equal(mask);
         rules.extend([
-            rule(&["clone", "unshare"], None, Some(0)),
-            rule(&["clone", "unshare"], Some(Errno::EPERM), Some(1)),
+            rule(&["clone", "unshare"], None, Some(without_new_user)),
+            rule(&["clone", "unshare"], Some(Errno::EPERM), Some(with_new_user)),
             // seccomp cannot read its flags. The C library falls back to `clone`.
             rule(&["clone3"], Some(Errno::ENOSYS), None),
         ]);

@@ -42,7 +42,8 @@ const LENT: u32 = 0o1000;
 
 /// Whether containers may own files in this directory.
 pub fn is_lent(dir: &Path) -> bool {
-    dir.parent().and_then(|parent| parent.symlink_metadata().ok()).is_some_and(|it| it.mode() & LENT != 0)
+    let Some(parent) = dir.parent() else { return false };
+    parent.symlink_metadata().is_ok_and(|metadata| metadata.mode() & LENT != 0)
 }
 
 /// Makes the next container the owner of the files that the work user has added to a lent directory.
@@ -66,23 +67,31 @@ pub(crate) fn reclaim(dir: &Path) -> io::Result<()> {
 /// Makes a user of the container the owner of a lent directory, or shares it with the container that owns it.
 pub(super) fn give(dir: &Path, (uid, gid): (u32, u32)) -> io::Result<()> {
     let give = |file: &File| -> io::Result<()> {
-        let chown = |uid, gid| chownat(file, "", uid, Some(gid), AtFlags::EMPTY_PATH);
-        let to_user = || chown(Some(Uid::from_raw(uid)), Gid::from_raw(gid));
-        // This namespace has no rights to a file whose group it lacks. The owner may change that group.
-        Ok(to_user().or_else(|_| chown(None, Gid::ROOT).and_then(|()| to_user()))?)
+        let to_user =
+            || chownat(file, "", Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)), AtFlags::EMPTY_PATH);
+        if to_user().is_err() {
+            // This namespace has no rights to a file whose group it lacks. The owner may change that group.
+            chownat(file, "", None, Some(Gid::ROOT), AtFlags::EMPTY_PATH)?;
+            to_user()?;
+        }
+        Ok(())
     };
-    let turn = File::create(dir.with_extension("lock"))?;
+    let owners_lock = File::create(dir.with_extension("lock"))?;
     let top = File::open(dir)?;
     let record = dir.with_extension("user");
-    turn.lock()?;
+    owners_lock.lock()?;
     let users = File::options().create(true).append(true).open(&record)?;
     let is_given = top.metadata()?.uid() != 0;
-    let is_own = fs::read_to_string(&record)? == uid.to_string();
+    let has_same_user = fs::read_to_string(&record)? == uid.to_string();
     let has_new_files = fs::remove_file(dir.with_extension("new")).is_ok();
     // `give` fails for the files of other users of the machine.
-    if is_given && is_own {
+    if is_given && has_same_user {
         if has_new_files {
-            walk(&top, |file, metadata| drop((metadata.uid() == 0).then(|| give(file))))?;
+            walk(&top, |file, metadata| {
+                if metadata.uid() == 0 {
+                    let _ = give(file);
+                }
+            })?;
         }
     } else if !is_given || users.try_lock().is_ok() {
         users.set_len(0)?;
@@ -139,7 +148,8 @@ impl LentDirectory {
 impl Drop for LentDirectory {
     fn drop(&mut self) {
         let stays = self.outlasts_container && !is_shared(&self.dir);
-        if let Err(error) = if stays { open_to_all(&self.dir) } else { hand_back(&self.dir, &self.parent) } {
+        let ended = if stays { open_to_all(&self.dir) } else { hand_back(&self.dir, &self.parent) };
+        if let Err(error) = ended {
             report(format_args!("cannot take back the files of the container: {error}"));
         }
     }
@@ -159,8 +169,9 @@ fn hand_back(dir: &File, parent: &File) -> io::Result<()> {
     let is_last = || -> io::Result<bool> {
         parent.unlock()?;
         match parent.try_lock() {
+            Ok(()) => Ok(true),
             Err(TryLockError::WouldBlock) => Ok(false),
-            locked => Ok(locked.map(|()| true)?),
+            Err(TryLockError::Error(error)) => Err(error),
         }
     };
     if !is_last()? {
@@ -203,34 +214,43 @@ fn revoke(file: &File, metadata: &Metadata) -> io::Result<()> {
         // The new owner does not inherit the set-id bits of another.
         let mode = plain_mode(file, &file.metadata()?);
         fs::set_permissions(path_of(file), Permissions::from_mode(mode))?;
-        // The file may lack either.
-        let _ = [ACCESS, DEFAULT].map(|name| removexattr(path_of(file), name));
+        for name in [ACCESS, DEFAULT] {
+            // The file may lack either.
+            let _ = removexattr(path_of(file), name);
+        }
     }
     Ok(())
 }
 
 /// The format of `linux/posix_acl_xattr.h`: a version, and then tag, permissions and id of each entry.
 fn acl(mode: u32) -> Vec<u8> {
+    const VERSION: u32 = 2;
+    const OWNER: u32 = 0x01;
+    const NAMED_USER: u32 = 0x02;
+    const NAMED_GROUP: u32 = 0x08;
+    const MASK: u32 = 0x10;
+    const OTHERS: u32 = 0x20;
     let owner = mode >> 6 & 0o7;
     let group = mode >> 3 & 0o7;
     let others = mode & 0o7;
     let entries = [
-        (0x01, owner, 0),
-        (0x02, owner, 0),
+        (OWNER, owner, 0),
+        (NAMED_USER, owner, 0),
         (OWNING_GROUP, group, 0),
-        (0x08, owner, GROUP + CONTAINER_ROOT),
-        (0x10, owner | group, 0),
-        (0x20, others, 0),
+        (NAMED_GROUP, owner, GROUP + CONTAINER_ROOT),
+        (MASK, owner | group, 0),
+        (OTHERS, others, 0),
     ];
     let words = entries.into_iter().flat_map(|(tag, permissions, id)| [tag | permissions << 16, id]);
-    [2].into_iter().chain(words).flat_map(u32::to_le_bytes).collect()
+    [VERSION].into_iter().chain(words).flat_map(u32::to_le_bytes).collect()
 }
 
 /// Lets others read what the group may read, as if the files had been created with the umask 022 instead of 027.
 pub(super) fn undo_umask(dir: &File) -> io::Result<()> {
     walk(dir, |file, metadata| {
         // A further link may be outside the private directory.
-        if metadata.is_dir() || metadata.is_file() && metadata.nlink() == 1 {
+        let is_file_with_one_name = metadata.is_file() && metadata.nlink() == 1;
+        if metadata.is_dir() || is_file_with_one_name {
             let mode = metadata.mode() | (plain_mode(file, metadata) >> 3 & 0o5);
             // This fails for the files of other users of the machine.
             let _ = fs::set_permissions(path_of(file), Permissions::from_mode(mode));

@@ -69,7 +69,9 @@ impl Supervisor {
                 let pid = Pid::from_raw(pid.as_raw_pid());
                 let code = exit_code(status.exit_status(), status.terminating_signal());
                 if pid == self.container {
-                    self.network.iter().for_each(Network::linger);
+                    if let Some(network) = &self.network {
+                        network.linger();
+                    }
                     return Ok(code);
                 } else if self.network.as_ref().is_some_and(|network| network.slirp == Some(pid)) {
                     return Err(io::Error::other(format!("slirp4netns exited with {code}")));
@@ -85,20 +87,19 @@ impl Supervisor {
             retry_on_intr(|| poll(&mut sources, None))?;
             let ready: Vec<bool> = sources.iter().map(|source| !source.revents().is_empty()).collect();
 
-            let mut has_spoken = ready[2..].iter();
-            callers.retain(|program, caller| has_spoken.next() != Some(&true) || obey(*program, caller));
-            if self.must_stop()?
-                && !self.stop_wait.map_or(Ok(false), |wait| self.terminate_all(wait))?
-                && let Err(error) = crun::kill(&self.stop_signal)
-            {
-                report(error);
-                kill(self.container, Signal::SIGTERM)?;
+            let has_new_caller = ready[1];
+            let mut callers_ready = ready[2..].iter();
+            callers.retain(|program, caller| {
+                let is_readable = callers_ready.next() == Some(&true);
+                if is_readable { obey(*program, caller) } else { true }
+            });
+            if self.must_stop()? {
+                self.stop()?;
             }
-            if ready[1]
-                && let Ok((caller, _)) = self.entrance.accept()
-            {
+            if has_new_caller && let Ok((caller, _)) = self.entrance.accept() {
                 match self.serve(&caller) {
-                    Ok(program) => callers.extend(program.map(|program| (program, caller))),
+                    Ok(Some(program)) => drop(callers.insert(program, caller)),
+                    Ok(None) => {}
                     Err(error) => drop(send(&caller, &Reply::Refused(error.to_string()))),
                 }
             }
@@ -114,6 +115,20 @@ impl Supervisor {
         Ok(must_stop)
     }
 
+    /// Asks the container to end. Process 1 gets its stop signal unless [`Self::terminate_all`] has found other processes.
+    fn stop(&self) -> io::Result<()> {
+        if let Some(wait) = self.stop_wait
+            && self.terminate_all(wait)?
+        {
+            return Ok(());
+        }
+        if let Err(error) = crun::kill(&self.stop_signal) {
+            report(error);
+            kill(self.container, Signal::SIGTERM)?;
+        }
+        Ok(())
+    }
+
     /// Sends SIGTERM to all processes below process 1, and waits for them. Returns whether there were any.
     fn terminate_all(&self, wait: Duration) -> io::Result<bool> {
         // It would exit with its child, and the kernel would kill the rest.
@@ -126,8 +141,10 @@ impl Supervisor {
         };
         let members = Vec::from_iter(processes().filter(is_member));
         let begun = Instant::now();
-        // Some may have ended by now.
-        members.iter().for_each(|member| _ = kill(*member, Signal::SIGTERM));
+        for member in &members {
+            // It may have ended by now.
+            let _ = kill(*member, Signal::SIGTERM);
+        }
         while !members.is_empty() && begun.elapsed() < wait && processes().any(|pid| is_member(&pid)) {
             thread::sleep(Duration::from_millis(20));
         }
@@ -162,19 +179,21 @@ impl Supervisor {
         let template = &self.template;
         let limit = |program| drop(template.limit(program));
         let needs_gate = size.is_some() || template.pids_limit.is_some();
-        match crun::exec(&process, pipes, |crun| {
+        let (spawned, terminal) = crun::exec(&process, pipes, |crun| {
             if needs_gate { exec_gate::run(crun, limit) } else { crun.status() }
-        })? {
-            (Ok(program), terminal) => {
-                // The machine may forbid the gate.
-                limit(program);
-                // If the caller is gone, the next poll shows it, and the program is killed.
-                let _ = send(caller, &Reply::Started);
-                let _ = terminal.map(|terminal| send_fd(caller, terminal));
-                Ok(Some(program))
-            }
-            (Err(code), _) => send(caller, &Reply::Exited(code)).map(|()| None),
+        })?;
+        let program = match spawned {
+            Ok(program) => program,
+            Err(code) => return send(caller, &Reply::Exited(code)).map(|()| None),
+        };
+        // The machine may forbid the gate.
+        limit(program);
+        // If the caller is gone, the next poll shows it, and the program is killed.
+        let _ = send(caller, &Reply::Started);
+        if let Some(terminal) = terminal {
+            let _ = send_fd(caller, terminal);
         }
+        Ok(Some(program))
     }
 
     fn identify(&self, enter: &Enter) -> io::Result<Identity> {

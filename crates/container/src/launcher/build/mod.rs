@@ -61,15 +61,7 @@ pub(crate) fn main((mut launch, build): (Launch, Build)) -> io::Result<u8> {
     enter_launcher_namespace()?;
     let launch = &mut plan.launch;
     let context = Path::new(&launch.container.dir).join(&build.context);
-    let top = launch.mounts.iter().find_map(|mount| match &mount.source {
-        BindSource::Owned(top) | BindSource::Shared(top) | BindSource::Workspace(top)
-            if mount.path == WORK =>
-        {
-            Some(top)
-        }
-        _ => None,
-    });
-    let top = File::open(top.ok_or(io::ErrorKind::NotFound)?)?;
+    let top = File::open(work_directory(launch).ok_or(io::ErrorKind::NotFound)?)?;
     // `COPY` keeps modes, and the `USER` of an image must read the checkout of a host step.
     shared::undo_umask(&top)?;
     let (path, dockerfile) = read_dockerfile(&top, &build, &context)?;
@@ -80,7 +72,8 @@ pub(crate) fn main((mut launch, build): (Launch, Build)) -> io::Result<u8> {
     plan.command.extend(build.target.map(|target| format!("--target={target}")));
     plan.command.extend(build.args.iter().map(|(name, value)| format!("--build-arg={name}={value}")));
     for FileContent { path, .. } in &plan.copies {
-        plan.command.push(format!("--secret=id={},src={path}", path.rsplit('/').next().unwrap_or_default()));
+        let id = path.rsplit('/').next().unwrap_or_default();
+        plan.command.push(format!("--secret=id={id},src={path}"));
     }
     if let Some(line) = dockerfile.bind_mount() {
         report(format_args!(
@@ -90,23 +83,36 @@ pub(crate) fn main((mut launch, build): (Launch, Build)) -> io::Result<u8> {
     }
     plan.command.push(context.display().to_string());
     // Once its pid namespace has ended, this process can start no other.
-    let hint = tools::version("buildah")?.1.and_then(|version| dockerfile.too_new_for(version));
+    let (_, buildah_version) = tools::version("buildah")?;
+    let hint = buildah_version.and_then(|version| dockerfile.too_new_for(version));
     let code = start(&plan, entrance, Vec::new(), &Bridges::default())?;
     if code == 0 {
         for entry in fs::read_dir(written)? {
             let entry = entry?;
             fs::rename(entry.path(), Build::file(&build.output, &entry.file_name().to_string_lossy()))?;
         }
-    } else if let Some(hint) = hint.filter(|_| code < 128) {
+    } else if code < 128
+        && let Some(hint) = hint
+    {
         report(hint);
     }
     Ok(code)
 }
 
+/// The directory of the machine that is mounted at [`WORK`].
+fn work_directory(launch: &Launch) -> Option<&PathBuf> {
+    launch.mounts.iter().filter(|mount| mount.path == WORK).find_map(|mount| match &mount.source {
+        BindSource::Owned(dir) | BindSource::Shared(dir) | BindSource::Workspace(dir) => Some(dir),
+        _ => None,
+    })
+}
+
 /// `context` and the returned path are those in the container.
 fn read_dockerfile(top: &File, build: &Build, context: &Path) -> io::Result<(PathBuf, Dockerfile)> {
-    let names =
-        build.dockerfile.as_deref().map_or_else(|| vec!["Dockerfile", "Containerfile"], |name| vec![name]);
+    let names = match build.dockerfile.as_deref() {
+        Some(name) => vec![name],
+        None => vec!["Dockerfile", "Containerfile"],
+    };
     for path in names.iter().map(|name| context.join(name)) {
         let Ok(below) = path.strip_prefix(WORK) else { continue };
         let Some(file) = open_in_root(top, &below.to_string_lossy(), OFlags::NONBLOCK)? else { continue };
@@ -130,13 +136,12 @@ fn read_dockerfile(top: &File, build: &Build, context: &Path) -> io::Result<(Pat
 
 /// Keeps exactly the base images in the cache. Returns the flags with which buildah finds them.
 fn mount_bases(launch: &mut Launch, build: &Build, dockerfile: &Dockerfile) -> io::Result<Vec<String>> {
-    let all = build.cache.join("bases");
+    let bases_dir = build.cache.join("bases");
     let mut used = BTreeSet::new();
     let mut flags = Vec::new();
-    fs::create_dir_all(&all)?;
-    for (number, (image, spellings)) in
-        dockerfile.images(&build.args, build.target.as_deref()).iter().enumerate()
-    {
+    fs::create_dir_all(&bases_dir)?;
+    let images = dockerfile.images(&build.args, build.target.as_deref());
+    for (number, (image, spellings)) in images.iter().enumerate() {
         if let (Some(allowed), Ok(base)) = (&build.base_images, image.parse::<Image>())
             && base.is_stored()
             && !allowed.contains(&base.repository)
@@ -146,7 +151,7 @@ fn mount_bases(launch: &mut Launch, build: &Build, dockerfile: &Dockerfile) -> i
                 "build on one of its own images, or on one from a registry",
             ));
         }
-        let dir = all.join(image::sha256(image.as_bytes()));
+        let dir = bases_dir.join(image::sha256(image.as_bytes()));
         let path = format!("/from/{number}");
         let (digest, files) = image::export(&launch.store, image, &dir)
             .map_err(|error| io::Error::other(format!("cannot pull {image}: {error}")))?;
@@ -156,8 +161,11 @@ fn mount_bases(launch: &mut Launch, build: &Build, dockerfile: &Dockerfile) -> i
         launch.mounts.push(Bind { source: BindSource::Host(files), path, read_only: true });
         used.insert(dir);
     }
-    let found = fs::read_dir(all)?.flatten().map(|entry| entry.path());
-    found.filter(|dir| !used.contains(dir)).try_for_each(fs::remove_dir_all)?;
+    for entry in fs::read_dir(bases_dir)?.flatten() {
+        if !used.contains(&entry.path()) {
+            fs::remove_dir_all(entry.path())?;
+        }
+    }
     Ok(flags)
 }
 
@@ -165,8 +173,10 @@ fn mount_bases(launch: &mut Launch, build: &Build, dockerfile: &Dockerfile) -> i
 fn equip(launch: &mut Launch, cache: &Path, written: &Path) -> io::Result<()> {
     let mut mount =
         |source, path: &str, read_only| launch.mounts.push(Bind { source, path: path.to_owned(), read_only });
-    for (source, path) in SYSTEM.into_iter().filter_map(|path| Some((fs::canonicalize(path).ok()?, path))) {
-        mount(BindSource::Host(source), path, true);
+    for path in SYSTEM {
+        if let Ok(source) = fs::canonicalize(path) {
+            mount(BindSource::Host(source), path, true);
+        }
     }
     // A loan would change the owners in the layers.
     let layers = cache.join("layers");
