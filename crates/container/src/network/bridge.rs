@@ -30,7 +30,7 @@ use super::{
 };
 use crate::{
     failure::{Context, report},
-    request::{Launch, Membership},
+    request::Launch,
     userns,
 };
 
@@ -57,16 +57,16 @@ impl Bridges {
             return userns::enter_launcher_namespace().map(|()| Self::default());
         };
         DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
-        let turn = File::open(&dir)?;
-        turn.lock()?;
+        let dir_lock = File::open(&dir)?;
+        dir_lock.lock()?;
         let mut user = None;
-        let mut found = BTreeMap::new();
+        let mut existing = BTreeMap::new();
         for entry in fs::read_dir(&dir)? {
             let path = entry?.path();
             match open_namespaces(&path, &networks) {
                 Some((of_user, bridges)) => {
                     user = Some(of_user);
-                    found.extend(bridges);
+                    existing.extend(bridges);
                 }
                 None => drop(fs::remove_file(path)),
             }
@@ -76,7 +76,10 @@ impl Bridges {
                 .cannot("join the user namespace of other containers")?,
             None => userns::enter_launcher_namespace()?,
         }
-        let namespace = |network| found.remove(network).map_or_else(|| in_thread(create_namespace), Ok);
+        let namespace = |network| match existing.remove(network) {
+            Some(namespace) => Ok(namespace),
+            None => in_thread(create_namespace),
+        };
         let namespaces = networks.iter().map(namespace).collect::<io::Result<Vec<_>>>()?;
         let bridges = networks.into_iter().zip(namespaces.iter().map(AsRawFd::as_raw_fd)).collect();
         fs::write(dir.join(mac(id)), serde_json::to_vec(&Entry { pid: process::id(), bridges })?)?;
@@ -93,10 +96,18 @@ fn open_namespaces(path: &Path, networks: &[PathBuf]) -> Option<(File, Vec<(Path
     let is_alive = || File::open(path).is_ok_and(|file| file.try_lock().is_err());
     // Another process may get its id at any time.
     let open = |name: &str| {
-        is_alive().then(|| File::open(format!("/proc/{pid}/{name}")))?.ok().filter(|_| is_alive())
+        if !is_alive() {
+            return None;
+        }
+        let file = File::open(format!("/proc/{pid}/{name}")).ok()?;
+        is_alive().then_some(file)
     };
-    let bridges = bridges.into_iter().map(|(network, fd)| Some((network, open(&format!("fd/{fd}"))?)));
-    Some((open("ns/user")?, bridges.collect::<Option<_>>()?))
+    let user = open("ns/user")?;
+    let mut namespaces = Vec::new();
+    for (network, fd) in bridges {
+        namespaces.push((network, open(&format!("fd/{fd}"))?));
+    }
+    Some((user, namespaces))
 }
 
 fn read(path: &Path) -> Option<Entry> {
@@ -120,11 +131,11 @@ pub(super) struct Neighbours {
 
 impl Neighbours {
     pub(super) fn of(launch: &Launch) -> Self {
-        let membership = launch.network.iter().filter(|_| id_of(launch).is_some());
-        Self {
-            dir: launch.store.dir.join("bridges"),
-            networks: membership.flat_map(Membership::files).cloned().collect(),
-        }
+        let networks = match &launch.network {
+            Some(membership) if id_of(launch).is_some() => membership.files().cloned().collect(),
+            _ => Vec::new(),
+        };
+        Self { dir: launch.store.dir.join("bridges"), networks }
     }
 
     /// Gives the container a [`device`] on each bridge. Without them, tunnels carry all packets.
@@ -154,7 +165,10 @@ impl Neighbours {
 /// Only instances with a unique address join bridges.
 fn id_of(launch: &Launch) -> Option<PeerId> {
     let membership = launch.network.as_ref()?;
-    membership.address.and(membership.tunnel_port.as_ref()).map(PeerId::of)
+    match (membership.address, &membership.tunnel_port) {
+        (Some(_), Some(tunnel_port)) => Some(PeerId::of(tunnel_port)),
+        _ => None,
+    }
 }
 
 pub(super) fn device(number: usize) -> String {

@@ -4,6 +4,7 @@
 use std::{
     fs, io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    path::Path,
     sync::Arc,
     time::Duration,
 };
@@ -23,7 +24,7 @@ use super::{RESOLV_CONF, inside::NetworkNamespace, router::Router};
 use crate::{
     dns_query::{self, InvalidQuery},
     relay::{ACCEPT_PAUSE, accept_all},
-    request::{Launch, Membership},
+    request::Launch,
 };
 
 /// For each transport. Further queries wait.
@@ -54,15 +55,18 @@ impl Resolver {
         let extras = &launch.extras;
         let others =
             extras.dns.iter().copied().filter(|server| *server != super::RESOLVER).collect::<Vec<_>>();
-        let own_servers = (extras.internal || !others.is_empty()).then_some(others);
-        let files = launch.network.iter().filter(|_| extras.like_docker).flat_map(Membership::files);
-        let suffixes =
-            files.filter_map(|file| Some(format!(".{}", file.file_name()?.to_str()?.to_ascii_lowercase())));
+        let replaces_machine_servers = extras.internal || !others.is_empty();
+        let suffixes = match &launch.network {
+            Some(membership) if extras.like_docker => {
+                membership.files().filter_map(|file| suffix_of(file)).collect()
+            }
+            _ => Vec::new(),
+        };
         Self {
             router,
-            suffixes: suffixes.collect(),
+            suffixes,
             cluster: launch.cluster_dns.clone(),
-            own_servers,
+            own_servers: replaces_machine_servers.then_some(others),
             inside,
         }
     }
@@ -74,10 +78,12 @@ impl Resolver {
         tokio::spawn(accept_all(tcp, Arc::new(Semaphore::new(QUERIES_MAX)), move |mut client, _| {
             let resolver = Arc::clone(&resolver);
             async move {
-                while let Ok(Ok(query)) = timeout(IDLE_WAIT, read_message(&mut client)).await
-                    && let Some(response) = resolver.respond(&query, true).await
-                    && write_message(&mut client, &response).await.is_ok()
-                {}
+                while let Ok(Ok(query)) = timeout(IDLE_WAIT, read_message(&mut client)).await {
+                    let Some(response) = resolver.respond(&query, true).await else { break };
+                    if write_message(&mut client, &response).await.is_err() {
+                        break;
+                    }
+                }
             }
         }));
     }
@@ -125,11 +131,9 @@ impl Resolver {
                 response.metadata.truncation = true;
                 answers.truncate(ANSWERS);
             }
-            response.add_answers(
-                answers
-                    .into_iter()
-                    .map(|answer| Record::from_rdata(question.name().clone(), TTL_SECS, answer)),
-            );
+            for answer in answers {
+                response.add_answer(Record::from_rdata(question.name().clone(), TTL_SECS, answer));
+            }
             return response.to_vec().ok();
         }
         response.metadata.response_code = ResponseCode::ServFail;
@@ -161,18 +165,20 @@ impl Resolver {
         self.router.as_ref()?.names(|names| {
             if question.query_type() == RecordType::PTR {
                 let IpAddr::V4(address) = question.name().parse_arpa_name().ok()?.addr() else { return None };
-                return Some(vec![RData::PTR(PTR(Name::from_ascii(&names.holder(address)?.host).ok()?))]);
+                let host = Name::from_ascii(&names.holder(address)?.host).ok()?;
+                return Some(vec![RData::PTR(PTR(host))]);
             }
             let short = self.suffixes.iter().filter_map(|suffix| name.strip_suffix(suffix));
             let addresses = [name]
                 .into_iter()
                 .chain(short)
                 .map(|name| names.resolve(name))
-                .find(|found| !found.is_empty())?;
+                .find(|addresses| !addresses.is_empty())?;
             Some(addresses.into_iter().map(|address| RData::A(address.into())).collect())
         })
     }
 
+    /// The servers to ask, and the container's namespace if they have to be asked from there.
     fn servers_for(&self, name: &str) -> (Vec<SocketAddr>, Option<&NetworkNamespace>) {
         let with_ports =
             |servers: &[IpAddr]| servers.iter().map(|address| SocketAddr::new(*address, 53)).collect();
@@ -196,6 +202,12 @@ impl Resolver {
     }
 }
 
+/// `.NETWORK`, from the file of a network.
+fn suffix_of(file: &Path) -> Option<String> {
+    let network = file.file_name()?.to_str()?;
+    Some(format!(".{}", network.to_ascii_lowercase()))
+}
+
 /// After these answers, glibc asks the next server.
 fn is_refusal(response: &[u8]) -> bool {
     let code = response.get(3).map(|flags| ResponseCode::from_low(flags & 0xf));
@@ -210,7 +222,10 @@ async fn ask_over_udp(
     let any: IpAddr =
         if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let bind = move || std::net::UdpSocket::bind((any, 0));
-    let socket = inside.map_or_else(bind, |inside| inside.run(bind))?;
+    let socket = match inside {
+        Some(inside) => inside.run(bind)?,
+        None => bind()?,
+    };
     socket.set_nonblocking(true)?;
     let socket = UdpSocket::from_std(socket)?;
     socket.connect(server).await?;
@@ -225,7 +240,11 @@ async fn ask_over_tcp(
     inside: Option<&NetworkNamespace>,
 ) -> io::Result<Vec<u8>> {
     let new = if server.is_ipv4() { TcpSocket::new_v4 } else { TcpSocket::new_v6 };
-    let mut stream = inside.map_or_else(new, |inside| inside.run(new))?.connect(server).await?;
+    let socket = match inside {
+        Some(inside) => inside.run(new)?,
+        None => new()?,
+    };
+    let mut stream = socket.connect(server).await?;
     write_message(&mut stream, query).await?;
     read_message(&mut stream).await
 }

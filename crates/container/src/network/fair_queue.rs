@@ -40,9 +40,9 @@ impl FairQueue {
         self.bytes += packet.len();
         queue.bytes += packet.len();
         queue.packets.push_back(packet);
-        while self.bytes > QUEUE_BYTES
-            && let Some(dropped) = self.flows.values_mut().max_by_key(|it| it.bytes).and_then(FlowQueue::pop)
-        {
+        while self.bytes > QUEUE_BYTES {
+            let largest = self.flows.values_mut().max_by_key(|queue| queue.bytes);
+            let Some(dropped) = largest.and_then(FlowQueue::pop) else { break };
             self.bytes -= dropped.len();
         }
     }

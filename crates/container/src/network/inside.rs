@@ -52,9 +52,13 @@ pub(super) struct NetworkNamespace {
 impl NetworkNamespace {
     pub(super) fn join(namespace: &str, launch: &Launch) -> io::Result<Self> {
         let namespace = File::open(namespace)?;
-        let (orders, ordered) = mpsc::channel();
+        let (orders, ordered) = mpsc::channel::<Box<dyn FnOnce() + Send>>();
         let inside = Self { orders, address: launch.address(), range: launch.range };
-        thread::Builder::new().spawn(move || ordered.into_iter().for_each(|order| order()))?;
+        thread::Builder::new().spawn(move || {
+            for order in ordered {
+                order();
+            }
+        })?;
         inside.run(|| setns(namespace, CloneFlags::CLONE_NEWNET).cannot("join the container's network"))?;
         Ok(inside)
     }
@@ -126,16 +130,17 @@ impl NetworkNamespace {
     fn connections(&self, states: &[&str]) -> Vec<Flow> {
         let read = |name| fs::read_to_string(format!("/proc/thread-self/net/{name}")).unwrap_or_default();
         let tables = self.run(move || Ok(["tcp", "tcp6"].map(read).concat())).unwrap_or_default();
-        let end = |text: &str| {
+        let endpoint = |text: &str| {
             let (address, port) = text.split_once(':')?;
             let address = u128::from_str_radix(address, 16).ok()? as u32;
             Some((Ipv4Addr::from(address.to_ne_bytes()), u16::from_str_radix(port, 16).ok()?))
         };
         let flow = |line: &str| {
             let mut columns = line.split_whitespace().skip(1);
-            let (_, own) = end(columns.next()?)?;
-            let (remote, port) = end(columns.next()?)?;
-            states.contains(&columns.next()?).then_some(Flow { remote, ports: [own, port], is_tcp: true })
+            let (_, local_port) = endpoint(columns.next()?)?;
+            let (remote, remote_port) = endpoint(columns.next()?)?;
+            let state = columns.next()?;
+            states.contains(&state).then_some(Flow { remote, ports: [local_port, remote_port], is_tcp: true })
         };
         tables.lines().filter_map(flow).collect()
     }

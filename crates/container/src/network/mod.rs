@@ -150,13 +150,13 @@ impl Network {
             return Err(with_remedy(error, "turn cell.slirp4netns off on this node"));
         }
         let namespace = format!("/proc/{container}/ns/net");
-        let slirp = uses_slirp.then(|| Slirp::spawn(&namespace, launch.range)).transpose()?;
+        let slirp = if uses_slirp { Some(Slirp::spawn(&namespace, launch.range)?) } else { None };
         let inside = NetworkNamespace::join(&namespace, launch)?;
         let sockets = inside.listen()?;
         let nft = rules::start_nft(launch, &inside, &sockets);
-        let gateway = (!uses_slirp).then(|| gateway::namespace::create(container, &inside)).transpose()?;
+        let gateway = if uses_slirp { None } else { Some(gateway::namespace::create(container, &inside)?) };
         let neighbours = Neighbours::join(launch, container, &bridges.namespaces);
-        let device = launch.network.as_ref().map(|_| inside.run(|| tun::create(TUN))).transpose()?;
+        let device = if launch.network.is_some() { Some(inside.run(|| tun::create(TUN))?) } else { None };
         let slirp = slirp.map(Slirp::wait_until_ready).transpose()?;
         rules::set_routes(&inside, device.is_some(), neighbours.networks.len())?;
         tools::finish(nft, "set the container's rules with nft")?;
@@ -164,10 +164,12 @@ impl Network {
         let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
         let handle = runtime.handle().clone();
         let _context = handle.enter();
-        let start_router = |(membership, device)| {
-            Router::start(membership, id_of(membership)?, inside.clone(), device, neighbours)
+        let router = match (&launch.network, device) {
+            (Some(membership), Some(device)) => {
+                Some(Router::start(membership, id_of(membership)?, inside.clone(), device, neighbours)?)
+            }
+            _ => None,
         };
-        let router = launch.network.as_ref().zip(device).map(start_router).transpose()?;
         let serve_gateway = |devices| gateway::serve(devices, &inside, Arc::clone(&policy), connections);
         let uploads = gateway.map(serve_gateway).transpose()?;
         let network = Self { slirp, inside, policy, router, uploads };
@@ -205,11 +207,9 @@ impl Network {
 }
 
 fn id_of(membership: &Membership) -> io::Result<PeerId> {
-    let random = || Some(PeerId::from_secret(generate(&SystemRandom::new()).ok()?.expose()));
-    membership
-        .tunnel_port
-        .as_ref()
-        .map(PeerId::of)
-        .or_else(random)
-        .ok_or_else(|| io::Error::other("no random numbers"))
+    if let Some(tunnel_port) = &membership.tunnel_port {
+        return Ok(PeerId::of(tunnel_port));
+    }
+    let secret = generate(&SystemRandom::new()).map_err(|_| io::Error::other("no random numbers"))?;
+    Ok(PeerId::from_secret(secret.expose()))
 }

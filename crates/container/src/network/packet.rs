@@ -60,19 +60,23 @@ pub(super) fn reset(packet: &[u8]) -> Option<Vec<u8>> {
     else {
         return None;
     };
+    if tcp.rst() {
+        return None;
+    }
     let reset = PacketBuilder::ipv4(ip.header().destination(), ip.header().source(), 64)
         .tcp(tcp.destination_port(), tcp.source_port(), tcp.acknowledgment_number(), 0)
         .rst();
     let reset = if tcp.ack() { reset } else { reset.ack(tcp.sequence_number().wrapping_add(1)) };
     let mut bytes = Vec::new();
-    (!tcp.rst() && reset.write(&mut bytes, &[]).is_ok()).then_some(bytes)
+    reset.write(&mut bytes, &[]).ok()?;
+    Some(bytes)
 }
 
 /// A segment that makes the container acknowledge what it has received, as a keepalive does.
 pub(super) fn probe(flow: Flow, own: Ipv4Addr) -> Option<Vec<u8>> {
-    let probe = PacketBuilder::ipv4(flow.remote.octets(), own.octets(), 64)
-        .tcp(flow.ports[1], flow.ports[0], 0, 0)
-        .ack(0);
+    let [own_port, remote_port] = flow.ports;
+    let probe =
+        PacketBuilder::ipv4(flow.remote.octets(), own.octets(), 64).tcp(remote_port, own_port, 0, 0).ack(0);
     let mut bytes = Vec::new();
     probe.write(&mut bytes, &[]).ok().map(|()| bytes)
 }

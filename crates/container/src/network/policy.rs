@@ -112,13 +112,15 @@ impl State {
         true
     }
 
+    /// Notes a call. Returns whether the output should name it: only the first time, and only up to [`NOTES_MAX`].
     fn is_news(&mut self, call: Call, is_allowed: bool) -> bool {
         if self.noted.len() > NOTES_MAX || !self.noted.insert((call, is_allowed)) {
             return false;
         }
         if self.noted.len() > NOTES_MAX {
             report(format_args!("egress: {NOTES_MAX} destinations were named, so further ones are not"));
+            return false;
         }
-        self.noted.len() <= NOTES_MAX
+        true
     }
 }

@@ -18,7 +18,6 @@ use super::{
     tunnel_port::TunnelServer, udp,
 };
 use crate::{
-    Sockets,
     failure::{Context, with_remedy},
     relay::{RelayedPort, accept_all},
     request::{Launch, ProxyPort, TunnelPort},
@@ -33,7 +32,8 @@ enum PortTarget<'a> {
     Proxies(&'a ProxyPort),
 }
 
-fn all(launch: &Launch) -> impl Iterator<Item = (SocketAddr, PortTarget<'_>)> {
+/// Each host port of a container, with its target.
+fn host_ports(launch: &Launch) -> impl Iterator<Item = (SocketAddr, PortTarget<'_>)> {
     let tunnel_port = launch.network.as_ref().and_then(|network| network.tunnel_port).map(|tunnel_port| {
         // Another machine may translate the address that callers use.
         let address: IpAddr = match tunnel_port.address {
@@ -43,8 +43,10 @@ fn all(launch: &Launch) -> impl Iterator<Item = (SocketAddr, PortTarget<'_>)> {
         };
         (SocketAddr::new(address, tunnel_port.port), PortTarget::Tunnel(tunnel_port))
     });
-    let target = |udp| if udp { PortTarget::Udp } else { PortTarget::Tcp };
-    let published = launch.ports.iter().map(move |port| (port.listen, target(port.udp)(port.inside)));
+    let published = launch.ports.iter().map(|port| {
+        let target = if port.udp { PortTarget::Udp(port.inside) } else { PortTarget::Tcp(port.inside) };
+        (port.listen, target)
+    });
     let proxy_port = launch.proxy_port.as_ref().map(|port| (port.listen, PortTarget::Proxies(port)));
     published.chain(tunnel_port).chain(proxy_port)
 }
@@ -68,7 +70,10 @@ pub(crate) fn listen(launch: &Launch) -> io::Result<Vec<OwnedFd>> {
         rustix::net::listen(&socket, BACKLOG).cannot(format_args!("listen on {address}"))?;
         Ok(socket)
     };
-    launch.sockets.as_ref().map_or_else(|| all(launch).map(listen).collect(), Sockets::listen)
+    match &launch.sockets {
+        Some(sockets) => sockets.listen(),
+        None => host_ports(launch).map(listen).collect(),
+    }
 }
 
 /// `[::]` stands for IPv4 too, and only for that if IPv6 is not available.
@@ -109,12 +114,15 @@ pub(super) fn serve(
 ) -> io::Result<()> {
     let permits = || Arc::new(Semaphore::new(connections));
     let published = permits();
-    for (socket, (address, target)) in sockets.into_iter().zip(all(launch)) {
+    for (socket, (address, target)) in sockets.into_iter().zip(host_ports(launch)) {
         let inside = inside.clone();
         match target {
             PortTarget::Udp(port) => udp::serve(socket.into(), inside, port)?,
             PortTarget::Tcp(port) => {
-                let is_closable = launch.proxy_port.iter().any(|it| it.closable.contains(&address.port()));
+                let is_closable = launch
+                    .proxy_port
+                    .as_ref()
+                    .is_some_and(|proxy_port| proxy_port.closable.contains(&address.port()));
                 let policy = is_closable.then(|| Arc::clone(policy));
                 let server = vec![SocketAddrV4::new(inside.address, port)];
                 let relayed = inside.run(move || RelayedPort::new(socket.into(), server))?;

@@ -95,10 +95,14 @@ pub(super) fn forward(forwards: &[Forward], inside: &NetworkNamespace, connectio
     let permits = Arc::new(Semaphore::new(connections));
     for &Forward { local, tunnel_port, port } in forwards {
         let listeners = inside.run(move || {
-            let own = TcpListener::bind((Ipv4Addr::LOCALHOST, local))
+            let ipv4 = TcpListener::bind((Ipv4Addr::LOCALHOST, local))
                 .cannot(format_args!("listen on port {local}"))?;
+            let mut listeners = vec![ipv4];
             // The machine may lack IPv6.
-            Ok([own].into_iter().chain(TcpListener::bind((Ipv6Addr::LOCALHOST, local))))
+            if let Ok(ipv6) = TcpListener::bind((Ipv6Addr::LOCALHOST, local)) {
+                listeners.push(ipv6);
+            }
+            Ok(listeners)
         });
         for listener in listeners? {
             let pass = move |stream, _| async move {

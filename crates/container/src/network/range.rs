@@ -24,11 +24,11 @@ impl AddressRange {
     /// # Errors
     /// The range would hide hosts from containers.
     pub fn of_machine(wanted: Option<Self>) -> io::Result<Self> {
-        let own =
+        let own_addresses =
             getifaddrs()?.filter_map(|interface| Some(interface.address?.as_sockaddr_in()?.ip().into()));
         let table = fs::read_to_string("/proc/thread-self/net/route")?;
-        Self::beside(&Vec::from_iter(table.lines().filter_map(route).chain(own)), wanted)
-            .map_err(io::Error::other)
+        let routes = Vec::from_iter(table.lines().filter_map(route).chain(own_addresses));
+        Self::beside(&routes, wanted).map_err(io::Error::other)
     }
 
     fn beside(routes: &[Ipv4Net], wanted: Option<Self>) -> Result<Self, String> {
@@ -92,9 +92,14 @@ impl AddressRange {
 
 /// Reads a line of `/proc/net/route`.
 fn route(line: &str) -> Option<Ipv4Net> {
-    let column =
-        |at| Some(u32::from_str_radix(line.split_whitespace().nth(at)?, 16).ok()?.to_ne_bytes().into());
-    Ipv4Net::with_netmask(column(1)?, column(7)?).ok()
+    let address_in = |column| {
+        let hex = line.split_whitespace().nth(column)?;
+        let bits = u32::from_str_radix(hex, 16).ok()?;
+        Some(Ipv4Addr::from(bits.to_ne_bytes()))
+    };
+    let destination = address_in(1)?;
+    let mask = address_in(7)?;
+    Ipv4Net::with_netmask(destination, mask).ok()
 }
 
 /// As in Docker.

@@ -23,7 +23,11 @@ use super::{
     tun::Tun,
     tunnel::{self, Tunnel},
 };
-use crate::{failure::report, relay::Connection, request::Membership};
+use crate::{
+    failure::report,
+    relay::Connection,
+    request::{Instance, Membership},
+};
 
 /// The time between two polls of the files. A user may have too few instances of inotify for all containers.
 const TICK: Duration = Duration::from_millis(100);
@@ -68,20 +72,14 @@ impl Router {
         device: File,
         neighbours: Neighbours,
     ) -> io::Result<Arc<Self>> {
+        let is_ranked = !membership.ranked.is_empty();
+        let names = Names::new(inside.range, inside.address, membership.names.clone(), is_ranked);
+        let unranked = membership.files().filter(|path| !membership.ranked.contains(path));
+        let paths = membership.ranked.iter().chain(unranked);
         let state = Mutex::new(State {
-            routes: Routes::new(Names::new(
-                inside.range,
-                inside.address,
-                membership.names.clone(),
-                !membership.ranked.is_empty(),
-            )),
+            routes: Routes::new(names),
             rules: Rules::default(),
-            files: membership
-                .ranked
-                .iter()
-                .chain(membership.files().filter(|path| !membership.ranked.contains(path)))
-                .map(|path| ReplacedFile::new(path.clone()))
-                .collect(),
+            files: paths.cloned().map(ReplacedFile::new).collect(),
             tunnels: BTreeMap::new(),
             dialing: BTreeSet::new(),
             waiting: Vec::new(),
@@ -166,17 +164,18 @@ impl Router {
     fn refresh(&self, state: &mut State) {
         state.reload();
         state.is_dirty |= state.routes.has_news;
-        if Instant::now() < state.retry_at || !mem::take(&mut state.is_dirty) {
+        if Instant::now() < state.retry_at || !state.is_dirty {
             return;
         }
+        state.is_dirty = false;
         let State { routes, rules, .. } = state;
         let shortcuts = routes.shortcuts(|id| self.neighbours.bridge_to(id).is_some());
         let near = shortcuts
             .into_iter()
             .filter_map(|(address, id)| Some((address, Path::Bridge(self.neighbours.bridge_to(id)?, id))));
         // Other cells may have other ranges.
-        let all = routes.names.addresses().chain(routes.linked.values().copied());
-        let far = all
+        let addresses = routes.names.addresses().chain(routes.linked.values().copied());
+        let far = addresses
             .filter(|address| !self.inside.range.0.contains(address))
             .map(|address| (address, Path::Tunnel));
         let wanted = Rules { paths: far.chain(near).collect(), relayed: routes.names.relayed() };
@@ -204,7 +203,9 @@ impl Router {
             state.reload();
         }
         let peer = state.routes.choose(flow, kind);
-        if let Some((id, tunnel)) = peer.and_then(|id| Some((id, state.tunnels.get(&id)?.last()?))) {
+        if let Some(id) = peer
+            && let Some(tunnel) = state.tunnels.get(&id).and_then(|tunnels| tunnels.last())
+        {
             tunnel.send(flow, packet);
             state.routes.note_sent(flow, kind, id, packet);
             state.routes.bind(flow, id);
@@ -248,8 +249,7 @@ impl Router {
     }
 
     fn dial(self: &Arc<Self>, state: &mut State, id: PeerId) {
-        let Some((tunnel_port, address)) = state.routes.instance(id).map(|it| (it.tunnel_port, it.address))
-        else {
+        let Some(&Instance { tunnel_port, address, .. }) = state.routes.instance(id) else {
             return self.forget(state, id);
         };
         if !state.dialing.insert(id) {

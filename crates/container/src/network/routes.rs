@@ -68,15 +68,28 @@ struct Call {
 }
 
 impl Call {
+    /// The callee whose turn it is after a refusal.
     fn substitute(&self) -> Option<PeerId> {
-        self.callees.get(self.refusals).copied().filter(|_| self.refusals > 0)
+        if self.refusals == 0 {
+            return None;
+        }
+        self.callees.get(self.refusals).copied()
     }
 }
 
 impl Routes {
     pub(super) fn new(names: Names) -> Self {
-        let (linked, down, calls, listening, flows, users, bypassed) = Default::default();
-        Self { names, linked, down, calls, listening, has_news: false, flows, users, bypassed }
+        Self {
+            names,
+            linked: BTreeMap::new(),
+            down: BTreeSet::new(),
+            calls: HashMap::new(),
+            listening: BTreeSet::new(),
+            has_news: false,
+            flows: Default::default(),
+            users: BTreeMap::new(),
+            bypassed: BTreeMap::new(),
+        }
     }
 
     pub(super) fn instance(&self, id: PeerId) -> Option<&Instance> {
@@ -112,8 +125,10 @@ impl Routes {
     pub(super) fn note_sent(&mut self, flow: Flow, kind: PacketKind, callee: PeerId, packet: &[u8]) {
         if kind != PacketKind::Call {
             // The response may have taken a bridge.
-            return drop(self.end_call(flow, kind, callee));
-        } else if self.calls.get(&flow).and_then(Call::substitute) == Some(callee) {
+            self.end_call(flow, kind, callee);
+            return;
+        }
+        if self.calls.get(&flow).and_then(Call::substitute) == Some(callee) {
             return;
         }
         if self.calls.len() >= CALLS {
@@ -135,29 +150,37 @@ impl Routes {
 
     /// Notes an incoming packet. If it refuses a call that another instance may take, returns the packet of that call.
     pub(super) fn note_received(&mut self, flow: Flow, kind: PacketKind, from: PeerId) -> Option<Vec<u8>> {
-        let mut call = self.end_call(flow, kind, from).filter(|_| kind == PacketKind::Refusal)?;
-        call.refusals = call.refusals.max(call.callees.iter().position(|callee| *callee == from)? + 1);
+        let mut call = self.end_call(flow, kind, from)?;
+        if kind != PacketKind::Refusal {
+            return None;
+        }
+        let position = call.callees.iter().position(|callee| *callee == from)?;
+        call.refusals = call.refusals.max(position + 1);
+        // The call ends if nobody is left to ask.
         call.substitute()?;
         Some(self.calls.entry(flow).or_insert(call).packet.clone())
     }
 
     fn end_call(&mut self, flow: Flow, kind: PacketKind, callee: PeerId) -> Option<Call> {
         let call = self.calls.remove(&flow)?;
-        self.has_news |= kind != PacketKind::Refusal && self.listening.insert(callee);
+        if kind != PacketKind::Refusal {
+            self.has_news |= self.listening.insert(callee);
+        }
         Some(call)
     }
 
     fn substitutes(&self, address: Ipv4Addr, first: PeerId) -> impl Iterator<Item = PeerId> {
         let is_new = !self.listening.contains(&first);
-        let members = self
-            .instance(first)
-            .into_iter()
-            .flat_map(move |first| self.names.substitutes(address, first, is_new));
+        let members = match self.instance(first) {
+            Some(first) => self.names.substitutes(address, first, is_new),
+            None => Vec::new(),
+        };
         // The predecessor has left the network, but serves until it gets its signal.
-        let stopping = self.users.get(&address).into_iter().flatten().copied().filter(move |id| {
-            is_new && *id != first && self.linked.contains_key(id) && self.instance(*id).is_none()
-        });
+        let is_stopping = move |id: &PeerId| self.linked.contains_key(id) && self.instance(*id).is_none();
+        let users = self.users.get(&address).into_iter().flatten().copied();
+        let stopping = users.filter(move |id| is_new && *id != first && is_stopping(id));
         members
+            .into_iter()
             .map(|instance| PeerId::of(&instance.tunnel_port))
             .filter(|id| !self.down.contains(id))
             .chain(stopping)
@@ -165,10 +188,11 @@ impl Routes {
 
     /// Binds a flow to a container.
     pub(super) fn bind(&mut self, flow: Flow, id: PeerId) {
-        if self.flows[0].len() >= GENERATION_FLOWS {
-            self.flows[1] = mem::take(&mut self.flows[0]);
+        let [newer, older] = &mut self.flows;
+        if newer.len() >= GENERATION_FLOWS {
+            *older = mem::take(newer);
         }
-        self.flows[0].insert(flow, id);
+        newer.insert(flow, id);
         self.has_news |= self.users.entry(flow.remote).or_default().insert(id);
     }
 
@@ -182,13 +206,14 @@ impl Routes {
         });
         let only_peer = |(&address, users): (&Ipv4Addr, &BTreeSet<PeerId>)| {
             let id = *users.first()?;
-            let mut all = users
+            let mut candidates = users
                 .iter()
                 .copied()
                 .chain(self.holder(address))
                 .chain(self.targets(address))
                 .chain(self.substitutes(address, id));
-            (all.all(|other| other == id) && is_near(id)).then_some((address, id))
+            let is_only_peer = candidates.all(|other| other == id);
+            (is_only_peer && is_near(id)).then_some((address, id))
         };
         let shortcuts: BTreeMap<_, _> = self.users.iter().filter_map(only_peer).collect();
         self.bypassed.extend(&shortcuts);
@@ -197,8 +222,10 @@ impl Routes {
 
     /// Tasks, steps and instances that stop are known only by their tunnels.
     fn holder(&self, address: Ipv4Addr) -> Option<PeerId> {
-        let listed = self.names.holder(address).map(|instance| PeerId::of(&instance.tunnel_port));
-        listed.or_else(|| self.linked.iter().find(|(_, own)| **own == address).map(|(id, _)| *id))
+        if let Some(instance) = self.names.holder(address) {
+            return Some(PeerId::of(&instance.tunnel_port));
+        }
+        self.linked.iter().find(|(_, linked_address)| **linked_address == address).map(|(id, _)| *id)
     }
 
     fn targets(&self, address: Ipv4Addr) -> Vec<PeerId> {

@@ -51,12 +51,11 @@ impl Rules {
         let own = inside.address;
         let mut lines = Vec::new();
         // An earlier attempt may have deleted the route.
-        let gone = self.paths.keys().filter(|address| !wanted.paths.contains_key(address));
-        lines
-            .extend(gone.map(|address| format!("route replace {address} dev {TUN}\nroute delete {address}")));
-        for (address, path) in
-            wanted.paths.iter().filter(|(address, path)| self.paths.get(address) != Some(path))
-        {
+        for address in self.paths.keys().filter(|address| !wanted.paths.contains_key(address)) {
+            lines.push(format!("route replace {address} dev {TUN}\nroute delete {address}"));
+        }
+        let changed = wanted.paths.iter().filter(|(address, path)| self.paths.get(address) != Some(path));
+        for (address, path) in changed {
             let mut device = TUN.to_owned();
             if let Path::Bridge(number, id) = path {
                 device = bridge::device(*number);
@@ -88,11 +87,14 @@ pub(super) fn start_nft(launch: &Launch, inside: &NetworkNamespace, sockets: &So
     let tcp = sockets.dns_tcp.local_addr()?;
     let calls = sockets.calls.local_addr()?;
     // The gateway has a filter that the container cannot change. slirp4netns has only these rules.
-    let limit = match (launch.extras.internal, launch.link_local) {
-        _ if !launch.egress.uses_slirp => "",
-        (true, _) => "ct direction original oifname eth0 reject",
-        (false, false) => "ip daddr 169.254.0.0/16 ct direction original oifname != lo reject",
-        (false, true) => "",
+    let limit = if !launch.egress.uses_slirp {
+        ""
+    } else if launch.extras.internal {
+        "ct direction original oifname eth0 reject"
+    } else if launch.link_local {
+        ""
+    } else {
+        "ip daddr 169.254.0.0/16 ct direction original oifname != lo reject"
     };
     let rules = format!(
         r#"table ip capstan {{

@@ -69,7 +69,8 @@ pub(super) async fn accept(stream: &mut dyn Connection) -> Option<(PeerId, Ipv4A
         stream.read_u32().await
     };
     let address = timeout(tunnel_port::GREETING_WAIT, greeting).await.ok()?.ok()?;
-    Some((id, Ipv4Addr::from_bits(address))).filter(|(_, address)| address.is_private())
+    let address = Ipv4Addr::from_bits(address);
+    address.is_private().then_some((id, address))
 }
 
 impl Tunnel {

@@ -59,7 +59,8 @@ async fn pass_requests(outside: Arc<UdpSocket>, inside: NetworkNamespace, port: 
 fn connect(inside: &NetworkNamespace, client: SocketAddr, port: u16) -> io::Result<UdpSocket> {
     let any_port = |_| inside.udp_socket_of((client.ip(), 0).into());
     let is_spare = client.port() >= FIRST_EPHEMERAL && client.port() != port;
-    let seen = (client.ip(), if is_spare { client.port() } else { 0 }).into();
+    let seen_port = if is_spare { client.port() } else { 0 };
+    let seen = SocketAddr::new(client.ip(), seen_port);
     let socket = net::UdpSocket::from(inside.udp_socket_of(seen).or_else(any_port)?);
     socket.connect((inside.address, port))?;
     UdpSocket::from_std(socket)
@@ -74,13 +75,12 @@ fn receive(
     let mut parts = [IoSliceMut::new(buffer)];
     let message =
         recvmsg::<SockaddrStorage>(socket.as_raw_fd(), &mut parts, Some(&mut control), MsgFlags::empty())?;
-    let from = message.address.and_then(|from| {
-        from.as_sockaddr_in()
-            .map(|v4| SocketAddr::from(*v4))
-            .or_else(|| Some((*from.as_sockaddr_in6()?).into()))
+    let from = message.address.and_then(|from| match from.as_sockaddr_in() {
+        Some(v4) => Some(SocketAddr::from(*v4)),
+        None => from.as_sockaddr_in6().map(|v6| SocketAddr::from(*v6)),
     });
     // An IPv4 call to an IPv6 socket has both kinds. Only that of IPv4 is right for a broadcast.
-    let called = message.cmsgs()?.max_by_key(|it| matches!(it, ControlMessageOwned::Ipv4PacketInfo(_)));
+    let called = message.cmsgs()?.max_by_key(|info| matches!(info, ControlMessageOwned::Ipv4PacketInfo(_)));
     Ok((message.bytes, from.ok_or(io::ErrorKind::InvalidData)?, called))
 }
 

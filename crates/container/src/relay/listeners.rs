@@ -23,9 +23,12 @@ impl Listeners {
         for address in addresses {
             let mut response = [0; 512];
             socket.send(&lookup(address)).and_then(|_| socket.read(&mut response)).ok()?;
-            if response[4..6] == SOCK_DIAG_BY_FAMILY.to_ne_bytes() {
+            let message_type = &response[4..6];
+            if message_type == SOCK_DIAG_BY_FAMILY.to_ne_bytes() {
                 return Some(true);
-            } else if response[16..20] != (-libc::ENOENT).to_ne_bytes() {
+            }
+            let error_code = &response[16..20];
+            if error_code != (-libc::ENOENT).to_ne_bytes() {
                 return None;
             }
         }

@@ -60,7 +60,8 @@ pub(crate) async fn accept_all<F: Future<Output = ()> + Send + 'static>(
     loop {
         match listener.accept().await {
             Ok((stream, caller)) => {
-                if permits.available_permits() == 0 && !std::mem::replace(&mut was_full, true) {
+                if permits.available_permits() == 0 && !was_full {
+                    was_full = true;
                     report(format_args!("warning: {bound} connections are open, so further callers wait"));
                 }
                 let permit = Arc::clone(&permits).acquire_owned().await;

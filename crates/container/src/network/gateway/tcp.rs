@@ -76,11 +76,13 @@ impl TcpRelay {
 
     /// Whether the container has sent this SYN before. It is then taken care of.
     pub(super) fn is_repeat(&self, syn: Syn, packet: &[u8]) -> bool {
-        let is_waiting = self.with_attempt(syn, |attempt| attempt.waiting.is_some());
-        if is_waiting == Some(true) {
+        let Some(is_waiting) = self.with_attempt(syn, |attempt| attempt.waiting.is_some()) else {
+            return false;
+        };
+        if is_waiting {
             self.link.device.write(packet);
         }
-        is_waiting.is_some()
+        true
     }
 
     pub(super) fn connect(self: &Arc<Self>, syn: Syn, packet: &[u8]) {
@@ -96,7 +98,8 @@ impl TcpRelay {
         tokio::spawn(async move {
             relay.relay(syn, packet).await;
             // The container may use the port again by now.
-            if relay.with_attempt(syn, |_| ()).is_some() {
+            let is_latest_attempt = relay.with_attempt(syn, |_| ()).is_some();
+            if is_latest_attempt {
                 relay.attempts().remove(&syn.key());
             }
             drop(permit);
@@ -128,7 +131,8 @@ impl TcpRelay {
             };
             // A transparent socket has the address that was called.
             let Ok(server) = client.local_addr() else { continue };
-            let waiting = self.attempts().get_mut(&(source.port(), server)).and_then(|it| it.waiting.take());
+            let waiting =
+                self.attempts().get_mut(&(source.port(), server)).and_then(|attempt| attempt.waiting.take());
             let unclaimed = match waiting {
                 Some(sender) => sender.send(client).err(),
                 None => Some(client),
