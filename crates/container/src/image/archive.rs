@@ -107,8 +107,12 @@ impl<R: BufRead> Archive<R> {
         } else if let Some(size) = entry.record("GNU.sparse.realsize") {
             entry.size = number(size)?;
             // The content begins with the number of extents, and two lines for each.
+            let is_complete = |numbers: &[u64]| match numbers {
+                [count, pairs @ ..] => pairs.len() as u64 / 2 >= *count,
+                [] => false,
+            };
             let mut digits = Vec::new();
-            while entry.extents.split_first().is_none_or(|(count, read)| read.len() as u64 / 2 < *count) {
+            while !is_complete(&entry.extents) {
                 for byte in entry.read(&mut self.input, BLOCK_BYTES)? {
                     match byte {
                         b'\n' => entry.extents.push(number(digits.drain(..).as_slice())?),
@@ -157,26 +161,31 @@ impl Entry {
     }
 
     pub(crate) fn target(&self) -> Vec<u8> {
-        self.record("linkpath")
-            .map_or_else(|| self.header.link_name_bytes().unwrap_or_default().into(), Vec::from)
+        match self.record("linkpath") {
+            Some(target) => target.to_vec(),
+            None => self.header.link_name_bytes().unwrap_or_default().into(),
+        }
     }
 
     /// The user and the group. An empty field is 0.
     pub(crate) fn owner(&self) -> [u64; 2] {
-        [("uid", self.header.uid()), ("gid", self.header.gid())]
-            .map(|(key, field)| self.record(key).map_or(field, number).unwrap_or(0))
+        let user = self.record("uid").map_or(self.header.uid(), number);
+        let group = self.record("gid").map_or(self.header.gid(), number);
+        [user.unwrap_or(0), group.unwrap_or(0)]
     }
 
     /// A time before 1970 is 0.
     pub(crate) fn modified(&self) -> Timespec {
         let mut parts = self.record("mtime").into_iter().flat_map(|time| time.split(|byte| *byte == b'.'));
         let seconds = parts.next().map_or_else(|| self.header.mtime(), number).unwrap_or(0);
-        let nanos = number(&[parts.next().unwrap_or_default(), &[b'0'; 9]].concat()[..9]).unwrap_or(0);
+        let fraction = parts.next().unwrap_or_default();
+        let padded_fraction = [fraction, &[b'0'; 9]].concat();
+        let nanos = number(&padded_fraction[..9]).unwrap_or(0);
         Timespec { tv_sec: seconds.try_into().unwrap_or(0), tv_nsec: nanos.try_into().unwrap_or(0) }
     }
 
     pub(crate) fn record(&self, key: &str) -> Option<&[u8]> {
-        self.records.iter().rfind(|record| record.0 == key.as_bytes()).map(|(_, value)| &**value)
+        self.records.iter().rfind(|(name, _)| name == key.as_bytes()).map(|(_, value)| &**value)
     }
 
     /// Reads a further part of the headers.
@@ -201,9 +210,13 @@ impl Entry {
 fn records(mut data: &[u8]) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
     let mut records = Vec::new();
     while let Some(space) = data.iter().position(|byte| *byte == b' ') {
-        let record = data.split_off(..usize::try_from(number(&data[..space]).ok()?).ok()?)?;
-        let mut parts = record.get(space + 1..)?.strip_suffix(b"\n")?.splitn(2, |byte| *byte == b'=');
-        records.push((parts.next()?.to_vec(), parts.next()?.to_vec()));
+        let length = usize::try_from(number(&data[..space]).ok()?).ok()?;
+        let record = data.split_off(..length)?;
+        let assignment = record.get(space + 1..)?.strip_suffix(b"\n")?;
+        let mut parts = assignment.splitn(2, |byte| *byte == b'=');
+        let key = parts.next()?;
+        let value = parts.next()?;
+        records.push((key.to_vec(), value.to_vec()));
     }
     records.retain(|(key, value)| !value.is_empty() || key.starts_with(b"SCHILY.xattr.user."));
     Some(records)

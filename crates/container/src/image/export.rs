@@ -22,7 +22,10 @@ pub(crate) fn export(store: &Store, reference: &str, dir: &Path) -> Result<(Stri
     let blobs = dir.join("blobs/sha256");
     let note = dir.join("digest");
     let last = fs::read_to_string(&note).ok();
-    let resolved = image.digest.clone().map_or_else(|| tag::resolve(store, &image, last.is_some()), Ok);
+    let resolved = match &image.digest {
+        Some(digest) => Ok(digest.clone()),
+        None => tag::resolve(store, &image, last.is_some()),
+    };
     let digest = match (resolved, &last) {
         (Err(error), Some(last)) if !matches!(error, ImageError::Refused(_)) => {
             report(format_args!("using the last digest of {image}: {error}"));

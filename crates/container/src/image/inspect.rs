@@ -21,11 +21,11 @@ pub(super) fn print(store: &Store, reference: &str) -> Result<(), ImageError> {
         given => given,
     };
     let digest = digest.ok_or_else(|| ImageError::Temporary("the node does not have it".to_owned()))?;
-    let found = match store.open(&digest)? {
+    let defaults = match store.open(&digest)? {
         Some(local) => local.config.defaults(digest),
         None => {
             ImageDefaults::read(digest, &skopeo::config(store, &image, TIME_MAX)?).map_err(io::Error::from)?
         }
     };
-    Ok(writeln!(io::stdout(), "{}", serde_json::json!(found))?)
+    Ok(writeln!(io::stdout(), "{}", serde_json::json!(defaults))?)
 }

@@ -87,9 +87,15 @@ impl<'a> Pull<'a> {
     }
 
     fn attempt(&mut self) -> Result<LocalImage, ImageError> {
-        let digest = self.digest.clone().map_or_else(|| self.resolve(), Ok)?;
+        let digest = match self.digest.clone() {
+            Some(digest) => digest,
+            None => self.resolve()?,
+        };
         self.digest = Some(digest.clone());
-        let local = self.store.open(&digest)?.map_or_else(|| self.fetch(&digest), Ok)?;
+        let local = match self.store.open(&digest)? {
+            Some(local) => local,
+            None => self.fetch(&digest)?,
+        };
         let tagged = Image { digest: None, ..self.image.clone() };
         if self.image.digest.is_none() {
             self.store.remember_digest(&tagged, &digest)?;
@@ -103,7 +109,8 @@ impl<'a> Pull<'a> {
     fn resolve(&mut self) -> Result<String, ImageError> {
         // This is possible only before the first thread starts.
         self.enter_namespace()?;
-        tag::resolve(self.store, &self.image, self.store.last_image(&self.image)?.is_some())
+        let fallback = self.store.last_image(&self.image)?;
+        tag::resolve(self.store, &self.image, fallback.is_some())
     }
 
     fn enter_namespace(&mut self) -> io::Result<()> {
@@ -169,13 +176,16 @@ impl<'a> Pull<'a> {
                 say(progress, format!("pulling {image}: {}", mib(bytes)));
                 reported = Instant::now();
             }
-            check_size(store, bytes).and_then(|()| store.check_room(0)).map(|()| bytes)
+            check_size(store, bytes)?;
+            store.check_room(0)?;
+            Ok(bytes)
         };
         if image.is_stored() {
             return cluster::download(store, image, &blobs, report);
         }
         skopeo::download(store, image, digest, dir, report)?;
-        Ok(read::<Index>(&layout.join("index.json"))?.manifests.0.hex()?)
+        let Index { manifests: (manifest,) } = read(&layout.join("index.json"))?;
+        Ok(manifest.hex()?)
     }
 
     /// Unpacks the missing layers, and moves them into the store if all are sound.
@@ -184,7 +194,11 @@ impl<'a> Pull<'a> {
         let mut in_use = Vec::new();
         let mut new = Vec::new();
         let mut total = 0_u64;
-        for (_, hex) in layers.iter().enumerate().filter(|(index, hex)| !layers[..*index].contains(hex)) {
+        for (index, hex) in layers.iter().enumerate() {
+            let is_repeated = layers[..index].contains(hex);
+            if is_repeated {
+                continue;
+            }
             if let Some(layer) = Layer::open(&store.layer_dir(hex))? {
                 total = total.saturating_add(layer_bytes(&store.layer_dir(hex))?);
                 check_size(store, total)?;

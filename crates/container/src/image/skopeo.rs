@@ -92,19 +92,17 @@ pub(super) fn download(
     // Its cache of blobs goes away with the download.
     command.current_dir(dir).env("XDG_DATA_HOME", path::absolute(dir)?);
     let seconds = env::var(STALL_VARIABLE).ok().and_then(|seconds| seconds.parse().ok());
-    run(
-        &mut command,
-        seconds.map_or(STALL_TIME_MAX, Duration::from_secs),
-        tag::is_redirected(image),
-        progress,
-    )
-    .map(drop)
+    let stall_max = seconds.map_or(STALL_TIME_MAX, Duration::from_secs);
+    let has_mirrors = tag::is_redirected(image);
+    run(&mut command, stall_max, has_mirrors, progress).map(drop)
 }
 
 fn skopeo(store: &Store, image: &Image, args: &[&str], insecure: &str) -> io::Result<Command> {
     let mut command = command(store, "skopeo")?;
     command.args(args).args(["--debug", "--authfile"]).arg(auth_file(store)?);
-    command.args(is_insecure(store, image).then_some(insecure));
+    if is_insecure(store, image) {
+        command.arg(insecure);
+    }
     Ok(command)
 }
 
@@ -212,9 +210,10 @@ fn classify(line: &str) -> ImageError {
     let quoted = line.split_once(" msg=").map_or(line, |(_, message)| message);
     let message: String = serde_json::from_str(quoted).unwrap_or_else(|_| quoted.to_owned());
     // The first part repeats the reference, and may blame its syntax.
-    let is_preamble = |head: &str| head.contains("docker://");
-    let reason =
-        message.split_once(": ").filter(|(head, _)| is_preamble(head)).map_or(&*message, |(_, rest)| rest);
+    let reason = match message.split_once(": ") {
+        Some((preamble, rest)) if preamble.contains("docker://") => rest,
+        _ => &message,
+    };
     // A registry chooses a part of it.
     let reason: String = reason.chars().take(600).map(|c| if c.is_control() { ' ' } else { c }).collect();
 

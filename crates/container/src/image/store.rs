@@ -114,7 +114,10 @@ impl Store {
         let mut in_use = Vec::new();
         let mut seen = BTreeSet::new();
         // The highest copy of a layer hides all that a lower copy would add.
-        for hex in record.layers.iter().rev().filter(|hex| seen.insert(*hex)) {
+        for hex in record.layers.iter().rev() {
+            if !seen.insert(hex) {
+                continue;
+            }
             let Some(layer) = Layer::open(&self.layer_dir(hex))? else { return Ok(None) };
             layers.insert(0, self.layer_dir(hex).join("fs"));
             in_use.push(layer);
@@ -190,13 +193,16 @@ impl Store {
         unused_for: Duration,
         lacks_room: impl Fn() -> bool,
     ) -> io::Result<()> {
-        let open = |image: Image| {
-            image.digest.as_ref().map_or_else(|| self.last_image(&image), |digest| self.open(digest))
+        let open = |image: Image| match &image.digest {
+            Some(digest) => self.open(digest),
+            None => self.last_image(&image),
         };
         let _in_use: Vec<_> =
             needed.iter().filter_map(|reference| super::parse(reference).ok()).map(open).collect();
         self.delete_layers(|_, used_at| {
-            used_at.and_then(|at| at.elapsed().ok()).is_none_or(|age| age >= unused_for) && lacks_room()
+            let idle_time = used_at.and_then(|at| at.elapsed().ok());
+            let is_stale = idle_time.is_none_or(|idle_time| idle_time >= unused_for);
+            is_stale && lacks_room()
         })
     }
 
@@ -226,7 +232,8 @@ impl Store {
         self.delete_garbage()?;
         let mut layers = Vec::new();
         for dir in self.layer_dirs()? {
-            layers.push((dir.metadata().and_then(|dir| dir.modified()).ok(), layer_bytes(&dir)?, dir));
+            let used_at = dir.metadata().and_then(|metadata| metadata.modified()).ok();
+            layers.push((used_at, layer_bytes(&dir)?, dir));
         }
         layers.sort();
         let mut total: u64 = layers.iter().map(|(_, bytes, _)| bytes).sum();
@@ -267,7 +274,8 @@ pub(super) fn layer_bytes(dir: &Path) -> io::Result<u64> {
 /// Removes a file or a tree, if it exists. Follows no link.
 pub(super) fn remove_all(path: &Path) -> io::Result<()> {
     let is_dir = path.symlink_metadata().is_ok_and(|file| file.is_dir());
-    found(if is_dir { fs::remove_dir_all(path) } else { fs::remove_file(path) }).map(drop).map_err(at(path))
+    let removed = if is_dir { fs::remove_dir_all(path) } else { fs::remove_file(path) };
+    found(removed).map(drop).map_err(at(path))
 }
 
 fn lock_unused(dir: &Path) -> io::Result<Option<File>> {
@@ -281,8 +289,9 @@ fn lock(dir: &Path, take: impl FnOnce(&File) -> io::Result<()>) -> io::Result<Op
         Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(None),
         taken => taken.map_err(at(dir))?,
     }
-    let locked = file.metadata()?.ino();
-    Ok(found(dir.metadata())?.filter(|now| now.ino() == locked).map(|_| file))
+    let locked_inode = file.metadata()?.ino();
+    let is_same_directory = found(dir.metadata())?.is_some_and(|now| now.ino() == locked_inode);
+    Ok(is_same_directory.then_some(file))
 }
 
 /// A damaged record counts as missing, so that the next pull replaces it.
@@ -298,6 +307,7 @@ fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
     fs::read_dir(dir).map_err(at(dir))?.map(|entry| Ok(entry?.path())).collect()
 }
 
+/// Turns `NotFound` into `None`.
 fn found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),

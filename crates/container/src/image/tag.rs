@@ -33,22 +33,25 @@ pub(super) fn resolve(store: &Store, image: &Image, has_fallback: bool) -> Resul
     let begun = Instant::now();
     let limit = if has_fallback { TIME_WITH_FALLBACK_MAX } else { TIME_MAX };
     let lookup = TagLookup { store, image, logins: skopeo::logins(store)?, deadline: begun + limit };
-    match (!is_redirected(image)).then(|| lookup.head()) {
-        Some(Ok(response)) => match (response.status().as_u16(), digest_of(&response)) {
-            (200, Some(digest)) => return Ok(digest),
-            (429, _) if has_fallback => return Err(ImageError::RateLimited),
-            (502..=504, _) => {
-                return Err(ImageError::Temporary(format!(
-                    "the registry responds with {}",
-                    response.status()
-                )));
-            }
-            _ => {}
-        },
-        Some(Err(error)) if is_timeout(&error) => return Err(ImageError::Stalled(limit)),
-        _ => {}
+    if !is_redirected(image) {
+        match lookup.head() {
+            Ok(response) => match (response.status().as_u16(), digest_of(&response)) {
+                (200, Some(digest)) => return Ok(digest),
+                (429, _) if has_fallback => return Err(ImageError::RateLimited),
+                (502..=504, _) => {
+                    return Err(ImageError::Temporary(format!(
+                        "the registry responds with {}",
+                        response.status()
+                    )));
+                }
+                _ => {}
+            },
+            Err(error) if is_timeout(&error) => return Err(ImageError::Stalled(limit)),
+            Err(_) => {}
+        }
     }
-    skopeo::resolve(store, image, TIME_MAX.saturating_sub(Duration::from_secs(begun.elapsed().as_secs())))
+    let time_spent = Duration::from_secs(begun.elapsed().as_secs());
+    skopeo::resolve(store, image, TIME_MAX.saturating_sub(time_spent))
 }
 
 /// Whether containers-registries.conf(5) may send the pull to a mirror, or block it.
@@ -92,7 +95,10 @@ impl TagLookup<'_> {
         if !challenge.to_ascii_lowercase().starts_with("bearer ") {
             return head(scheme, login);
         }
-        let parameter = |key: &str| challenge.split_once(&format!("{key}=\""))?.1.split('"').next();
+        let parameter = |key: &str| {
+            let (_, rest) = challenge.split_once(&format!("{key}=\""))?;
+            rest.split('"').next()
+        };
         let request = agent
             .get(parameter("realm").unwrap_or_default())
             .query_pairs(parameter("service").map(|service| ("service", service)))
@@ -133,9 +139,12 @@ impl TagLookup<'_> {
 /// The login for the longest prefix of `name`. Docker writes URLs, whose paths mean nothing.
 fn stored_login<'a>(logins: &'a Value, name: &str) -> Option<&'a str> {
     let matching = logins["auths"].as_object()?.iter().filter_map(|(key, login)| {
-        let prefix =
-            canonical(key.split_once("://").and_then(|(_, url)| url.split('/').next()).unwrap_or(key));
-        Path::new(name).starts_with(prefix).then_some((prefix.len(), login["auth"].as_str()?))
+        let host_of_url = key.split_once("://").and_then(|(_, url)| url.split('/').next());
+        let prefix = canonical(host_of_url.unwrap_or(key));
+        if !Path::new(name).starts_with(prefix) {
+            return None;
+        }
+        Some((prefix.len(), login["auth"].as_str()?))
     });
     matching.max().map(|(_, login)| login)
 }
@@ -162,9 +171,9 @@ fn canonical(registry: &str) -> &str {
 
 /// The digest names a file of the store, so this checks its syntax.
 fn digest_of(response: &Response<Body>) -> Option<String> {
-    Image::from_rootfs(&format!("docker:///image@{}", header(response, "docker-content-digest")?))?
-        .ok()?
-        .digest
+    let digest = header(response, "docker-content-digest")?;
+    let image = Image::from_rootfs(&format!("docker:///image@{digest}"))?.ok()?;
+    image.digest
 }
 
 fn header<'a>(response: &'a Response<Body>, name: &str) -> Option<&'a str> {

@@ -77,12 +77,13 @@ pub fn unpack(blob: impl Read, root: &Path, charge: SizeCheck) -> io::Result<()>
         layer.add(&path, &entry, &mut archive).map_err(at(&path))?;
     }
     // The checksum of the compression comes last, after any amount of padding.
-    while io::copy(&mut (&mut decoded).take(PADDING_BYTES), &mut io::sink()).map_err(damaged)?
-        == PADDING_BYTES
-    {
+    loop {
+        let skipped = io::copy(&mut (&mut decoded).take(PADDING_BYTES), &mut io::sink()).map_err(damaged)?;
+        if skipped < PADDING_BYTES {
+            return Ok(());
+        }
         (layer.charge)(PADDING_BYTES)?;
     }
-    Ok(())
 }
 
 pub(crate) fn decompress<'a>(blob: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {

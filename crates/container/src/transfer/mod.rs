@@ -83,7 +83,7 @@ pub struct RestoreHeader {
 pub(crate) fn run(request: TransferRequest) -> io::Result<()> {
     let TransferRequest { volume, mode, replaces, has_images } = request;
     let is_mounted = statx(CWD, &volume, AtFlags::empty(), StatxFlags::empty())
-        .is_ok_and(|found| found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT));
+        .is_ok_and(|status| status.stx_attributes.contains(StatxAttributes::MOUNT_ROOT));
     let is_mount_point = is_mounted || volume.is_symlink();
     if replaces && is_mount_point {
         let path = volume.display();
@@ -95,8 +95,8 @@ pub(crate) fn run(request: TransferRequest) -> io::Result<()> {
     let owners = Owners::assume(&fs::metadata(&volumes)?, has_images)?;
     let open_top = |path: &Path| {
         // Only root could read more through a symlink than the user who made it.
-        let top = open(CWD, if owners.is_root { path.to_owned() } else { path.join(".") }, OFlags::DIRECTORY);
-        top.cannot(format_args!("open {}", path.display()))
+        let top = if owners.is_root { path.to_owned() } else { path.join(".") };
+        open(CWD, top, OFlags::DIRECTORY).cannot(format_args!("open {}", path.display()))
     };
     let mut record = Vec::new();
     match open(CWD, record_of(&volume), OFlags::RDONLY) {
@@ -131,13 +131,13 @@ pub(crate) fn run(request: TransferRequest) -> io::Result<()> {
         TransferMode::Survey { small_bytes_max } => {
             let space = Space::at(&volumes)?;
             let top = open_top(&volume).ok();
-            let found = VolumeSurvey {
+            let survey = VolumeSurvey {
                 has_reflinks: snapshot::has_reflinks(top.as_ref().unwrap_or(&File::open(&volumes)?)),
                 is_small: top.map_or(Ok(true), |top| survey::is_within(&top, small_bytes_max))?,
                 is_mount_point,
                 room_bytes: space.free.saturating_sub(space.reserve()),
             };
-            serde_json::to_writer(&mut output, &found)?;
+            serde_json::to_writer(&mut output, &survey)?;
             output.flush()
         }
     }

@@ -12,6 +12,11 @@ use nix::unistd::geteuid;
 
 use crate::userns::{IDS, enter_image_namespace, range_start};
 
+/// The position of the user in a pair of ids.
+pub(super) const USER: usize = 0;
+/// The position of the group.
+pub(super) const GROUP: usize = 1;
+
 /// The user and group ids of work and of the root of containers, as this process sees them.
 #[derive(Debug, Clone, Copy)]
 pub struct Owners {
@@ -37,7 +42,7 @@ impl Owners {
         Ok(owners)
     }
 
-    /// `kind` is 0 for a user, and 1 for a group.
+    /// `kind` is [`USER`] or [`GROUP`].
     pub(super) fn export(self, kind: usize, id: u32) -> u64 {
         match self.containers.and_then(|first| id.checked_sub(first[kind])) {
             Some(id @ ..IDS) => id.into(),
@@ -59,6 +64,7 @@ impl Owners {
 
     /// The user who copies `files` into a volume with this owner.
     pub(super) fn of_record(self, user: u32) -> u32 {
-        if self.export(0, user) > u64::from(IDS) { user } else { self.work[0] }
+        let is_of_machine = self.export(USER, user) > u64::from(IDS);
+        if is_of_machine { user } else { self.work[USER] }
     }
 }

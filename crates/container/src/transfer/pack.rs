@@ -21,7 +21,11 @@ use rustix::{
 };
 use tar::{EntryType, Header};
 
-use super::{MARK, Owners, open, travels};
+use super::{
+    MARK, Owners, open,
+    owners::{GROUP, USER},
+    travels,
+};
 use crate::image::at;
 
 /// Later holes of a file travel as zeros, so that its map stays below the 1 MiB that readers take.
@@ -74,16 +78,19 @@ pub(super) fn write_entries(
             continue;
         };
         let name = OsStr::from_bytes(entry.file_name().to_bytes());
-        if name != "." && name != ".." {
-            let path = path.join(name);
-            let is_wanted = packer.output.begin_entry(directory, name, &path);
-            match is_wanted
-                .and_then(|is_wanted| if is_wanted { packer.add(directory, name, &path) } else { Ok(None) })
-            {
-                // Only while programs use the volume.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                added => stack.extend(added.map_err(at(&path))?),
-            }
+        if name == "." || name == ".." {
+            continue;
+        }
+        let path = path.join(name);
+        let added = match packer.output.begin_entry(directory, name, &path) {
+            Ok(true) => packer.add(directory, name, &path),
+            Ok(false) => Ok(None),
+            Err(error) => Err(error),
+        };
+        match added {
+            // Only while programs use the volume.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            added => stack.extend(added.map_err(at(&path))?),
         }
     }
     Ok(())
@@ -141,10 +148,11 @@ impl Packer<'_> {
         let found = open(parent, name, OFlags::PATH)?;
         let metadata = found.metadata()?;
         let inode = (metadata.dev(), metadata.ino());
-        if let Some(first) = self.linked.get(&inode).filter(|_| metadata.nlink() > 1).cloned() {
-            return self
-                .header(EntryType::Link, path, first.as_os_str().as_bytes(), &metadata, 0)
-                .map(|()| None);
+        if metadata.nlink() > 1
+            && let Some(first) = self.linked.get(&inode).cloned()
+        {
+            self.header(EntryType::Link, path, first.as_os_str().as_bytes(), &metadata, 0)?;
+            return Ok(None);
         }
         match FileType::from_raw_mode(metadata.mode()) {
             FileType::Directory => {
@@ -155,13 +163,8 @@ impl Packer<'_> {
             }
             FileType::RegularFile => self.add_file(&found, path, &metadata)?,
             FileType::Symlink => {
-                self.header(
-                    EntryType::Symlink,
-                    path,
-                    readlinkat(&found, "", Vec::new())?.as_bytes(),
-                    &metadata,
-                    0,
-                )?;
+                let target = readlinkat(&found, "", Vec::new())?;
+                self.header(EntryType::Symlink, path, target.as_bytes(), &metadata, 0)?;
             }
             FileType::Fifo => self.header(EntryType::Fifo, path, b"", &metadata, 0)?,
             // A server creates its socket at each start.
@@ -211,7 +214,8 @@ impl Packer<'_> {
         for (offset, bytes) in extents {
             self.output.copy(&file, offset, bytes)?;
         }
-        self.output.write_all(&[0; 512][..(bytes.wrapping_neg() % 512) as usize])
+        let padding = (bytes.wrapping_neg() % 512) as usize;
+        self.output.write_all(&[0; 512][..padding])
     }
 
     fn header(
@@ -227,15 +231,16 @@ impl Packer<'_> {
         let names =
             [("path", &mut old.name, path.as_os_str().as_bytes()), ("linkpath", &mut old.linkname, target)];
         for (key, field, name) in names {
-            if field.as_mut_slice().write(name)? < name.len() {
+            let written = field.as_mut_slice().write(name)?;
+            if written < name.len() {
                 self.record(key, name);
             }
         }
         self.record("mtime", format!("{}.{:09}", of.mtime(), of.mtime_nsec()));
         header.set_mtime(of.mtime().try_into().unwrap_or(0));
         header.set_mode(of.mode() & 0o7777);
-        header.set_uid(self.owners.export(0, of.uid()));
-        header.set_gid(self.owners.export(1, of.gid()));
+        header.set_uid(self.owners.export(USER, of.uid()));
+        header.set_gid(self.owners.export(GROUP, of.gid()));
         let records = std::mem::take(&mut self.records);
         for (kind, bytes, content) in
             [(EntryType::XHeader, records.len() as u64, records), (kind, bytes, Vec::new())]
@@ -253,7 +258,9 @@ impl Packer<'_> {
     fn record(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
         let rest = [&b" "[..], key.as_ref(), b"=", value.as_ref(), b"\n"].concat();
         let with_digits = |length: usize| rest.len() + length.to_string().len();
-        self.records.extend(with_digits(with_digits(rest.len())).to_string().bytes());
+        // Adding the digits may make the length one digit longer.
+        let length = with_digits(with_digits(rest.len()));
+        self.records.extend(length.to_string().bytes());
         self.records.extend(rest);
     }
 }

@@ -213,24 +213,24 @@ impl Output for Snapshot {
 
     fn begin_entry(&mut self, parent: &File, name: &OsStr, path: &Path) -> io::Result<bool> {
         self.end_entry();
-        let found = statx(parent, name, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::BASIC_STATS)?;
-        if FileType::from_raw_mode(found.stx_mode.into()) != FileType::RegularFile {
+        let status = statx(parent, name, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::BASIC_STATS)?;
+        if FileType::from_raw_mode(status.stx_mode.into()) != FileType::RegularFile {
             return Ok(true);
         }
         let mut hasher = DefaultHasher::new();
         path.hash(&mut hasher);
-        let changed_at = (found.stx_ctime.tv_sec, found.stx_ctime.tv_nsec);
-        let version = FileVersion { path_hash: hasher.finish(), inode: found.stx_ino, changed_at };
+        let changed_at = (status.stx_ctime.tv_sec, status.stx_ctime.tv_nsec);
+        let version = FileVersion { path_hash: hasher.finish(), inode: status.stx_ino, changed_at };
         let Some(settled_before) = self.settled_before else {
             let known = self.settled.remove(&version);
             self.entry.extend_from_slice(known.as_deref().unwrap_or_default());
             return Ok(known.is_none());
         };
         // The entry of a file with several names depends on the other entries.
-        let is_settled = changed_at.0 < settled_before && found.stx_nlink == 1;
+        let is_settled = status.stx_ctime.tv_sec < settled_before && status.stx_nlink == 1;
         if is_settled {
             self.version = Some(version);
-        } else if self.has_reflinks && found.stx_size >= SHARED_BYTES_MIN {
+        } else if self.has_reflinks && status.stx_size >= SHARED_BYTES_MIN {
             // Sharing waits until the file's pages are written. Little of that should be left for the pause.
             open(parent, name, OFlags::RDONLY)?.sync_data()?;
         }

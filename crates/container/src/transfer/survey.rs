@@ -24,17 +24,23 @@ pub struct VolumeSurvey {
 pub(super) fn is_within(top: &File, bytes_max: u64) -> io::Result<bool> {
     let mut bytes = 0;
     let mut stack = vec![(top.try_clone()?, Dir::read_from(top)?)];
-    while let Some((directory, entries)) = stack.last_mut().filter(|_| bytes <= bytes_max) {
+    while bytes <= bytes_max
+        && let Some((directory, entries)) = stack.last_mut()
+    {
         let Some(entry) = entries.next().transpose()? else {
             stack.pop();
             continue;
         };
         let name = OsStr::from_bytes(entry.file_name().to_bytes());
         // Programs may delete files meanwhile.
-        let found = statx(&*directory, name, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::BASIC_STATS).ok();
-        let Some(found) = found.filter(|_| name != "." && name != "..") else { continue };
-        bytes += (found.stx_blocks * 512).max(FILE_BYTES_MIN);
-        if FileType::from_raw_mode(found.stx_mode.into()) == FileType::Directory
+        let Ok(status) = statx(&*directory, name, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::BASIC_STATS) else {
+            continue;
+        };
+        if name == "." || name == ".." {
+            continue;
+        }
+        bytes += (status.stx_blocks * 512).max(FILE_BYTES_MIN);
+        if FileType::from_raw_mode(status.stx_mode.into()) == FileType::Directory
             && let Ok(below) = open(&*directory, name, OFlags::DIRECTORY)
         {
             let entries = Dir::read_from(&below)?;

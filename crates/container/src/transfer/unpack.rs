@@ -22,7 +22,11 @@ use rustix::{
 };
 use tar::EntryType;
 
-use super::{MARK, Owners, open, travels};
+use super::{
+    MARK, Owners, open,
+    owners::{GROUP, USER},
+    travels,
+};
 use crate::{
     image::{
         archive::{Archive, Entry},
@@ -51,7 +55,7 @@ pub fn unpack(input: &mut dyn Read, top: &File, owners: Owners, is_for_host: boo
             None if user.max(group) > u64::from(IDS) => Err(io::Error::other(format!(
                 "containers lack its owner {user}:{group}; create the archive with tar --owner=0 --group=0"
             ))),
-            _ => Ok([owners.import(0, user)?, owners.import(1, group)?]),
+            _ => Ok([owners.import(USER, user)?, owners.import(GROUP, group)?]),
         }
     };
     if let Some(first) = next.as_ref().and_then(|first| owner_of(first).ok()) {
@@ -162,10 +166,12 @@ impl NewFile<'_> {
             }
             _ => return Err(io::Error::other("it is not a file, a directory, a link or a FIFO")),
         };
-        let user = Uid::from_raw(self.owner[0]);
-        let group = Gid::from_raw(self.owner[1]);
+        let user = Uid::from_raw(self.owner[USER]);
+        let group = Gid::from_raw(self.owner[GROUP]);
         chownat(parent, name, Some(user), Some(group), AtFlags::SYMLINK_NOFOLLOW)?;
-        opened.map_or(Ok(()), |file| self.set_attributes(&file))?;
+        if let Some(file) = opened {
+            self.set_attributes(&file)?;
+        }
         Ok(utimensat(parent, name, &modified_at(self.entry.modified()), AtFlags::SYMLINK_NOFOLLOW)?)
     }
 
@@ -176,7 +182,7 @@ impl NewFile<'_> {
             let _ = fremovexattr(file, inherited);
         }
         // An archive must grant no rights on the machine. Version 3 of capabilities ends with the root that they are for.
-        let root = self.owners.containers.map(|first| first[0].to_le_bytes());
+        let root = self.owners.containers.map(|first| first[USER].to_le_bytes());
         for (key, value) in &self.entry.records {
             let Some(name) = key.strip_prefix(b"SCHILY.xattr.").filter(|name| travels(name)) else {
                 continue;
@@ -190,7 +196,9 @@ impl NewFile<'_> {
             };
             fsetxattr(file, name, &value, XattrFlags::empty())?;
         }
-        let is_of_host = (0..2).any(|kind| self.owners.export(kind, self.owner[kind]) >= u64::from(IDS));
+        let is_of_host = [USER, GROUP]
+            .into_iter()
+            .any(|kind| self.owners.export(kind, self.owner[kind]) >= u64::from(IDS));
         let mask = if is_of_host && !file.metadata()?.is_dir() { 0o1777 } else { 0o7777 };
         file.set_permissions(Permissions::from_mode(self.entry.header.mode()? & mask))
     }
@@ -200,7 +208,8 @@ impl NewFile<'_> {
 fn make_directory(parent: &File, name: &Path) -> io::Result<bool> {
     match mkdirat(parent, name, Mode::RWXU) {
         Err(Errno::EXIST) => Ok(false),
-        made => Ok(made.map(|()| true)?),
+        Err(error) => Err(error.into()),
+        Ok(()) => Ok(true),
     }
 }
 

@@ -112,18 +112,21 @@ impl Merge<'_> {
     /// Changes no file of the volume. With `backup`, an empty volume, the next copy of the same files resolves their
     /// conflicts by overwriting. Without it, such a consent is withdrawn.
     pub fn compare(mut self, backup: Option<&Path>) -> io::Result<VolumeComparison> {
-        let mut found = VolumeComparison::default();
-        found.path = self.offer.path.clone();
-        found.is_written = self.is_written()?;
-        found.conflicts = self.offer.named(&self.conflicts()?);
-        if found.is_written || self.offer.files.is_empty() {
-            found.surplus = self.offer.named(&self.surplus()?);
+        let mut comparison = VolumeComparison::default();
+        comparison.path = self.offer.path.clone();
+        comparison.is_written = self.is_written()?;
+        comparison.conflicts = self.offer.named(&self.conflicts()?);
+        if comparison.is_written || self.offer.files.is_empty() {
+            comparison.surplus = self.offer.named(&self.surplus()?);
         }
-        if self.record.consents.remove(&self.digest).is_some() || backup.is_some() {
-            self.record.consents.extend(backup.map(|backup| (self.digest.clone(), backup.to_owned())));
+        let had_consent = self.record.consents.remove(&self.digest).is_some();
+        if let Some(backup) = backup {
+            self.record.consents.insert(self.digest.clone(), backup.to_owned());
+        }
+        if had_consent || backup.is_some() {
             self.save()?;
         }
-        Ok(found)
+        Ok(comparison)
     }
 
     /// The conflicts that stop a deployment, by their paths in the container.
@@ -140,11 +143,15 @@ impl Merge<'_> {
         let backup = self.backup().cloned();
         let has_changes =
             offer.files.iter().zip(&self.hashes).any(|(file, hash)| self.copied(&file.path) != Some(hash));
-        if key.is_none()
-            && backup.is_none()
-            && (!has_changes && offer.service.is_some() || self.is_written()?)
-        {
-            return Ok(!has_changes || offer.service.is_some());
+        let is_service = offer.service.is_some();
+        let is_deployment = key.is_some() || backup.is_some();
+        if !is_deployment {
+            if is_service && !has_changes {
+                return Ok(true);
+            }
+            if self.is_written()? {
+                return Ok(is_service || !has_changes);
+            }
         }
         // This comes first, because a new directory may take the name of an old file.
         if key.is_some() && !offer.files.is_empty() && !self.is_written()? {
@@ -167,19 +174,23 @@ impl Merge<'_> {
         if has_changes && offer.files.iter().any(|file| file.source.is_some()) {
             syncfs(&self.lock)?;
         }
-        self.record.consents.retain(|digest, _| *digest != self.digest || offer.service.is_none());
-        if has_changes && offer.service.is_none() {
+        if is_service {
+            self.record.consents.remove(&self.digest);
+        } else if has_changes {
             // The next start of each service brings its own files back.
             self.record.offers.clear();
         }
-        self.record.offers.extend(key.map(|key| (key, self.digest.clone())));
+        if let Some(key) = key {
+            self.record.offers.insert(key, self.digest.clone());
+        }
         self.save().map(|()| true)
     }
 
     /// The key of the mount in the record, unless its service has brought the same files last time.
     fn new_key(&self) -> Option<String> {
         let key = format!("{} {}", self.offer.service.as_ref()?, self.offer.path);
-        (self.record.offers.get(&key) != Some(&self.digest)).then_some(key)
+        let has_same_files = self.record.offers.get(&key) == Some(&self.digest);
+        if has_same_files { None } else { Some(key) }
     }
 
     fn backup(&self) -> Option<&PathBuf> {
@@ -191,43 +202,50 @@ impl Merge<'_> {
 
     /// The hash with which a file was last copied.
     fn copied(&self, path: &str) -> Option<&str> {
-        Some(self.record.files.get(path)?.split_once(' ')?.1)
+        let (_mode, hash) = self.record.files.get(path)?.split_once(' ')?;
+        Some(hash)
     }
 
     /// Whether the volume has a file as it was copied.
     fn is_untouched(&self, path: &str) -> io::Result<bool> {
         let is_imported = self.record.imported.as_ref().is_some_and(|imported| imported.contains(path));
-        let Some(copied) = self.copied(path).filter(|_| !is_imported) else { return Ok(false) };
+        if is_imported {
+            return Ok(false);
+        }
+        let Some(copied) = self.copied(path) else { return Ok(false) };
         Ok(self.offer.content(path)? == Content::File(copied.to_owned()))
     }
 
     fn conflicts(&self) -> io::Result<Vec<&String>> {
-        let mut found = Vec::new();
+        let mut conflicts = Vec::new();
         for (FileContent { path, .. }, hash) in self.offer.files.iter().zip(&self.hashes) {
-            let is_safe = self.copied(path) == Some(hash)
-                || match self.offer.content(path)? {
-                    Content::Missing => self.copied(path).is_none(),
-                    Content::File(present) => present == *hash || self.is_untouched(path)?,
-                    Content::Other => !self.is_written()?,
-                };
-            found.extend((!is_safe).then_some(path));
+            if self.copied(path) == Some(hash) {
+                continue;
+            }
+            let is_safe = match self.offer.content(path)? {
+                Content::Missing => self.copied(path).is_none(),
+                Content::File(present) => present == *hash || self.is_untouched(path)?,
+                Content::Other => !self.is_written()?,
+            };
+            if !is_safe {
+                conflicts.push(path);
+            }
         }
-        Ok(found)
+        Ok(conflicts)
     }
 
     /// The untouched copies of files that the offer no longer has.
     fn surplus(&self) -> io::Result<Vec<String>> {
         let offered = BTreeSet::from_iter(self.offer.files.iter().map(|file| &file.path));
-        let mut found = Vec::new();
+        let mut surplus = Vec::new();
         for path in self.record.files.keys().filter(|path| !offered.contains(path)) {
-            if Path::new(path).starts_with(&self.offer.subpath)
-                && !self.offer.is_covered(path.as_ref())
-                && self.is_untouched(path)?
-            {
-                found.push(path.clone());
+            let is_in_mount =
+                Path::new(path).starts_with(&self.offer.subpath) && !self.offer.is_covered(path.as_ref());
+            if is_in_mount && self.is_untouched(path)? {
+                surplus.push(path.clone());
             }
         }
-        Ok(found)
+        Ok(surplus)
     }
 
     /// Whether the mount has a file that is not an untouched copy. What cannot be read counts as such.
@@ -266,7 +284,8 @@ impl Merge<'_> {
                 write_below(&self.offer.volume, file)?;
             }
         }
-        if self.record.files.insert(path.clone(), version.clone()).is_some_and(|known| known != version) {
+        let previous = self.record.files.insert(path.clone(), version.clone());
+        if previous.is_some_and(|known| known != version) {
             // The program may have deleted or replaced it.
             let _ = set_mode(&self.offer.volume, file);
         }

@@ -87,7 +87,8 @@ pub fn copy_files(volume: &Path, files: &[FileContent]) -> io::Result<()> {
     let mut changed = false;
     for file in files {
         let version = format!("{:o} {}", file.mode, hash(file.content()?)?);
-        if record.imported.as_mut().is_some_and(|imported| imported.remove(&file.path)) {
+        let was_imported = record.imported.as_mut().is_some_and(|imported| imported.remove(&file.path));
+        if was_imported {
             changed = true;
             if volume.join(&file.path).symlink_metadata().is_err() {
                 record.files.remove(&file.path);
@@ -95,11 +96,14 @@ pub fn copy_files(volume: &Path, files: &[FileContent]) -> io::Result<()> {
         }
         // A new mode alone must not discard the changes of a program.
         let known = record.files.get(&file.path).and_then(|known| known.split_once(' '));
-        if let Some((mode, _)) = known.filter(|(_, hash)| version.ends_with(hash)) {
+        if let Some((mode, hash)) = known
+            && version.ends_with(hash)
+        {
             if mode != format!("{:o}", file.mode) {
                 // The program may have deleted or replaced it.
                 let _ = set_mode(volume, file);
-                changed |= record.files.insert(file.path.clone(), version).is_some();
+                record.files.insert(file.path.clone(), version);
+                changed = true;
             }
         } else {
             write_below(volume, file).cannot(format_args!(
@@ -136,18 +140,27 @@ impl Seed<'_> {
         let (lock, mut record) = open_record(volume)?;
         let is_blank = is_empty(dir)?;
         let is_ours = fs::metadata(dir)?.uid() == geteuid().as_raw();
-        let has_files = !source.map_or(Ok(true), is_empty)?;
-        // With `nocopy`, a reader may have brought the files of its manifest.
-        let takes_owner =
-            !read_only && if is_blank { is_ours || dir != volume } else { is_ours && options.nocopy };
+        let has_files = match source {
+            Some(source) => !is_empty(source)?,
+            None => false,
+        };
+        let lacks_owner = if is_blank {
+            is_ours || dir != volume
+        } else {
+            // With `nocopy`, a reader may have brought the files of its manifest.
+            is_ours && options.nocopy
+        };
+        let takes_owner = lacks_owner && !read_only;
         let was_cut_off = record.is_seeding && record.subpath == options.subpath;
+        let lacks_files = has_files && (is_blank || was_cut_off);
+        let needs_copy = !options.nocopy && (takes_owner || lacks_files);
         if is_ours {
             // Capabilities apply only to files whose group is mapped too.
             chown(dir, None, Some(0))?;
             fs::set_permissions(dir, Permissions::from_mode(0o755))?;
         }
         match source {
-            Some(source) if !options.nocopy && (takes_owner || has_files && (is_blank || was_cut_off)) => {
+            Some(source) if needs_copy => {
                 record.is_seeding = true;
                 record.subpath = options.subpath.clone();
                 save(&lock, &record)?;
@@ -169,12 +182,16 @@ impl Seed<'_> {
                     tools::finish(chown, "set the owner of the files")?;
                 }
                 chown(dir, Some(uid), Some(gid))?;
-                of_image.map_or(Ok(()), |source| fs::set_permissions(dir, source.permissions()))?;
+                if let Some(of_image) = of_image {
+                    fs::set_permissions(dir, of_image.permissions())?;
+                }
             }
             _ => {}
         }
-        let mode = options.permissions().filter(|_| takes_owner);
-        mode.map_or(Ok(()), |mode| fs::set_permissions(dir, Permissions::from_mode(mode)))
+        if takes_owner && let Some(mode) = options.permissions() {
+            fs::set_permissions(dir, Permissions::from_mode(mode))?;
+        }
+        Ok(())
     }
 }
 
@@ -227,8 +244,8 @@ pub(crate) fn open_below(volume: &Path, path: &Path, mode: u32) -> io::Result<Fi
     for component in path.components() {
         let Component::Normal(name) = component else { return Err(not_below()) };
         let is_new = mkdirat(&opened, name, Mode::RWXU).is_ok();
-        let flags =
-            OFlags::NOFOLLOW | OFlags::CLOEXEC | if is_new { OFlags::DIRECTORY } else { OFlags::PATH };
+        let access = if is_new { OFlags::DIRECTORY } else { OFlags::PATH };
+        let flags = access | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         opened = openat(&opened, name, flags, Mode::empty())?.into();
         if is_new {
             hand_over(volume, &opened, mode)?;
