@@ -72,13 +72,17 @@ pub fn read(message: &[u8]) -> Result<ValidQuery, InvalidQuery> {
     }
     // This server has no keys, so it cannot sign its response.
     let is_legal = |record: &RecordHead| record.kind != TSIG && (record.kind != OPT || record.has_root_name);
-    let is_well_formed = (questions, answers, authorities) == (1, 0, 0)
-        && extensions.len() <= 1
-        && records.as_ref().is_some_and(|records| records.iter().all(is_legal));
-    let alone = end.filter(|_| is_well_formed).and_then(|end| message.get(..end));
-    let mut alone = alone.ok_or_else(|| refused(ResponseCode::FormErr))?.to_vec();
-    alone[10..HEADER].fill(0);
-    let parsed = Message::from_vec(&alone).ok().and_then(|mut message| message.queries.pop());
+    let has_only_a_question = questions == 1 && answers == 0 && authorities == 0;
+    let has_legal_records = records.as_ref().is_some_and(|records| records.iter().all(is_legal));
+    let is_well_formed = has_only_a_question && extensions.len() <= 1 && has_legal_records;
+    if !is_well_formed {
+        return Err(refused(ResponseCode::FormErr));
+    }
+    let question_only = end.and_then(|end| message.get(..end));
+    let mut question_only = question_only.ok_or_else(|| refused(ResponseCode::FormErr))?.to_vec();
+    // The number of additional records.
+    question_only[10..HEADER].fill(0);
+    let parsed = Message::from_vec(&question_only).ok().and_then(|mut message| message.queries.pop());
     let question = parsed.ok_or_else(|| refused(ResponseCode::FormErr))?;
     Ok(ValidQuery {
         id,
@@ -104,16 +108,21 @@ fn end_of_name(message: &[u8], start: usize) -> Option<usize> {
 
 /// Reads `count` records from this offset on. `None` if one is cut short.
 fn record_heads(message: &[u8], mut at: usize, count: usize) -> Option<Vec<RecordHead>> {
-    let next = |_| {
+    let mut heads = Vec::new();
+    for _ in 0..count {
         let name_end = end_of_name(message, at)?;
         let has_root_name = name_end == at + 1;
         let fixed: &[u8; 10] = message.get(name_end..)?.first_chunk()?;
         let number = |at: usize| u16::from_be_bytes([fixed[at], fixed[at + 1]]);
-        at = name_end + fixed.len() + usize::from(number(8));
+        let data_bytes = usize::from(number(8));
+        at = name_end + fixed.len() + data_bytes;
+        if at > message.len() {
+            return None;
+        }
         let edns = Edns { version: fixed[5], payload: number(2), dnssec_ok: fixed[6] & 0x80 != 0 };
-        (at <= message.len()).then_some(RecordHead { has_root_name, kind: number(0), edns })
-    };
-    (0..count).map(next).collect()
+        heads.push(RecordHead { has_root_name, kind: number(0), edns });
+    }
+    Some(heads)
 }
 
 /// The answer to a query that cannot be read: its own header with the reason, and no question.

@@ -133,7 +133,8 @@ pub(crate) fn run(enter: Enter) -> io::Result<u8> {
     let signals = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGWINCH]);
     signals.thread_block()?;
 
-    let size = enter.terminal.then(|| tcgetwinsize(io::stdin())).transpose().cannot("use the terminal")?;
+    let size =
+        if enter.terminal { Some(tcgetwinsize(io::stdin()).cannot("use the terminal")?) } else { None };
     let mut streams = OutputCopiers::new()?;
     // With a terminal, the pipes carry only the errors of crun.
     let pipes = if size.is_some() { streams.pipes(io::pipe()?.0) } else { streams.pipes(io::stdin()) }?;
@@ -146,7 +147,7 @@ pub(crate) fn run(enter: Enter) -> io::Result<u8> {
             drop(streams);
             return Ok(code);
         }
-        let terminal = size.map(|_| receive_fd(&socket)).transpose()?;
+        let terminal = if size.is_some() { Some(receive_fd(&socket)?) } else { None };
         if let Some(terminal) = &terminal {
             _raw_mode = Some(RawMode::enter()?);
             copy_input(io::stdin().as_fd().try_clone_to_owned()?, terminal.try_clone()?)?;

@@ -105,12 +105,16 @@ pub(crate) fn pass(command: &mut Command, sockets: &[OwnedFd]) -> io::Result<()>
     // Otherwise one socket could replace another.
     let beyond = FIRST + RawFd::try_from(sockets.len()).map_err(io::Error::other)?;
     let copies: Vec<_> =
-        sockets.iter().map(|it| fcntl_dupfd_cloexec(it, beyond)).collect::<Result<_, _>>()?;
+        sockets.iter().map(|socket| fcntl_dupfd_cloexec(socket, beyond)).collect::<Result<_, _>>()?;
     // SAFETY: dup2 is async-signal-safe, and only the exec follows.
     unsafe {
         command.pre_exec(move || {
-            let is_moved = |(copy, number): (&OwnedFd, _)| libc::dup2(copy.as_raw_fd(), number) == number;
-            if copies.iter().zip(FIRST..).all(is_moved) { Ok(()) } else { Err(io::Error::last_os_error()) }
+            for (copy, number) in copies.iter().zip(FIRST..) {
+                if libc::dup2(copy.as_raw_fd(), number) != number {
+                    return Err(io::Error::last_os_error());
+                }
+            }
+            Ok(())
         });
     }
     Ok(())
@@ -121,8 +125,11 @@ pub(crate) fn pass(command: &mut Command, sockets: &[OwnedFd]) -> io::Result<()>
 fn demand_ttl(socket: &OwnedFd, least: u8) -> io::Result<()> {
     let is_ipv6 = getsockname(socket)?.address_family() == AddressFamily::INET6;
     let value = libc::c_int::from(least);
-    let ipv6 = is_ipv6.then_some((libc::IPPROTO_IPV6, libc::IPV6_MINHOPCOUNT));
-    for (level, name) in [(libc::IPPROTO_IP, libc::IP_MINTTL)].into_iter().chain(ipv6) {
+    let mut options = vec![(libc::IPPROTO_IP, libc::IP_MINTTL)];
+    if is_ipv6 {
+        options.push((libc::IPPROTO_IPV6, libc::IPV6_MINHOPCOUNT));
+    }
+    for (level, name) in options {
         let length = size_of_val(&value) as libc::socklen_t;
         // SAFETY: the kernel reads one integer, and `value` is one.
         Errno::result(unsafe {

@@ -70,7 +70,10 @@ impl OutputCopiers {
                 let mut ready = [PollFd::new(&ended, PollFlags::IN), PollFd::new(&from, PollFlags::IN)];
                 let _ = retry_on_intr(|| poll(&mut ready, None));
                 let [has_ended, has_output] = ready.map(|fd| !fd.revents().is_empty());
-                let Some(count) = has_output.then(|| copy_some(&mut from, &mut to)).flatten() else { return };
+                if !has_output {
+                    return;
+                }
+                let Some(count) = copy_some(&mut from, &mut to) else { return };
                 if has_ended {
                     rest = rest.saturating_sub(count);
                 }

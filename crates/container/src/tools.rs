@@ -64,8 +64,10 @@ pub(crate) fn command(name: &str) -> io::Result<Command> {
 /// Waits for the success of a [`command`].
 pub(crate) fn finish(child: io::Result<Child>, attempt: &str) -> io::Result<()> {
     let output = child.and_then(Child::wait_with_output).cannot(attempt)?;
+    if output.status.success() {
+        return Ok(());
+    }
     match String::from_utf8_lossy(&output.stderr).trim() {
-        _ if output.status.success() => Ok(()),
         "" => Err(io::Error::other(output.status.to_string())).cannot(attempt),
         reason => Err(io::Error::other(reason)).cannot(attempt),
     }

@@ -48,7 +48,9 @@ pub fn enter_launcher_namespace() -> io::Result<()> {
 fn enter(own: u32, first: u32) -> io::Result<()> {
     let mut writers = Vec::new();
     for (kind, id) in [("uid", geteuid().as_raw()), ("gid", getegid().as_raw())] {
-        writers.push(start_writer(kind, [[own, id, 1], [first, range_start(kind, geteuid())?, IDS]])?);
+        // Each line of a map is the id inside, the id outside, and the number of ids.
+        let map = [[own, id, 1], [first, range_start(kind, geteuid())?, IDS]];
+        writers.push(start_writer(kind, map)?);
     }
     unshare(CloneFlags::CLONE_NEWUSER).cannot("create a user namespace").map_err(|error| {
         let remedy = "install capstan-containers and restart capstan-guardian, or allow user namespaces: see the \
@@ -93,14 +95,17 @@ pub(crate) fn range_start(kind: &str, uid: Uid) -> io::Result<u32> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
         read => read.cannot(format_args!("read {file}"))?,
     };
-    let start = find_range(&entries, [&name, &uid.to_string()]).or(uid.is_root().then_some(DEFAULT_START));
-    start.ok_or_else(|| {
-        let free = format!("{DEFAULT_START}-{}", DEFAULT_START + IDS - 1);
-        with_remedy(
-            format_args!("the user {name} has no range of {IDS} ids in {file}"),
-            format_args!("usermod --add-sub{kind}s {free} {name}"),
-        )
-    })
+    match find_range(&entries, [&name, &uid.to_string()]) {
+        Some(start) => Ok(start),
+        None if uid.is_root() => Ok(DEFAULT_START),
+        None => {
+            let free = format!("{DEFAULT_START}-{}", DEFAULT_START + IDS - 1);
+            Err(with_remedy(
+                format_args!("the user {name} has no range of {IDS} ids in {file}"),
+                format_args!("usermod --add-sub{kind}s {free} {name}"),
+            ))
+        }
+    }
 }
 
 /// The start of the first range of a user that is large enough.
