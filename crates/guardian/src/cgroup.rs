@@ -117,7 +117,7 @@ impl Cgroups {
 
     fn freezers(&self) -> Option<&PathBuf> {
         let is_needed = !matches!(self.place(), CgroupParents::V2(_));
-        self.freezers.get_or_init(|| is_needed.then(|| freezer_base(&self.name)).flatten()).as_ref()
+        self.freezers.get_or_init(|| if is_needed { freezer_base(&self.name) } else { None }).as_ref()
     }
 
     /// As [`Self::make`], but fails if this machine does not support one of the limits.
@@ -279,15 +279,17 @@ fn limit_v1(memory: &Path, cpu: Option<&Path>, resources: &Resources) -> io::Res
         // Not every machine has swap, or counts it.
         let _ = fs::write(memory.join("memory.memsw.limit_in_bytes"), resources.memory_bytes.to_string());
     }
-    if let Some(cpu) = cpu.filter(|_| resources.cpu_weight > 0) {
+    if let Some(cpu) = cpu
+        && resources.cpu_weight > 0
+    {
         let shares = SHARES_USUAL * u64::from(resources.cpu_weight) / 100;
         fs::write(cpu.join("cpu.shares"), shares.to_string())?;
     }
-    if let Some(cpu) = cpu.filter(|_| resources.cpu_millis > 0) {
-        fs::write(
-            cpu.join("cpu.cfs_quota_us"),
-            (u64::from(resources.cpu_millis) * QUOTA_PER_MILLI).to_string(),
-        )?;
+    if let Some(cpu) = cpu
+        && resources.cpu_millis > 0
+    {
+        let quota = u64::from(resources.cpu_millis) * QUOTA_PER_MILLI;
+        fs::write(cpu.join("cpu.cfs_quota_us"), quota.to_string())?;
     }
     Ok(memory.join("memory.oom_control"))
 }
@@ -306,8 +308,10 @@ fn used_micros(stat: &str) -> Option<u64> {
 fn own_group(own: &str, controller: &str) -> io::Result<PathBuf> {
     own.lines()
         .find_map(|line| {
-            let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
-            controllers.split(',').any(|name| name == controller).then(|| path.trim_start_matches('/').into())
+            let (_hierarchy, rest) = line.split_once(':')?;
+            let (controllers, path) = rest.split_once(':')?;
+            let has_controller = controllers.split(',').any(|name| name == controller);
+            has_controller.then(|| path.trim_start_matches('/').into())
         })
         .ok_or_else(|| match controller {
             "" => io::Error::other("this node has no cgroup v2"),
@@ -369,7 +373,8 @@ fn v2_base(own: &Path, name: &str) -> io::Result<PathBuf> {
 }
 
 fn v2_mount() -> &'static Path {
-    Path::new(if Path::new(MOUNT).join("cgroup.controllers").exists() { MOUNT } else { HYBRID_MOUNT })
+    let is_unified = Path::new(MOUNT).join("cgroup.controllers").exists();
+    if is_unified { Path::new(MOUNT) } else { Path::new(HYBRID_MOUNT) }
 }
 
 /// `None` if this process may not move others to a group below its own.

@@ -326,7 +326,9 @@ impl Child {
         let Exit { ending, seen_at, .. } = self.exit?;
         let starved =
             self.cgroup.as_ref().is_some_and(Cgroup::ran_out_of_memory).then_some(KillReason::OutOfMemory);
-        self.cgroup.iter().for_each(Cgroup::remove);
+        if let Some(cgroup) = &self.cgroup {
+            cgroup.remove();
+        }
         Some(EndReport {
             end: ending.end,
             // A process that ended before it got SIGTERM was not stopped.

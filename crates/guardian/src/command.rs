@@ -160,7 +160,8 @@ fn prepare_process() -> io::Result<()> {
 fn defaults_of(data: &Path) -> io::Result<ProcessDefaults> {
     let defaults = ProcessDefaults::of(data)?;
     // The guardian needs five descriptors for each process.
-    setrlimit(Resource::RLIMIT_NOFILE, defaults.open_files.1, defaults.open_files.1)?;
+    let (_, hard_limit) = defaults.open_files;
+    setrlimit(Resource::RLIMIT_NOFILE, hard_limit, hard_limit)?;
     Ok(defaults)
 }
 

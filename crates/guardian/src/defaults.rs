@@ -62,7 +62,10 @@ impl ProcessDefaults {
 
     /// The user of a job's process; `None` is that of the guardian.
     pub(crate) fn user_of_job(&self, spec: &StartSpec) -> Option<&str> {
-        self.work.as_ref().filter(|_| !spec.is_trusted).map(|work| &*work.user)
+        if spec.is_trusted {
+            return None;
+        }
+        self.work.as_ref().map(|work| &*work.user)
     }
 
     /// The same for an instance's process. Only root becomes the user that a manifest names.
@@ -86,10 +89,14 @@ impl ProcessDefaults {
     ) -> Vec<(OsString, OsString)> {
         let mut variables = self.environment.clone();
         let user = self.user_of_job(spec);
-        if !variables.iter().any(|(name, _)| name == HOME) || user.is_some() && self.has_own_home {
+        let has_home = variables.iter().any(|(name, _)| name == HOME);
+        let is_home_of_other_user = user.is_some() && self.has_own_home;
+        if !has_home || is_home_of_other_user {
             variables.push((HOME.into(), scratch::directory(self.jobs_in(), &spec.key).into()));
         }
-        variables.extend(user.map(|user| ("USER".into(), user.into())));
+        if let Some(user) = user {
+            variables.push(("USER".into(), user.into()));
+        }
         // A step in a child request brings the id of its root.
         if let ProcessKey::Try(key) = &spec.key {
             variables.push((capstan_base::REQUEST_ID.into(), key.request.to_string().into()));

@@ -50,8 +50,8 @@ pub(crate) fn passed_on() -> Vec<(OsString, OsString)> {
 /// `HOME`, and jobs must not keep files there.
 pub(crate) fn passed_on_to_processes(data: &Path) -> Vec<(OsString, OsString)> {
     let is_home = |value: &OsString| {
-        let path = fs::canonicalize(value).ok();
-        path.is_some_and(|path| path.is_dir() && fs::canonicalize(data).is_ok_and(|data| data != path))
+        let Ok(path) = fs::canonicalize(value) else { return false };
+        path.is_dir() && fs::canonicalize(data).is_ok_and(|data| data != path)
     };
     passed_on().into_iter().filter(|(name, value)| name != HOME || is_home(value)).collect()
 }

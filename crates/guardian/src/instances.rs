@@ -71,7 +71,9 @@ impl Instances {
     /// The disk is too slow.
     pub(crate) fn save<'a>(&'a self, files: &mut OutgoingFiles<'a>) -> io::Result<SavedInstances> {
         // The next binary would not know the deadline.
-        self.pause.iter().for_each(Pause::thaw);
+        if let Some(pause) = &self.pause {
+            pause.thaw();
+        }
         let written = self.recorder.flush()?;
         let all = self.all.iter().map(|(id, instance)| (*id, instance.save(&written, files)));
         Ok(SavedInstances { all: all.collect(), groups: self.cgroups.known_place().cloned() })
@@ -138,7 +140,9 @@ impl Instances {
         let id = spec.process.instance;
         let instance = self.all.entry(id).or_default();
         instance.limit(id, &self.cgroups, &spec.resources).map_err(|error| (StartStep::Limits, error))?;
-        if let Some(pause) = self.pause.as_mut().filter(|_| !instance.has_started()) {
+        if let Some(pause) = &mut self.pause
+            && !instance.has_started()
+        {
             pause.add(id, instance.cgroup());
         }
         let network = instance.network_at(&spec.place).map_err(|error| (StartStep::Network, error))?;
@@ -190,12 +194,15 @@ impl Instances {
 
     /// Adds lines to an output, unless they were added before.
     pub(crate) fn say(&mut self, lines: OwnLines) {
-        let is_new = lines.once.is_none_or(|(id, step)| {
-            self.all.get_mut(&id).is_none_or(|instance| instance.steps_mut().say(step))
-        });
-        if is_new {
-            self.recorder.say(lines);
+        if let Some((id, step)) = lines.once
+            && let Some(instance) = self.all.get_mut(&id)
+        {
+            let is_new = instance.steps_mut().say(step);
+            if !is_new {
+                return;
+            }
         }
+        self.recorder.say(lines);
     }
 
     /// The time since the first call for this step; zero for an unknown instance.
@@ -269,7 +276,9 @@ impl Instances {
 
     /// Forgets the questions of a node that is gone.
     pub(crate) fn forget_questions(&mut self) {
-        self.pause.iter_mut().for_each(Pause::forget_question);
+        if let Some(pause) = &mut self.pause {
+            pause.forget_question();
+        }
         self.all.values_mut().for_each(Instance::forget_questions);
     }
 

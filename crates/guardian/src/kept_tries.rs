@@ -118,7 +118,7 @@ impl<R: Clone> KeptTries<R> {
     pub fn note_end(&mut self, key: &ProcessKey, end: R) -> Option<R> {
         let Some(kept) = self.tries.get_mut(key) else { return Some(end) };
         kept.end = Some(end);
-        kept.end.as_ref().filter(|_| kept.custody != Custody::Detached).cloned()
+        if kept.custody == Custody::Detached { None } else { kept.end.clone() }
     }
 
     /// Drops an ended try. Returns whether it was rejected. Then its key is free: a restored cluster may use it again.

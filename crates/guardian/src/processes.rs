@@ -50,12 +50,13 @@ pub(crate) fn all() -> io::Result<Vec<Process>> {
     for entry in fs::read_dir("/proc")? {
         let name = entry?.file_name();
         let pid = name.to_str().and_then(|name| name.parse().ok()).map(Pid::from_raw);
-        found.extend(pid.and_then(look));
+        found.extend(pid.and_then(stat));
     }
     Ok(found)
 }
 
-pub(crate) fn look(pid: Pid) -> Option<Process> {
+/// Reads `/proc/PID/stat`. `None` if the process is gone or invisible.
+pub(crate) fn stat(pid: Pid) -> Option<Process> {
     parse_stat(&fs::read(format!("/proc/{pid}/stat")).ok()?)
 }
 
@@ -98,14 +99,14 @@ pub(crate) fn descendants(ancestors: impl IntoIterator<Item = Pid>, processes: &
 
 /// Whether a process is below another one.
 pub(crate) fn descends_from(pid: Pid, ancestor: Pid) -> bool {
-    let mut next = look(pid);
+    let mut next = stat(pid);
     while let Some(process) = next {
         if process.parent == ancestor {
             return true;
         }
         // If the parent has just ended, the process has another one by now.
-        let moved = || look(process.pid).filter(|again| again.parent != process.parent);
-        next = look(process.parent).or_else(moved);
+        let moved = || stat(process.pid).filter(|again| again.parent != process.parent);
+        next = stat(process.parent).or_else(moved);
     }
     false
 }
@@ -243,7 +244,7 @@ mod tests {
     #[test]
     fn this_process_is_seen() {
         let me = Pid::this();
-        assert_eq!(look(me).unwrap().parent, Pid::parent());
+        assert_eq!(stat(me).unwrap().parent, Pid::parent());
         assert!(all().unwrap().iter().any(|process| process.pid == me));
     }
 

@@ -50,7 +50,9 @@ impl EventLoop {
             if child.has_log() {
                 self.spool.close(key);
             }
-            if let Some(keeper) = child.take_idle_keeper().filter(|_| self.purge.is_none()) {
+            if let Some(keeper) = child.take_idle_keeper()
+                && self.purge.is_none()
+            {
                 self.keepers.put_back(keeper, now);
             }
             if let Some(report) = child.into_report() {

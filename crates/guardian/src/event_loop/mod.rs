@@ -246,7 +246,8 @@ impl EventLoop {
         }
         // The node may have hung up during the turn. No descriptor shows that any more.
         let missed_end = self.node_is_gone() && self.purge.is_none();
-        match poll(&mut descriptors, if missed_end { PollTimeout::ZERO } else { PollTimeout::NONE }) {
+        let timeout = if missed_end { PollTimeout::ZERO } else { PollTimeout::NONE };
+        match poll(&mut descriptors, timeout) {
             Ok(_) => {}
             Err(Errno::EINTR) => return Ok(Vec::new()),
             Err(errno) => return Err(errno.into()),

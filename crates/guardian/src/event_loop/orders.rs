@@ -48,7 +48,8 @@ impl EventLoop {
                 if self.kept_in.replace(directory.to_owned()).is_some_and(|earlier| earlier != directory) {
                     self.kept = KeptTries::default();
                 }
-                self.start_purge(if keeps { PurgeExemption::Steps } else { PurgeExemption::Tries });
+                let spared = if keeps { PurgeExemption::Steps } else { PurgeExemption::Tries };
+                self.start_purge(spared);
             }
             ToGuardian::Start { id, spec } => {
                 let answer = self.start(spec);

@@ -136,9 +136,8 @@ impl EventLoop {
             PurgeExemption::Steps => self.instances.kept_keepers(),
             PurgeExemption::Tries | PurgeExemption::Nothing => BTreeSet::new(),
         };
-        spared.extend(
-            self.register.running().filter_map(|(_, child)| child.pid().filter(|_| !child.is_condemned)),
-        );
+        let uncondemned = self.register.running().filter(|(_, child)| !child.is_condemned);
+        spared.extend(uncondemned.filter_map(|(_, child)| child.pid()));
         spared.extend(self.keepers.pids());
         let all = processes::all()?;
         let mut condemned = processes::descendants([Pid::this()], &all);

@@ -100,7 +100,7 @@ impl Main {
     /// The CPU time of everything that its keeper has reaped, if that belongs to the instance. Call
     /// this before the guardian reaps the keeper itself.
     fn reaped_ms(&self) -> u64 {
-        let keeper = if self.is_inside { processes::look(self.keeper()) } else { None };
+        let keeper = if self.is_inside { processes::stat(self.keeper()) } else { None };
         keeper.map_or(0, |keeper| usage::ticks_ms(keeper.reaped_ticks))
     }
 }
@@ -209,8 +209,10 @@ impl Instance {
             // One pipe for both keeps their order.
             Output::Held => (None, stdout_end.try_clone()?),
         };
-        let stdin =
-            spec.launch.as_deref().map_or_else(|| File::open("/dev/null"), crate::memory_file::with)?;
+        let stdin = match spec.launch.as_deref() {
+            Some(launch) => crate::memory_file::with(launch)?,
+            None => File::open("/dev/null")?,
+        };
         let task = Task {
             survivors: Survivors::Keep,
             plan: self.plan(defaults, incarnation, spec),
@@ -286,7 +288,9 @@ impl Instance {
                 events.push((number, Event::Executed));
             }
             let end = report.ending.map(|ending| ending.end).or(gone.map(|_| keeper::ENDED_WITH_KEEPER));
-            if let Some(end) = end.filter(|_| main.runs) {
+            if let Some(end) = end
+                && main.runs
+            {
                 main.runs = false;
                 let end = self.end_of(&main, end, buffer);
                 if let Some(step) = main.step {

@@ -60,9 +60,13 @@ impl CommandLine {
         let mut reported = Errno::ENOENT;
         for path in &self.paths {
             // A failed `execve` costs several times as much as `stat`.
-            let unreachable = self.is_searched.then(|| stat(path).err()).flatten();
-            let errno = unreachable
-                .map_or_else(|| self.execute_at(path), |errno| Errno::from_raw(errno.raw_os_error()));
+            let errno = if self.is_searched
+                && let Err(errno) = stat(path)
+            {
+                Errno::from_raw(errno.raw_os_error())
+            } else {
+                self.execute_at(path)
+            };
             let is_elsewhere = matches!(
                 errno,
                 Errno::ENOENT

@@ -226,15 +226,16 @@ impl<'a> PreparedProgram<'a> {
         let enter = || chdir(&*self.directory).map_err(failed(StartStep::Directory));
         // Root enters before the change of user, who may lack access to the data directory above. Isolated work
         // enters with its own rights, or it could start inside the data directory.
-        let is_early = plan.directory.is_empty() || plan.isolation == Isolation::None && geteuid().is_root();
-        if is_early {
+        let is_unisolated_root = || plan.isolation == Isolation::None && geteuid().is_root();
+        let enters_early = plan.directory.is_empty() || is_unisolated_root();
+        if enters_early {
             enter()?;
         }
         if let Some(user) = &self.user {
             rights::give_pipes(streams, user.uid)?;
         }
         rights::restrict(plan, self.user.as_ref())?;
-        if !is_early {
+        if !enters_early {
             enter()?;
         }
         execute(&self.command_line, Pid::from_raw(plan.parent), failures)

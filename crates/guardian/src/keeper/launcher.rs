@@ -79,14 +79,17 @@ pub(super) enum ForkSide {
 /// The request of a try whose program is a launcher that may be forked.
 pub(crate) fn request_of(spec: &StartSpec) -> Option<RequestId> {
     let ProcessKey::Try(key) = spec.key else { return None };
-    (spec.program == "/proc/self/exe" && spec.args == FORKABLE).then_some(key.request)
+    let is_forkable = spec.program == "/proc/self/exe" && spec.args == FORKABLE;
+    is_forkable.then_some(key.request)
 }
 
 impl Scope {
     fn of(plan: &ProgramPlan) -> Option<Self> {
         // A launcher could not leave a cgroup.
-        let request =
-            plan.forkable_for.filter(|_| plan.cgroup_procs.is_empty() && plan.directory.is_empty())?;
+        if !plan.cgroup_procs.is_empty() || !plan.directory.is_empty() {
+            return None;
+        }
+        let request = plan.forkable_for?;
         Some(Self { request, user: plan.user.clone(), withheld: plan.withheld, open_files: plan.open_files })
     }
 }

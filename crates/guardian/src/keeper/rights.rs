@@ -92,8 +92,8 @@ pub(super) fn give_pipes(streams: &[OwnedFd], user: Uid) -> Result<(), StartFail
 
 /// Leaves this process only the rights of the program, for good. It does not allocate.
 pub(super) fn restrict(plan: &ProgramPlan, user: Option<&Credentials>) -> Result<(), StartFailure> {
-    setrlimit(Resource::RLIMIT_NOFILE, plan.open_files.0, plan.open_files.1)
-        .map_err(failed(StartStep::Setup))?;
+    let (soft_limit, hard_limit) = plan.open_files;
+    setrlimit(Resource::RLIMIT_NOFILE, soft_limit, hard_limit).map_err(failed(StartStep::Setup))?;
     if let Some(user) = user {
         let assume = || user.assume();
         let keeps_low_ports = plan.withheld.serves_containers && geteuid().is_root() && !user.uid.is_root();

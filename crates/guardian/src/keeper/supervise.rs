@@ -200,7 +200,10 @@ impl Tree<'_> {
     fn report_end(&mut self, mut main: Main) -> io::Result<()> {
         main.read_all_failures(self.report);
         let status = processes::reap(main.pid)?;
-        let end = exec::read_failure(&main.written).map_or_else(|| end_of(status), End::NotStarted);
+        let end = match exec::read_failure(&main.written) {
+            Some(failure) => End::NotStarted(failure),
+            None => end_of(status),
+        };
         self.report.add(&Message::Ended(ProgramEnd { end, got_sigterm: main.got_sigterm }));
         Ok(())
     }
@@ -212,13 +215,17 @@ impl Tree<'_> {
         let mut sources = vec![PollFd::new(signals.as_fd(), PollFlags::POLLIN)];
         sources.extend(failures.or(launcher).map(|file| PollFd::new(file, PollFlags::POLLIN)));
         let left = self.main.as_ref().and_then(|main| Some(main.waits_until? - Instant::now()));
-        match poll(&mut sources, left.and_then(|left| left.try_into().ok()).unwrap_or(PollTimeout::NONE)) {
+        let timeout = left.and_then(|left| left.try_into().ok()).unwrap_or(PollTimeout::NONE);
+        match poll(&mut sources, timeout) {
             Ok(_) => {}
             Err(Errno::EINTR) => return Ok(None),
             Err(errno) => return Err(errno.into()),
         }
         let is_readable = sources.get(1).is_some_and(|source| source.any().unwrap_or(true));
-        let Some(main) = self.main.as_mut().filter(|_| is_readable) else { return Ok(None) };
+        if !is_readable {
+            return Ok(None);
+        }
+        let Some(main) = &mut self.main else { return Ok(None) };
         if main.failures.is_some() {
             main.read_failures(self.report);
         }

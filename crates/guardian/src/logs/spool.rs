@@ -63,7 +63,10 @@ impl Spool {
 
     /// Queues the next output of a process, which has written `total` bytes by now.
     pub(crate) fn append(&self, key: ProcessKey, pieces: Vec<OutputPiece>, total: u64) {
-        let Some(key) = log_of(key).filter(|_| !pieces.is_empty()) else { return };
+        let Some(key) = log_of(key) else { return };
+        if pieces.is_empty() {
+            return;
+        }
         let bytes: usize = pieces.iter().map(|piece| piece.bytes.len()).sum();
         if bytes as u64 == total {
             self.push(move |store| store.begin(key));

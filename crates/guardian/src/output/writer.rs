@@ -80,7 +80,8 @@ impl Writer {
     fn turn_over(&mut self, now: SystemTime) -> io::Result<()> {
         let age = now.duration_since(self.current.begun).unwrap_or_default();
         let is_full = self.current.bytes >= self.bounds.segment_bytes;
-        if is_full || (self.current.bytes > 0 && age > self.bounds.age_max / 4) {
+        let is_old = self.current.bytes > 0 && age > self.bounds.age_max / 4;
+        if is_full || is_old {
             self.current = Segment::open(&self.directory, self.current.number + 1)?;
             let forwarding = self.forwarding.as_ref().filter(|forwarding| forwarding.is_on());
             segments::trim(&self.directory, &self.bounds, now, forwarding)?;

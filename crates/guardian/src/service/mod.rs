@@ -176,7 +176,7 @@ impl Service {
         let pid = Pid::from_raw(credentials.pid());
         // A process of another container has the number 0, and cannot descend from this one.
         if pid.as_raw() != 0 {
-            if processes::look(pid).is_none() {
+            if processes::stat(pid).is_none() {
                 return Err(format!(
                     "process {pid} has connected, but has ended or is invisible to the guardian"
                 ));
@@ -189,16 +189,17 @@ impl Service {
         if ProgramId::running().is_ok_and(|running| running == node) {
             return Ok(None);
         }
-        let newer = File::open(&self.origin.program).ok();
-        let newer = newer.filter(|file| file.metadata().is_ok_and(|found| ProgramId::of(&found) == node));
-        let of_node = || fs::read_link(format!("/proc/{pid}/exe")).unwrap_or_else(|_| "another file".into());
-        newer.map(Some).ok_or_else(|| {
-            format!(
-                "the guardian was started from {}, and the node from {}: run systemctl restart capstan-guardian",
-                Path::new(&self.origin.program).display(),
-                of_node().display(),
-            )
-        })
+        if let Ok(newer) = File::open(&self.origin.program)
+            && newer.metadata().is_ok_and(|metadata| ProgramId::of(&metadata) == node)
+        {
+            return Ok(Some(newer));
+        }
+        let node_binary = fs::read_link(format!("/proc/{pid}/exe")).unwrap_or_else(|_| "another file".into());
+        Err(format!(
+            "the guardian was started from {}, and the node from {}: run systemctl restart capstan-guardian",
+            Path::new(&self.origin.program).display(),
+            node_binary.display(),
+        ))
     }
 }
 
