@@ -67,8 +67,10 @@ impl ArchiveCheck {
     fn read_header(&mut self, header: &tar::Header) -> Result<(), ArchiveFault> {
         if let Some(records) = self.records.take() {
             let text = String::from_utf8_lossy(&records);
-            self.next_size =
-                text.lines().find_map(|line| line.split_once(' ')?.1.strip_prefix("size=")?.parse().ok());
+            self.next_size = text.lines().find_map(|line| {
+                let (_length, record) = line.split_once(' ')?;
+                record.strip_prefix("size=")?.parse().ok()
+            });
         }
         if header.as_bytes().iter().all(|byte| *byte == 0) {
             self.zero_blocks += 1;
@@ -89,7 +91,8 @@ impl ArchiveCheck {
         self.content_left =
             size.checked_next_multiple_of(BLOCK_BYTES as u64).ok_or(ArchiveFault::NoArchive)?;
         if is_extension {
-            self.records = (kind.is_pax_local_extensions() && size <= RECORDS_BYTES_MAX).then(Vec::new);
+            let keeps_records = kind.is_pax_local_extensions() && size <= RECORDS_BYTES_MAX;
+            self.records = keeps_records.then(Vec::new);
             return Ok(());
         }
 

@@ -232,14 +232,19 @@ pub fn hex(bytes: impl AsRef<[u8]>) -> String {
 
 /// The bytes of exactly `2 * N` hexadecimal digits, in either case.
 pub fn from_hex<const N: usize>(digits: &str) -> Option<[u8; N]> {
+    if digits.len() != 2 * N {
+        return None;
+    }
     let mut bytes = [0; N];
-    (digits.len() == 2 * N && HEXLOWER_PERMISSIVE.decode_mut(digits.as_bytes(), &mut bytes).is_ok())
-        .then_some(bytes)
+    HEXLOWER_PERMISSIVE.decode_mut(digits.as_bytes(), &mut bytes).ok()?;
+    Some(bytes)
 }
 
 /// As [`from_hex`], but refuses capital letters, so that an id has only one text.
 pub fn from_lower_hex<const N: usize>(digits: &str) -> Option<[u8; N]> {
-    from_hex(digits).filter(|_| !digits.bytes().any(|digit| digit.is_ascii_uppercase()))
+    let bytes = from_hex(digits)?;
+    let has_capitals = digits.bytes().any(|digit| digit.is_ascii_uppercase());
+    if has_capitals { None } else { Some(bytes) }
 }
 
 impl ClusterId {

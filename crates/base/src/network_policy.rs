@@ -79,9 +79,8 @@ pub enum MappedPorts {
 impl ScopePolicy {
     /// Whether a container needs a filter for this policy.
     pub fn restricts(&self, has_diego_rules: bool) -> bool {
-        self.ceiling.is_some()
-            || self.mapped_ports == MappedPorts::Closed
-            || self.enforces_diego_fields && has_diego_rules
+        let enforces_diego_rules = self.enforces_diego_fields && has_diego_rules;
+        self.ceiling.is_some() || self.mapped_ports == MappedPorts::Closed || enforces_diego_rules
     }
 }
 

@@ -21,7 +21,9 @@ pub fn bytes_per_scarce_inode(path: &Path) -> u64 {
 /// The free inodes, if they run out before the bytes do.
 pub fn scarce_inodes(path: &Path) -> Option<u64> {
     let disk = statvfs(path).ok()?;
-    (Space::from_blocks(&disk).free < disk.f_bavail.saturating_mul(disk.f_frsize)).then_some(disk.f_favail)
+    let bytes_in_free_blocks = disk.f_bavail.saturating_mul(disk.f_frsize);
+    let are_scarce = Space::from_blocks(&disk).free < bytes_in_free_blocks;
+    are_scarce.then_some(disk.f_favail)
 }
 
 /// `None` while a fifth of the inodes is free, and on file systems without a fixed number.

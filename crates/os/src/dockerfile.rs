@@ -23,6 +23,13 @@ struct Instruction {
     has_heredoc: bool,
 }
 
+/// A build stage: the instructions from one `FROM` to the next.
+struct Stage<'a> {
+    name: Option<&'a String>,
+    /// The images and stages that it uses, as written and as expanded.
+    sources: Vec<(&'a str, String)>,
+}
+
 impl Dockerfile {
     pub fn parse(text: &str) -> Self {
         let all = (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim_end));
@@ -32,7 +39,8 @@ impl Dockerfile {
             let mut text = first.to_owned();
             while text.ends_with('\\') {
                 text.pop();
-                text.push_str(lines.next().unwrap_or_default().1);
+                let (_, continuation) = lines.next().unwrap_or_default();
+                text.push_str(continuation);
             }
             let mut words = text.split_whitespace().map(str::to_owned).peekable();
             let keyword = words.next().unwrap_or_default().to_ascii_uppercase();
@@ -52,50 +60,16 @@ impl Dockerfile {
 
     /// The images that the stage `target` or else the last one needs, each with the ways in which the file names it.
     pub fn images(&self, args: &Variables, target: Option<&str>) -> BTreeMap<String, BTreeSet<String>> {
-        let mut global = Variables::new();
-        for (name, value) in [("OS", "linux"), ("ARCH", go_architecture())] {
-            global.extend(["BUILD", "TARGET"].map(|side| (format!("{side}{name}"), value.to_owned())));
-        }
-        // Of each stage, its name and its sources, as written and as expanded.
-        let mut stages = Vec::<(Option<&String>, Vec<(&str, String)>)>::new();
-        let mut variables = global.clone();
-        for Instruction { keyword, flags, words, .. } in &self.0 {
-            if keyword == "ARG" {
-                for word in words {
-                    let (name, default) =
-                        word.split_once('=').map_or((&**word, None), |(name, it)| (name, Some(it)));
-                    let value = args.get(name).cloned().or_else(|| Some(expand(default?, &variables)));
-                    variables.extend(value.map(|value| (name.to_owned(), value)));
-                }
-            } else if keyword == "FROM" {
-                if stages.is_empty() {
-                    global.clone_from(&variables);
-                } else {
-                    variables.clone_from(&global);
-                }
-                stages.push((words.get(2), Vec::new()));
-            }
-            let options = flags.iter().flat_map(|flag| flag[2..].trim_start_matches("mount=").split(','));
-            let base = words.first().filter(|_| keyword == "FROM").map(String::as_str);
-            let written = options.filter_map(|option| option.strip_prefix("from=")).chain(base);
-            if let Some((_, sources)) = stages.last_mut() {
-                sources.extend(written.map(|text| (text, expand(text, &variables))));
-            }
-        }
-        let find = |name: &str, before: usize| {
-            let named = stages[..before]
-                .iter()
-                .rposition(|(own, _)| own.is_some_and(|own| own.eq_ignore_ascii_case(name)));
-            named.or_else(|| name.parse::<usize>().ok().filter(|number| *number < before))
+        let stages = self.stages(args);
+        let last = match target {
+            Some(name) if !name.is_empty() => find_stage(&stages, name),
+            _ => stages.len().checked_sub(1),
         };
-        let last = target
-            .filter(|name| !name.is_empty())
-            .map_or(stages.len().checked_sub(1), |name| find(name, stages.len()));
         let mut needed = BTreeSet::from_iter(last);
         let mut images = BTreeMap::<String, BTreeSet<String>>::new();
-        while let Some(stage) = needed.pop_last() {
-            for (written, name) in &stages[stage].1 {
-                if let Some(earlier) = find(name, stage) {
+        while let Some(index) = needed.pop_last() {
+            for (written, name) in &stages[index].sources {
+                if let Some(earlier) = find_stage(&stages[..index], name) {
                     needed.insert(earlier);
                 } else if !matches!(&**name, "" | "scratch") {
                     images.entry(name.clone()).or_default().extend([(*written).to_owned(), name.clone()]);
@@ -103,6 +77,37 @@ impl Dockerfile {
             }
         }
         images
+    }
+
+    fn stages(&self, args: &Variables) -> Vec<Stage<'_>> {
+        let mut global = Variables::new();
+        for (name, value) in [("OS", "linux"), ("ARCH", go_architecture())] {
+            global.extend(["BUILD", "TARGET"].map(|side| (format!("{side}{name}"), value.to_owned())));
+        }
+        let mut stages = Vec::new();
+        let mut variables = global.clone();
+        for Instruction { keyword, flags, words, .. } in &self.0 {
+            let mut base = None;
+            if keyword == "ARG" {
+                for word in words {
+                    declare_arg(word, args, &mut variables);
+                }
+            } else if keyword == "FROM" {
+                if stages.is_empty() {
+                    global.clone_from(&variables);
+                } else {
+                    variables.clone_from(&global);
+                }
+                stages.push(Stage { name: words.get(2), sources: Vec::new() });
+                base = words.first().map(String::as_str);
+            }
+            let options = flags.iter().flat_map(|flag| flag[2..].trim_start_matches("mount=").split(','));
+            let written = options.filter_map(|option| option.strip_prefix("from=")).chain(base);
+            if let Some(stage) = stages.last_mut() {
+                stage.sources.extend(written.map(|text| (text, expand(text, &variables))));
+            }
+        }
+        stages
     }
 
     /// The line of the first `RUN` with a bind mount. buildah reuses its layer even if the files have changed
@@ -175,19 +180,43 @@ pub fn go_architecture() -> &'static str {
     }
 }
 
+/// The index of the last stage with this name, or of the stage with this number.
+fn find_stage(stages: &[Stage<'_>], name: &str) -> Option<usize> {
+    let has_name = |stage: &Stage<'_>| stage.name.is_some_and(|given| given.eq_ignore_ascii_case(name));
+    let by_number = || name.parse::<usize>().ok().filter(|number| *number < stages.len());
+    stages.iter().rposition(has_name).or_else(by_number)
+}
+
+/// Applies one `NAME` or `NAME=DEFAULT` of an `ARG` instruction. A build argument overrides the default.
+fn declare_arg(word: &str, args: &Variables, variables: &mut Variables) {
+    let (name, default) = match word.split_once('=') {
+        Some((name, default)) => (name, Some(default)),
+        None => (word, None),
+    };
+    if let Some(value) = args.get(name) {
+        variables.insert(name.to_owned(), value.clone());
+    } else if let Some(default) = default {
+        let value = expand(default, variables);
+        variables.insert(name.to_owned(), value);
+    }
+}
+
 /// Removes quotes, and replaces `$NAME`, `${NAME}`, `${NAME:-DEFAULT}` and `${NAME:+OTHER}`, the innermost first.
 fn expand(text: &str, variables: &Variables) -> String {
     // Quotes mark where a value begins, so that it does not continue a name before it.
     let mut text = text.to_owned();
     let mut before = text.len();
-    while let Some(at) = text[..before].rfind('$').filter(|_| text.len() <= EXPANDED_BYTES) {
+    while let Some(at) = text[..before].rfind('$')
+        && text.len() <= EXPANDED_BYTES
+    {
         let rest = &text[at + 1..];
         let end = rest.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(rest.len());
-        let (inside, rest) =
-            rest.strip_prefix('{').and_then(|rest| rest.split_once('}')).unwrap_or(rest.split_at(end));
+        let in_braces = rest.strip_prefix('{').and_then(|rest| rest.split_once('}'));
+        let (inside, rest) = in_braces.unwrap_or(rest.split_at(end));
         let (name, rule) = inside.split_once(':').unwrap_or((inside, ""));
         let value = variables.get(name).map_or("", String::as_str);
-        let value = rule.strip_prefix(if value.is_empty() { '-' } else { '+' }).unwrap_or(value);
+        let operator = if value.is_empty() { '-' } else { '+' };
+        let value = rule.strip_prefix(operator).unwrap_or(value);
         text = format!("{}'{value}{rest}", &text[..at]);
         before = at;
     }

@@ -103,7 +103,7 @@ impl Filter {
     pub fn decide(&self, call: Call) -> Verdict {
         let is_mapped_port = self.is_foreign_mapped_port(call);
         let is_outside =
-            |rules: Option<&[Rule]>| rules.is_some_and(|all| !all.iter().any(|it| it.allows(call)));
+            |rules: Option<&[Rule]>| rules.is_some_and(|rules| !rules.iter().any(|rule| rule.allows(call)));
         let has_diego_rules = self.scope.enforces_diego_fields && !self.diego_rules.is_empty();
         let diego_rules = has_diego_rules.then_some(&*self.diego_rules);
         let denials = [
