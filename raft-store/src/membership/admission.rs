@@ -70,7 +70,8 @@ impl NodeCore {
         }
         let mine = own.cluster_version;
         let theirs = identity.cluster_version;
-        if self.newest < theirs || (self.newest == versions::FIRST && mine != theirs) {
+        let needs_same_version = self.newest == versions::FIRST;
+        if self.newest < theirs || (needs_same_version && mine != theirs) {
             return Err(PeerRefusal::OtherVersion { node, theirs, mine });
         }
         // On a connection without encryption, a newer binary cannot show which versions it supports.

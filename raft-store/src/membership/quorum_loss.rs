@@ -35,7 +35,8 @@ pub(crate) async fn step_down(raft: Raft, timing: Timing, send_errors: Arc<SendE
     let me = *raft.node_id();
     let mut led: Option<(u64, Instant)> = None;
     // The commit index, and the time since which later entries have waited for it to grow.
-    let mut waiting = (None, Instant::now());
+    let mut last_committed = None;
+    let mut waiting_since = Instant::now();
     loop {
         tokio::time::sleep(timing.election_max).await;
         let (vote, silence, is_stuck) = {
@@ -51,19 +52,24 @@ pub(crate) async fn step_down(raft: Raft, timing: Timing, send_errors: Arc<SendE
             }
             let since = match led {
                 Some((term, since)) if term == metrics.current_term => since,
-                _ => led.insert((metrics.current_term, Instant::now())).1,
+                _ => {
+                    let now = Instant::now();
+                    led = Some((metrics.current_term, now));
+                    now
+                }
             };
             let silence = metrics.last_quorum_acked.map_or(Duration::MAX, |at| at.elapsed());
             let committed = metrics.cluster_committed.map(|id| id.index);
-            if committed != waiting.0 || committed >= metrics.last_log_index {
-                waiting = (committed, Instant::now());
+            if committed != last_committed || committed >= metrics.last_log_index {
+                last_committed = committed;
+                waiting_since = Instant::now();
             }
             // A voter that receives a large snapshot delays commits too, but its calls succeed.
             let lacks_quorum = metrics.membership_config.get_joint_config().iter().any(|voters| {
                 let failing = voters.iter().filter(|voter| send_errors.get(NodeId(**voter)).is_some());
                 2 * failing.count() >= voters.len()
             });
-            let is_stuck = lacks_quorum && waiting.1.max(since).elapsed() > 2 * timing.lag_max();
+            let is_stuck = lacks_quorum && waiting_since.max(since).elapsed() > 2 * timing.lag_max();
             // Before the first acknowledgement, and after a loss of leadership that went unnoticed, the
             // term's own age counts.
             (metrics.vote, silence.min(since.elapsed()), is_stuck)

@@ -234,8 +234,9 @@ impl LogStore {
         let mut next = self.purged().map_or(0, |purged| purged.index() + 1);
         let mut first = true;
         loop {
+            let from = if first { 0 } else { next };
             let rows = self.shared.engine.scan(
-                &rows::entry_key(if first { 0 } else { next }),
+                &rows::entry_key(from),
                 &rows::entries_end(),
                 READ_ENTRIES,
                 Direction::Forward,
@@ -249,7 +250,8 @@ impl LogStore {
                 let index = entry.index();
                 // A log that was never purged may start at any index: openraft decides where.
                 let starts_here = first && tail.purged.is_none();
-                if key != rows::entry_key(index) || (index != next && !starts_here) {
+                let is_in_sequence = index == next || starts_here;
+                if key != rows::entry_key(index) || !is_in_sequence {
                     return Err(gap(next, index));
                 }
                 first = false;

@@ -22,9 +22,9 @@ pub(crate) async fn run(raft: Raft, store: Store, timing: Timing) {
             (metrics.last_applied.map(|id| id.index), metrics.snapshot.map(|id| id.index))
         };
         let now = LastSnapshot { bytes: meter.bytes_appended(), at: tokio::time::Instant::now() };
-        let due = now.bytes - last.bytes >= timing.snapshot_bytes
-            || (now.at.duration_since(last.at) >= timing.snapshot_every && now.bytes > last.bytes);
-        let due = match due {
+        let is_large = now.bytes - last.bytes >= timing.snapshot_bytes;
+        let is_old = now.at.duration_since(last.at) >= timing.snapshot_every && now.bytes > last.bytes;
+        let due = match is_large || is_old {
             true => !buggify!("buggify: a snapshot is taken late"),
             false => buggify!("buggify: a snapshot is taken early"),
         };

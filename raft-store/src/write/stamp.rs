@@ -61,9 +61,14 @@ impl Stamper {
     /// deadline that was set before the jump would lose that time, or expire at once.
     fn may_continue_from(&mut self, last: Timestamp, term: u64) -> bool {
         let now = self.clock.monotonic();
-        let (_, since) = *self.asked.insert(self.asked.filter(|(of, _)| *of == term).unwrap_or((term, now)));
+        let since = match self.asked {
+            Some((asked_term, since)) if asked_term == term => since,
+            _ => now,
+        };
+        self.asked = Some((term, since));
         let is_recent = log_time::is_sane(log_time::clock_skew_ms(self.clock.wall(), last));
-        last != Timestamp::ZERO && (is_recent || now.saturating_sub(since) >= MEDIAN_PATIENCE)
+        let has_waited_enough = now.saturating_sub(since) >= MEDIAN_PATIENCE;
+        last != Timestamp::ZERO && (is_recent || has_waited_enough)
     }
 }
 
