@@ -59,12 +59,19 @@ impl CacheStore {
         to: &Path,
     ) -> io::Result<Option<CopyCondition>> {
         let may_take = |copy: &CacheCopy| {
-            copy.returned_at
-                .is_some_and(|at| user.is_none_or(|user| user.may_take(copy.returned_by, at.on_wall_clock())))
+            let Some(returned_at) = copy.returned_at else { return false };
+            user.is_none_or(|user| user.may_take(copy.returned_by, returned_at.on_wall_clock()))
         };
         let key = key(name);
-        let mut copies = self.copies()?.into_iter().filter(|copy| copy.key == key && may_take(copy));
-        Ok(copies.find(|copy| fs::rename(&copy.path, to).is_ok()).map(|copy| copy.condition))
+        for copy in self.copies()? {
+            if copy.key != key || !may_take(&copy) {
+                continue;
+            }
+            if fs::rename(&copy.path, to).is_ok() {
+                return Ok(Some(copy.condition));
+            }
+        }
+        Ok(None)
     }
 
     /// Keeps a directory as the newest copy of a cache.

@@ -32,17 +32,23 @@ impl Preparations {
     /// Cancels those that the cluster no longer wants, and returns those that start now. Call [`Self::finish`] after each.
     pub(crate) fn begin(&mut self, assignment: &Assignment) -> Vec<Preparation> {
         let instances = &assignment.instances;
-        self.0
-            .retain(|(guid, version), _| instances.get(guid).is_some_and(|it| it.upcoming == Some(*version)));
-        let due = instances.iter().filter_map(|(guid, given)| {
-            let id = Some((*guid, given.upcoming?)).filter(|id| !self.0.contains_key(id))?;
-            let definition =
-                Arc::clone(&assignment.programs.get(&(given.key.guid.clone(), id.1))?.definition);
+        self.0.retain(|(guid, version), _| {
+            instances.get(guid).is_some_and(|given| given.upcoming == Some(*version))
+        });
+        let mut due = Vec::new();
+        for (guid, given) in instances {
+            let Some(version) = given.upcoming else { continue };
+            let id = (*guid, version);
+            if self.0.contains_key(&id) {
+                continue;
+            }
+            let Some(program) = assignment.programs.get(&(given.key.guid.clone(), version)) else { continue };
+            let definition = Arc::clone(&program.definition);
             let stop = CancellationToken::new();
             self.0.insert(id, stop.clone().drop_guard());
-            Some(Preparation { id, key: given.key.clone(), definition, stop })
-        });
-        due.collect()
+            due.push(Preparation { id, key: given.key.clone(), definition, stop });
+        }
+        due
     }
 
     /// A preparation that was cancelled and begun again continues.

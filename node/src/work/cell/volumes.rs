@@ -33,8 +33,10 @@ pub(crate) fn collides(new: (&Unit, &Bindings), old: (&Unit, &Bindings)) -> bool
     let shares_volume =
         new_key.guid == old_key.guid && new.volumes.iter().any(|name| old.volumes.contains(name));
     let shares_data = new_key == old_key && (new.has_local_data() || old.has_local_data());
-    (shares_data || shares_volume) && !new.overlaps
-        || new.ports.iter().any(|port| old.ports.iter().any(|other| port.collides_with(other)))
+    if (shares_data || shares_volume) && !new.overlaps {
+        return true;
+    }
+    new.ports.iter().any(|port| old.ports.iter().any(|other| port.collides_with(other)))
 }
 
 /// Makes sure that a volume has its directory.

@@ -84,8 +84,8 @@ impl DiskKeeper {
                 // Near the reserve, old files of new work must not look like growth.
                 let is_near = space.free < NEAR_RESERVES * space.reserve();
                 let is_unknown = before.sizes.values().any(Option::is_none);
-                let has_moved =
-                    before.space.free.abs_diff(space.free) > space.reserve() / if is_near { 10 } else { 1 };
+                let tolerance = if is_near { space.reserve() / 10 } else { space.reserve() };
+                let has_moved = before.space.free.abs_diff(space.free) > tolerance;
                 (has_moved || is_unknown) && measured_at.is_none_or(|at| at.elapsed() > MEASURE_EVERY)
             };
             if is_due && let Some(now) = self.measure_and_evict(space, before, drivers).await {

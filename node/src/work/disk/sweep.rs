@@ -51,12 +51,15 @@ impl SpaceShortage {
     /// `lacking`: the bytes for whose lack a store has refused a write.
     fn of(space: Space, lacking: u64) -> Option<Self> {
         let level = |tenths| space.reserve() / 10 * tenths;
-        let demand =
-            Some(space.free.saturating_add(lacking)).filter(|bytes| lacking > 0 && *bytes < space.total);
-        let needed = demand.map_or(0, |bytes| bytes + level(5)).max(level(URGENT_AT));
+        let demand = space.free.saturating_add(lacking);
+        let can_meet_demand = lacking > 0 && demand < space.total;
+        let needed_for_write = if can_meet_demand { demand + level(5) } else { 0 };
+        let needed = needed_for_write.max(level(URGENT_AT));
+        if space.free >= needed.max(level(BEGINS_AT)) {
+            return None;
+        }
         let urgent_bytes = (space.free < needed).then_some(needed);
-        (space.free < needed.max(level(BEGINS_AT)))
-            .then(|| Self { free_bytes: needed.max(level(ENDS_AT)), urgent_bytes })
+        Some(Self { free_bytes: needed.max(level(ENDS_AT)), urgent_bytes })
     }
 }
 
@@ -230,15 +233,20 @@ async fn delete_oldest(
     free_bytes: u64,
 ) -> io::Result<()> {
     spawn_blocking(move || {
-        let aged = paths
-            .filter_map(|path| Some((path.symlink_metadata().ok()?.modified().ok()?.elapsed().ok()?, path)));
-        let mut old: Vec<_> = aged.filter(|(age, _)| *age >= age_min).collect();
+        let with_age = |path: PathBuf| {
+            let modified = path.symlink_metadata().ok()?.modified().ok()?;
+            Some((modified.elapsed().ok()?, path))
+        };
+        let mut old: Vec<_> = paths.filter_map(with_age).filter(|(age, _)| *age >= age_min).collect();
         old.sort();
-        let mut due = old
-            .iter()
-            .rev()
-            .take_while(|(_, path)| Space::at(path).is_ok_and(|space| space.free < free_bytes));
-        due.try_for_each(|(_, path)| scratch::remove_tree(path))
+        for (_, path) in old.iter().rev() {
+            let lacks_space = Space::at(path).is_ok_and(|space| space.free < free_bytes);
+            if !lacks_space {
+                break;
+            }
+            scratch::remove_tree(path)?;
+        }
+        Ok(())
     })
     .await?
 }

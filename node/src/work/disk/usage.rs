@@ -46,10 +46,10 @@ impl DiskKeeper {
         of_node.extend(rest.into_iter().map(|path| ("cluster state and history", path)));
 
         let paths = |all: &[(&str, PathBuf)]| Vec::from_iter(all.iter().map(|(_, path)| path.clone()));
-        let own = paths(&of_node);
-        let own = spawn_blocking(move || sizes_of(&own, MEASURE_MAX));
+        let node_paths = paths(&of_node);
+        let node_sizes = spawn_blocking(move || sizes_of(&node_paths, MEASURE_MAX));
         let work_paths = paths(&of_work);
-        let (sizes, volumes) = tokio::try_join!(
+        let (work_sizes, volumes) = tokio::try_join!(
             self.measure_with_deleted(&work_paths, MEASURE_MAX),
             self.measure_volumes(MEASURE_MAX)
         )?;
@@ -58,12 +58,15 @@ impl DiskKeeper {
         for disk in self.disks() {
             disks.push((device(disk.path.as_ref()), DiskUsage::from(disk)));
         }
-        for ((name, path), size) in of_work.iter().chain(&of_node).zip([sizes, own.await?].concat()) {
+        let sizes = [work_sizes, node_sizes.await?].concat();
+        for ((name, path), size) in of_work.iter().chain(&of_node).zip(sizes) {
             add(&mut disks, device(path), name, size);
         }
         for VolumeSize { name, size, device, other_disk } in volumes {
             let is_new = disks.iter().all(|(known, _)| *known != device);
-            disks.extend(other_disk.filter(|_| is_new).map(|disk| (device, disk.into())));
+            if is_new && let Some(disk) = other_disk {
+                disks.push((device, disk.into()));
+            }
             let name = name.map_or("other files of volumes".to_owned(), |name| format!("volume {name}"));
             add(&mut disks, device, &name, size);
         }

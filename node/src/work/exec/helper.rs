@@ -97,10 +97,10 @@ fn pipes() -> io::Result<StreamEnds> {
         let _ = fcntl(&reader, FcntlArg::F_SETPIPE_SZ(EXEC_BYTES_MAX as i32));
         Ok((reader.into(), writer.into()))
     };
-    let stdin = pipe()?;
-    let stdout = pipe()?;
-    let stderr = pipe()?;
-    Ok((vec![stdin.1, stdout.0, stderr.0], [stdin.0, stdout.1, stderr.1]))
+    let (stdin_reader, stdin_writer) = pipe()?;
+    let (stdout_reader, stdout_writer) = pipe()?;
+    let (stderr_reader, stderr_writer) = pipe()?;
+    Ok((vec![stdin_writer, stdout_reader, stderr_reader], [stdin_reader, stdout_writer, stderr_writer]))
 }
 
 /// A container has a terminal of its own. This one must then be `raw` before the first input arrives.

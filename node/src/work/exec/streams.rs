@@ -127,9 +127,14 @@ impl Input {
         let gap = ExecError::Offset { given: input.offset, expected: self.offset };
         let known = self.offset.checked_sub(input.offset).ok_or(gap)?;
         let mut rest = usize::try_from(known).ok().and_then(|known| input.data.0.get(known..)).unwrap_or(&[]);
-        while let Some(stream) = self.stream.clone().filter(|_| !rest.is_empty()) {
+        while !rest.is_empty()
+            && let Some(stream) = self.stream.clone()
+        {
             match rustix::io::write(&stream, rest) {
-                Ok(count) => (rest, self.offset) = (&rest[count..], self.offset + count as u64),
+                Ok(count) => {
+                    rest = &rest[count..];
+                    self.offset += count as u64;
+                }
                 Err(Errno::AGAIN) => {
                     return Ok((ExecAccepted { offset: self.offset, closed: false }, Some(stream)));
                 }

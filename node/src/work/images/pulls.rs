@@ -46,7 +46,10 @@ impl ListedPull<'_> {
     /// Notes a line of the progress of `capstan __image`.
     pub(crate) fn note(&self, line: &str) {
         self.pulls.lock().entry(self.instance).and_modify(|pull| match line.strip_prefix(RETRY_PREFIX) {
-            Some(reason) => (pull.progress, pull.error) = (String::new(), Some(reason.to_owned())),
+            Some(reason) => {
+                pull.progress = String::new();
+                pull.error = Some(reason.to_owned());
+            }
             None => line.clone_into(&mut pull.progress),
         });
     }

@@ -22,7 +22,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{JobLaunch, Masks, directory::rename_new, program::exit_code};
 use crate::work::cache_store::{CacheStore, CopyCondition};
 
-/// The copy of a cache, in [`TakenCache::own`].
+/// The copy of a cache, in [`TakenCache::directory`].
 const FILES: &str = "files";
 /// The exit code of git after an error.
 const GIT_FATAL: i32 = 128;
@@ -43,7 +43,7 @@ pub(super) struct TakenCache<'a> {
     name: &'a str,
     path: &'a Path,
     /// In the scratch directory.
-    own: PathBuf,
+    directory: PathBuf,
     /// The top directory of the step.
     top: File,
     /// All steps that use this path in a workspace have a shared lock on it.
@@ -96,35 +96,53 @@ pub(super) fn take<'a>(
     top: &Path,
 ) -> Result<Vec<TakenCache<'a>>, NoCache> {
     let Some(caches @ Caches { store, user, paths }) = &launch.caches else { return Ok(Vec::new()) };
-    let take = |name: &'a str, path: &'a str| -> io::Result<_> {
-        let workspace = launch.workspace.as_ref().filter(|_| !path.starts_with('/'));
-        let users = workspace.map(|at| File::create(own_directory(Path::new(at), path))).transpose()?;
-        users.as_ref().map_or(Ok(()), File::lock_shared)?;
-        let own = own_directory(scratch, path);
-        fs::create_dir(&own)?;
-        let condition = match store.take(name, *user, &own.join(FILES))? {
+    let take_one = |name: &'a str, path: &'a str| -> io::Result<_> {
+        let mut users = None;
+        if let Some(workspace) = &launch.workspace
+            && !path.starts_with('/')
+        {
+            let lock_file = File::create(entry_for(Path::new(workspace), path))?;
+            lock_file.lock_shared()?;
+            users = Some(lock_file);
+        }
+        let directory = entry_for(scratch, path);
+        fs::create_dir(&directory)?;
+        let files = directory.join(FILES);
+        let condition = match store.take(name, *user, &files)? {
             Some(condition) => condition,
-            None => fs::create_dir(own.join(FILES)).map(|()| CopyCondition::Sound)?,
+            None => {
+                fs::create_dir(&files)?;
+                CopyCondition::Sound
+            }
         };
-        Ok(TakenCache { caches, name, path: Path::new(path), own, top: File::open(top)?, users, condition })
+        let top = File::open(top)?;
+        Ok(TakenCache { caches, name, path: Path::new(path), directory, top, users, condition })
     };
-    paths.iter().map(|(name, path)| take(name, path).map_err(|error| NoCache(path.clone(), error))).collect()
+    let mut taken = Vec::new();
+    for (name, path) in paths {
+        let cache = take_one(name, path).map_err(|error| NoCache(path.clone(), error))?;
+        taken.push(cache);
+    }
+    Ok(taken)
 }
 
 /// Moves a taken cache to its relative path.
 pub(super) fn place(scratch: &Path, top: &Path, path: &Arc<str>) -> Result<(), NoCache> {
-    let place = || {
-        let top = File::open(top)?;
-        let files = files(scratch, path);
-        let (_parent, target) = target(&top, Path::new(&**path))?;
-        rename_new(&files, &target)?;
-        if files.exists() {
-            open(&top, Path::new(&**path))?;
-            eprintln!("capstan: {path} exists already, and replaces the cache");
-        }
-        Ok(())
-    };
-    place().map_err(|error| NoCache(path.clone(), error))
+    move_into_place(scratch, top, path).map_err(|error| NoCache(path.clone(), error))
+}
+
+fn move_into_place(scratch: &Path, top: &Path, path: &str) -> io::Result<()> {
+    let top = File::open(top)?;
+    let source = files(scratch, path);
+    let (_parent, target) = open_target(&top, Path::new(path))?;
+    rename_new(&source, &target)?;
+    let was_occupied = source.exists();
+    if was_occupied {
+        // Fails unless the path is a real directory.
+        open_directory(&top, Path::new(path))?;
+        eprintln!("capstan: {path} exists already, and replaces the cache");
+    }
+    Ok(())
 }
 
 pub(super) fn relative_paths(launch: &JobLaunch) -> impl Iterator<Item = &Arc<str>> {
@@ -174,20 +192,21 @@ pub(super) fn print_hints(launch: &JobLaunch, top: &Path, end: End) {
 
 /// The directory of the cache with an absolute path.
 pub(super) fn files(scratch: &Path, path: &str) -> PathBuf {
-    own_directory(scratch, path).join(FILES)
+    entry_for(scratch, path).join(FILES)
 }
 
-fn own_directory(scratch: &Path, path: &str) -> PathBuf {
-    scratch.join(format!("cache-{:016x}", xxh3_64(path.as_bytes())))
+/// The entry for the cache at `path`: its directory in a scratch directory, or its lock file in a workspace.
+fn entry_for(parent: &Path, path: &str) -> PathBuf {
+    parent.join(format!("cache-{:016x}", xxh3_64(path.as_bytes())))
 }
 
 impl TakenCache<'_> {
     fn save(&self, condition: CopyCondition) -> io::Result<()> {
         let Caches { store, user, .. } = self.caches;
-        let mut files = self.own.join(FILES);
+        let mut files = self.directory.join(FILES);
         if self.path.is_relative() {
             files.set_file_name("saved");
-            let source = open(&self.top, self.path)?;
+            let source = open_directory(&self.top, self.path)?;
             // Later steps of a workspace still need the files.
             match self.users.as_ref().map(File::try_lock) {
                 Some(Err(TryLockError::WouldBlock)) => return Ok(()),
@@ -201,7 +220,8 @@ impl TakenCache<'_> {
                     )?;
                 }
                 None => {
-                    target(&self.top, self.path).and_then(|(_parent, target)| fs::rename(target, &files))?;
+                    let (_parent, target) = open_target(&self.top, self.path)?;
+                    fs::rename(target, &files)?;
                 }
             }
         }
@@ -215,25 +235,29 @@ impl TakenCache<'_> {
             )));
         }
         store.put(self.name, user.map(|user| user.request), &files, size.as_u64(), condition)?;
-        store.evict(&self.own)
+        store.evict(&self.directory)
     }
 }
 
-/// The place of a cache, while its parent is open.
-fn target(top: &File, path: &Path) -> io::Result<(OwnedFd, PathBuf)> {
-    let (parent, name) = path.parent().zip(path.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
-    let parent = open(top, parent)?;
+/// Opens the parent directory of a cache. Returns it, and a path to the cache that is valid while it stays open.
+fn open_target(top: &File, path: &Path) -> io::Result<(OwnedFd, PathBuf)> {
+    let parent = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
+    let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?;
+    let parent = open_directory(top, parent)?;
     let target = path_of(&parent).join(name);
     Ok((parent, target))
 }
 
 /// Opens or creates a directory below the top. A symlink of a container must not lead out of it.
-fn open(top: &File, path: &Path) -> io::Result<OwnedFd> {
-    path.iter().try_fold(top.try_clone()?.into(), |parent: OwnedFd, name| {
+fn open_directory(top: &File, path: &Path) -> io::Result<OwnedFd> {
+    let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let mut directory = OwnedFd::from(top.try_clone()?);
+    for name in path {
         // If it is still missing, the next call reports that.
-        let _ = mkdirat(&parent, name, Mode::from_raw_mode(0o755));
-        Ok(openat(&parent, name, OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?)
-    })
+        let _ = mkdirat(&directory, name, Mode::from_raw_mode(0o755));
+        directory = openat(&directory, name, flags, Mode::empty())?;
+    }
+    Ok(directory)
 }
 
 fn output_of(command: &mut Command) -> io::Result<String> {

@@ -46,26 +46,16 @@ pub(super) enum DirectoryError {
 /// Writes the files, and returns their directory.
 pub(super) fn prepare_top(launch: &JobLaunch, scratch: &Path) -> Result<PathBuf, DirectoryError> {
     let top = launch.workspace.as_ref().map_or(scratch, Path::new).join(WORK_DIRECTORY);
-    let write_all = |top: &Path| {
-        fs::create_dir(top)?;
-        for (path, text) in &launch.files {
-            let is_script = text.starts_with("#!") || path.ends_with(".sh");
-            let path = top.join(&**path);
-            path.parent().map_or(Ok(()), fs::create_dir_all)?;
-            let mut options = OpenOptions::new();
-            options.write(true).create_new(true).mode(if is_script { 0o755 } else { 0o644 });
-            options.open(path)?.write_all(text.as_bytes())?;
-        }
-        Ok(())
-    };
     // Tells a deleted workspace from a new one.
     let used = launch.workspace.as_ref().map(|workspace| Path::new(workspace).join("used"));
     if !used.as_deref().is_some_and(Path::exists) {
         // Steps of a workspace may start side by side. The first complete directory wins.
         let new = scratch.join("new");
-        let written: io::Result<()> = write_all(&new).and_then(|()| rename_new(&new, &top));
-        let written = written.and_then(|()| used.map_or(Ok(()), |used| fs::write(used, "")));
-        written.map_err(DirectoryError::Write)?;
+        write_files(launch, &new).map_err(DirectoryError::Write)?;
+        rename_new(&new, &top).map_err(DirectoryError::Write)?;
+        if let Some(used) = used {
+            fs::write(used, "").map_err(DirectoryError::Write)?;
+        }
     }
     if top.is_symlink() || !top.join(".").is_dir() {
         return Err(DirectoryError::WorkspaceLost);
@@ -74,6 +64,22 @@ pub(super) fn prepare_top(launch: &JobLaunch, scratch: &Path) -> Result<PathBuf,
         super::volumes::link(&launch.volumes, &top).map_err(DirectoryError::Volume)?;
     }
     Ok(top)
+}
+
+/// Creates a directory with the files of the job.
+fn write_files(launch: &JobLaunch, directory: &Path) -> io::Result<()> {
+    fs::create_dir(directory)?;
+    for (path, text) in &launch.files {
+        let is_script = text.starts_with("#!") || path.ends_with(".sh");
+        let mode = if is_script { 0o755 } else { 0o644 };
+        let path = directory.join(&**path);
+        if let Some(parent) = path.parent() {
+            fs::create_dir_all(parent)?;
+        }
+        let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
+        file.write_all(text.as_bytes())?;
+    }
+    Ok(())
 }
 
 pub(super) fn working_directory(launch: &JobLaunch, top: &Path) -> Result<PathBuf, DirectoryError> {

@@ -39,7 +39,7 @@ pub(super) fn execute(
     (scratch, top): (&Path, &Path),
 ) -> io::Result<ExecutionResult> {
     let keeps_stdout = launch.outputs().is_some_and(StepOutputs::reads_stdout);
-    let umask = launch.umask.filter(|_| launch.container.is_none()).map(Umask::set);
+    let umask = if launch.container.is_none() { launch.umask.map(Umask::set) } else { None };
     let started = Program::start_job(command, launch, masks.clone(), keeps_stdout);
     drop(umask);
     let mut program = match started {

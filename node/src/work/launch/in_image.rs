@@ -36,16 +36,25 @@ pub(super) fn command(
     reports: [(&str, &Path); 3],
 ) -> io::Result<Command> {
     let mut request = request::Launch { dir: scratch.join("container"), ..container.clone() };
-    let words = is_bare_script.then(|| "sh".to_owned()).into_iter().chain(launch.command.iter().cloned());
-    request.container.entrypoint = Some(words.collect()).filter(|_| launch.command != [""]);
+    let has_command = launch.command != [""];
+    let mut words = launch.command.clone();
+    if is_bare_script {
+        words.insert(0, "sh".to_owned());
+    }
+    request.container.entrypoint = has_command.then_some(words);
     // Process 1 gets no signal that it has no handler for, so a shell would ignore a stop.
     request.container.init = true;
     request.step.umask = launch.umask;
     // The program of an image gets the stop signal of that image.
-    request.step.stop_wait = Some(STOP_WAIT).filter(|_| launch.command != [""] && launch.build.is_none());
-    let unset = PASSED_ON.iter().filter(|name| launch.env.iter().all(|(own, _)| own != **name));
+    let runs_own_command = has_command && launch.build.is_none();
+    request.step.stop_wait = runs_own_command.then_some(STOP_WAIT);
     request.env.clone_from(&launch.env);
-    request.env.extend(unset.filter_map(|name| Some(((*name).to_owned(), env::var(name).ok()?))));
+    for name in PASSED_ON {
+        let is_set = launch.env.iter().any(|(given, _)| given == name);
+        if !is_set && let Ok(value) = env::var(name) {
+            request.env.push((name.to_owned(), value));
+        }
+    }
     request.inherit = launch.secrets.variables.keys().map(ToString::to_string).collect();
 
     request.mounts.extend_from_slice(&launch.volumes);

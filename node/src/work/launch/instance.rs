@@ -77,14 +77,15 @@ fn split(launch: &InstanceLaunch) -> io::Result<u8> {
 
 /// The oldest directory with secret files that this process can read.
 fn oldest_links() -> Option<PathBuf> {
-    let all = fs::read_dir(env::current_dir().ok()?)
-        .ok()?
-        .flatten()
-        .filter(|it| it.file_name().to_string_lossy().starts_with(LINKS));
-    let usable = all.filter(|it| {
-        fs::read_dir(it.path()).is_ok_and(|links| links.flatten().any(|link| link.path().exists()))
-    });
-    usable.min_by_key(|it| it.metadata().and_then(|it| it.modified()).ok()).map(|it| it.path())
+    let is_of_secrets = |entry: &fs::DirEntry| entry.file_name().to_string_lossy().starts_with(LINKS);
+    let is_usable = |entry: &fs::DirEntry| {
+        let Ok(links) = fs::read_dir(entry.path()) else { return false };
+        links.flatten().any(|link| link.path().exists())
+    };
+    let modified_at = |entry: &fs::DirEntry| entry.metadata().ok()?.modified().ok();
+    let entries = fs::read_dir(env::current_dir().ok()?).ok()?;
+    let oldest = entries.flatten().filter(is_of_secrets).filter(is_usable).min_by_key(modified_at)?;
+    Some(oldest.path())
 }
 
 fn stand_in(supervisor: Pid, mut status: PipeReader) -> io::Result<u8> {

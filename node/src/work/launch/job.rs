@@ -182,8 +182,10 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, Box<dyn std::error
     });
     let output_file = scratch.join("output");
     let result_file = scratch.join("own-result");
-    let status_file = launch.variable(STATUS).filter(|_| masks.is_empty());
-    let status_file = status_file.map_or_else(|| scratch.join("own-status"), PathBuf::from);
+    let status_file = match launch.variable(STATUS) {
+        Some(path) if masks.is_empty() => PathBuf::from(path),
+        _ => scratch.join("own-status"),
+    };
     let reports = [(OUTPUT, &*output_file), (RESULT, &*result_file), (STATUS, &*status_file)];
     let mut command = if let Some(container) = &launch.container {
         let command = in_image::command(launch, container, (&scratch, &top), is_bare_script, reports);
@@ -191,8 +193,12 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, Box<dyn std::error
     } else {
         // A path is relative to the working directory of the process.
         let path = if program.contains('/') { directory.join(program) } else { program.into() };
-        let mut command = Command::new(if is_bare_script { Path::new("bash") } else { &path });
-        command.args(is_bare_script.then_some(&path)).args(args).current_dir(&directory);
+        let executable = if is_bare_script { Path::new("bash") } else { &path };
+        let mut command = Command::new(executable);
+        if is_bare_script {
+            command.arg(&path);
+        }
+        command.args(args).current_dir(&directory);
         in_image::adapt_to_loan(&mut command, launch, &top);
         command.envs(launch.env.iter().cloned()).envs(reports);
         command
@@ -204,22 +210,23 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, Box<dyn std::error
             .map_err(|error| format!("cannot run {program}: {error}"))?;
     let packed = artifacts::pack(launch, &scratch, &top).map_err(|error| error.to_string());
     caches::print_hints(launch, &top, end);
-    if launch.build.is_some() || launch.lends_workspace() && caches::relative_paths(launch).next().is_some() {
+    let has_lent_caches = launch.lends_workspace() && caches::relative_paths(launch).next().is_some();
+    if launch.build.is_some() || has_lent_caches {
         // The work user could neither measure the layers, nor copy the files of a container.
         enter_launcher_namespace()?;
     }
     caches::save(&caches, cache_use, masks);
     let written = read(&result_file, "the result file")?;
-    let own = result_file::parse(written.as_bytes())?.unwrap_or_default();
+    let reported = result_file::parse(written.as_bytes())?.unwrap_or_default();
     let mut result = JsonText::normalised(&written).ok().and_then(|json| json.fields()).unwrap_or_default();
     let mut data = result.get("jobData").and_then(JsonText::fields).unwrap_or_default();
-    let is_complete = own.state.map_or(end == End::Exited(0), |state| state == TryEnd::Complete);
+    let is_complete = reported.state.map_or(end == End::Exited(0), |state| state == TryEnd::Complete);
     match packed {
         // The failure of the step itself is the more useful error.
         Err(reason) if !is_complete => _ = helper::fail(1, masks.text(&reason)),
         packed => packed?,
     }
-    if let Some(step) = launch.outputs().filter(|_| is_complete) {
+    if is_complete && let Some(step) = launch.outputs() {
         data.extend(outputs::parse(&read(&output_file, "$CAPSTAN_OUTPUT")?)?);
         data = step.job_data(data, &stdout, masks)?;
     } else if launch.step.is_some() {
@@ -230,12 +237,14 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, Box<dyn std::error
     }
     let error = match end {
         End::NotStarted(failure) => Some(start_failure::text(failure, program, &directory.to_string_lossy())),
-        End::Signalled(signal) if own.error.is_none() && !is_complete => {
+        End::Signalled(signal) if reported.error.is_none() && !is_complete => {
             Some(format!("signal: {}", signal_text(signal)))
         }
-        _ => own.error,
+        _ => reported.error,
     };
-    result.extend(error.map(|error| ("error".into(), JsonText::string(&masks.text(&error)))));
+    if let Some(error) = error {
+        result.insert("error".into(), JsonText::string(&masks.text(&error)));
+    }
     write_result(launch, result, &data).map_err(|error| format!("cannot write the result: {error}"))?;
     // Without the launcher, a try that cannot start has the exit code 1.
     Ok(if matches!(end, End::NotStarted(_)) { ExitCode::FAILURE } else { exit_code(end).into() })

@@ -45,24 +45,23 @@ pub fn parse(text: &str) -> Result<JsonMap, OutputsError> {
     while let Some((number, line)) = lines.next() {
         let wrong = |reason: &str| OutputsError::Line(number, reason.to_owned());
         let name = line.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next().unwrap_or_default();
-        let rest = Some(&line[name.len()..])
-            .filter(|_| name.starts_with(|c: char| !c.is_ascii_digit()))
-            .unwrap_or_default();
+        let is_valid_name = name.starts_with(|c: char| !c.is_ascii_digit());
+        let rest = if is_valid_name { &line[name.len()..] } else { "" };
         let value = if let Some(text) = rest.strip_prefix('=') {
             JsonText::string(text)
         } else if let Some(json) = rest.strip_prefix(":=") {
             JsonText::normalised(json)
                 .map_err(|error| wrong(&format!("has no JSON after ':=' (column {})", error.column())))?
         } else if let Some(end) = rest.strip_prefix("<<") {
-            let mut has_ended = false;
-            let inside = lines.by_ref().map(|(_, line)| line).take_while(|line| {
-                has_ended = *line == end;
-                !has_ended
-            });
-            let value = inside.collect::<Vec<_>>().join("\n");
-            has_ended
-                .then(|| JsonText::string(&value))
-                .ok_or_else(|| wrong("begins a value that has no last line"))?
+            let mut inside = Vec::new();
+            loop {
+                let (_, line) = lines.next().ok_or_else(|| wrong("begins a value that has no last line"))?;
+                if line == end {
+                    break;
+                }
+                inside.push(line);
+            }
+            JsonText::string(&inside.join("\n"))
         } else if line.trim().is_empty() {
             continue;
         } else {

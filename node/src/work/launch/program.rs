@@ -263,7 +263,7 @@ pub(crate) fn exit_code(end: End) -> u8 {
 
 fn why_not_started(error: &io::Error, command: &Command) -> StartFailure {
     let program = command.get_program();
-    let own_path = command.get_envs().find_map(|(name, value)| value.filter(|_| name == "PATH"));
+    let own_path = command.get_envs().find(|(name, _)| *name == "PATH").and_then(|(_, value)| value);
     let path = own_path.map(ToOwned::to_owned).or_else(|| env::var_os("PATH")).unwrap_or_default();
     let is_searched = !program.as_encoded_bytes().contains(&b'/');
     let exists = match is_searched {

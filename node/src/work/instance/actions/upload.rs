@@ -5,31 +5,36 @@ use capstan_model::processes::lrp::action::Upload;
 use super::{ActionFailure, ActionResult, Scope, byte_size::byte_size};
 use crate::work::instance::driver::{Driver, Stream, UploadError};
 
+/// Uploads a file of the instance, unless the action is cancelled first.
 pub(super) async fn perform(driver: &dyn Driver, upload: &Upload, scope: Scope) -> ActionResult {
     let scope = scope.sourced(&upload.log_source);
-    let say = |name, text: String| {
-        if !upload.artifact.is_empty() {
-            scope.say(driver, Stream::Stdout, &text, name);
+    let artifact = &upload.artifact;
+    // Only an upload that names its artifact appears in the output.
+    let print = |line_name, text: String| {
+        if !artifact.is_empty() {
+            scope.say(driver, Stream::Stdout, &text, line_name);
         }
     };
-    let artifact = &upload.artifact;
     if scope.is_cancelled() {
         return Err(ActionFailure::cancelled());
     }
-    say("start", format!("Uploading {artifact}...\n"));
-    let sent = tokio::select! {
+    print("start", format!("Uploading {artifact}...\n"));
+    let uploaded = tokio::select! {
         biased;
-        sent = driver.upload(upload, &scope) => sent,
+        uploaded = driver.upload(upload, &scope) => uploaded,
         () = scope.cancelled() => return Err(ActionFailure::cancelled()),
     };
-    let bytes = sent.map_err(|error| {
-        if matches!(error, UploadError::Call(_)) {
-            say("end", format!("Failed to upload {artifact}\n"));
+    match uploaded {
+        Ok(bytes) => {
+            print("end", format!("Uploaded {artifact} ({})\n", byte_size(bytes)));
+            Ok(())
         }
-        failure(error)
-    })?;
-    say("end", format!("Uploaded {artifact} ({})\n", byte_size(bytes)));
-    Ok(())
+        Err(error @ UploadError::Call(_)) => {
+            print("end", format!("Failed to upload {artifact}\n"));
+            Err(failure(error))
+        }
+        Err(error) => Err(failure(error)),
+    }
 }
 
 /// The text of a failed call may contain a URL with secrets, so it must not go to the output.

@@ -46,12 +46,13 @@ impl PrivateLease {
     /// Too few ports are free.
     pub fn new(pool: &HostPorts, needs: PrivateNeeds) -> Result<Self, DriverError> {
         let has_proxy_port = needs.has_tcp_port && needs.has_tls;
-        let lease = pool.lease(&vec![0; usize::from(needs.is_member) + usize::from(has_proxy_port)])?;
-        let first = lease.ports().first().filter(|_| needs.is_member);
-        let last = lease.ports().last().filter(|_| has_proxy_port);
+        let port_count = usize::from(needs.is_member) + usize::from(has_proxy_port);
+        let lease = pool.lease(&vec![0; port_count])?;
+        let for_tunnel = if needs.is_member { lease.ports().first() } else { None };
+        let for_proxy = if has_proxy_port { lease.ports().last() } else { None };
         let ports = PrivatePorts {
-            tunnel: first.map(|port| new_tunnel_port(port.host, needs.has_tls)),
-            proxy: last.map(|port| new_proxy_port(port.host)).transpose().map_err(io::Error::other)?,
+            tunnel: for_tunnel.map(|port| new_tunnel_port(port.host, needs.has_tls)),
+            proxy: for_proxy.map(|port| new_proxy_port(port.host)).transpose().map_err(io::Error::other)?,
             has_filter: needs.has_filter,
         };
         Ok(Self { ports, _lease: lease })

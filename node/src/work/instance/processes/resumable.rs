@@ -130,7 +130,8 @@ impl ResumableInstance {
             crash,
         };
         let has_relay = kept.own_network && !kept.ports.is_empty();
-        (!has_relay || kept.last_number >= FIRST_INSIDE).then_some(kept)
+        let can_continue = !has_relay || kept.last_number >= FIRST_INSIDE;
+        can_continue.then_some(kept)
     }
 
     /// Whether it is an instance that 0.3.0 has started, which may have its data in its own files.

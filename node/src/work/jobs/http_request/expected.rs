@@ -59,7 +59,8 @@ fn range(part: &str) -> Option<RangeInclusive<u16>> {
             (first.trim().parse().ok()?, last.trim().parse().ok()?)
         }
     };
-    (CODES.contains(&first) && CODES.contains(&last) && first <= last).then_some(first..=last)
+    let is_valid = CODES.contains(&first) && CODES.contains(&last) && first <= last;
+    is_valid.then_some(first..=last)
 }
 
 impl TryFrom<String> for ExpectedStatus {

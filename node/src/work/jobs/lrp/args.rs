@@ -79,8 +79,10 @@ fn manifest_arg<T>(args: &JsonMap, read: fn(&str) -> Result<T, ParseError>) -> R
     let text = json_text(args, "lrp").ok_or(ArgError::Missing("lrp"))?;
     // Only a string still has the lines that its author wrote.
     let is_string = args["lrp"].as_str().starts_with('"');
-    read(&text)
-        .map_err(|error| ArgError::content("lrp", ParseError { at: error.at.filter(|_| is_string), ..error }))
+    read(&text).map_err(|error| {
+        let at = if is_string { error.at } else { None };
+        ArgError::content("lrp", ParseError { at, ..error })
+    })
 }
 
 fn update(args: &JsonMap) -> Result<LrpOrder, ArgError> {

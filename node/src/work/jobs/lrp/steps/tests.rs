@@ -196,8 +196,8 @@ async fn instances_without_a_monitor_must_keep_running() {
     // The instance starts and crashes three times.
     let deaths = || ["a", "b", "c"].map(running).into_iter();
     let script = |monitor: Value| {
-        let looks = deaths().chain([list(&[instance(0, "CRASHED", "no")])]);
-        looks.flat_map(|seen| [(DESIRED, 200, wanted(monitor.clone())), (INSTANCES, 200, seen)]).collect()
+        let polls = deaths().chain([list(&[instance(0, "CRASHED", "no")])]);
+        polls.flat_map(|seen| [(DESIRED, 200, wanted(monitor.clone())), (INSTANCES, 200, seen)]).collect()
     };
     let monitor = json!({"run": {"path": "m", "user": "u"}});
     let crashed = || Err("index 0 has crashed 3 times: no".to_owned());
@@ -215,8 +215,8 @@ async fn instances_without_a_monitor_must_keep_running() {
 
     // The same instance runs all the time: for long enough, and then for too short a time.
     let script = || {
-        let looks = std::iter::repeat_n(running("a"), 200);
-        looks.flat_map(|seen| [(DESIRED, 200, wanted(Value::Null)), (INSTANCES, 200, seen)]).collect()
+        let polls = std::iter::repeat_n(running("a"), 200);
+        polls.flat_map(|seen| [(DESIRED, 200, wanted(Value::Null)), (INSTANCES, 200, seen)]).collect()
     };
     let (result, _) = followed(&Node::start(script()).await, &order(Some(200))).await;
     assert_eq!(result, Ok(()));
