@@ -18,7 +18,8 @@ pub(super) async fn propose(cluster: ClusterHandle, wanted: Arc<str>) {
         let needs_name = {
             let view = cluster.view();
             let state = view.state();
-            (state.allows(versions::V4) && state.is_known(node)).then(|| state.needs_name(node, &wanted))
+            let can_be_named = state.allows(versions::V4) && state.is_known(node);
+            can_be_named.then(|| state.needs_name(node, &wanted))
         };
         match needs_name {
             Some(false) => return,

@@ -110,10 +110,9 @@ fn problem(name: &str, known: &BTreeSet<String>) -> Option<String> {
 /// begin like settings.
 fn is_of_a_service(name: &str, value: &str) -> bool {
     let is_number = |port: &str| port.starts_with(|c: char| c.is_ascii_digit());
-    name.ends_with("_SERVICE_HOST")
-        || name.contains("_SERVICE_PORT")
-        || name.split("_PORT_").skip(1).any(is_number)
-        || name.ends_with("_PORT") && value.contains("://")
+    let has_port_number = name.split("_PORT_").skip(1).any(is_number);
+    let is_port_url = name.ends_with("_PORT") && value.contains("://");
+    name.ends_with("_SERVICE_HOST") || name.contains("_SERVICE_PORT") || has_port_number || is_port_url
 }
 
 #[cfg(test)]

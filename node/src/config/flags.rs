@@ -54,8 +54,8 @@ impl ServerArgs {
     /// A warning if the `usual` configuration file exists, although these arguments name none.
     pub fn unread_file(&self, usual: &Path) -> Option<String> {
         let file = usual.display();
-        (self.config.is_none() && usual.exists())
-            .then(|| format!("warning: {file} exists, but is not read; to use it, add --config {file}"))
+        let is_unread = self.config.is_none() && usual.exists();
+        is_unread.then(|| format!("warning: {file} exists, but is not read; to use it, add --config {file}"))
     }
 }
 

@@ -75,16 +75,19 @@ pub(super) fn was_taken(text: &str) -> bool {
 
 /// Gives a module of [`MOVED`] its present path.
 fn relocate(part: &str) -> String {
-    let moved = MOVED.iter().find_map(|(from, to, names)| {
-        let path = part.strip_prefix("capstan_node::")?.strip_prefix(from)?;
-        names.split(' ').find_map(|name| {
+    let Some(module) = part.strip_prefix("capstan_node::") else { return part.to_owned() };
+    for (from, to, names) in MOVED {
+        let Some(path) = module.strip_prefix(from) else { continue };
+        for name in names.split(' ') {
             let (old, new) = name.split_once('>').unwrap_or((name, name));
-            let rest = path.strip_prefix(old)?;
-            (rest.is_empty() || rest.starts_with([':', '=', '[', ' ']))
-                .then(|| format!("capstan_node::{to}{new}{rest}"))
-        })
-    });
-    moved.unwrap_or_else(|| part.to_owned())
+            let Some(rest) = path.strip_prefix(old) else { continue };
+            let is_whole_name = rest.is_empty() || rest.starts_with([':', '=', '[', ' ']);
+            if is_whole_name {
+                return format!("capstan_node::{to}{new}{rest}");
+            }
+        }
+    }
+    part.to_owned()
 }
 
 fn understand_part(part: &str) -> Result<String, LevelError> {

@@ -35,7 +35,7 @@ pub fn hide() -> Vec<OsString> {
             writeln!(io::stderr(), "capstan: warning: cannot hide the secrets in the command line: {error}");
     }
     let given = |(at, arg): (usize, OsString)| {
-        env::var_os(variable(at)).filter(|_| arg == PLACEHOLDER).unwrap_or(arg)
+        if arg == PLACEHOLDER { env::var_os(variable(at)).unwrap_or(arg) } else { arg }
     };
     args.into_iter().enumerate().map(given).collect()
 }
@@ -47,7 +47,8 @@ fn variable(at: usize) -> String {
 fn is_secret(args: &[OsString], at: usize) -> bool {
     let [.., before, arg] = &args[..=at] else { return false };
     let has_value = arg.to_string_lossy().split_once('=').is_some_and(|(flag, _)| FLAGS.contains(&flag));
-    has_value || arg != PLACEHOLDER && FLAGS.iter().any(|flag| before == flag)
+    let is_value = arg != PLACEHOLDER && FLAGS.iter().any(|flag| before == flag);
+    has_value || is_value
 }
 
 #[cfg(test)]

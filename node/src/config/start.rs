@@ -97,7 +97,8 @@ impl RestoreSource {
     /// Whether it is a repository of restic. A file with such a name stays a file.
     pub fn is_repository(&self) -> bool {
         let is_remote = RepositoryAccess::is_remote(&self.from.to_string_lossy()) && !self.from.exists();
-        is_remote || self.from.join("config").is_file() && self.from.join("snapshots").is_dir()
+        let is_local = || self.from.join("config").is_file() && self.from.join("snapshots").is_dir();
+        is_remote || is_local()
     }
 }
 
@@ -172,7 +173,9 @@ impl Start {
         if directory.is_bootstrapping {
             return Ok(Self::Found);
         }
-        if let Some(restoration) = flags.restore.as_ref().filter(|_| !directory.has_state) {
+        if let Some(restoration) = &flags.restore
+            && !directory.has_state
+        {
             // The directory may have an owner already, if an earlier restore was interrupted.
             return restore(id, voters, restoration);
         }
@@ -180,9 +183,11 @@ impl Start {
             // The store refuses another id than the owner's.
             return Ok(Self::Node(id.unwrap_or(owner)));
         }
-        let join = flags.join.as_ref().or(directory.join.as_ref()).filter(|_| !flags.found);
-        let founds = flags.found || directory.wants_to_found && join.is_none();
-        if directory.is_incomplete && (founds || join.is_some() || voters.is_empty()) {
+        let join = if flags.found { None } else { flags.join.as_ref().or(directory.join.as_ref()) };
+        let founds_by_marker = directory.wants_to_found && join.is_none();
+        let founds = flags.found || founds_by_marker;
+        let starts_as_voter = !founds && join.is_none() && !voters.is_empty();
+        if directory.is_incomplete && !starts_as_voter {
             return Err(StartError::NoIdentity);
         }
         match (join, id) {

@@ -71,10 +71,10 @@ impl JobApiAccess {
 
     /// Follows the state for as long as the node runs.
     pub(super) async fn follow(mut self) {
-        let mut looks = interval(POLL_INTERVAL);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut polls = interval(POLL_INTERVAL);
+        polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            looks.tick().await;
+            polls.tick().await;
             if self.needs_token() {
                 self.make_token().await;
             }

@@ -118,8 +118,8 @@ fn full_in(free: &VecDeque<u64>) -> Option<Duration> {
     let before = average(0);
     let after = average(free.len() - half);
     let lost_per_poll = before.saturating_sub(after) / half as u64;
-    let looks = free.back()?.checked_div(lost_per_poll)?;
-    Some(POLL_INTERVAL.saturating_mul(u32::try_from(looks).unwrap_or(u32::MAX)))
+    let polls_left = free.back()?.checked_div(lost_per_poll)?;
+    Some(POLL_INTERVAL.saturating_mul(u32::try_from(polls_left).unwrap_or(u32::MAX)))
 }
 
 #[cfg(test)]
@@ -139,7 +139,7 @@ mod tests {
     #[test]
     fn a_disk_that_fills_steadily_is_full_at_some_time() {
         // A gibibyte every ten minutes, while a database writes and removes another one.
-        let noisy = |look: u64| 100 * GIB - look * GIB / 10 + (look % 3) * GIB / 2;
+        let noisy = |poll: u64| 100 * GIB - poll * GIB / 10 + (poll % 3) * GIB / 2;
         let free: VecDeque<u64> = (0..POLLS_MAX as u64).map(noisy).collect();
         let left = free.back().unwrap() / (GIB / 10) * 60;
         let expected = Duration::from_secs(left);

@@ -60,7 +60,9 @@ impl OpenNode {
     fn founds(&self) -> bool {
         let Self { config, cluster, .. } = self;
         let is_first = config.founders().into_iter().min() == Some(cluster.node_id());
-        matches!(config.start, Start::Found | Start::Restore(_)) || is_first && self.is_new
+        let bootstraps_alone = matches!(config.start, Start::Found | Start::Restore(_));
+        let bootstraps_as_voter = is_first && self.is_new;
+        bootstraps_alone || bootstraps_as_voter
     }
 
     /// Whether the next incarnation of this node takes over the steps, instances and tasks of this one.

@@ -1,7 +1,7 @@
 //! Reports the guardian of this incarnation, and takes over the tries that the cluster then gives to it
 //! ([`capstan_model::requests::placement::adoption`]).
 
-use std::{collections::BTreeSet, mem, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use capstan_model::{
     failpoint,
@@ -45,11 +45,13 @@ impl Adopter {
     pub(super) fn settle(&mut self, tools: &TryTools, now: &Assignment) -> bool {
         let is_required = now.status.adoption == Some(Adoption::Required);
         let is_useful = now.status.adoption == Some(Adoption::Optional) && self.guardian.is_some();
-        if (is_required || is_useful) && !mem::replace(&mut self.has_reported, true) {
+        if (is_required || is_useful) && !self.has_reported {
+            self.has_reported = true;
             actix::spawn(report(Arc::clone(&tools.host.link), self.guardian));
         }
         self.is_successor |= is_required;
-        if now.status.is_admitted && !is_required && !mem::replace(&mut self.is_settled, true) {
+        if now.status.is_admitted && !is_required && !self.is_settled {
+            self.is_settled = true;
             self.adopt(tools, now);
         }
         mutant!("workspaces-removed-before-adoption", return true);

@@ -173,7 +173,9 @@ impl Cell {
         if knows_all_units {
             self.tend_volumes(ctx);
         }
-        if (self.is_announcing || !knows_all_units) && !std::mem::replace(&mut self.has_timer, true) {
+        let must_poll_again = self.is_announcing || !knows_all_units;
+        if must_poll_again && !self.has_timer {
+            self.has_timer = true;
             ctx.run_later(REPOLL_AFTER, |cell, ctx| {
                 cell.has_timer = false;
                 cell.reconcile(ctx);
@@ -223,17 +225,13 @@ impl Cell {
             let reporter = self.reporter.clone();
             let over = CellMessage::VolumeWorkOver(name.clone());
             if volume.is_removing {
-                self.spawn(
-                    async move { volumes::delete(name, volume.revision, &*drivers, &reporter).await },
-                    over,
-                    ctx,
-                );
+                let delete =
+                    async move { volumes::delete(name, volume.revision, &*drivers, &reporter).await };
+                self.spawn(delete, over, ctx);
             } else if let Some(local) = self.cell.transfers.clone() {
-                self.spawn(
-                    async move { transfers::advance(name, volume, &*local, &*drivers, &reporter).await },
-                    over,
-                    ctx,
-                );
+                let advance =
+                    async move { transfers::advance(name, volume, &*local, &*drivers, &reporter).await };
+                self.spawn(advance, over, ctx);
             }
         }
         if self.known.status.is_cell
@@ -323,13 +321,14 @@ impl Cell {
         let tracked =
             self.cell.shutdown.track(RunningUnit { guid: instance.instance_guid, name: unit.name() });
         let kept_crash = self.cell.drivers.kept_crash(instance.instance_guid);
-        let driven = match definition.and_then(|definition| {
-            let has_tls = self.known.status.has_private_network;
+        let has_tls = self.known.status.has_private_network;
+        let created = definition.and_then(|definition| {
             self.cell
                 .drivers
                 .instance(&key, instance, &definition, has_tls)
                 .map_err(|error| error.to_string())
-        }) {
+        });
+        let driven = match created {
             Ok(driven) => driven,
             Err(reason) => {
                 tracing::warn!(reason, "cannot create the instance");
@@ -505,10 +504,14 @@ impl Cell {
     }
 
     fn own_volume(&self, given: &AssignedInstance) -> Option<&VolumeName> {
-        given.bindings.as_ref().filter(|bindings| bindings.has_own_volume)?;
-        let own = self.known.volumes.iter().filter(|(_, volume)| volume.node == self.link.incarnation().node);
-        let (name, volume) = own_volume::in_use(own, &given.key)?;
-        (volume.is_attached || given.desired != DesiredState::Run).then_some(name)
+        if !given.bindings.as_ref()?.has_own_volume {
+            return None;
+        }
+        let local =
+            self.known.volumes.iter().filter(|(_, volume)| volume.node == self.link.incarnation().node);
+        let (name, volume) = own_volume::in_use(local, &given.key)?;
+        let is_usable = volume.is_attached || given.desired != DesiredState::Run;
+        is_usable.then_some(name)
     }
 
     /// With the volume of the index.

@@ -179,13 +179,14 @@ impl Converger {
         }
         // The search for old rows below waits for the disk, and has a timer of its own.
         let took = tools.clock.monotonic().saturating_sub(now);
-        self.rests_until =
-            now + if took < SHORT_POLL { Duration::ZERO } else { (took * REST_FACTOR).min(REST_MAX) };
+        let rest = if took < SHORT_POLL { Duration::ZERO } else { (took * REST_FACTOR).min(REST_MAX) };
+        self.rests_until = now + rest;
         if now >= self.trims_from {
             match trims(view, at) {
                 Ok(trims) if trims.is_empty() => {
                     let is_early = buggify!("buggify: old events are looked for early");
-                    self.trims_from = now + if is_early { EARLY_POLL_INTERVAL } else { POLL_INTERVAL };
+                    let interval = if is_early { EARLY_POLL_INTERVAL } else { POLL_INTERVAL };
+                    self.trims_from = now + interval;
                 }
                 Ok(trims) => commands.extend(trims),
                 Err(error) => {

@@ -73,10 +73,12 @@ impl Resolver {
 /// committed, another call follows.
 async fn resolve(cluster: &ClusterHandle, callbacks: &dyn Callbacks, task: &Arc<Task>) {
     let guid = || task.guid.clone();
-    if commit(cluster, TaskCommand::Resolving { guid: guid() }).await
-        && call_back(callbacks, task).await
-        && !commit(cluster, TaskCommand::Resolved { guid: guid() }).await
-    {
+    let is_announced = commit(cluster, TaskCommand::Resolving { guid: guid() }).await;
+    if !is_announced || !call_back(callbacks, task).await {
+        return;
+    }
+    let is_removed = commit(cluster, TaskCommand::Resolved { guid: guid() }).await;
+    if !is_removed {
         tracing::debug!(task = %task.guid, "the callback was called, but the task is not removed yet");
     }
 }

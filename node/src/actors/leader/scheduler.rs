@@ -125,8 +125,9 @@ impl Scheduler {
                 Attempt::Served => drop(self.failing.remove(&key)),
                 Attempt::NotCommitted => pause = PROPOSE_AGAIN,
                 Attempt::Failed => {
-                    self.failing.entry(key).or_insert((Instant::now(), Instant::now())).1 =
-                        Instant::now() + BUILD_AGAIN;
+                    let (_, next_attempt) =
+                        self.failing.entry(key).or_insert((Instant::now(), Instant::now()));
+                    *next_attempt = Instant::now() + BUILD_AGAIN;
                 }
             }
         }

@@ -170,10 +170,9 @@ pub(super) fn dial(
 ) {
     let own_address = voters.iter().find(|voter| Some(voter.id) == node).map(|me| me.peer.clone());
     let own = [own_address, peer_listen.map(|address| address.to_string())];
+    let may_be_voter = |peer: NodeId| voters.is_empty() || voters.iter().any(|voter| voter.id == peer);
     for (id, address) in given {
-        let is_known = |peer: &NodeId| {
-            peer.to_string() == *id && (voters.is_empty() || voters.iter().any(|voter| voter.id == *peer))
-        };
+        let is_known = |peer: &NodeId| peer.to_string() == *id && may_be_voter(*peer);
         let Some(peer) = id.parse().ok().map(NodeId).filter(is_known) else {
             problems.push(format!("peer.dial: \"{id}\" is not the id of a voter"));
             continue;

@@ -59,7 +59,8 @@ pub(super) fn check(mut settings: Settings, flags: &StartFlags) -> Result<Config
     restoration(start.as_ref(), &mut problems);
     let me = start.as_ref().and_then(|start| voters.iter().find(|voter| Some(voter.id) == start.node()));
     // Only configured voters need a secret. The cluster recognises all other nodes by their keys.
-    let is_voter = me.is_some() || start.is_none() && !voters.is_empty();
+    let may_be_voter = start.is_none() && !voters.is_empty();
+    let is_voter = me.is_some() || may_be_voter;
     let [http_listen, peer_listen] = listeners(&settings, me, is_voter, &mut problems);
     let is_open = |address: &SocketAddr| !address.ip().is_loopback() && !flags.insecure;
     if let Some(address) = peer_listen.filter(is_open)
@@ -80,8 +81,11 @@ pub(super) fn check(mut settings: Settings, flags: &StartFlags) -> Result<Config
         Some(address) if is_worker => Ok(Some(address.clone())),
         _ => own_host(&settings.peer, start.as_ref(), me, peer_listen, directory.host.as_deref()),
     };
-    let own_host = own_host.map_err(|problem| problems.push(problem.to_string())).ok().flatten();
-    let unlisted = own_host.clone().filter(|_| me.is_none());
+    let own_host = own_host.unwrap_or_else(|problem| {
+        problems.push(problem.to_string());
+        None
+    });
+    let unlisted = if me.is_none() { own_host.clone() } else { None };
     let http_names = http_names(&settings.http.names, &voters, unlisted, &mut problems);
     let receptor = receptor(&settings.receptor, &mut problems);
     let node = start.as_ref().and_then(Start::node);
@@ -345,7 +349,7 @@ fn level(log: &mut LogSettings, problems: &mut Vec<String>, doubts: &mut Vec<Str
 /// Whether a string is an id and visible characters, separated by a dot.
 fn is_token(token: &Secret) -> bool {
     let token = token.clone().reveal();
-    token.split_once('.').is_some_and(|(id, secret)| {
-        id.parse::<TokenId>().is_ok() && !secret.is_empty() && secret.bytes().all(|b| b.is_ascii_graphic())
-    })
+    let Some((id, secret)) = token.split_once('.') else { return false };
+    let is_visible = !secret.is_empty() && secret.bytes().all(|byte| byte.is_ascii_graphic());
+    id.parse::<TokenId>().is_ok() && is_visible
 }

@@ -91,33 +91,43 @@ impl BlobStore {
         view.state().blobs.get(blob).is_some_and(|row| is_majority(&row.holders, &self.voters()))
     }
 
-    /// Returns the servers with a copy as soon as they are a majority; `None` if one needs another turn.
-    async fn replicate(&self, blob: BlobId, seen: u64) -> Result<Option<BTreeSet<NodeId>>, BlobError> {
+    /// Has the other voters copy a blob, once they have applied the log up to `index`.
+    ///
+    /// Returns the servers with a copy as soon as they are a majority; `None` if a copy needs another call.
+    async fn replicate(&self, blob: BlobId, index: u64) -> Result<Option<BTreeSet<NodeId>>, BlobError> {
         let me = self.cluster.node_id();
         let voters = self.voters();
         let stays = |node: &NodeId| {
             let view = self.cluster.view();
             !view.state().is_leaving(*node) && !view.state().is_gone(*node)
         };
-        let mut holders: BTreeSet<NodeId> = [me].into_iter().filter(stays).collect();
+        let mut holders = BTreeSet::new();
+        if stays(&me) {
+            holders.insert(me);
+        }
         let mut copies = FuturesUnordered::new();
         for voter in voters.iter().copied().filter(|voter| *voter != me && stays(voter)) {
             copies.push(async move {
-                (voter, self.call(voter, &COPY_BLOB, (blob, seen), COPY_TURN + READ_MAX).await)
+                let reply = self.call(voter, &COPY_BLOB, (blob, index), COPY_TURN + READ_MAX).await;
+                (voter, reply)
             });
         }
-        let mut able = voters.clone();
+        let mut possible_holders = voters.clone();
         let mut failure = BlobError::unavailable("the voters are changing");
         while !is_majority(&holders, &voters) {
-            match copies.next().await {
-                None => return Err(failure),
-                Some((voter, Ok(true))) => _ = holders.insert(voter),
-                Some((_, Ok(false))) => return Ok(None),
-                Some((voter, Err(_))) if mutant!("failed-copy-counted") => _ = holders.insert(voter),
-                Some((_, Err(error @ BlobError::Unavailable(_)))) => failure = error,
-                Some((voter, Err(error))) => {
-                    able.remove(&voter);
-                    if !is_majority(&able, &voters) {
+            let Some((voter, reply)) = copies.next().await else { return Err(failure) };
+            match reply {
+                Ok(is_complete) => {
+                    if !is_complete {
+                        return Ok(None);
+                    }
+                    holders.insert(voter);
+                }
+                Err(_) if mutant!("failed-copy-counted") => _ = holders.insert(voter),
+                Err(error @ BlobError::Unavailable(_)) => failure = error,
+                Err(error) => {
+                    possible_holders.remove(&voter);
+                    if !is_majority(&possible_holders, &voters) {
                         return Err(error);
                     }
                 }

@@ -149,17 +149,21 @@ pub(super) async fn run(shared: Arc<GatewayState>) {
 impl GatewayState {
     fn batch(&self, gone: Vec<Incarnation>, waiting: &[PendingHeartbeat]) -> Batch {
         let view = self.parts.cluster.view();
-        let mut joins = 0..JOINS_MAX;
+        let mut joins_left = JOINS_MAX;
         let relayed = |PendingHeartbeat { hello, heartbeat, .. }: &PendingHeartbeat| {
             let record = view.state().record(hello.incarnation.node);
             let is_new = record.is_none_or(|record| record.incarnation != hello.incarnation);
+            let mut joining = None;
+            if is_new && joins_left > 0 {
+                joins_left -= 1;
+                joining = Some(Box::new((hello.facts.clone(), hello.newest)));
+            }
             RelayedHeartbeat {
                 incarnation: hello.incarnation,
                 disk: hello.disk,
                 has_alarm: heartbeat.has_alarm,
                 has_other_binary: *hello.release != *RELEASE,
-                joining: (is_new && joins.next().is_some())
-                    .then(|| Box::new((hello.facts.clone(), hello.newest))),
+                joining,
             }
         };
         Batch { gone, heartbeats: waiting.iter().map(relayed).collect() }

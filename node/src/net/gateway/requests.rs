@@ -111,8 +111,9 @@ impl Requests {
             return Err(WireError::invalid(format!("more than {REQUESTS_MAX} requests at once")));
         }
         let due = self.rate.take(bytes * weight);
-        let response = (self.running_bytes + bytes <= REQUEST_BYTES_MAX).then_some(response);
-        let bytes = if response.is_some() { bytes } else { 0 };
+        let fits = self.running_bytes + bytes <= REQUEST_BYTES_MAX;
+        let response = fits.then_some(response);
+        let bytes = if fits { bytes } else { 0 };
         self.running_bytes += bytes;
         let served = async move {
             if due > Instant::now() {

@@ -159,9 +159,10 @@ impl RosterTable {
             let heard =
                 LastHeartbeat { incarnation, at: now, gateway, is_gone: false, has_alarm, has_other_binary };
             self.heard.insert(incarnation.node, heard);
-            let is_new =
-                || state.record(incarnation.node).is_none_or(|known| known.incarnation != incarnation);
-            if let Some((facts, newest)) = joining.filter(|_| is_new()).map(|joining| *joining) {
+            if let Some(joining) = joining
+                && state.record(incarnation.node).is_none_or(|known| known.incarnation != incarnation)
+            {
+                let (facts, newest) = *joining;
                 let joined = NodeJoined {
                     incarnation,
                     disk,

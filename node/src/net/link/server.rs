@@ -107,9 +107,11 @@ impl Link for ServerLink {
         if state.index() == known.index {
             return known;
         }
-        let is_same = state.lrps.is_unchanged(&newest.lrps) && state.tasks.is_unchanged(&newest.tasks);
-        let now = if is_same && state.labels.is_unchanged(&newest.labels) && state.version() == newest.version
-        {
+        let is_cell_unchanged = state.lrps.is_unchanged(&newest.lrps)
+            && state.tasks.is_unchanged(&newest.tasks)
+            && state.labels.is_unchanged(&newest.labels)
+            && state.version() == newest.version;
+        let now = if is_cell_unchanged {
             known.refreshed_without_cell(state, me)
         } else {
             newest.lrps = state.lrps.clone();

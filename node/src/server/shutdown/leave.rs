@@ -31,7 +31,10 @@ pub async fn as_server(cluster: &ClusterHandle, restarts: bool) {
     let send = |report| link::propose(cluster, report, me, 0).map_ok(|(reported, _)| reported);
     let has_work = || {
         let view = cluster.view();
-        has_jobs(view.state(), me, restarts) || !restarts && has_movable_units(view.state(), me)
+        if has_jobs(view.state(), me, restarts) {
+            return true;
+        }
+        !restarts && has_movable_units(view.state(), me)
     };
     let may_keep_steps = || cluster.view().state().adoption(me).is_some();
     hand_over(restarts, may_keep_steps, send, while_busy(cluster.watch(), has_work), unacknowledged(cluster))
@@ -43,10 +46,15 @@ pub async fn as_server(cluster: &ClusterHandle, restarts: bool) {
 /// can move. `unacknowledged` is ready when its lease has ended.
 pub async fn as_worker(link: &dyn Link, restarts: bool, unacknowledged: impl Future<Output = ()>) {
     let has_work = || {
-        let given = link.assignment();
-        let has_units = !given.tasks.is_empty()
-            || given.instances.values().any(|it| !it.is_pinned() && it.key.guid.as_str() != PROXY);
-        given.tries.values().any(|it| !restarts || it.job.grace.is_zero()) || !restarts && has_units
+        let assignment = link.assignment();
+        if restarts {
+            return assignment.tries.values().any(|assigned| assigned.job.grace.is_zero());
+        }
+        let has_movable_instances = assignment
+            .instances
+            .values()
+            .any(|instance| !instance.is_pinned() && instance.key.guid.as_str() != PROXY);
+        !assignment.tries.is_empty() || !assignment.tasks.is_empty() || has_movable_instances
     };
     let send = |report| link.report(report);
     let may_keep_steps = || link.assignment().status.adoption.is_some();
@@ -112,10 +120,14 @@ async fn while_busy(mut changes: watch::Receiver<u64>, has_work: impl Fn() -> bo
 
 /// Whether this incarnation has tasks, or instances that another cell could run.
 fn has_movable_units(state: &State, me: Incarnation) -> bool {
-    let is_other_cell = || state.lrps.cells().any(|(_, cell)| cell.incarnation != me && cell.is_available());
-    state.tasks.on_cell(me).next().is_some()
-        || state.lrps.on_cell(me).any(|record| !outlasts_drain(state, record.key, record.actual))
-            && is_other_cell()
+    let has_tasks = state.tasks.on_cell(me).next().is_some();
+    if has_tasks {
+        return true;
+    }
+    let has_movable_instances =
+        state.lrps.on_cell(me).any(|record| !outlasts_drain(state, record.key, record.actual));
+    let has_other_cell = || state.lrps.cells().any(|(_, cell)| cell.incarnation != me && cell.is_available());
+    has_movable_instances && has_other_cell()
 }
 
 /// Whether this incarnation owns requests, or runs placed tries that have to end with it.

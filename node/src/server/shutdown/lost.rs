@@ -15,9 +15,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Waits until the state of this server has its incarnation as lost. A worker learns that from its connection.
 pub async fn declared(cluster: ClusterHandle) {
     let me = cluster.incarnation();
-    let mut looks = tokio::time::interval(POLL_INTERVAL);
+    let mut polls = tokio::time::interval(POLL_INTERVAL);
     loop {
-        looks.tick().await;
+        polls.tick().await;
         if IncarnationStatus::of(cluster.view().state(), me).is_lost {
             return;
         }

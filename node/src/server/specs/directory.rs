@@ -159,7 +159,8 @@ fn collect(directory: &Path, within: &Path, found: &mut SpecFiles) -> Result<(),
         let path = entry.path();
         let name = entry.file_name();
         let file_type = entry.file_type().map_err(|source| failed(&path, source))?;
-        if volume.is_some() && (file_type.is_symlink() || name.as_encoded_bytes().starts_with(b"..")) {
+        let is_volume_internal = file_type.is_symlink() || name.as_encoded_bytes().starts_with(b"..");
+        if volume.is_some() && is_volume_internal {
             continue;
         }
         let named = within.join(&name);

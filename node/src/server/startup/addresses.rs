@@ -59,7 +59,7 @@ fn resolve_with(
         listen_on_ipv6(config);
     }
     let listen = config.peer_listen.ip();
-    let cell = config.cell_address.clone().filter(|_| config.settings.cell.enabled);
+    let cell = if config.settings.cell.enabled { config.cell_address.clone() } else { None };
     if let Some(host) = config.host.clone() {
         if host.parse() == Ok(OWN_NAME) && !listen.is_loopback() {
             let origin = origin(config, &host);

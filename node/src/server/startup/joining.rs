@@ -138,8 +138,14 @@ pub(crate) async fn until_admitted<T>(ask: impl AsyncFn() -> Result<T, JoinError
             Err(error) => error,
         };
         match &error {
-            JoinError::NotNow { .. } => (refused, unanswered) = (0, 0),
-            JoinError::Refused { .. } => (refused, unanswered) = (refused + 1, 0),
+            JoinError::NotNow { .. } => {
+                refused = 0;
+                unanswered = 0;
+            }
+            JoinError::Refused { .. } => {
+                refused += 1;
+                unanswered = 0;
+            }
             JoinError::NoAnswer { .. } => unanswered += 1,
         }
         if refused == REFUSED_MAX || unanswered == UNANSWERED_MAX {

@@ -28,7 +28,8 @@ pub(crate) async fn isolate(config: &Config, executor: &HostExecutor) -> Result<
     let is_restoring = matches!(config.start, Start::Restore(_));
     let is_wanted = config.data.join(ISOLATION_WANTED).exists();
     let is_new = !is_restoring && (is_wanted || !directory::has_owner(&config.data).map_err(in_data)?);
-    if is_required || is_new && settings.isolate.is_none() {
+    let isolates_by_default = is_new && settings.isolate.is_none();
+    if is_required || isolates_by_default {
         let user = user.cloned().unwrap_or_else(default_user);
         match executor.isolate(user.clone(), settings.directory.clone()).await? {
             Ok(work) => {
@@ -55,5 +56,7 @@ pub(crate) async fn isolate(config: &Config, executor: &HostExecutor) -> Result<
 /// Whether jobs, tasks or instances can read the keys of this node.
 pub(super) fn is_admin(config: &Config, executor: &HostExecutor) -> bool {
     let cell = &config.settings.cell;
-    executor.work_directory().is_none() || cell.enabled && cell.allow_root && geteuid().is_root()
+    let is_isolated = executor.work_directory().is_some();
+    let may_run_as_root = || cell.enabled && cell.allow_root && geteuid().is_root();
+    !is_isolated || may_run_as_root()
 }

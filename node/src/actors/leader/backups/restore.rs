@@ -204,11 +204,13 @@ impl Restorer<'_> {
     /// A lost volume that is younger than the backup begins empty. Otherwise its stack would get no more backups.
     fn lost_without_backup(&self, state: &State, wanted: &[WantedVolume]) -> Vec<WantedVolume> {
         let subject = &self.attempt.job.subject;
-        let present = subjects::all(state).remove(subject).filter(|_| subject.stack().is_some());
-        let present = present.unwrap_or_default();
-        let unknown =
-            subjects::lost(state, &present).filter(|name| wanted.iter().all(|it| it.name != **name));
-        unknown
+        let present = match subjects::all(state).remove(subject) {
+            Some(volumes) if subject.stack().is_some() => volumes,
+            _ => Vec::new(),
+        };
+        let is_wanted = |name: &VolumeName| wanted.iter().any(|volume| volume.name == *name);
+        subjects::lost(state, &present)
+            .filter(|name| !is_wanted(name))
             .map(|name| WantedVolume { name: name.clone(), part: None, policy: BackupPolicy::default() })
             .collect()
     }
@@ -217,14 +219,14 @@ impl Restorer<'_> {
     async fn place(&mut self, wanted: &[WantedVolume]) -> Result<Vec<RestoredVolume>, JobError> {
         let state = self.attempt.state();
         let job = self.attempt.job.number;
+        let volume_of = |name: &VolumeName| state.volumes.get(name.as_str());
         let own_transfer = |name: &VolumeName| {
-            state.volumes.get(name.as_str())?.transfer.filter(|it| it.restore_job() == Some(job))
+            volume_of(name)?.transfer.filter(|transfer| transfer.restore_job() == Some(job))
         };
         let is_present = |name: &VolumeName| {
-            state.volumes.get(name.as_str()).is_some_and(|it| it.was_used && !state.is_gone(it.node))
+            volume_of(name).is_some_and(|volume| volume.was_used && !state.is_gone(volume.node))
         };
-        let is_lost =
-            |name: &VolumeName| state.volumes.get(name.as_str()).is_some_and(|it| state.is_gone(it.node));
+        let is_lost = |name: &VolumeName| volume_of(name).is_some_and(|volume| state.is_gone(volume.node));
         let is_filled = |volume: &&WantedVolume| match &volume.part {
             Some(_) => !self.order.only_lost || !is_present(&volume.name),
             None => is_lost(&volume.name),
@@ -277,8 +279,14 @@ impl Restorer<'_> {
                 ));
             }
         }
-        let mounted = self.stack.iter().filter(|_| !self.is_copy()).flat_map(StackBackup::volumes);
-        for name in mounted.filter(|name| wanted.iter().all(|volume| volume.name.as_str() != *name)) {
+        let Some(stack) = &self.stack else { return Ok(()) };
+        if self.is_copy() {
+            return Ok(());
+        }
+        for name in stack.volumes() {
+            if wanted.iter().any(|volume| volume.name.as_str() == name) {
+                continue;
+            }
             if state.volumes.get(name).is_none_or(|volume| state.is_gone(volume.node)) {
                 let message = format!(
                     "the stack shares the volume {name}, which is lost or removed, and has backups of its own"

@@ -161,11 +161,12 @@ impl Backup<'_> {
 
         let mut parts = Vec::new();
         for group in groups {
-            let is_idle = methods.get(&group[0].0).is_some_and(Result::is_err);
-            let earlier = schedule::reusable_group(state, subject, self.volumes(), &group);
-            match earlier.filter(|_| attempt.job.by.is_none() && !is_idle) {
-                Some(earlier) => parts.extend(earlier),
-                None => parts.extend(capture::take(attempt, &group, is_idle).await?),
+            let (first_volume, _) = &group[0];
+            let is_idle = methods.get(first_volume).is_some_and(Result::is_err);
+            let may_reuse = attempt.job.by.is_none() && !is_idle;
+            match schedule::reusable_group(state, subject, self.volumes(), &group) {
+                Some(earlier) if may_reuse => parts.extend(earlier),
+                _ => parts.extend(capture::take(attempt, &group, is_idle).await?),
             }
         }
         Ok(parts)

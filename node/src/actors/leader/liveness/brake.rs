@@ -33,8 +33,9 @@ impl MassLossBrake {
 
     /// The brake after a poll that found `unreachable` of `all` running workers.
     pub(super) fn next(self, unreachable: usize, all: usize, now: Duration, timing: WorkerTiming) -> Self {
-        let is_outage =
-            (all >= HALF_OF_MIN && unreachable * 2 > all) || (all >= ALL_OF_MIN && unreachable == all);
+        let are_most_unreachable = all >= HALF_OF_MIN && unreachable * 2 > all;
+        let are_all_unreachable = all >= ALL_OF_MIN && unreachable == all;
+        let is_outage = are_most_unreachable || are_all_unreachable;
         match self {
             Self::Off if is_outage => {
                 sometimes!("the leader stops judging workers");

@@ -147,12 +147,19 @@ impl Issuer for RealIssuer {
 pub fn check(origin: &str, host: &str, pem: &[u8], now: Timestamp) -> Result<CertifiedPem, CertificateError> {
     let pair = PemPair::read((origin, pem), (origin, pem))?;
     pair.prepare(&ServerSessionMemoryCache::new(1))?;
-    let name = host.strip_prefix("_.").map_or_else(|| host.to_owned(), |domain| format!("any-host.{domain}"));
-    let name =
-        ServerName::try_from(name).ok().filter(|_| host == host.trim_end_matches('.').to_ascii_lowercase());
-    let name = name.ok_or_else(|| {
-        CertificateError::Unusable(format!("{origin} must end with a host name in lower case"))
-    })?;
+    let name = match host.strip_prefix("_.") {
+        Some(domain) => format!("any-host.{domain}"),
+        None => host.to_owned(),
+    };
+    let is_normalised = host == host.trim_end_matches('.').to_ascii_lowercase();
+    let name = match ServerName::try_from(name) {
+        Ok(name) if is_normalised => name,
+        _ => {
+            return Err(CertificateError::Unusable(format!(
+                "{origin} must end with a host name in lower case"
+            )));
+        }
+    };
     if ParsedCertificate::try_from(&pair.chain[0]).and_then(|leaf| verify_server_name(&leaf, &name)).is_err()
     {
         let host = host.replacen("_.", "*.", 1);

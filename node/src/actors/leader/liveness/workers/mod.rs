@@ -140,7 +140,8 @@ impl WorkerJudge {
         let counted = heard.filter(|heard| heard.at >= self.judging_since);
         let silence = now.saturating_sub(counted.map_or(self.judging_since, |heard| heard.at));
         let may_judge = !self.brake.is_on();
-        if table.has_given_up(incarnation) || (may_judge && silence > self.timing.lost_after) {
+        let has_timed_out = may_judge && silence > self.timing.lost_after;
+        if table.has_given_up(incarnation) || has_timed_out {
             return Some(LivenessChange::Lose(incarnation));
         }
         if state.lrps.cell_of(incarnation)?.silent {
