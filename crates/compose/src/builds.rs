@@ -67,7 +67,9 @@ pub async fn build(
             sources.insert(tag.clone(), recipe.sources()?);
         }
         recipe.flags.extend(args.build_arg.iter().map(|arg| format!("--build-arg={arg}")));
-        recipe.flags.extend(args.no_cache.then(|| "--no-cache".to_owned()));
+        if args.no_cache {
+            recipe.flags.push("--no-cache".to_owned());
+        }
         recipe.pull |= args.pull;
     }
     let mut uploads = Uploads::default();
@@ -86,11 +88,15 @@ pub async fn build(
     if record::update(client, &project.name, None, remember).await?.is_none() && !sources.is_empty() {
         observer.warn("before cluster version 6, only up --no-build deploys an image with --build-arg");
     }
-    let found = project
-        .services
-        .iter()
-        .filter_map(|it| Some((it.name.clone(), built.get(&it.build.as_ref()?.tag)?.rootfs())));
-    control::keep_for_up(&project, found.collect(), client).await
+    let mut rootfs_by_service = BTreeMap::new();
+    for service in &project.services {
+        if let Some(build) = &service.build
+            && let Some(image) = built.get(&build.tag)
+        {
+            rootfs_by_service.insert(service.name.clone(), image.rootfs());
+        }
+    }
+    control::keep_for_up(&project, rootfs_by_service, client).await
 }
 
 impl Service {
@@ -98,7 +104,9 @@ impl Service {
     pub(crate) fn may_run(&self, rootfs: &str) -> bool {
         let name = without_digest(rootfs);
         let is_built = self.build.as_ref().is_some_and(|build| name == Some(build.name.rootfs()));
-        rootfs.contains('@') && (is_built || name == without_digest(&self.manifest.lrp.rootfs))
+        let is_pulled = name == without_digest(&self.manifest.lrp.rootfs);
+        let has_digest = rootfs.contains('@');
+        has_digest && (is_built || is_pulled)
     }
 }
 
@@ -121,13 +129,15 @@ impl BuildOptions {
             |image: &Image| stored.iter().any(|it| it.image == image.to_string() && it.missing.is_empty());
         for service in services.iter_mut() {
             let Some(build) = service.build.clone() else { continue };
-            if let Some(kept) =
-                survey.record.builds.get(&build.name.repository).filter(|_| !self.build && !self.no_build)
+            if !self.build
+                && !self.no_build
+                && let Some(kept) = survey.record.builds.get(&build.name.repository)
             {
-                if kept.sources == build.recipe.sources()?
-                    && Image::from_rootfs(&kept.rootfs).is_some_and(|it| {
-                        it.is_ok_and(|it| it.repository == build.name.repository && is_whole(&it))
-                    })
+                let has_same_sources = kept.sources == build.recipe.sources()?;
+                if has_same_sources
+                    && let Some(Ok(image)) = Image::from_rootfs(&kept.rootfs)
+                    && image.repository == build.name.repository
+                    && is_whole(&image)
                 {
                     service.manifest.lrp.rootfs.clone_from(&kept.rootfs);
                     continue;
@@ -138,7 +148,8 @@ impl BuildOptions {
                     ));
                 }
             }
-            if self.build || !(build.is_optional || self.no_build) {
+            let builds_by_default = !build.is_optional && !self.no_build;
+            if self.build || builds_by_default {
                 builds.push(build);
                 continue;
             }
@@ -146,11 +157,12 @@ impl BuildOptions {
             let is_pulled = match &last {
                 Some(last) if !pull => !last.is_stored(),
                 // The planner reports other errors, unless a cell has the image.
-                _ => !read_unless_built(client, service).await.is_ok_and(|found| found.is_none()),
+                _ => !matches!(read_unless_built(client, service).await, Ok(None)),
             };
-
+            if is_pulled {
+                continue;
+            }
             match last.filter(is_whole) {
-                _ if is_pulled => {}
                 Some(last) => {
                     findings.add(
                         build.at.note("keeps the image of an earlier build; up --build builds it again"),
@@ -168,20 +180,12 @@ impl BuildOptions {
         }
         findings.report(observer)?;
         let built = uploads.build(&builds, self.builder, client, observer).await?;
-        for Service { build, manifest, packed, .. } in services.iter_mut().map(|service| &mut **service) {
-            if let Some(image) = build.as_ref().and_then(|build| built.get(&build.tag)) {
-                manifest.lrp.rootfs = image.rootfs();
-                add_defaults(manifest, &uploads.0[image])?;
+        for service in services.iter_mut() {
+            if let Some(image) = service.build.as_ref().and_then(|build| built.get(&build.tag)) {
+                service.manifest.lrp.rootfs = image.rootfs();
+                add_defaults(&mut service.manifest, &uploads.0[image])?;
             }
-            for (path, entries) in packed.iter() {
-                let name = stored_name(&format!("{}{path}", manifest.lrp.process_guid));
-                let files = pack(entries).map_err(|error| {
-                    let text = format!("cannot pack the files for {path}: {error}");
-                    Error::refused(text, "check that you can read them, and that $TMPDIR has room")
-                })?;
-                manifest.extras.paths.entry(path.clone()).or_default().image =
-                    uploads.add(&name, files.into()).to_string();
-            }
+            uploads.add_local_paths(service)?;
         }
         Ok(uploads)
     }
@@ -218,6 +222,20 @@ impl Uploads {
         let image = packed.named(name);
         self.0.insert(image.clone(), packed);
         image
+    }
+
+    /// Packs the large local paths of a service, and names their images in its manifest.
+    fn add_local_paths(&mut self, service: &mut Service) -> Result<(), Error> {
+        for (path, entries) in &service.packed {
+            let name = stored_name(&format!("{}{path}", service.guid()));
+            let files = pack(entries).map_err(|error| {
+                let text = format!("cannot pack the files for {path}: {error}");
+                Error::refused(text, "check that you can read them, and that $TMPDIR has room")
+            })?;
+            let image = self.add(&name, files.into());
+            service.manifest.extras.paths.entry(path.clone()).or_default().image = image.to_string();
+        }
+        Ok(())
     }
 
     /// Returns the references by tag.

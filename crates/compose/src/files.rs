@@ -103,8 +103,10 @@ pub fn convert_compose_files(files: &BTreeMap<PathBuf, Vec<u8>>) -> (Option<Stri
     let findings = Findings::default();
     let loader = Loader::new(files, &findings, Variables::new(), Path::new("/project"));
     let project = converted(loader, &Selection::default(), false);
-    ((!findings.has_errors()).then(|| as_yaml(&project)), findings.into_lines())
+    let manifests = if findings.has_errors() { None } else { Some(as_yaml(&project)) };
+    (manifests, findings.into_lines())
 }
+
 /// Doubles each `$`, so that the result is a compose file again.
 fn merged_json(node: &Node) -> Value {
     match &node.value {

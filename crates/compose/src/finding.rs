@@ -2,7 +2,7 @@
 
 use std::{
     cell::{Cell, RefCell},
-    collections::{BTreeMap, btree_map::OccupiedEntry},
+    collections::BTreeMap,
     fmt,
     sync::Arc,
 };
@@ -37,6 +37,7 @@ pub(crate) type KeyResult<T = ()> = Result<T, Finding>;
 /// of their lines. A key has at most one error, because further ones would only follow from the first.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
+    /// Keyed by `(is_error, location, text of a note)`.
     all: RefCell<BTreeMap<(bool, KeyLocation, String), Finding>>,
     /// Counts repeated errors too.
     pub(crate) errors: Cell<usize>,
@@ -89,11 +90,12 @@ impl Findings {
     /// Reports all findings, but returns the last error.
     pub(crate) fn report(self, observer: &mut dyn Observer) -> Result<(), Error> {
         let mut all = self.all.into_inner();
-        let last_error = all.last_entry().filter(|last| last.key().0).map(OccupiedEntry::remove);
+        let ends_with_error = all.last_key_value().is_some_and(|((is_error, ..), _)| *is_error);
+        let last_error = if ends_with_error { all.pop_last() } else { None };
         for finding in all.into_values() {
             observer.event(Event::Finding(finding));
         }
-        last_error.map_or(Ok(()), |error| Err(Error::Files(error)))
+        last_error.map_or(Ok(()), |(_, error)| Err(Error::Files(error)))
     }
 }
 

@@ -67,10 +67,18 @@ impl Converter<'_> {
         let recipe = Recipe { context, ..Recipe::default() };
         let mut build =
             Build { at, tag, name, is_optional, platforms: Vec::new(), recipe, faults: Vec::new() };
-        let fields = keys.entries().unwrap_or_default().iter();
-        let read = fields.filter(|field| !field.is_null() && !field.name.starts_with("x-"));
-        let read = read.filter_map(|field| self.build_key(keys, field, &mut build).err());
-        for fault in Vec::from_iter(read.chain(keys.entries().err())) {
+        let mut faults = Vec::new();
+        match keys.entries() {
+            Ok(fields) => {
+                for field in fields.iter().filter(|field| !field.is_null() && !field.name.starts_with("x-")) {
+                    if let Err(fault) = self.build_key(keys, field, &mut build) {
+                        faults.push(fault);
+                    }
+                }
+            }
+            Err(fault) => faults.push(fault),
+        }
+        for fault in faults {
             if is_optional { build.faults.push(fault) } else { self.add(fault) }
         }
         if let Some(platform) = node.get("platform").filter(|it| it.text() != Ok("")) {
@@ -87,7 +95,6 @@ impl Converter<'_> {
     fn build_key(&self, keys: &Node, field: &Node, build: &mut Build) -> KeyResult {
         let Recipe { context, inline, flags, env, pull } = &mut build.recipe;
         let mut add = |flag: &str, value: &str| flags.push(format!("--{flag}={value}"));
-        let variable = |node: &Node, name: &str| self.loader.variables_at(&node.at).get(name).cloned();
         match field.name.as_str() {
             "context" => _ = field.text()?,
             // As from a variable that is not set.
@@ -122,69 +129,80 @@ impl Converter<'_> {
             }
             key @ ("args" | "labels" | "ssh" | "additional_contexts" | "ulimits") => {
                 for entry in field.entries()? {
-                    let (flag, value) = match (key, entry.is_null()) {
-                        _ if entry.name.is_empty() => return Err(entry.must_be("NAME=VALUE")),
-                        ("args", true) => ("build-arg", variable(entry, &entry.name)),
-                        ("args", false) => ("build-arg", Some(entry.string()?)),
-                        ("labels", true) => ("label", None),
-                        ("labels", false) => ("label", Some(entry.string()?)),
-                        ("ssh", true) => (key, None),
-                        ("ssh", false) => (key, Some(self.context(entry.text()?))),
-                        ("ulimits", _) => {
-                            ("ulimit", Some(self.ulimit(entry).map(|it| format!("{}:{}", it.soft, it.hard))?))
-                        }
-                        _ if entry.text()?.starts_with("service:") => {
-                            return Err(entry
-                                .at
-                                .error("cannot be a service", "use one Dockerfile with several targets"));
-                        }
-                        _ => ("build-context", Some(self.context(entry.text()?))),
-                    };
-                    add(
-                        flag,
-                        &value.map_or_else(|| entry.name.clone(), |value| format!("{}={value}", entry.name)),
-                    );
+                    match self.entry_flag(key, entry)? {
+                        (flag, Some(value)) => add(flag, &format!("{}={value}", entry.name)),
+                        (flag, None) => add(flag, &entry.name),
+                    }
                 }
             }
             "secrets" => {
                 for item in field.items()? {
-                    let mut options = item.entries().unwrap_or_default().iter();
-                    if let Some(other) = options.find(|it| !matches!(&*it.name, "source" | "target")) {
-                        return Err(other
-                            .at
-                            .error("builders do not take this", "set it in RUN --mount=type=secret"));
-                    }
-                    let key = item.get("source").unwrap_or(item).text()?;
-                    let id = item.get("target").map_or(Ok(key), Node::text)?;
-                    let declared = self.declared("secrets", key, item)?;
-                    let source = match ["file", "environment"].map(|key| declared.get(key)) {
-                        [Some(file), None] => format!("src={}", self.loader.path(file.text()?).display()),
-                        [None, Some(name)] => {
-                            let own = format!("CAPSTAN_BUILD_SECRET_{}", env.len());
-                            match variable(name, name.text()?) {
-                                Some(value) => env.push((own.clone(), value)),
-                                None => build.faults.push(
-                                    name.at.error("is not set", "set it in the environment or in .env"),
-                                ),
-                            }
-                            format!("env={own}")
-                        }
-                        _ => {
-                            return Err(item.at.error(
-                                "a build cannot read this secret",
-                                "give it either file or environment",
-                            ));
-                        }
-                    };
-                    if id.contains(',') || source.contains(',') {
-                        return Err(item.at.error("builders take no comma in its name or path", "rename it"));
-                    }
-                    add("secret", &format!("id={id},{source}"));
+                    add("secret", &self.build_secret(item, env, &mut build.faults)?);
                 }
             }
             "privileged" | "provenance" | "sbom" if field.flag() == Ok(false) => {}
             _ => return Err(unsupported(field)),
         }
         Ok(())
+    }
+
+    /// The builder's flag for an entry of the mapping `key`, and the value that follows the entry's name.
+    fn entry_flag(&self, key: &str, entry: &Node) -> KeyResult<(&'static str, Option<String>)> {
+        if entry.name.is_empty() {
+            return Err(entry.must_be("NAME=VALUE"));
+        }
+        Ok(match key {
+            "args" if entry.is_null() => {
+                ("build-arg", self.loader.variables_at(&entry.at).get(&entry.name).cloned())
+            }
+            "args" => ("build-arg", Some(entry.string()?)),
+            "labels" if entry.is_null() => ("label", None),
+            "labels" => ("label", Some(entry.string()?)),
+            "ssh" if entry.is_null() => ("ssh", None),
+            "ssh" => ("ssh", Some(self.context(entry.text()?))),
+            "ulimits" => {
+                let limit = self.ulimit(entry)?;
+                ("ulimit", Some(format!("{}:{}", limit.soft, limit.hard)))
+            }
+            _ if entry.text()?.starts_with("service:") => {
+                return Err(entry.at.error("cannot be a service", "use one Dockerfile with several targets"));
+            }
+            _ => ("build-context", Some(self.context(entry.text()?))),
+        })
+    }
+
+    /// The value of `--secret` for an item of `secrets`. A secret from a variable reaches the builder through `env`.
+    fn build_secret(
+        &self,
+        item: &Node,
+        env: &mut Vec<(String, String)>,
+        faults: &mut Vec<Finding>,
+    ) -> KeyResult<String> {
+        let mut options = item.entries().unwrap_or_default().iter();
+        if let Some(other) = options.find(|option| !matches!(&*option.name, "source" | "target")) {
+            return Err(other.at.error("builders do not take this", "set it in RUN --mount=type=secret"));
+        }
+        let key = item.get("source").unwrap_or(item).text()?;
+        let id = item.get("target").map_or(Ok(key), Node::text)?;
+        let declared = self.declared("secrets", key, item)?;
+        let source = match (declared.get("file"), declared.get("environment")) {
+            (Some(file), None) => format!("src={}", self.loader.path(file.text()?).display()),
+            (None, Some(name)) => {
+                let variable = format!("CAPSTAN_BUILD_SECRET_{}", env.len());
+                match self.loader.variables_at(&name.at).get(name.text()?) {
+                    Some(value) => env.push((variable.clone(), value.clone())),
+                    None => faults.push(name.at.error("is not set", "set it in the environment or in .env")),
+                }
+                format!("env={variable}")
+            }
+            _ => {
+                let next = "give it either file or environment";
+                return Err(item.at.error("a build cannot read this secret", next));
+            }
+        };
+        if id.contains(',') || source.contains(',') {
+            return Err(item.at.error("builders take no comma in its name or path", "rename it"));
+        }
+        Ok(format!("id={id},{source}"))
     }
 }

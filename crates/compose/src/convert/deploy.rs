@@ -36,35 +36,49 @@ impl Converter<'_> {
             "endpoint_mode" => field.string().map(|mode| manifest.extras.endpoint_mode = mode),
             "restart_policy" => self.restart_policy(field, manifest),
             "update_config" => self.update_config(field, manifest.own.update.get_or_insert_default()),
-            "placement" => self.fields(field, |key, rules| match key {
-                "constraints" => rules
-                    .items()?
-                    .iter()
-                    .try_for_each(|rule| add_constraint(&mut manifest.lrp.selector, rule)),
-                "max_replicas_per_node" => rules.number().map(|count| manifest.lrp.per_cell = Some(count)),
-                "preferences" => Err(no_effect(rules)),
-                _ => Err(unsupported(rules)),
-            }),
+            "placement" => self.placement(field, manifest),
             "labels" | "rollback_config" => Err(no_effect(field)),
-            "resources" => self.fields(field, |kind, amounts| match kind {
-                "limits" | "reservations" => self.fields(amounts, |resource, amount| match resource {
-                    "memory" | "cpus" | "pids" if kind == "limits" => self.limit(amount, manifest),
-                    "memory" | "cpus" | "pids" => Err(no_effect(amount)),
-                    "devices" => Err(amount.at.error(
-                        "nodes have no device drivers",
-                        "list the paths in the service's key devices",
-                    )),
-                    _ => Err(unsupported(amount)),
-                }),
-                _ => Err(unsupported(amounts)),
-            }),
+            "resources" => self.resources(field, manifest),
             _ => Err(unsupported(field)),
         })?;
         if node.get("mode").is_some_and(|mode| matches!(mode.text(), Ok("global"))) {
             manifest.lrp.everywhere = Some(std::mem::take(&mut manifest.lrp.selector));
-            manifest.own.instances = manifest.own.instances.filter(|_| node.get("replicas").is_some());
+            if node.get("replicas").is_none() {
+                manifest.own.instances = None;
+            }
         }
         Ok(())
+    }
+
+    fn placement(&self, node: &Node, manifest: &mut Extended<LrpManifest>) -> KeyResult {
+        self.fields(node, |key, field| {
+            match key {
+                "constraints" => {
+                    for rule in field.items()? {
+                        add_constraint(&mut manifest.lrp.selector, rule)?;
+                    }
+                }
+                "max_replicas_per_node" => manifest.lrp.per_cell = Some(field.number()?),
+                "preferences" => return Err(no_effect(field)),
+                _ => return Err(unsupported(field)),
+            }
+            Ok(())
+        })
+    }
+
+    fn resources(&self, node: &Node, manifest: &mut Extended<LrpManifest>) -> KeyResult {
+        self.fields(node, |kind, amounts| match kind {
+            "limits" | "reservations" => self.fields(amounts, |resource, amount| match resource {
+                "memory" | "cpus" | "pids" if kind == "limits" => self.limit(amount, manifest),
+                "memory" | "cpus" | "pids" => Err(no_effect(amount)),
+                "devices" => {
+                    let next = "list the paths in the service's key devices";
+                    Err(amount.at.error("nodes have no device drivers", next))
+                }
+                _ => Err(unsupported(amount)),
+            }),
+            _ => Err(unsupported(amounts)),
+        })
     }
 
     /// A limit of memory, CPU time or processes.
@@ -142,9 +156,9 @@ impl Converter<'_> {
             manifest.own.update.get_or_insert_default().within = Some(format!("{secs}s"));
         }
         let has_fixed_port = !manifest.lrp.publish.is_empty();
-        let has_data = has_volumes
-            || manifest.lrp.volumes.iter().any(|mount| !mount.read_only)
-            || manifest.extras.image_volumes.iter().any(|all| !all.is_empty());
+        let has_writable_mount = manifest.lrp.volumes.iter().any(|mount| !mount.read_only);
+        let has_image_volumes = manifest.extras.image_volumes.as_ref().is_some_and(|paths| !paths.is_empty());
+        let has_data = has_volumes || has_writable_mount || has_image_volumes;
         match (own("overlap"), starts_first) {
             (Some(field), _) if field.flag()? => {
                 if self.is_classic {

@@ -83,7 +83,8 @@ impl Converter<'_> {
                 let value = match &*field.name {
                     "allow" => json!(field.strings()?),
                     "host" => continue,
-                    key if key.starts_with("x-") || field.is_null() && ENTRY_KEYS.contains(&key) => continue,
+                    key if key.starts_with("x-") => continue,
+                    key if field.is_null() && ENTRY_KEYS.contains(&key) => continue,
                     "port" => json!(read_port(field)?),
                     "redirect" if field.flag().is_ok() => return Err(field.must_be("a host name")),
                     "redirect" | "protocol" => json!(field.text()?),
@@ -114,7 +115,10 @@ impl Converter<'_> {
         let mut ports: BTreeSet<u16> = fixed.map(|it| it.port).chain(lrp.ports.iter().copied()).collect();
         for item in self.items_of(node, "expose") {
             let text = item.text()?;
-            for port in text.trim_end_matches("/tcp").split('-').filter(|_| !text.ends_with("/udp")) {
+            if text.ends_with("/udp") {
+                continue;
+            }
+            for port in text.trim_end_matches("/tcp").split('-') {
                 ports.insert(port.parse().map_err(|_| item.must_be("a port"))?);
             }
         }

@@ -167,23 +167,32 @@ impl<'a> Converter<'a> {
             "name" | "services" => Ok(()),
             "volumes" | "networks" | "secrets" | "configs" => field.entries().map(drop),
             "version" => Err(field.at.note("is obsolete, and has no effect")),
-            "x-capstan" => check_one_pin(field).and_then(|()| {
-                self.fields(field, |key, field| {
-                    match key {
-                        "node" | "cell" => project.home = Some((field.string()?, field.at.clone())),
-                        "folders" if field.strings()?.iter().all(|path| path.starts_with('/')) => {
-                            directories.extend(field.strings()?);
-                        }
-                        "folders" => return Err(field.must_be("a list of absolute paths")),
-                        _ => return Err(unsupported(field)),
-                    }
-                    Ok(())
-                })
-            }),
+            "x-capstan" => self.stack_extension(field, project, &mut directories),
             _ => Err(unsupported(field)),
         });
         self.loader.findings.keep(read);
         directories
+    }
+
+    /// Reads the `x-capstan` at the top level.
+    fn stack_extension(
+        &self,
+        extension: &Node,
+        project: &mut Project,
+        directories: &mut Vec<String>,
+    ) -> KeyResult {
+        check_one_pin(extension)?;
+        self.fields(extension, |key, field| {
+            match key {
+                "node" | "cell" => project.home = Some((field.string()?, field.at.clone())),
+                "folders" if field.strings()?.iter().all(|path| path.starts_with('/')) => {
+                    directories.extend(field.strings()?);
+                }
+                "folders" => return Err(field.must_be("a list of absolute paths")),
+                _ => return Err(unsupported(field)),
+            }
+            Ok(())
+        })
     }
 
     fn services(&self, nodes: &[&'a Node], project: &mut Project) -> Vec<Service> {
@@ -288,9 +297,12 @@ impl<'a> Converter<'a> {
 
     /// Reads the keys of a mapping that have a value. The specification reserves `x-*` for other tools.
     fn fields<'n>(&self, node: &'n Node, mut read: impl FnMut(&'n str, &'n Node) -> KeyResult) -> KeyResult {
-        let counts =
-            |field: &&Node| !field.is_null() && (!field.name.starts_with("x-") || field.name == "x-capstan");
-        self.each(node.entries()?.iter().filter(counts), |field| read(&field.name, field));
+        for field in node.entries()? {
+            let is_for_other_tool = field.name.starts_with("x-") && field.name != "x-capstan";
+            if !field.is_null() && !is_for_other_tool {
+                self.loader.findings.keep(read(&field.name, field));
+            }
+        }
         Ok(())
     }
 
@@ -363,7 +375,9 @@ impl Service {
     }
 
     fn add_name(&mut self, name: &str) {
-        if let Some(network) = self.manifest.lrp.network.as_mut().filter(|_| !self.is_task) {
+        if !self.is_task
+            && let Some(network) = &mut self.manifest.lrp.network
+        {
             service::push_new(&mut network.names, name.to_lowercase());
         }
     }
@@ -380,47 +394,71 @@ impl Service {
             let next = if self.manifest.lrp.everywhere.is_some() { "remove mode" } else { "remove replicas" };
             return Err(at.error("a service that runs to completion runs once", next));
         }
-        if let Some(volume) = self.volumes().next().filter(|_| !self.manifest.lrp.selector.is_empty()) {
+        self.check_volume_placement()?;
+        self.check_ports(earlier)?;
+        self.check_manifest()
+    }
+
+    /// A service with a volume has one instance, on the cell of that volume.
+    fn check_volume_placement(&self) -> KeyResult {
+        let Some(volume) = self.volumes().next() else { return Ok(()) };
+        if !self.manifest.lrp.selector.is_empty() {
             let text = format!("mounts the volume {volume}, so it runs on the volume's node");
-            return Err(at.error(text, "replace placement.constraints by x-capstan.node"));
+            return Err(self.at.error(text, "replace placement.constraints by x-capstan.node"));
         }
-        if let Some(volume) = self.volumes().next().filter(|_| self.has_replicas() || self.pin == Pin::Any) {
+        if self.has_replicas() || self.pin == Pin::Any {
             let text = format!("mounts the volume {volume}, so it has one instance, on the volume's node");
             let next = if self.has_replicas() { "run one replica" } else { "remove x-capstan.node" };
-            return Err(at.error(text, format!("{next}, or remove the volume")));
+            return Err(self.at.error(text, format!("{next}, or remove the volume")));
         }
-        let ports = |service: &Self| -> Vec<Publish> {
-            // Services with other pins may run on other cells.
-            let has_selector =
-                [self, service].iter().any(|service| !service.manifest.lrp.selector.is_empty());
-            let is_near = service.pin == self.pin && self.pin != Pin::Any && !has_selector;
-            if is_near { fixed_ports(&service.manifest.lrp).collect() } else { Vec::new() }
+        Ok(())
+    }
+
+    /// Fails if an earlier service on the same cell has one of its fixed ports.
+    fn check_ports(&self, earlier: &[Self]) -> KeyResult {
+        let has_one_cell = |service: &Self| {
+            !service.has_replicas() && service.pin != Pin::Any && service.manifest.lrp.selector.is_empty()
         };
-        let own = if self.has_replicas() { Vec::new() } else { ports(self) };
-        for other in earlier.iter().filter(|other| !other.has_replicas()) {
-            if let Some(port) = ports(other).iter().find(|port| own.iter().any(|own| own.collides_with(port)))
-            {
-                let text = format!("{} has the host port {} too", other.name, port.host_side());
-                return Err(at.error(text, "change the port, or choose another node with x-capstan.node"));
+        if !has_one_cell(self) {
+            return Ok(());
+        }
+        let own_ports = Vec::from_iter(fixed_ports(&self.manifest.lrp));
+        // Services with other pins may run on other cells.
+        for other in earlier.iter().filter(|other| has_one_cell(other) && other.pin == self.pin) {
+            for port in fixed_ports(&other.manifest.lrp) {
+                if own_ports.iter().any(|own| own.collides_with(&port)) {
+                    let text = format!("{} has the host port {} too", other.name, port.host_side());
+                    let next = "change the port, or choose another node with x-capstan.node";
+                    return Err(self.at.error(text, next));
+                }
             }
         }
+        Ok(())
+    }
+
+    fn check_manifest(&self) -> KeyResult {
+        let at = &self.at;
         if serde_json::to_vec(&self.manifest).map_or(0, |json| json.len()) > MANIFEST_BYTES_MAX {
             let text = "its variables and files do not fit into the 256 KiB of a manifest";
             return Err(at.error(text, "put large files into the image"));
         }
         let mut task = self.task();
         let mut manifest = self.manifest.clone();
-        lrp::cell::assume_known(if self.is_task { &mut task.cell } else { &mut manifest.lrp.cell });
+        let cell = if self.is_task { &mut task.cell } else { &mut manifest.lrp.cell };
+        lrp::cell::assume_known(cell);
         // A build has no digest yet.
         if let Some(build) = &self.build {
             task.rootfs = build.tag.rootfs();
             manifest.lrp.rootfs = build.tag.rootfs();
         }
-        let faults = match self.is_task {
-            // The missing image has been reported.
-            _ if self.manifest.lrp.rootfs.is_empty() => None,
-            true => task::validate::extended_task(&task, &task.extras).err(),
-            false => lrp::validate::extended_manifest(&manifest, &manifest.extras).err(),
+        // The missing image has been reported.
+        if self.manifest.lrp.rootfs.is_empty() {
+            return Ok(());
+        }
+        let faults = if self.is_task {
+            task::validate::extended_task(&task, &task.extras).err()
+        } else {
+            lrp::validate::extended_manifest(&manifest, &manifest.extras).err()
         };
         faults.map_or(Ok(()), |faults| {
             Err(at.error(format!("in its manifest, {faults}"), "correct the service"))

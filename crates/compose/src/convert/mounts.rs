@@ -3,7 +3,7 @@
 mod local;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
 };
 
@@ -64,8 +64,10 @@ impl<'a> Converter<'a> {
             items.insert(item.target.clone(), item);
             Ok(())
         });
-        let targets: Vec<String> =
-            items.keys().filter(|_| !self.is_classic).take(2 * MOUNTS_MAX).cloned().collect();
+        if self.is_classic {
+            return items.into_values().collect();
+        }
+        let targets: Vec<String> = items.keys().take(2 * MOUNTS_MAX).cloned().collect();
         for item in items.values_mut() {
             let below = format!("{}/", item.target);
             item.hidden = targets.iter().filter(|target| target.starts_with(&below)).cloned().collect();
@@ -167,14 +169,16 @@ impl<'a> Converter<'a> {
 
     /// The volumes for the local paths of all services.
     pub(super) fn writable_dirs(&self, items: &[Vec<MountItem<'_>>]) -> LocalVolumes {
-        let local = items.iter().flatten().filter_map(|item| match &item.source {
-            MountSource::Local(path, _) => {
-                Some((path.clone(), !item.read_only && !self.loader.is_file(path)))
+        let mut writable = BTreeSet::new();
+        let mut mounted = BTreeSet::new();
+        for item in items.iter().flatten() {
+            let MountSource::Local(path, _) = &item.source else { continue };
+            if !item.read_only && !self.loader.is_file(path) {
+                writable.insert(path.clone());
             }
-            _ => None,
-        });
-        let writable = local.clone().filter_map(|(path, is_writable)| is_writable.then_some(path)).collect();
-        self.local_volumes(&writable, &local.map(|(path, _)| path).collect())
+            mounted.insert(path.clone());
+        }
+        self.local_volumes(&writable, &mounted)
     }
 
     pub(super) fn mount(
@@ -197,9 +201,11 @@ impl<'a> Converter<'a> {
         let lrp = &mut service.manifest.base.lrp;
         let name = match source {
             MountSource::Tmpfs(options) => {
-                let options =
-                    [&options[..], &["ro".to_owned()][..usize::from(*read_only)]].concat().join(",");
-                add_tmpfs(lrp, format!("{target}:{options}").trim_end_matches(':'));
+                let mut options = options.clone();
+                if *read_only {
+                    options.push("ro".to_owned());
+                }
+                add_tmpfs(lrp, format!("{target}:{}", options.join(",")).trim_end_matches(':'));
                 return Ok(());
             }
             MountSource::Host(path, _) if path.ends_with("docker.sock") && !self.is_listed(path) => {
@@ -234,7 +240,8 @@ impl<'a> Converter<'a> {
     /// `app-data` of the stack `my` has the same name as `data` of `my-app`.
     pub(super) fn check_volume_names(&self, project: &Project) {
         for (name, claimants) in &self.loader.existing.claims {
-            if let Some((volume, other)) = project.volumes.get(name).zip(claimants.first())
+            if let Some(volume) = project.volumes.get(name)
+                && let Some(other) = claimants.first()
                 && !matches!(volume.kind, VolumeKind::Named | VolumeKind::External)
                 && !claimants.contains(&project.name)
             {

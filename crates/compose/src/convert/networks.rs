@@ -88,8 +88,12 @@ impl Converter<'_> {
             }
             (Some(name), is_external) => {
                 // Docker calls the network of the stack `shop` `shop_default`.
-                let project = name.strip_suffix("_default").filter(|_| is_external && !self.is_classic);
-                [name.clone()].into_iter().chain(project.map(str::to_owned)).collect()
+                match name.strip_suffix("_default") {
+                    Some(project) if is_external && !self.is_classic => {
+                        vec![name.clone(), project.to_owned()]
+                    }
+                    _ => vec![name],
+                }
             }
             _ if is_alone || key == DEFAULT_NETWORK => vec![self.name.to_owned()],
             _ => vec![format!("{}_{}", self.name, key.replace('.', "-"))],
@@ -121,15 +125,19 @@ impl Converter<'_> {
 
     /// An error if another value of the stack has the address, because connections to it would fail.
     fn fixed_address(&self, field: &Node, address: &str) -> Finding {
-        let has_it = |text: &str| {
-            text.split(address).skip(1).any(|rest| !rest.starts_with(|c: char| c.is_ascii_digit()))
-        };
-        if !address.is_empty() && self.root.sum(&|node| usize::from(node.text().is_ok_and(has_it))) > 1 {
+        let mentions = |node: &Node| usize::from(node.text().is_ok_and(|text| has_address(text, address)));
+        if !address.is_empty() && self.root.sum(&mentions) > 1 {
             let text = format!("the cluster chooses all addresses, but the stack relies on {address}");
             return field.at.error(text, "call the service by its name");
         }
         field.at.note("has no effect; the cluster chooses the address, so call the service by its name")
     }
+}
+
+/// Whether a string has this address, and not only a longer one that begins with it.
+fn has_address(text: &str, address: &str) -> bool {
+    let mut after_matches = text.split(address).skip(1);
+    after_matches.any(|rest| !rest.starts_with(|c: char| c.is_ascii_digit()))
 }
 
 impl Service {
@@ -145,8 +153,11 @@ impl Service {
         } else if self.networks().all(|joined| joined.name != network) {
             self.manifest.extras.networks.push(new);
         }
+        if self.is_task {
+            return;
+        }
         let mut all = self.manifest.base.lrp.network.iter_mut().chain(&mut self.manifest.extras.networks);
-        if let Some(joined) = all.find(|joined| joined.name == network && !self.is_task) {
+        if let Some(joined) = all.find(|joined| joined.name == network) {
             for name in names {
                 push_new(&mut joined.names, name.to_lowercase());
             }

@@ -74,7 +74,11 @@ impl<'a> Converter<'a> {
                 .and_then(|file| self.loader.disk.entry(&self.loader.path(file.text().ok()?)).ok());
             let is_script =
                 !self.is_classic && matches!(local, Some(Entry::File { mode }) if mode & 0o100 != 0);
-            let mode = item.get("mode").map_or(Ok(if is_script { 0o555 } else { 0o444 }), values::mode)?;
+            let mode = match item.get("mode") {
+                Some(mode) => values::mode(mode)?,
+                None if is_script => 0o555,
+                None => 0o444,
+            };
             let files = &mut service.manifest.lrp.files;
             files.retain(|file| file.path != path);
             files.push(mounts::file(&path, self.content(declared)?, Some(mode)));

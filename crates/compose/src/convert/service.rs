@@ -275,7 +275,8 @@ impl Converter<'_> {
                 return Err(entry.at.error("must be NAME=VALUE or NAME", "quote the item if it has a colon"));
             }
             let inherited = self.loader.variables_at(&entry.at).get(&entry.name).cloned();
-            match if entry.is_null() { inherited } else { Some(entry.string()?) } {
+            let value = if entry.is_null() { inherited } else { Some(entry.string()?) };
+            match value {
                 Some(value) => variables.insert(entry.name.clone(), value),
                 None => variables.remove(&entry.name),
             };

@@ -45,7 +45,9 @@ impl Converter<'_> {
             let ports;
             (ports, protocol) = text.split_once('/').unwrap_or((text, protocol));
             let mut parts = ports.rsplitn(3, ':');
-            [target, published, address] = [(); 3].map(|()| parts.next().unwrap_or_default());
+            target = parts.next().unwrap_or_default();
+            published = parts.next().unwrap_or_default();
+            address = parts.next().unwrap_or_default();
         } else {
             self.fields(node, |key, field| {
                 match key {
@@ -131,14 +133,20 @@ fn range(text: &str) -> Option<RangeInclusive<u16>> {
 /// A size such as `512m` or `1.5gb`, rounded up.
 pub(super) fn mebibytes(node: &Node) -> KeyResult<u32> {
     let text = node.text()?.to_lowercase();
-    let (number, unit) =
-        text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
-    let unit = unit.trim_start().trim_end_matches('b').trim_end_matches('i');
-    let power = ["", "k", "m", "g", "t"].into_iter().zip(0..).find(|(known, _)| *known == unit);
-    let size = number.parse::<f64>().ok().zip(power);
-    let size = size.map(|(number, (_, power))| (number * 1024_f64.powi(power) / MIB).ceil());
-    let size = size.filter(|size| *size <= f64::from(i32::MAX));
-    size.map(|size| size as u32).ok_or_else(|| node.must_be("a size such as 512m"))
+    let wrong = || node.must_be("a size such as 512m");
+    let number_end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
+    let (number, unit) = text.split_at(number_end);
+    let number: f64 = number.parse().map_err(|_| wrong())?;
+    let power = match unit.trim_start().trim_end_matches('b').trim_end_matches('i') {
+        "" => 0,
+        "k" => 1,
+        "m" => 2,
+        "g" => 3,
+        "t" => 4,
+        _ => return Err(wrong()),
+    };
+    let size = (number * 1024_f64.powi(power) / MIB).ceil();
+    if size <= f64::from(i32::MAX) { Ok(size as u32) } else { Err(wrong()) }
 }
 
 /// Compose files and manifests both write durations as Go does.
@@ -151,7 +159,10 @@ pub(super) fn duration(node: &Node) -> KeyResult<String> {
 /// Permissions: octal after `0` or `0o`, and otherwise a decimal number, as YAML reads them.
 pub(super) fn mode(node: &Node) -> KeyResult<u32> {
     let text = node.text()?;
-    let octal = text.strip_prefix("0o").or_else(|| text.starts_with('0').then_some(text));
-    let mode = octal.map_or_else(|| text.parse(), |octal| u32::from_str_radix(octal, 8));
+    let mode = match text.strip_prefix("0o") {
+        Some(octal) => u32::from_str_radix(octal, 8),
+        None if text.starts_with('0') => u32::from_str_radix(text, 8),
+        None => text.parse(),
+    };
     mode.ok().filter(|mode| *mode <= 0o7777).ok_or_else(|| node.must_be("permissions such as 0440"))
 }

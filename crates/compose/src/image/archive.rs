@@ -71,7 +71,9 @@ impl<R: Read + Seek> ImageArchive<R> {
             }
         }
         for (target, path) in links {
-            files.extend(files.get(&target).copied().map(|place| (path, place)));
+            if let Some(&place) = files.get(&target) {
+                files.insert(path, place);
+            }
         }
         Ok(Self { input: tar.into_inner(), files })
     }

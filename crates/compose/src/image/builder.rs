@@ -83,17 +83,25 @@ impl Builder {
             // Some drivers of buildx would leave the tag at an earlier image. The legacy builder has no such flag.
             command.arg("--load");
         }
-        let rewritten = recipe.with_cache_keys().filter(|_| !is_docker).or_else(|| recipe.inline.clone());
+        let rewritten = match recipe.with_cache_keys() {
+            Some(keyed) if !is_docker => Some(keyed),
+            _ => recipe.inline.clone(),
+        };
         if let Some(text) = &rewritten {
             fs::write(&inline, text)?;
-            for (original, kind) in recipe.path().iter().cycle().zip(["dockerignore", "containerignore"]) {
-                if let Ok(patterns) = fs::read(original.with_added_extension(kind)) {
-                    fs::write(inline.with_added_extension(kind), patterns)?;
+            if let Some(original) = recipe.path() {
+                for kind in ["dockerignore", "containerignore"] {
+                    if let Ok(patterns) = fs::read(original.with_added_extension(kind)) {
+                        fs::write(inline.with_added_extension(kind), patterns)?;
+                    }
                 }
             }
             command.arg("--file").arg(inline);
         }
-        command.args(recipe.pull.then_some(if is_docker { "--pull" } else { "--pull-always" }));
+        if recipe.pull {
+            let flag = if is_docker { "--pull" } else { "--pull-always" };
+            command.arg(flag);
+        }
         command.args(recipe.flags.iter().filter(|flag| rewritten.is_none() || !flag.starts_with("--file=")));
         if !is_docker && recipe.has_bind_mount() {
             let effect = "so each build starts anew and restarts the service; COPY avoids that";

@@ -36,15 +36,20 @@ pub struct PackedImage {
     pub(crate) config: Value,
 }
 
-struct HashingWriter<'a>(&'a mut dyn Write, Context);
+struct HashingWriter<'a> {
+    to: &'a mut dyn Write,
+    hash: Context,
+}
 
 impl Write for HashingWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.write(bytes).inspect(|count| self.1.update(&bytes[..*count]))
+        let count = self.to.write(bytes)?;
+        self.hash.update(&bytes[..count]);
+        Ok(count)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.0.flush()
+        self.to.flush()
     }
 }
 
@@ -53,19 +58,16 @@ pub(super) fn hashed(
     to: &mut dyn Write,
     write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> io::Result<String> {
-    let mut hashing = HashingWriter(to, Context::new(&SHA256));
+    let mut hashing = HashingWriter { to, hash: Context::new(&SHA256) };
     write(&mut hashing)?;
-    Ok(hex(hashing.1.finish()))
+    Ok(hex(hashing.hash.finish()))
 }
 
 pub(super) fn private_dir() -> io::Result<TempDir> {
     let all = fs::read_dir(env::temp_dir()).into_iter().flatten().flatten();
     for entry in all.filter(|entry| entry.file_name().to_string_lossy().starts_with(DIR_PREFIX)) {
-        if entry
-            .metadata()
-            .and_then(|it| it.modified())
-            .is_ok_and(|at| at.elapsed().is_ok_and(|age| age > ABANDONED_AFTER))
-        {
+        let Ok(modified) = entry.metadata().and_then(|metadata| metadata.modified()) else { continue };
+        if modified.elapsed().is_ok_and(|age| age > ABANDONED_AFTER) {
             // It may belong to another user.
             let _ = fs::remove_dir_all(entry.path());
         }

@@ -46,15 +46,21 @@ impl Recipe {
         let text = self.dockerfile();
         let given = |name: &str| {
             let mut args = self.flags.iter().rev().filter_map(|flag| flag.strip_prefix("--build-arg="));
-            args.find(|arg| arg.split('=').next() == Some(name))
-                .map(|arg| if arg == name { env::var(name).unwrap_or_default() } else { arg.to_owned() })
+            let arg = args.find(|arg| arg.split('=').next() == Some(name))?;
+            if arg == name { Some(env::var(name).unwrap_or_default()) } else { Some(arg.to_owned()) }
         };
         let keys = Dockerfile::parse(&text).configured_args(given);
-        let keyed = |(number, line): (usize, &str)| {
-            let Some(used) = keys.get(&number) else { return line.to_owned() };
-            format!("LABEL capstan.args={:.16}\n{line}", hex(sha256::of(used)))
-        };
-        (!keys.is_empty()).then(|| Vec::from_iter((1..).zip(text.lines()).map(keyed)).join("\n"))
+        if keys.is_empty() {
+            return None;
+        }
+        let mut lines = Vec::new();
+        for (number, line) in (1..).zip(text.lines()) {
+            if let Some(used) = keys.get(&number) {
+                lines.push(format!("LABEL capstan.args={:.16}", hex(sha256::of(used))));
+            }
+            lines.push(line.to_owned());
+        }
+        Some(lines.join("\n"))
     }
 
     /// A hash of its options and of the files in its context, except those of git.
@@ -67,8 +73,10 @@ impl Recipe {
                 // The builder may ignore what cannot be read.
                 if path.is_file() {
                     let _ = fs::File::open(&path).and_then(|mut file| io::copy(&mut file, to));
-                } else if !path.ends_with(".git") && (!path.is_symlink() || path == Path::new(&self.context))
-                {
+                    continue;
+                }
+                let is_inner_link = path.is_symlink() && path != Path::new(&self.context);
+                if !path.ends_with(".git") && !is_inner_link {
                     pending
                         .extend(fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path()));
                 }

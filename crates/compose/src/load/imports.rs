@@ -39,7 +39,8 @@ impl Loader<'_> {
             let written = node.map(Node::strings).transpose()?.unwrap_or_default();
             Ok(written.iter().map(|path| joined(dir, Path::new(path))).collect())
         };
-        let paths = paths_in(Some(if item.text().is_ok() { item } else { item.required("path")? }))?;
+        let listed = if item.text().is_ok() { item } else { item.required("path")? };
+        let paths = paths_in(Some(listed))?;
         let of_first = paths.first().and_then(|path| path.parent()).ok_or_else(|| item.must_be("a path"))?;
         let dir = paths_in(item.get("project_directory"))?.pop().unwrap_or_else(|| of_first.to_owned());
         let files = paths.iter().map(|path| self.import(path, &item.at)).collect::<KeyResult<_>>()?;

@@ -122,7 +122,9 @@ impl<'a> Loader<'a> {
         let mut root = self.findings.keep(self.merged(files, &self.dir.clone(), 0))?;
         volumes_from::resolve(&mut root, self.findings);
         let mut profiles = selection.profiles.clone();
-        if let Some(listed) = self.variable("COMPOSE_PROFILES").filter(|_| profiles.is_empty()) {
+        if profiles.is_empty()
+            && let Some(listed) = self.variable("COMPOSE_PROFILES")
+        {
             profiles.extend(listed.split(',').map(|profile| profile.trim().to_owned()));
         }
         let of_named = |name: &String| root.get("services")?.get(name)?.get("profiles")?.strings().ok();
@@ -159,8 +161,8 @@ impl<'a> Loader<'a> {
             Some(name) => read(common.join(name)).or_else(|| packed(name))?,
             None => head,
         };
-        (matches!(commit.len(), 40 | 64) && commit.bytes().all(|byte| byte.is_ascii_hexdigit()))
-            .then_some(commit)
+        let is_hash = matches!(commit.len(), 40 | 64) && commit.bytes().all(|byte| byte.is_ascii_hexdigit());
+        is_hash.then_some(commit)
     }
 
     /// Also sets the directory of the stack, and reads its variables.
@@ -177,28 +179,29 @@ impl<'a> Loader<'a> {
             given_dir.as_deref().or(of_first).unwrap_or(&working_dir).to_owned()
         };
         self.add_defaults(selection.env_files.iter().map(|file| given(file)).collect(), &dir_of(&files))?;
-        if let Some(listed) = self.variable("COMPOSE_FILE").filter(|_| selection.files.is_empty()) {
+        if selection.files.is_empty()
+            && let Some(listed) = self.variable("COMPOSE_FILE")
+        {
             files = listed.split(':').map(|file| given(Path::new(file))).collect();
         }
         self.dir = dir_of(&files);
         if files.is_empty() {
             let text = "there is no compose file in this directory or above it";
-            return Err(KeyLocation::of_file(FILE_NAMES[0], 0).error(
-                text,
-                if self.is_step {
-                    "give the step a 'dir' or a 'file'; it sees only its workspace, 'files' and 'inputs'"
-                } else {
-                    "name the file with -f; -p names a deployed stack"
-                },
-            ));
+            let next = if self.is_step {
+                "give the step a 'dir' or a 'file'; it sees only its workspace, 'files' and 'inputs'"
+            } else {
+                "name the file with -f; -p names a deployed stack"
+            };
+            return Err(KeyLocation::of_file(FILE_NAMES[0], 0).error(text, next));
         }
         Ok(files)
     }
 
     /// Adds the variables of these files, or else of `.env` in `dir`, unless they are set.
     fn add_defaults(&mut self, mut env_files: Vec<PathBuf>, dir: &Path) -> KeyResult {
-        if env_files.is_empty() {
-            env_files.extend(Some(dir.join(".env")).filter(|path| self.is_file(path)));
+        let default_file = dir.join(".env");
+        if env_files.is_empty() && self.is_file(&default_file) {
+            env_files.push(default_file);
         }
         let mut variables = Variables::new();
         for path in env_files {
@@ -259,14 +262,13 @@ impl<'a> Loader<'a> {
 
     /// The absolute form of a path in a compose file.
     pub(crate) fn path(&self, written: &str) -> PathBuf {
-        match Path::new(written)
-            .strip_prefix("~")
-            .ok()
-            .zip(self.variable("HOME").or(self.is_step.then_some("/~")))
+        let home = self.variable("HOME").or(self.is_step.then_some("/~"));
+        if let Some(home) = home
+            && let Ok(below) = Path::new(written).strip_prefix("~")
         {
-            Some((below, home)) => joined(Path::new(home), below),
-            None => joined(&self.dir, Path::new(written)),
+            return joined(Path::new(home), below);
         }
+        joined(&self.dir, Path::new(written))
     }
 
     /// A path for messages.

@@ -151,7 +151,9 @@ impl Node {
     pub(crate) fn normalize(&mut self) {
         for service in self.children_of("services") {
             service.normalize_keys();
-            service.entry_mut("build").into_iter().for_each(Self::normalize_keys);
+            if let Some(build) = service.entry_mut("build") {
+                build.normalize_keys();
+            }
         }
     }
 
@@ -207,8 +209,11 @@ impl Node {
                         None => entries.push(entry),
                     }
                 }
-                let mut indexes = 0_usize..;
-                entries.retain(|_| indexes.next().is_some_and(|index| !removed.contains(&index)));
+                for (index, entry) in mem::take(entries).into_iter().enumerate() {
+                    if !removed.contains(&index) {
+                        entries.push(entry);
+                    }
+                }
             }
             (Value::List(items), Value::List(later)) if !replaces && !COMMANDS.contains(&&*name) => {
                 items.extend(later);

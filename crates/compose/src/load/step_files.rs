@@ -33,9 +33,14 @@ impl StepFiles {
     }
 
     fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
-        let real = path.starts_with(&self.top).then(|| path.canonicalize()).transpose()?;
-        let real = real.filter(|real| real.starts_with(&self.top));
-        let real = real.ok_or_else(|| io::Error::other("it is outside the files of the step"))?;
+        let outside = || io::Error::other("it is outside the files of the step");
+        if !path.starts_with(&self.top) {
+            return Err(outside());
+        }
+        let real = path.canonicalize()?;
+        if !real.starts_with(&self.top) {
+            return Err(outside());
+        }
         self.used().insert(real.clone());
         self.use_links(path)?;
         Ok(real)

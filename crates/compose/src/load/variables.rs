@@ -90,14 +90,21 @@ impl Interpolation<'_> {
 
 /// Splits off the name of a variable. It is empty if the string begins with none.
 fn split_name(text: &str) -> (&str, &str) {
+    if text.starts_with(|c: char| c.is_ascii_digit()) {
+        return ("", text);
+    }
     let end = text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(text.len());
-    text.split_at(if text.starts_with(|c: char| c.is_ascii_digit()) { 0 } else { end })
+    text.split_at(end)
 }
 
 fn closing_brace(text: &str) -> Option<usize> {
     let mut open = 1_usize;
     text.bytes().position(|byte| {
-        open = open + usize::from(byte == b'{') - usize::from(byte == b'}');
+        match byte {
+            b'{' => open += 1,
+            b'}' => open -= 1,
+            _ => {}
+        }
         open == 0
     })
 }
@@ -144,7 +151,9 @@ impl Loader<'_> {
                 Some(template) => self.findings.keep(interpolation.expand(&template, 0)),
                 None => self.variables_at(named).get(name).cloned(),
             };
-            into.extend(value.map(|value| (name.to_owned(), value)));
+            if let Some(value) = value {
+                into.insert(name.to_owned(), value);
+            }
         }
         Ok(())
     }
@@ -206,5 +215,8 @@ fn unquote(text: &str) -> Option<(String, &str)> {
             c => template.push(c),
         }
     }
-    Some((if quote == '\'' { template.replace('$', "$$") } else { template }, chars.as_str()))
+    if quote == '\'' {
+        template = template.replace('$', "$$");
+    }
+    Some((template, chars.as_str()))
 }

@@ -22,21 +22,28 @@ fn mounts_of(sources: &Node, all: &Node) -> KeyResult<Vec<Node>> {
     let mut mounts = Vec::new();
     for item in sources.items()? {
         let (name, mode) = item.text()?.split_once(':').unwrap_or((item.text()?, "rw"));
-        let other = all.get(name).filter(|_| matches!(mode, "ro" | "rw"));
-        let other = other.ok_or_else(|| item.must_be("SERVICE or SERVICE:ro"))?;
+        let other = match all.get(name) {
+            Some(other) if matches!(mode, "ro" | "rw") => other,
+            _ => return Err(item.must_be("SERVICE or SERVICE:ro")),
+        };
         let unnamed = || {
             let text = format!("can share only named volumes and paths that {name} itself lists");
             item.at.error(text, "mount the same named volume in both services")
         };
-        let listed =
-            other.get("volumes").filter(|_| other.get("volumes_from").is_none()).ok_or_else(unnamed)?;
+        if other.get("volumes_from").is_some() {
+            return Err(unnamed());
+        }
+        let listed = other.get("volumes").ok_or_else(unnamed)?;
         for mut mount in listed.items()?.iter().cloned() {
-            if mount.get("source").is_none() && !mount.text().is_ok_and(|text| text.contains(':')) {
+            let has_source =
+                mount.get("source").is_some() || mount.text().is_ok_and(|text| text.contains(':'));
+            if !has_source {
                 return Err(unnamed());
             }
             match &mut mount.value {
                 _ if mode == "rw" => {}
-                Value::Text(text) => text.push_str(if text.matches(':').count() > 1 { ",ro" } else { ":ro" }),
+                Value::Text(text) if text.matches(':').count() > 1 => text.push_str(",ro"),
+                Value::Text(text) => text.push_str(":ro"),
                 Value::Mapping(keys) => keys.push(item.with("read_only", Value::Text("true".to_owned()))),
                 Value::Null | Value::List(_) => {}
             }

@@ -46,7 +46,8 @@ impl LocalVolumes {
             !service.has_replicas() && service.manifest.lrp.selector.is_empty() && service.pin != Pin::Any;
         let is_nested = |dir: &Path| self.written.keys().any(|outer| dir.starts_with(outer));
         let shared = self.others.iter().filter(|(dir, name)| {
-            is_single && (!is_copy || is_nested(dir) || loader.existing.written.contains(*name))
+            let stays_copy = is_copy && !is_nested(dir) && !loader.existing.written.contains(*name);
+            is_single && !stays_copy
         });
         shared.chain(&self.written).map(|(dir, name)| (dir.clone(), name.clone())).collect()
     }
@@ -82,23 +83,19 @@ impl Converter<'_> {
         let mut found = DirVolumes::new();
         for (name, source) in existing.directories.get(self.name).into_iter().flatten() {
             // A file in another directory of the checkout has more or fewer `..` in the same path.
-            let own = joined(top, source.as_ref());
+            let mut dir = joined(top, source.as_ref());
             let end = source.trim_start_matches("../");
-            let mut moved =
-                top.ancestors().map(|above| above.join(end)).filter(|_| !is_mounted(&own) && !end.is_empty());
-            found.insert(
-                moved.find(|dir| is_mounted(dir) && !top.starts_with(dir)).unwrap_or(own),
-                name.clone(),
-            );
+            if !is_mounted(&dir) && !end.is_empty() {
+                let mut candidates = top.ancestors().map(|above| above.join(end));
+                dir = candidates.find(|moved| is_mounted(moved) && !top.starts_with(moved)).unwrap_or(dir);
+            }
+            found.insert(dir, name.clone());
         }
-        for dir in mounted
-            .iter()
-            .flat_map(|path| path.ancestors())
-            .filter(|dir| mounted.contains(*dir) || dir.starts_with(top))
-        {
-            let mut names = [self.dir_volume(dir), self.dir_volume(dir) + REST].into_iter();
-            if let Some(name) =
-                names.find(|name| existing.volumes.contains(name) && !self.loader.is_file(dir))
+        let ancestors = mounted.iter().flat_map(|path| path.ancestors());
+        for dir in ancestors.filter(|dir| mounted.contains(*dir) || dir.starts_with(top)) {
+            let names = [self.dir_volume(dir), self.dir_volume(dir) + REST];
+            if let Some(name) = names.into_iter().find(|name| existing.volumes.contains(name))
+                && !self.loader.is_file(dir)
             {
                 found.retain(|other, known| *known != name || is_mounted(other));
                 found.insert(dir.to_owned(), name);
@@ -109,10 +106,12 @@ impl Converter<'_> {
 
     /// A local path relative to the stack's directory, which is the same in every checkout.
     fn source_of(&self, dir: &Path) -> String {
-        let mut above = self.loader.dir.ancestors().enumerate();
-        let found = above
-            .find_map(|(up, top)| Some("../".repeat(up) + &dir.strip_prefix(top).ok()?.to_string_lossy()));
-        found.unwrap_or_default()
+        for (levels_up, top) in self.loader.dir.ancestors().enumerate() {
+            if let Ok(below) = dir.strip_prefix(top) {
+                return "../".repeat(levels_up) + &below.to_string_lossy();
+            }
+        }
+        String::new()
     }
 
     fn dir_volume(&self, dir: &Path) -> String {
@@ -155,19 +154,15 @@ impl LocalMount<'_> {
         }
         let outer = path.ancestors().find(|outer| writable.contains_key(*outer));
         let is_file = loader.is_file(path);
-        let lrp = &self.service.manifest.lrp;
-        // 0.3.0 copied such a file into the volume below it, which has the program's changes.
         if is_file
             && !read_only
-            && !self.service.packed.contains_key(target)
-            && loader.existing.copied.contains(&(lrp.process_guid.clone(), target.clone()))
-            && let Some(below) = lrp.volumes.iter().rfind(|mount| Path::new(target).starts_with(&mount.path))
-            && !below.name.is_empty()
+            && let Some(volume) = self.volume_with_classic_copy(target)
         {
-            self.note(format!("{shown} stays a copy in the volume {}", below.name));
+            self.note(format!("{shown} stays a copy in the volume {volume}"));
             return Ok(());
         }
-        let outer = outer.filter(|outer| *outer == path || !(*read_only || is_file) || self.may_share(outer));
+        let is_writable_dir = !read_only && !is_file;
+        let outer = outer.filter(|outer| *outer == path || is_writable_dir || self.may_share(outer));
         if let Some(outer) = outer {
             let name = self.volume(outer, path, target)?;
             let verb = if outer == path { "becomes" } else { "is in" };
@@ -197,6 +192,17 @@ impl LocalMount<'_> {
             }
         }
         Ok(())
+    }
+
+    /// 0.3.0 copied a writable file into the volume below it, which has the program's changes. Returns its name.
+    fn volume_with_classic_copy(&self, target: &str) -> Option<&str> {
+        let lrp = &self.service.manifest.lrp;
+        let key = (lrp.process_guid.clone(), target.to_owned());
+        if self.service.packed.contains_key(target) || !self.converter.loader.existing.copied.contains(&key) {
+            return None;
+        }
+        let below = lrp.volumes.iter().rfind(|mount| Path::new(target).starts_with(&mount.path))?;
+        if below.name.is_empty() { None } else { Some(&below.name) }
     }
 
     /// Whether the service can take the volume of a directory that it does not mount itself.
@@ -251,8 +257,8 @@ impl LocalMount<'_> {
         let mut entries = Vec::new();
         self.walk(path, String::new(), &mut entries)?;
         if self.inline(&entries)? {
-            for entry in entries.iter().filter(|entry| entry.file_mode.is_some_and(|mode| mode & 0o044 == 0))
-            {
+            let is_private = |mode: u32| mode & 0o044 == 0;
+            for entry in entries.iter().filter(|entry| entry.file_mode.is_some_and(is_private)) {
                 self.note(format!(
                     "{} is private, but the role read shows it; use secrets",
                     loader.shown(&entry.path)
@@ -329,13 +335,17 @@ impl LocalMount<'_> {
         // The owner of the stack's directory maps to the container's user. Any other owner was set on purpose.
         let access = disk.access(path);
         let mut options = PathOptions::default();
-        let owner = access.filter(|(uid, ..)| disk.access(&loader.dir).is_some_and(|(own, ..)| own != *uid));
+        let is_other_user =
+            |uid: u32| disk.access(&loader.dir).is_some_and(|(stack_uid, ..)| stack_uid != uid);
+        let owner = access.filter(|(uid, ..)| is_other_user(*uid));
         if let Some((uid, gid, _)) = owner {
             options.uid = uid.try_into().ok();
             options.gid = gid.try_into().ok();
         }
         let mode = access.map(|(.., mode)| mode).filter(|mode| *mode != 0o755);
-        if file_mode.is_none() && (children.is_empty() || mode.is_some() || owner.is_some()) {
+        let is_directory = file_mode.is_none();
+        let is_implied_by_children = !children.is_empty() && mode.is_none() && owner.is_none();
+        if is_directory && !is_implied_by_children {
             options.directory = !below.is_empty();
             options.mode = mode.map(|mode| format!("{mode:04o}")).unwrap_or_default();
         }
