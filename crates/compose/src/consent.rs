@@ -14,7 +14,7 @@ use futures::{StreamExt, stream};
 
 use crate::{
     ConsentReply, Error, Event, Observer, classic,
-    convert::VolumeKind,
+    convert::{Service, VolumeKind},
     data::{self, VolumePart},
     deployed::{DeployedLrp, Marker},
     due::ServiceAction,
@@ -71,7 +71,9 @@ impl ProjectPlan {
         self.warn_of_detached(&mut asker);
         classic::confirm_loss(client, &self.replaced(), &mut asker).await?;
         let approved = Box::pin(self.check_data(options, client, &mut asker)).await?;
-        if let Some(lock) = lock.filter(|_| asker.has_asked) {
+        if asker.has_asked
+            && let Some(lock) = lock
+        {
             lock.renew().await?;
         }
         Ok(approved)
@@ -85,12 +87,16 @@ impl ProjectPlan {
             let new = &rival.newcomer.name;
             if !rival.deployed.is_stopped() && !stops.contains(old) {
                 observer.warn(rival.to_string());
-                observer.confirm(&match rival.is_renamed {
-                    true => format!("Stop {old} before {new} starts?"),
-                    false => format!("Start {new} beside {old}?"),
-                })?;
+                let question = if rival.is_renamed {
+                    format!("Stop {old} before {new} starts?")
+                } else {
+                    format!("Start {new} beside {old}?")
+                };
+                observer.confirm(&question)?;
             }
-            stops.extend(rival.is_renamed.then(|| old.clone()));
+            if rival.is_renamed {
+                stops.insert(old.clone());
+            }
         }
         self.stops.append(&mut stops);
         Ok(())
@@ -150,10 +156,9 @@ impl ProjectPlan {
         let keeps = |lrp: &DesiredLrpCreate, extras: &Extras| {
             extras.kept_paths(&lrp.volumes, lrp.container.as_ref()).contains(&&*part.mount.path)
         };
-        self.survey.lrp(&lrp.process_guid).is_some_and(|old| keeps(&old.lrp, &old.extras))
-            && self
-                .actions()
-                .any(|(new, _)| new.guid() == lrp.process_guid && !keeps(lrp, &new.manifest.extras))
+        let was_kept = self.survey.lrp(&lrp.process_guid).is_some_and(|old| keeps(&old.lrp, &old.extras));
+        let mut planned = self.actions().filter(|(new, _)| new.guid() == lrp.process_guid);
+        was_kept && planned.any(|(new, _)| !keeps(lrp, &new.manifest.extras))
     }
 
     pub(crate) fn describe_hidden(&self, risk: &Risk) -> String {
@@ -184,16 +189,10 @@ impl ProjectPlan {
         for (service, action) in
             self.actions().filter(|(it, action)| !it.is_task || **action != ServiceAction::Keep)
         {
-            // An earlier start may have left out files that the deployed manifest has.
-            let is_behind = match self.effects[&service.name].replaces {
-                _ if self.survey.lrp(service.guid()).is_some_and(|it| it.marker.has_other_files) => true,
-                _ if self.has_missed_copy(&service.name) => true,
-                Some(version) if !data::to_copy(service, &self.survey, true).is_empty() => {
-                    output::skipped_copy(client, service.guid(), version).await.is_some()
-                }
-                _ => false,
-            };
-            behind.extend((is_behind && *action == ServiceAction::Keep).then(|| service.guid().to_owned()));
+            let is_behind = self.is_behind(service, client).await;
+            if is_behind && *action == ServiceAction::Keep {
+                behind.push(service.guid().to_owned());
+            }
             let parts = data::to_copy(service, &self.survey, is_behind || options.replace_data);
             copies.extend(parts.into_iter().map(|part| Risk { lrp: service.manifest.lrp.clone(), part }));
         }
@@ -210,28 +209,51 @@ impl ProjectPlan {
                 format!("capstan compose stop {}", marker.service),
             ));
         }
+        self.confirm_hidden(&inspector, observer).await?;
+        for guid in behind.iter().chain(conflicts.iter().map(|risk| &risk.lrp.process_guid)) {
+            self.recreate(guid);
+        }
+        Ok(ApprovedPlan { plan: self, conflicts, copies })
+    }
+
+    /// Whether an earlier start may have left out files that the deployed manifest has.
+    async fn is_behind(&self, service: &Service, client: &Client) -> bool {
+        let deployed_version = self.effects[&service.name].replaces;
+        let has_other_files = self.survey.lrp(service.guid()).is_some_and(|it| it.marker.has_other_files);
+        if has_other_files || self.has_missed_copy(&service.name) {
+            return true;
+        }
+        let Some(version) = deployed_version else { return false };
+        let copies_files = !data::to_copy(service, &self.survey, true).is_empty();
+        copies_files && output::skipped_copy(client, service.guid(), version).await.is_some()
+    }
+
+    /// Asks before services lose sight of data that a program may have written.
+    async fn confirm_hidden(
+        &self,
+        inspector: &Inspector<'_>,
+        observer: &mut dyn Observer,
+    ) -> Result<(), Error> {
         let mut hidden = Vec::new();
-        for (risk, found) in inspector.compare_all(&self.hidden_parts()).await {
-            if self.drops_image_volume(risk) || !found.is_ok_and(|found| !found.is_written) {
-                observer.warn(self.describe_hidden(risk));
-                // Most writable single files are settings that only lack `:ro`.
-                let is_file = |old: &DeployedLrp| {
-                    data::writable_files(&old.extras).any(|path| path == risk.part.mount.path)
-                };
-                if inspector.can_compare(risk)
-                    || !self.survey.lrp(&risk.lrp.process_guid).is_some_and(is_file)
-                {
-                    hidden.push(format!("{} at {}", risk.part.mount.volume, risk.part.mount.path));
-                }
+        for (risk, comparison) in inspector.compare_all(&self.hidden_parts()).await {
+            let is_unwritten = comparison.is_ok_and(|comparison| !comparison.is_written);
+            if is_unwritten && !self.drops_image_volume(risk) {
+                continue;
+            }
+            observer.warn(self.describe_hidden(risk));
+            let mount = &risk.part.mount;
+            // Most writable single files are settings that only lack `:ro`.
+            let has_file =
+                |old: &DeployedLrp| data::writable_files(&old.extras).any(|path| path == mount.path);
+            let is_file = self.survey.lrp(&risk.lrp.process_guid).is_some_and(has_file);
+            if inspector.can_compare(risk) || !is_file {
+                hidden.push(format!("{} at {}", mount.volume, mount.path));
             }
         }
         if !hidden.is_empty() {
             observer.confirm(&format!("{HIDE_QUESTION} {}?", hidden.join(", ")))?;
         }
-        for guid in behind.iter().chain(conflicts.iter().map(|risk| &risk.lrp.process_guid)) {
-            self.recreate(guid);
-        }
-        Ok(ApprovedPlan { plan: self, conflicts, copies })
+        Ok(())
     }
 
     /// Whether the last release has failed because the cell of a service has left out its local files.
@@ -351,12 +373,8 @@ impl Inspector<'_> {
         }
         let mut task = risk.task(backup, client.random() as u32);
         // The volume pins it, also where the labels no longer match. Only a reserved machine demands them.
-        if self
-            .survey
-            .used(&mount.volume)
-            .and_then(|it| self.survey.machine(&it.cell))
-            .is_some_and(|it| it.reserved)
-        {
+        let machine = self.survey.used(&mount.volume).and_then(|volume| self.survey.machine(&volume.cell));
+        if machine.is_some_and(|machine| machine.reserved) {
             task.selector.clone_from(&risk.lrp.selector);
         }
         let guid = &task.task_guid;
@@ -366,8 +384,11 @@ impl Inspector<'_> {
         let mut found = None;
         while !ended.failed && found.is_none() && poller.tick().await {
             let read = output::for_each(client.task_logs(guid, LogQuery::default()), |line| {
-                let comparison = serde_json::from_str::<VolumeComparison>(&line.text).ok();
-                found = comparison.filter(|it| it.path == mount.path).or(found.take());
+                if let Ok(comparison) = serde_json::from_str::<VolumeComparison>(&line.text)
+                    && comparison.path == mount.path
+                {
+                    found = Some(comparison);
+                }
             });
             record::or_default(poller.read(read).await)?;
         }
@@ -383,14 +404,18 @@ impl Risk {
         let mut extras = Extras::default();
         let mut one_off = OneOff::default();
         one_off.compare = true;
-        one_off.replace.extend(backup.map(|_| (mount.path.clone(), BACKUP.to_owned())));
+        let mut volumes =
+            vec![Mount { name: mount.volume.clone(), path: mount.path.clone(), ..Mount::default() }];
+        if let Some(backup) = backup {
+            one_off.replace.insert(mount.path.clone(), BACKUP.to_owned());
+            volumes.push(Mount { name: backup.to_owned(), path: BACKUP.to_owned(), ..Mount::default() });
+        }
         extras.like_docker = true;
         extras.one_off = Some(one_off);
         extras.paths = directories.clone();
         let options = extras.paths.entry(mount.path.clone()).or_default();
         options.subpath = mount.subpath.clone();
         options.image = image.clone();
-        let volumes = [(&*mount.volume, &*mount.path)].into_iter().chain(backup.map(|name| (name, BACKUP)));
         let task_guid = format!("{}-check-{suffix:08x}", lrp.process_guid);
         let task = TaskCreate {
             annotation: Marker::of_one_off(task_guid.clone()),
@@ -398,13 +423,7 @@ impl Risk {
             domain: lrp.domain.clone(),
             rootfs: lrp.rootfs.clone(),
             container: Some(Container { tmpfs: covered.clone(), ..Container::default() }),
-            volumes: volumes
-                .map(|(name, path)| Mount {
-                    name: name.to_owned(),
-                    path: path.to_owned(),
-                    ..Mount::default()
-                })
-                .collect(),
+            volumes,
             files: files.clone(),
 
             ..TaskCreate::default()

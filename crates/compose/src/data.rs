@@ -35,16 +35,28 @@ impl VolumePart {
 
     /// Whether it brings other local files to the same place.
     pub(crate) fn changes_files_of(&self, other: &Self) -> bool {
-        let content = |part: &Self| {
-            let files = part
-                .files
-                .iter()
-                .map(|file| File { path: file.path[part.mount.path.len()..].to_owned(), ..file.clone() });
-            (Vec::from_iter(files), part.image.split_once('@').map(|(_, digest)| digest.to_owned()))
-        };
-        self.has_files()
-            && (&self.mount.volume, &self.mount.subpath) == (&other.mount.volume, &other.mount.subpath)
-            && content(self) != content(other)
+        let is_same_place =
+            self.mount.volume == other.mount.volume && self.mount.subpath == other.mount.subpath;
+        if !self.has_files() || !is_same_place {
+            return false;
+        }
+        self.relative_files() != other.relative_files() || self.image_digest() != other.image_digest()
+    }
+
+    /// Its files, with paths that begin at the mount.
+    fn relative_files(&self) -> Vec<File> {
+        let relative =
+            |file: &File| File { path: file.path[self.mount.path.len()..].to_owned(), ..file.clone() };
+        self.files.iter().map(relative).collect()
+    }
+
+    fn image_digest(&self) -> Option<&str> {
+        self.image.split_once('@').map(|(_, digest)| digest)
+    }
+
+    /// Whether another mount covers this path in the container.
+    fn is_covered(&self, path: &str) -> bool {
+        self.covered.iter().any(|top| Path::new(path).starts_with(top))
     }
 
     pub(crate) fn has_files(&self) -> bool {
@@ -54,6 +66,11 @@ impl VolumePart {
 
 fn is_below(path: &str, top: &str) -> bool {
     path != top && Path::new(path).starts_with(top)
+}
+
+/// Whether `outer` mounts all of the volume that `inner` does.
+fn contains(outer: &ComposeMount, inner: &ComposeMount) -> bool {
+    outer.volume == inner.volume && Path::new(&inner.subpath).starts_with(&outer.subpath)
 }
 
 fn subpath<'a>(extras: &'a Extras, path: &str) -> &'a str {
@@ -101,10 +118,7 @@ pub(crate) fn parts(lrp: &DesiredLrpCreate, extras: &Extras, survey: &Survey) ->
     let all = mounts(lrp, extras);
     let with_files = |mount| {
         let part = VolumePart::bare(mount, &all);
-        let holds = |path: &str| {
-            Path::new(path).starts_with(&part.mount.path)
-                && !part.covered.iter().any(|top| Path::new(path).starts_with(top))
-        };
+        let holds = |path: &str| Path::new(path).starts_with(&part.mount.path) && !part.is_covered(path);
         let directories = extras.paths.iter().filter(|(path, it)| it.directory && holds(path));
         VolumePart {
             files: lrp.files.iter().filter(|file| holds(&file.path)).cloned().collect(),
@@ -125,9 +139,11 @@ pub(crate) fn to_copy(service: &Service, survey: &Survey, all: bool) -> Vec<Volu
     let before = survey.lrp(service.guid()).map(|it| parts(&it.lrp, &it.extras, survey)).unwrap_or_default();
     let mut after = parts(&service.manifest.lrp, &service.manifest.extras, survey);
     after.retain(|part| {
-        let has_files =
-            part.has_files() || before.iter().any(|old| old.mount == part.mount && old.has_files());
-        has_files && survey.used(&part.mount.volume).is_some() && (all || !before.contains(part))
+        let had_files = before.iter().any(|old| old.mount == part.mount && old.has_files());
+        let involves_files = part.has_files() || had_files;
+        let is_used = survey.used(&part.mount.volume).is_some();
+        let is_due = all || !before.contains(part);
+        involves_files && is_used && is_due
     });
     after
 }
@@ -143,63 +159,85 @@ pub(crate) fn to_hide(
     let lrp = &service.manifest.lrp;
     let extras = &service.manifest.extras;
     let mut seen = parts(lrp, extras, survey);
-    let new = mounts(lrp, extras);
-    seen.retain(|it| {
-        cells.is_empty() || survey.used(&it.mount.volume).is_some_and(|volume| cells.contains(&volume.cell))
-    });
-    let contains = |outer: &ComposeMount, inner: &ComposeMount| {
-        outer.volume == inner.volume && Path::new(&inner.subpath).starts_with(&outer.subpath)
-    };
-    let unchanged =
-        survey.lrps.iter().filter(|it| planned.iter().all(|other| other.name != it.marker.service));
-    let others = planned.iter().filter(|it| !it.is_task).map(|it| (&it.manifest.lrp, &it.manifest.extras));
-    let others =
-        Vec::from_iter(others.chain(unchanged.map(|it| (&it.lrp, &it.extras))).flat_map(|(lrp, extras)| {
-            let all = mounts(lrp, extras);
-            Vec::from_iter(all.iter().map(|mount| VolumePart::bare(mount.clone(), &all)))
-        }));
-
+    if !cells.is_empty() {
+        let is_reachable = |name: &str| survey.used(name).is_some_and(|volume| cells.contains(&volume.cell));
+        seen.retain(|part| is_reachable(&part.mount.volume));
+    }
+    let is_seen = |mount: &ComposeMount| seen.iter().any(|part| part.mount == *mount);
+    let new_mounts = mounts(lrp, extras);
+    let targets = Vec::from_iter(new_mounts.iter().map(|mount| &*mount.path).chain(own_paths(lrp, extras)));
+    let later_parts = parts_after_deployment(planned, survey);
     let recorded = survey.record.services.get(&service.name).map_or(&[][..], |it| &it.mounts);
-    // The cluster has authorised the volumes of a record and of an LRP, but not these names.
-    let is_own = |name| survey.lrp(service.guid()).is_some() || survey.record.volumes.contains_key(name);
-    let named = recorded
-        .iter()
-        .filter(|it| survey.used(&it.volume).is_some() && is_own(&it.volume))
-        .map(|it| VolumePart::bare(it.clone(), recorded));
-    let targets = || new.iter().map(|it| &*it.path).chain(own_paths(lrp, extras));
+
     let mut hidden = Vec::new();
-    for old in named.chain(survey.lrp(service.guid()).into_iter().flat_map(|it| own_parts(it, survey))) {
+    for old in earlier_parts(service, recorded, survey) {
         let Some(holder) = seen.iter().find(|it| contains(&it.mount, &old.mount)) else {
             // A service may leave a volume to another writer, but must not find something else in its place.
             let covers_a_part =
-                |path| is_below(path, &old.mount.path) && old.covered.iter().all(|known| known != path);
-            let is_replaced =
-                targets().any(|path| Path::new(&old.mount.path).starts_with(path) || covers_a_part(path));
+                |path: &str| is_below(path, &old.mount.path) && old.covered.iter().all(|known| known != path);
+            let is_replaced = targets
+                .iter()
+                .any(|path| Path::new(&old.mount.path).starts_with(path) || covers_a_part(path));
             let sees_all =
                 |it: &VolumePart| contains(&it.mount, &old.mount) && (it.covered.is_empty() || *it == old);
-            hidden.extend((is_replaced || !others.iter().any(sees_all)).then_some(old));
+            if is_replaced || !later_parts.iter().any(sees_all) {
+                hidden.push(old);
+            }
             continue;
         };
         // The data has another path, and the program would find an empty directory at the old one.
-        if targets().any(|path| path == old.mount.path) && seen.iter().all(|it| it.mount != old.mount) {
+        if targets.contains(&&*old.mount.path) && !is_seen(&old.mount) {
             hidden.push(old);
             continue;
         }
         // A new mount covers what the volume has at its path.
-        for path in holder
-            .covered
-            .iter()
-            .filter(|path| !old.covered.iter().any(|top| Path::new(path).starts_with(top)))
-        {
-            let rest = Path::new(&holder.mount.subpath)
-                .join(path[holder.mount.path.len()..].trim_start_matches('/'));
-            let below = ComposeMount::new(&old.mount.volume, &rest.to_string_lossy(), path);
-            if contains(&old.mount, &below) && seen.iter().all(|it| it.mount != below) {
+        for path in holder.covered.iter().filter(|path| !old.is_covered(path)) {
+            let relative = path[holder.mount.path.len()..].trim_start_matches('/');
+            let subpath = Path::new(&holder.mount.subpath).join(relative);
+            let below = ComposeMount::new(&old.mount.volume, &subpath.to_string_lossy(), path);
+            if contains(&old.mount, &below) && !is_seen(&below) {
                 hidden.push(VolumePart::bare(below, recorded));
             }
         }
     }
     hidden
+}
+
+/// What all LRPs of the stack will mount: the planned ones, and those that stay as they are.
+fn parts_after_deployment(planned: &[&Service], survey: &Survey) -> Vec<VolumePart> {
+    let mut parts = Vec::new();
+    let mut add = |all: Vec<ComposeMount>| {
+        for mount in &all {
+            parts.push(VolumePart::bare(mount.clone(), &all));
+        }
+    };
+    for service in planned.iter().filter(|service| !service.is_task) {
+        add(mounts(&service.manifest.lrp, &service.manifest.extras));
+    }
+    for deployed in &survey.lrps {
+        let is_planned = planned.iter().any(|service| service.name == deployed.marker.service);
+        if !is_planned {
+            add(mounts(&deployed.lrp, &deployed.extras));
+        }
+    }
+    parts
+}
+
+/// The parts of used volumes that a service could write to so far: its `recorded` mounts, and those of its instances.
+fn earlier_parts(service: &Service, recorded: &[ComposeMount], survey: &Survey) -> Vec<VolumePart> {
+    let deployed = survey.lrp(service.guid());
+    let mut parts = Vec::new();
+    for mount in recorded {
+        // The cluster has authorised the volumes of a record and of an LRP, but not these names.
+        let is_authorised = deployed.is_some() || survey.record.volumes.contains_key(&mount.volume);
+        if is_authorised && survey.used(&mount.volume).is_some() {
+            parts.push(VolumePart::bare(mount.clone(), recorded));
+        }
+    }
+    if let Some(deployed) = deployed {
+        parts.extend(own_parts(deployed, survey));
+    }
+    parts
 }
 
 /// What no service sees once this one is removed, or has another name.

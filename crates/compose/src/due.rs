@@ -77,44 +77,73 @@ pub(crate) fn decide(
     secrets: &[SecretEntry],
 ) -> Decisions {
     let (markers, due) = mark(services, facts, secrets);
-    let Decisions { mut actions, mut fresh } = Decisions::default();
+    let mut actions = BTreeMap::new();
+    let mut fresh = BTreeSet::new();
     let has_new_volumes = facts.values().any(|facts| facts.has_new_volume);
     for (service, mut marker) in services.iter_mut().zip(markers) {
         let name = &service.name;
         let dependencies = &service.dependencies;
         let renewed = dependencies.iter().find(|on| fresh.contains(&on.service));
         // A task without `depends_on` may use any database.
-        let mut is_fresh =
-            renewed.is_some() || (service.is_task && dependencies.is_empty() && has_new_volumes);
-        if let Some(own) = facts.get(name).filter(|own| own.demand != Demand::Prepared) {
+        let may_use_any_volume = service.is_task && dependencies.is_empty();
+        let mut is_fresh = renewed.is_some() || (may_use_any_volume && has_new_volumes);
+        if let Some(own) = facts.get(name)
+            && own.demand != Demand::Prepared
+        {
             is_fresh |= own.has_new_volume;
-            let has_exited = own.activity == Activity::Exited;
             let acts = |name| actions.get(name).is_some_and(|action| *action != ServiceAction::Keep);
-            let cause = dependencies.iter().find(|on| on.restarts && acts(&on.service));
+            let mut cause = dependencies.iter().find(|on| on.restarts && acts(&on.service));
+            if own.activity == Activity::Exited {
+                cause = cause.or(renewed);
+            }
             let is_due = is_fresh || due.contains(name) || own.demand != Demand::Included;
-            let action = match cause.or(renewed.filter(|_| has_exited)) {
-                _ if service.is_task && !is_due => ServiceAction::Keep,
-                _ if service.is_task || own.changes => ServiceAction::Renew,
-                _ if own.activity == Activity::Stopped => ServiceAction::Start,
-                _ if has_old_secrets(service, secrets) => {
-                    ServiceAction::Restart("for the new value of a secret".to_owned())
-                }
-                Some(cause) => ServiceAction::Restart(format!("after {}", cause.service)),
-                None if own.demand == Demand::Recreated => ServiceAction::Restart("on request".to_owned()),
-                // 0.3.0 did not repeat it, and an upgrade restarts nothing.
-                None if has_exited && (is_due || !service.manifest.extras.is_empty()) => {
-                    ServiceAction::Restart("after its exit".to_owned())
-                }
-                None => ServiceAction::Keep,
-            };
-            is_fresh |= !service.is_task && action != ServiceAction::Keep;
+            let action = choose_action(service, own, is_due, cause.map(|on| &*on.service), secrets);
+            if !service.is_task && action != ServiceAction::Keep {
+                is_fresh = true;
+            }
             actions.insert(name.clone(), action);
         }
-        fresh.extend(is_fresh.then(|| name.clone()));
+        if is_fresh {
+            fresh.insert(name.clone());
+        }
         marker.forget(|task| fresh.contains(task) && !facts.contains_key(task));
         service.manifest.lrp.annotation = service.stored_marker.as_ref().unwrap_or(&marker).annotation();
     }
     Decisions { actions, fresh }
+}
+
+/// `cause` is the dependency after which the service must restart, if any.
+fn choose_action(
+    service: &Service,
+    facts: &ServiceFacts,
+    is_due: bool,
+    cause: Option<&str>,
+    secrets: &[SecretEntry],
+) -> ServiceAction {
+    if service.is_task {
+        return if is_due { ServiceAction::Renew } else { ServiceAction::Keep };
+    }
+    if facts.changes {
+        return ServiceAction::Renew;
+    }
+    if facts.activity == Activity::Stopped {
+        return ServiceAction::Start;
+    }
+    if has_old_secrets(service, secrets) {
+        return ServiceAction::Restart("for the new value of a secret".to_owned());
+    }
+    if let Some(dependency) = cause {
+        return ServiceAction::Restart(format!("after {dependency}"));
+    }
+    if facts.demand == Demand::Recreated {
+        return ServiceAction::Restart("on request".to_owned());
+    }
+    // 0.3.0 did not repeat it, and an upgrade restarts nothing.
+    let is_classic = service.manifest.extras.is_empty();
+    if facts.activity == Activity::Exited && (is_due || !is_classic) {
+        return ServiceAction::Restart("after its exit".to_owned());
+    }
+    ServiceAction::Keep
 }
 
 /// The marker of each service, and the tasks that have not run for the new state of a dependant.
@@ -154,7 +183,7 @@ fn mark(
         } else if let Some(own) = facts.get(&name) {
             let stays = !own.changes && !has_old_secrets(service, secrets);
             for (task, version) in &mut marker.tasks {
-                let done = own.marker.tasks.get(task).filter(|_| stays);
+                let done = if stays { own.marker.tasks.get(task) } else { None };
                 if !facts.contains_key(task) {
                     *version =
                         done.cloned().unwrap_or(TaskVersion { sha256: String::new(), ..version.clone() });

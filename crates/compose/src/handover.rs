@@ -53,8 +53,8 @@ pub(crate) fn gives_up_volume(
     let writes =
         |all: &Writers<'_>, name: &str, volume: &str| all.get(name).is_some_and(|it| it.contains(volume));
     let is_taken = |volume: &str| {
-        let mut takers = later.keys().filter(|other| writes(later, other, volume));
-        takers.any(|taker| !(writes(now, service, volume) && writes(now, taker, volume)))
+        let shares_already = |taker: &str| writes(now, service, volume) && writes(now, taker, volume);
+        later.keys().any(|taker| writes(later, taker, volume) && !shares_already(taker))
     };
     capstan_model::mutant!("giver-keeps-running", return false);
     reachable.iter().any(|volume| !writes(later, service, volume) && is_taken(volume))
@@ -86,8 +86,10 @@ impl ProjectPlan {
             let name = &it.marker.service;
             let is_planned = self.decisions.actions.contains_key(name)
                 && self.project.service(name).is_ok_and(|it| !it.is_task);
-            let may_run = !it.is_stopped() || it.marker.stopped.is_some();
-            may_run && !is_planned && !self.stops.contains(name) && !self.project.inactive.contains(name)
+            !it.is_idle()
+                && !is_planned
+                && !self.stops.contains(name)
+                && !self.project.inactive.contains(name)
         };
         let mut rivals = Vec::new();
         for deployed in self.survey.lrps.iter().filter(is_left_alone) {
@@ -112,22 +114,25 @@ impl ProjectPlan {
     ) -> Option<Rival<'a>> {
         let new = &newcomer.manifest.lrp;
         let (_, new_mount) = written_mounts(new).find(|(other, _)| *other == volume)?;
-        let present =
-            self.survey.lrp(newcomer.guid()).filter(|it| !it.is_stopped() || it.marker.stopped.is_some());
+        let present = self.survey.lrp(newcomer.guid()).filter(|it| !it.is_idle());
         let shares_already = present.is_some_and(|it| written(&it.lrp).contains(volume));
 
         let command = |lrp: &DesiredLrpCreate| {
-            lrp.container.as_ref().map(|it| (it.entrypoint.clone(), it.args.clone()))
+            let container = lrp.container.as_ref()?;
+            Some((container.entrypoint.clone(), container.args.clone()))
         };
         let repository = |lrp: &DesiredLrpCreate| {
-            without_digest(&lrp.rootfs).map(|it| it.split('#').next().map(str::to_owned))
+            let tagged = without_digest(&lrp.rootfs)?;
+            tagged.split('#').next().map(str::to_owned)
         };
         let is_same_program =
             repository(&deployed.lrp) == repository(new) && command(&deployed.lrp) == command(new);
         let is_renamed = mount.path == new_mount.path || is_same_program;
-        let is_harmless =
-            shares_already || newcomer.manifest.extras.overlap || deployed.is_stopped() && !is_renamed;
-        (!is_harmless).then_some(Rival { deployed, newcomer, volume, is_renamed })
+        let is_stopped_other_program = deployed.is_stopped() && !is_renamed;
+        if shares_already || newcomer.manifest.extras.overlap || is_stopped_other_program {
+            return None;
+        }
+        Some(Rival { deployed, newcomer, volume, is_renamed })
     }
 
     /// The planned services that will have instances.

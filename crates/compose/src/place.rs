@@ -42,6 +42,10 @@ impl Survey {
         self.lrp(service.guid()).map(|deployed| &deployed.lrp.cell).filter(|cell| self.runs_images(cell))
     }
 
+    fn cell_of_first_instance(&self, guid: &str) -> Option<&String> {
+        self.records.get(guid)?.first()?.cell_id.as_ref()
+    }
+
     fn emptiest_cell(&self) -> Option<&String> {
         let open = self
             .cells
@@ -70,6 +74,19 @@ impl Placement {
         }
     }
 
+    /// Puts the first volume of each service without a cell beside the volume of its only instance.
+    fn follow_instance_volumes(&mut self, services: &[Service], survey: &Survey) {
+        for service in services {
+            if self.cell_of(service).is_none()
+                && let Some(volume) = service.volumes().next()
+                && let [instance_volume] = survey.own_volumes(service.guid())[..]
+            {
+                self.add(volume.clone(), instance_volume.cell.clone());
+                self.follow_services(services);
+            }
+        }
+    }
+
     fn has_all(&self, project: &Project) -> bool {
         project.volumes.keys().all(|name| self.volumes.contains_key(name))
     }
@@ -91,24 +108,13 @@ pub(crate) fn place(project: &mut Project, survey: &Survey, findings: &Findings)
     let mut placement = existing_volumes(project, survey, findings);
     placement.follow_services(&project.services);
     // The first named volume of a service must not take it away from the data in its image's `VOLUME`.
-    for service in project.services.iter().filter(|_| project.home.is_none()) {
-        if let (None, Some(volume), [own]) =
-            (placement.cell_of(service), service.volumes().next(), &survey.own_volumes(service.guid())[..])
-        {
-            placement.add(volume.clone(), own.cell.clone());
-            placement.follow_services(&project.services);
-        }
+    if project.home.is_none() {
+        placement.follow_instance_volumes(&project.services, survey);
     }
-    let unpinned = || project.services.iter().filter(|service| service.pin == Pin::Unset);
-    let chosen = project.home.as_ref().map(|(cell, _)| cell);
-    let earlier =
-        unpinned().find_map(|service| placement.cell_of(service).or_else(|| survey.pin_of(service)));
-    let home = chosen.or(earlier).or_else(|| survey.emptiest_cell()).cloned();
-    let Some(home) = home else {
+    let Some(home) = home_cell(project, &placement, survey) else {
         // The manifests of a stored release have their cells.
-        if project.services.iter().all(|service| service.stored_marker.is_some())
-            && placement.has_all(project)
-        {
+        let is_stored = project.services.iter().all(|service| service.stored_marker.is_some());
+        if is_stored && placement.has_all(project) {
             return placement;
         }
         let file = project.services.first().map_or("", |service| &*service.at.file);
@@ -122,69 +128,124 @@ pub(crate) fn place(project: &mut Project, survey: &Survey, findings: &Findings)
     }
     let written = project.services.iter().flat_map(Service::host_paths).filter(|mount| !mount.read_only);
     let written: Vec<String> = written.map(|mount| mount.host.clone()).collect();
-    let is_written = |path: &str| written.iter().any(|other| overlap(path, other));
+    let chosen = project.home.as_ref().map(|(cell, _)| cell);
     for service in &mut project.services {
-        let is_single = service.pin == Pin::Unset
-            && !service.has_replicas()
-            && service.volumes().next().is_none()
-            && service.manifest.lrp.selector.is_empty();
-        let has_data =
-            service.manifest.extras.like_docker && service.host_paths().any(|mount| is_written(&mount.host));
-        let home = survey.own_volumes(service.guid()).first().map_or(&home, |own| &own.cell);
-        // A new service of another file, such as a backup, has to see the data of a deployed one.
-        let writer = survey.lrps.iter().filter(|_| survey.lrp(service.guid()).is_none()).find(|it| {
-            let mut paths = it.lrp.volumes.iter().filter(|mount| !mount.read_only && !mount.host.is_empty());
-            it.lrp.instances == 1
-                && paths.any(|other| service.host_paths().any(|own| overlap(&own.host, &other.host)))
-        });
-        let beside =
-            writer.and_then(|it| survey.records.get(&it.lrp.process_guid)?.first()?.cell_id.as_ref());
-        if let Some(cell) = beside.filter(|_| is_single && service.manifest.extras.like_docker) {
-            service.manifest.lrp.cell.clone_from(cell);
-        } else if is_single && has_data {
-            let present = survey.records.get(service.guid()).and_then(|all| all.first()?.cell_id.as_ref());
-            let had_data = survey.lrp(service.guid()).is_some_and(|old| {
-                old.lrp.volumes.iter().any(|mount| !mount.host.is_empty() && is_written(&mount.host))
-            });
-            service.manifest.lrp.cell =
-                survey.pin_of(service).or(present.filter(|_| had_data)).unwrap_or(home).clone();
-        } else if is_single && !service.manifest.lrp.publish.is_empty() {
-            service.manifest.lrp.cell = chosen.or_else(|| survey.pin_of(service)).unwrap_or(home).clone();
+        if let Some(cell) = implied_cell(service, &written, chosen, &home, survey) {
+            service.manifest.lrp.cell = cell;
         }
-        let Some(cell) = placement.cell_of(service) else { continue };
-        let mut homes = service.volumes().filter_map(|name| placement.volumes.get_key_value(name));
-        if let Some((volume, other)) = homes.find(|(_, other)| *other != cell) {
-            let cell = survey.name_of(cell);
-            let other = survey.name_of(other);
-            let text = format!("must run on {cell}, but its volume {volume} is on {other}");
-            findings.add(service.at.error(text, "change x-capstan.node, or see capstan volume move --help"));
-        }
+        check_volume_cells(service, &placement, survey, findings);
     }
-    let pins = project.services.iter().filter(|service| service.pin != Pin::Unset);
-    let named = pins.map(|service| (&service.manifest.lrp.cell, &service.at));
-    for (cell, at) in named.chain(project.home.as_ref().map(|(cell, at)| (cell, at))) {
-        if !cell.is_empty() && !survey.runs_images(cell) {
-            let name = survey.name_of(cell);
-            let has_cell = survey.cells.iter().any(|status| status.cell_id == *cell);
-            findings.add(match survey.machine(cell).map(|machine| machine.state) {
-                None => at.error(format!("there is no machine {name}"), "capstan node ls lists the names"),
-                Some(MachineState::Lost | MachineState::Draining) if !has_cell => {
-                    let is_in_use = placement.volumes.values().any(|home| home == cell)
-                        || survey.lrps.iter().any(|deployed| deployed.lrp.cell == *cell);
-                    if is_in_use && placement.new_volumes.values().all(|home| home != cell) {
-                        at.note(format!("node {name} is not running; its services wait for it"))
-                    } else {
-                        at.error(
-                            format!("node {name} is not running, so it takes nothing new"),
-                            "start it, or choose another machine",
-                        )
-                    }
-                }
-                Some(_) => at.error(format!("{name} is not a node that runs images"), ENABLE_IMAGES),
-            });
-        }
+    for service in project.services.iter().filter(|service| service.pin != Pin::Unset) {
+        check_pin(&service.manifest.lrp.cell, &service.at, &placement, survey, findings);
+    }
+    if let Some((cell, at)) = &project.home {
+        check_pin(cell, at, &placement, survey, findings);
     }
     placement
+}
+
+/// The cell that the file names, or else that of an unpinned service, or else the emptiest one.
+fn home_cell(project: &Project, placement: &Placement, survey: &Survey) -> Option<String> {
+    if let Some((chosen, _)) = &project.home {
+        return Some(chosen.clone());
+    }
+    for service in project.services.iter().filter(|service| service.pin == Pin::Unset) {
+        if let Some(earlier) = placement.cell_of(service).or_else(|| survey.pin_of(service)) {
+            return Some(earlier.clone());
+        }
+    }
+    survey.emptiest_cell().cloned()
+}
+
+/// The cell to which host paths or fixed ports pin a single service. `written` has the host paths that the stack
+/// writes to, and `chosen` is the home cell if the file names it.
+fn implied_cell(
+    service: &Service,
+    written: &[String],
+    chosen: Option<&String>,
+    home: &String,
+    survey: &Survey,
+) -> Option<String> {
+    let is_single = service.pin == Pin::Unset
+        && !service.has_replicas()
+        && service.volumes().next().is_none()
+        && service.manifest.lrp.selector.is_empty();
+    if !is_single {
+        return None;
+    }
+    let like_docker = service.manifest.extras.like_docker;
+    let deployed = survey.lrp(service.guid());
+    // A new service of another file, such as a backup, has to see the data of a deployed one.
+    if like_docker
+        && deployed.is_none()
+        && let Some(cell) = cell_of_writer(service, survey)
+    {
+        return Some(cell.clone());
+    }
+
+    let home = survey.own_volumes(service.guid()).first().map_or(home, |volume| &volume.cell);
+    let is_written = |path: &str| written.iter().any(|other| overlap(path, other));
+    let has_data = like_docker && service.host_paths().any(|mount| is_written(&mount.host));
+    if has_data {
+        let mut old_mounts = deployed.iter().flat_map(|old| &old.lrp.volumes);
+        let had_data = old_mounts.any(|mount| !mount.host.is_empty() && is_written(&mount.host));
+        let data_cell = if had_data { survey.cell_of_first_instance(service.guid()) } else { None };
+        return Some(survey.pin_of(service).or(data_cell).unwrap_or(home).clone());
+    }
+    if service.manifest.lrp.publish.is_empty() {
+        return None;
+    }
+    Some(chosen.or_else(|| survey.pin_of(service)).unwrap_or(home).clone())
+}
+
+/// The cell of the first deployed single instance that writes to a host path of this service.
+fn cell_of_writer<'a>(service: &Service, survey: &'a Survey) -> Option<&'a String> {
+    let is_shared = |path: &str| service.host_paths().any(|mount| overlap(&mount.host, path));
+    for deployed in survey.lrps.iter().filter(|deployed| deployed.lrp.instances == 1) {
+        let mut written =
+            deployed.lrp.volumes.iter().filter(|mount| !mount.read_only && !mount.host.is_empty());
+        if written.any(|mount| is_shared(&mount.host)) {
+            return survey.cell_of_first_instance(&deployed.lrp.process_guid);
+        }
+    }
+    None
+}
+
+/// Reports a service whose volumes are not all on its cell.
+fn check_volume_cells(service: &Service, placement: &Placement, survey: &Survey, findings: &Findings) {
+    let Some(cell) = placement.cell_of(service) else { return };
+    let mut homes = service.volumes().filter_map(|name| placement.volumes.get_key_value(name));
+    if let Some((volume, other)) = homes.find(|(_, other)| *other != cell) {
+        let cell = survey.name_of(cell);
+        let other = survey.name_of(other);
+        let text = format!("must run on {cell}, but its volume {volume} is on {other}");
+        findings.add(service.at.error(text, "change x-capstan.node, or see capstan volume move --help"));
+    }
+}
+
+/// Reports a pin to a cell that runs no images now.
+fn check_pin(cell: &str, at: &KeyLocation, placement: &Placement, survey: &Survey, findings: &Findings) {
+    if cell.is_empty() || survey.runs_images(cell) {
+        return;
+    }
+    let name = survey.name_of(cell);
+    let has_cell = survey.cells.iter().any(|status| status.cell_id == cell);
+    let finding = match survey.machine(cell).map(|machine| machine.state) {
+        None => at.error(format!("there is no machine {name}"), "capstan node ls lists the names"),
+        Some(MachineState::Lost | MachineState::Draining) if !has_cell => {
+            let is_in_use = placement.volumes.values().any(|home| home == cell)
+                || survey.lrps.iter().any(|deployed| deployed.lrp.cell == cell);
+            let gets_new_volume = placement.new_volumes.values().any(|home| home == cell);
+            if is_in_use && !gets_new_volume {
+                at.note(format!("node {name} is not running; its services wait for it"))
+            } else {
+                let text = format!("node {name} is not running, so it takes nothing new");
+                at.error(text, "start it, or choose another machine")
+            }
+        }
+        Some(_) => at.error(format!("{name} is not a node that runs images"), ENABLE_IMAGES),
+    };
+    findings.add(finding);
 }
 
 fn overlap(path: &str, other: &str) -> bool {

@@ -54,43 +54,50 @@ impl ExistingData {
         records: impl Iterator<Item = (&'a String, &'a ComposeRecord)>,
     ) -> Self {
         let volumes = volumes.iter().filter(|volume| volume.state != VolumeState::Removing);
-        let mut found =
+        let mut existing =
             Self { volumes: volumes.map(|volume| volume.name.clone()).collect(), ..Self::default() };
-        let records = BTreeMap::from_iter(records);
-        for (project, record) in &records {
-            for (name, volume) in &record.volumes {
-                found.claims.entry(name.clone()).or_default().insert((*project).clone());
-                if volume.kind == VolumeKind::Directory && found.volumes.contains(name) {
-                    found.written.insert(name.clone());
-                    found
-                        .directories
-                        .entry((*project).clone())
-                        .or_default()
-                        .push((name.clone(), volume.source.clone()));
-                }
-            }
+        for (project, record) in BTreeMap::from_iter(records) {
+            existing.add_record(project, record);
         }
         for (lrp, extras) in lrps {
-            let keyed = |path: &String| (lrp.process_guid.clone(), path.clone());
-            let is_mounted =
-                |path: &&String| extras.paths.get(*path).is_some_and(|options| !options.mount.is_empty());
-            let has_no_volume =
-                |path: &&String| lrp.volumes.iter().all(|mount| !Path::new(&mount.path).starts_with(path));
-            found.copies.extend(extras.paths.keys().filter(is_mounted).filter(has_no_volume).map(keyed));
-            for mount in lrp.volumes.iter().filter(|mount| !mount.name.is_empty()) {
-                let below = lrp
-                    .files
-                    .iter()
-                    .map(|file| &file.path)
-                    .filter(|path| path.starts_with(&format!("{}/", mount.path)));
-                found.copied.extend(below.filter(|path| !is_mounted(path)).map(keyed));
-                found.written.extend((!mount.read_only).then(|| mount.name.clone()));
-                if mount.name.starts_with(&format!("{}-", lrp.domain)) {
-                    found.claims.entry(mount.name.clone()).or_default().insert(lrp.domain.clone());
-                }
+            existing.add_lrp(lrp, extras);
+        }
+        existing
+    }
+
+    fn add_record(&mut self, project: &str, record: &ComposeRecord) {
+        for (name, volume) in &record.volumes {
+            self.claims.entry(name.clone()).or_default().insert(project.to_owned());
+            if volume.kind == VolumeKind::Directory && self.volumes.contains(name) {
+                self.written.insert(name.clone());
+                let directories = self.directories.entry(project.to_owned()).or_default();
+                directories.push((name.clone(), volume.source.clone()));
             }
         }
-        found
+    }
+
+    fn add_lrp(&mut self, lrp: &DesiredLrpCreate, extras: &Extras) {
+        let is_mounted = |path: &str| extras.paths.get(path).is_some_and(|options| !options.mount.is_empty());
+        for path in extras.paths.keys() {
+            let has_volume = lrp.volumes.iter().any(|mount| Path::new(&mount.path).starts_with(path));
+            if is_mounted(path) && !has_volume {
+                self.copies.insert((lrp.process_guid.clone(), path.clone()));
+            }
+        }
+        for mount in lrp.volumes.iter().filter(|mount| !mount.name.is_empty()) {
+            let below = format!("{}/", mount.path);
+            for file in &lrp.files {
+                if file.path.starts_with(&below) && !is_mounted(&file.path) {
+                    self.copied.insert((lrp.process_guid.clone(), file.path.clone()));
+                }
+            }
+            if !mount.read_only {
+                self.written.insert(mount.name.clone());
+            }
+            if mount.name.starts_with(&format!("{}-", lrp.domain)) {
+                self.claims.entry(mount.name.clone()).or_default().insert(lrp.domain.clone());
+            }
+        }
     }
 
     /// Another stack that has a claim to a volume.
@@ -111,8 +118,9 @@ pub(crate) fn adopt(record: &mut ComposeRecord, lrps: &[DeployedLrp], existing: 
                 record.volumes.entry(mount.volume.clone()).or_default();
             }
         }
-        for name in existing.volumes.range(format!("{}.", lrp.process_guid)..format!("{}/", lrp.process_guid))
-        {
+        // The names that begin with the guid and a dot: `/` follows `.` in ASCII.
+        let of_instances = format!("{}.", lrp.process_guid)..format!("{}/", lrp.process_guid);
+        for name in existing.volumes.range(of_instances) {
             if instance::owner(name).is_some() && existing.rival(name, &lrp.domain).is_none() {
                 record
                     .volumes
@@ -149,11 +157,13 @@ pub(crate) fn declare_service(record: &mut ComposeRecord, service: &Service, is_
     let recorded = record.services.entry(service.name.clone()).or_default();
     recorded.profiles.clone_from(&service.profiles);
     if !is_deployed {
-        recorded.mounts.retain(|_| !service.is_task);
+        if service.is_task {
+            recorded.mounts.clear();
+        }
+        let is_known =
+            |path: &str| recorded.mounts.iter().any(|known| Path::new(path).starts_with(&known.path));
         let mut new = data::mounts(&service.manifest.lrp, &service.manifest.extras);
-        new.retain(|mount| {
-            recorded.mounts.iter().all(|known| !Path::new(&mount.path).starts_with(&known.path))
-        });
+        new.retain(|mount| !is_known(&mount.path));
         recorded.mounts.extend(new);
     }
 }

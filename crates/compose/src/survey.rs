@@ -99,8 +99,8 @@ impl Survey {
 
     /// Whether a cell knows the field `one_off`.
     pub(crate) fn runs_one_offs(&self, cell: &str) -> bool {
-        self.machine(cell).and_then(|machine| machine.known_version).unwrap_or(self.version).min(self.version)
-            >= versions::V6
+        let known_version = self.machine(cell).and_then(|machine| machine.known_version);
+        self.version >= versions::V6 && known_version.is_none_or(|version| version >= versions::V6)
     }
 
     pub(crate) fn machine(&self, id: &str) -> Option<&Machine> {
@@ -115,9 +115,10 @@ async fn read_instances(
     guid: &str,
 ) -> Result<(Vec<ExplainedRecord>, Vec<DesiredLrpCreate>), Error> {
     let explained = client.explain_lrp(guid).await?;
+    let Some(update) = &explained.update else { return Ok((explained.records, Vec::new())) };
     let mut numbers = Vec::from_iter(explained.records.iter().map(|record| record.version));
-    numbers.extend(explained.update.as_ref().and_then(|update| update.good));
-    numbers.retain(|number| explained.update.as_ref().is_some_and(|update| update.version != *number));
+    numbers.extend(update.good);
+    numbers.retain(|number| *number != update.version);
     if numbers.is_empty() {
         return Ok((explained.records, Vec::new()));
     }

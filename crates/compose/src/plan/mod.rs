@@ -154,8 +154,10 @@ impl<'a> LoadedStack<'a> {
             uploads,
             ..ProjectPlan::new(project, placement, survey, effects, facts)
         };
-        for orphan in orphans.iter().filter(|_| options.remove_orphans) {
-            plan.add_leaver(orphan, true);
+        if options.remove_orphans {
+            for orphan in &orphans {
+                plan.add_leaver(orphan, true);
+            }
         }
         plan.orphans = orphans;
         plan.decide(&secrets);
@@ -165,8 +167,8 @@ impl<'a> LoadedStack<'a> {
     /// The stack as 0.3.0 converted it; empty unless a service may stay in that form.
     fn classic_form(&self, survey: &Survey) -> Result<Project, Error> {
         let is_carried_over = |lrp: &DeployedLrp| {
-            (lrp.is_classic || lrp.marker.one_network)
-                && self.options.demand(&lrp.marker.service) != Demand::Recreated
+            let has_classic_parts = lrp.is_classic || lrp.marker.one_network;
+            has_classic_parts && self.options.demand(&lrp.marker.service) != Demand::Recreated
         };
         if self.is_old || !survey.lrps.iter().any(is_carried_over) {
             return Ok(Project::default());
@@ -255,11 +257,14 @@ impl ProjectPlan {
 
 /// Leaves out the new volumes and the secrets that no selected service uses.
 fn keep_needed(project: &mut Project, placement: &mut Placement, selected: &BTreeSet<String>) {
-    let chosen = || project.services.iter().filter(|service| selected.contains(&service.name));
-    placement.new_volumes.retain(|name, _| chosen().flat_map(Service::volumes).any(|used| used == name));
-    project.secrets.retain(|name, _| {
-        chosen().flat_map(|service| service.manifest.lrp.secret_files.values()).any(|used| used == name)
-    });
+    let mut used_volumes = BTreeSet::new();
+    let mut used_secrets = BTreeSet::new();
+    for service in project.services.iter().filter(|service| selected.contains(&service.name)) {
+        used_volumes.extend(service.volumes());
+        used_secrets.extend(service.manifest.lrp.secret_files.values());
+    }
+    placement.new_volumes.retain(|name, _| used_volumes.contains(name));
+    project.secrets.retain(|name, _| used_secrets.contains(name));
 }
 
 fn orphans(project: &Project, survey: &Survey) -> Vec<DeployedLrp> {
@@ -289,12 +294,14 @@ async fn examine(
         let demand = options.demand(&name);
         let is_prepared = demand == Demand::Prepared;
         let was_classic = deployed.map_or(classic_tasks.contains(&name), |lrp| lrp.is_classic);
-        let classic = classic
-            .service(&name)
-            .ok()
-            .filter(|classic| was_classic && !classic.has_errors && demand != Demand::Recreated)
-            .filter(|classic| classic.manifest.lrp.rootfs == service.manifest.lrp.rootfs)
-            .cloned();
+        let may_stay_classic = was_classic && demand != Demand::Recreated;
+        let has_same_image = |other: &Service| other.manifest.lrp.rootfs == service.manifest.lrp.rootfs;
+        let classic = match classic.service(&name) {
+            Ok(classic) if may_stay_classic && !classic.has_errors && has_same_image(classic) => {
+                Some(classic.clone())
+            }
+            _ => None,
+        };
         let planned =
             if is_prepared { planner.complete(service).await } else { planner.add(service, classic).await };
         let effect = match planned {
@@ -318,8 +325,10 @@ async fn examine(
             survey.volumes.iter().any(|volume| volume.name == *name && volume.state != VolumeState::New)
         };
         let has_new_volume = is_wanted && !service.volumes().all(is_used);
-        let records = survey.records.get(service.guid()).filter(|_| is_wanted);
-        let activity = records.map_or(Activity::Runs, |records| activity(records));
+        let activity = match survey.records.get(service.guid()) {
+            Some(records) if is_wanted => activity(records),
+            _ => Activity::Runs,
+        };
         facts.insert(name, ServiceFacts { marker, changes, demand, has_new_volume, activity });
     }
     Ok((effects, facts))

@@ -39,11 +39,15 @@ pub struct UpOptions {
 
 impl UpOptions {
     pub(super) fn demand(&self, name: &String) -> Demand {
-        match self.services.contains(name) {
-            is_named if self.force_recreate && (is_named || self.services.is_empty()) => Demand::Recreated,
-            true if self.only_prepares => Demand::Prepared,
-            true => Demand::Named,
-            false => Demand::Included,
+        let is_named = self.services.contains(name);
+        if self.force_recreate && (is_named || self.services.is_empty()) {
+            Demand::Recreated
+        } else if !is_named {
+            Demand::Included
+        } else if self.only_prepares {
+            Demand::Prepared
+        } else {
+            Demand::Named
         }
     }
 
@@ -54,23 +58,24 @@ impl UpOptions {
         selected: &BTreeSet<String>,
         survey: &Survey,
     ) -> BTreeSet<String> {
+        if !self.no_recreate {
+            return BTreeSet::new();
+        }
         let is_deployed = |service: &Service| survey.lrp(service.guid()).is_some();
         let mut left = BTreeSet::new();
         // Dependants come first.
-        for service in project.services.iter().rev().filter(|_| self.no_recreate) {
+        for service in project.services.iter().rev() {
             let name = &service.name;
-            let is_awaited = project
-                .services
-                .iter()
-                .any(|it| left.contains(&it.name) && it.dependencies.iter().any(|on| on.service == *name));
-            let has_run = survey.record.tasks.get(name).is_some_and(|task| task.failure.is_none())
-                && service
-                    .dependencies
-                    .iter()
-                    .flat_map(|on| project.service(&on.service))
-                    .all(|on| on.is_task || is_deployed(on));
+            let left_services = project.services.iter().filter(|other| left.contains(&other.name));
+            let is_awaited =
+                left_services.flat_map(|other| &other.dependencies).any(|on| on.service == *name);
+            let has_succeeded = survey.record.tasks.get(name).is_some_and(|task| task.failure.is_none());
+            let mut dependencies =
+                service.dependencies.iter().filter_map(|on| project.service(&on.service).ok());
+            let has_run = has_succeeded && dependencies.all(|on| on.is_task || is_deployed(on));
             let is_known = survey.lrps.iter().any(|lrp| lrp.marker.tasks.contains_key(name));
-            if is_deployed(service) || service.is_task && (is_awaited || has_run || is_known) {
+            let had_its_turn = service.is_task && (is_awaited || has_run || is_known);
+            if is_deployed(service) || had_its_turn {
                 left.insert(name.clone());
             }
         }

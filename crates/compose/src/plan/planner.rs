@@ -67,22 +67,27 @@ impl Planner<'_> {
                     *service = classic;
                     return self.with_room(service, effect);
                 }
-                Ok(effect) => fallback = effect.unplaced.is_none().then_some((classic, effect)),
+                Ok(effect) if effect.unplaced.is_none() => fallback = Some((classic, effect)),
+                Ok(_) => {}
                 Err(error) if error.is_refusal() => {}
                 Err(failure) => return Err(failure),
             }
         }
-        let mut effect = self.complete(service).await?;
-        if let Some(fallback) = fallback.filter(|_| effect.unplaced.is_some()) {
-            (*service, effect) = fallback;
+        let effect = self.complete(service).await?;
+        if effect.unplaced.is_some()
+            && let Some((classic, classic_effect)) = fallback
+        {
+            *service = classic;
+            return self.with_room(service, classic_effect);
         }
         self.with_room(service, effect)
     }
 
     fn with_room(&self, service: &Service, effect: LrpPlan) -> Result<LrpPlan, Error> {
-        if let Some(index) = effect
-            .unplaced
-            .filter(|_| self.needs_room && !service.is_task && !self.takes_over_a_port(service))
+        if let Some(index) = effect.unplaced
+            && self.needs_room
+            && !service.is_task
+            && !self.takes_over_a_port(service)
         {
             let text = format!("{}/{index} finds no node: {}", service.guid(), effect.placement_error);
             let next = "capstan cell ls shows the nodes; x-capstan: {node: NAME} chooses one";
@@ -96,11 +101,15 @@ impl Planner<'_> {
         if self.pull && !self.digests.contains_key(&tag) {
             self.digests.insert(tag.clone(), read_tag(self.client, service).await?);
         }
-        let deployed = self.survey.lrp(service.guid());
-        let lrp = &mut service.manifest.lrp;
-        let mut own = deployed.into_iter().flat_map(|old| old.marker.pulled.iter().chain([&old.lrp.rootfs]));
-        let own = own.find(|own| !self.pull && without_digest(own).as_ref() == Some(&tag));
-        lrp.rootfs.clone_from(own.or_else(|| self.digests.get(&tag)).unwrap_or(&tag));
+        let kept = match self.survey.lrp(service.guid()) {
+            Some(old) if !self.pull => {
+                let mut candidates = old.marker.pulled.iter().chain([&old.lrp.rootfs]);
+                candidates.find(|rootfs| without_digest(rootfs).as_ref() == Some(&tag))
+            }
+            _ => None,
+        };
+        let resolved = kept.or_else(|| self.digests.get(&tag));
+        service.manifest.lrp.rootfs.clone_from(resolved.unwrap_or(&tag));
 
         let effect = self.ask_cluster(service).await?;
         let rootfs = effect.after.lrp.rootfs.clone();
@@ -135,7 +144,9 @@ impl Planner<'_> {
             after.volumes = real.volumes.clone();
             after.secret_files = real.secret_files.clone();
             after.cell = real.cell.clone();
-            plan.version += u32::from(plan.replaces == Some(plan.version));
+            if plan.replaces == Some(plan.version) {
+                plan.version += 1;
+            }
         }
         Ok(plan)
     }

@@ -47,7 +47,7 @@ pub async fn preview(
     let services = plan.actions().map(|(service, action)| PlannedService {
         name: service.name.clone(),
         guid: service.guid().to_owned(),
-        effect: effects.get(&service.name).filter(|_| !service.is_task).cloned(),
+        effect: if service.is_task { None } else { effects.get(&service.name).cloned() },
         action: action.clone(),
     });
     Ok(Preview {

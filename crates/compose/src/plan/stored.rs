@@ -76,7 +76,7 @@ impl ProjectPlan {
             needs_room: false,
             digests: BTreeMap::new(),
         };
-        let services = project.services.iter_mut().filter(|_| !findings.has_errors()).collect();
+        let services = if findings.has_errors() { Vec::new() } else { project.services.iter_mut().collect() };
         let (effects, facts) =
             examine(planner, services, &Project::default(), &UpOptions::default(), &findings).await?;
         findings.report(observer)?;
@@ -116,8 +116,11 @@ async fn read_manifest(
     })?;
     manifest.own.instances = service.instances.map(i64::from);
     manifest.lrp.routes.remove(HOSTS);
-    let hosts = service.hosts.clone().and_then(|json| RawValue::from_string(json).ok());
-    manifest.lrp.routes.extend(hosts.map(|hosts| (HOSTS.to_owned(), hosts)));
+    if let Some(json) = &service.hosts
+        && let Ok(hosts) = RawValue::from_string(json.clone())
+    {
+        manifest.lrp.routes.insert(HOSTS.to_owned(), hosts);
+    }
     Ok(manifest)
 }
 
@@ -133,7 +136,8 @@ fn project_of(
     for (mut marker, mut manifest) in services {
         let present = survey.lrp(&manifest.lrp.process_guid);
         // `compose stop` belongs to no release. A service that it had stopped then stays as it is now.
-        let stopped = marker.stopped.take().filter(|_| manifest.own.instances == Some(0));
+        let count_before_stop = marker.stopped.take();
+        let stopped = if manifest.own.instances == Some(0) { count_before_stop } else { None };
         let is_running = present.is_some_and(|it| !it.is_stopped());
         if is_running || interrupted.contains(&manifest.lrp.process_guid) {
             manifest.own.instances = stopped.or(manifest.own.instances);
