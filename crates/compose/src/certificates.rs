@@ -52,18 +52,16 @@ pub async fn until_issued(
     let mut delay = Duration::ZERO;
     while poller.tick().await {
         last = poller.read(client.ingress_certificates()).await?;
-        let (Some(lacking), now) = (&mut last, clock()) else {
+        let now = clock();
+        let Some(lacking) = &mut last else {
             observer.event(Event::Unreachable);
             continue;
         };
-        lacking.retain(|it| hosts.contains(&it.host) && it.expires_at.is_none_or(|end| end <= now));
-        let backs_off = |it: &HostCertificate| {
-            it.error.is_some() && it.next_attempt_at.is_none_or(|at| between(now, at) > Some(RETRY_AWAITED))
-        };
+        lacking.retain(|certificate| hosts.contains(&certificate.host) && !is_valid(certificate, now));
         if lacking.is_empty() {
             sleep(delay).await;
             return Ok(());
-        } else if lacking.iter().all(backs_off) {
+        } else if lacking.iter().all(|certificate| backs_off(certificate, now)) {
             break;
         }
         for it in lacking {
@@ -71,8 +69,21 @@ pub async fn until_issued(
         }
         delay = PROXIES_FOLLOW;
     }
-    let text = "the services are deployed, but no node responds about their certificates";
-    Err(last.map_or_else(|| Error::timed_out(text, "capstan ingress ls"), |lacking| failure(&lacking)))
+    let Some(lacking) = last else {
+        let text = "the services are deployed, but no node responds about their certificates";
+        return Err(Error::timed_out(text, "capstan ingress ls"));
+    };
+    Err(failure(&lacking))
+}
+
+fn is_valid(certificate: &HostCertificate, now: UtcTime) -> bool {
+    certificate.expires_at.is_some_and(|end| end > now)
+}
+
+/// Whether its order has failed, and no retry comes soon enough to wait for.
+fn backs_off(certificate: &HostCertificate, now: UtcTime) -> bool {
+    let is_retry_far = certificate.next_attempt_at.is_none_or(|at| between(now, at) > Some(RETRY_AWAITED));
+    certificate.error.is_some() && is_retry_far
 }
 
 fn wall_clock() -> UtcTime {

@@ -65,11 +65,12 @@ pub(crate) async fn with_timeout(
         client.apply_extended_lrp(&manifest, Some(update.version), None).await.map(|_| before)
     };
     let mut changed = Vec::new();
-    for (DeployedLrp { lrp, .. }, timeout) in lrps.iter().zip(timeout.iter().cycle()) {
-        changed.push((
-            &lrp.process_guid,
-            swap(&lrp.process_guid, Some(format!("{}s", timeout.as_secs().max(1)))).await?,
-        ));
+    if let Some(timeout) = timeout {
+        for DeployedLrp { lrp, .. } in lrps {
+            let within = format!("{}s", timeout.as_secs().max(1));
+            let before = swap(&lrp.process_guid, Some(within)).await?;
+            changed.push((&lrp.process_guid, before));
+        }
     }
     let result = work.await;
     for (guid, within) in changed {
@@ -163,25 +164,13 @@ async fn start_locked(
             return Err(Error::refused(text, idle.how_to_start()));
         }
     }
-    let mut wanted: Vec<String> = named.into_iter().map(|lrp| lrp.marker.service).collect();
+    let named = named.into_iter().map(|lrp| lrp.marker.service).collect();
     let mut all = deployed::lrps(client, project).await?;
     let mut lrps = Vec::new();
     while !all.is_empty() {
         lrps.extend(deployed::next_to_stop(&mut all));
     }
-    if restarts {
-        for DeployedLrp { marker, .. } in lrps.iter().rev() {
-            if marker.follows.iter().any(|name| wanted.contains(name)) {
-                wanted.push(marker.service.clone());
-            }
-        }
-    } else {
-        for DeployedLrp { marker, .. } in &lrps {
-            if wanted.contains(&marker.service) {
-                wanted.extend(marker.depends_on.iter().cloned());
-            }
-        }
-    }
+    let wanted = if restarts { with_followers(named, &lrps) } else { with_dependencies(named, &lrps) };
     lrps.retain(|lrp| wanted.contains(&lrp.marker.service));
     if restarts {
         classic::confirm_loss(client, &lrps, observer).await?;
@@ -211,11 +200,33 @@ async fn start_locked(
     with_timeout(targets.timeout, &lrps, client, execution.start(&mut Progress::default(), observer)).await
 }
 
+/// Adds the services that restart when these do. `lrps` is in the order of stopping.
+fn with_followers(mut services: Vec<String>, lrps: &[DeployedLrp]) -> Vec<String> {
+    for DeployedLrp { marker, .. } in lrps.iter().rev() {
+        if marker.follows.iter().any(|name| services.contains(name)) {
+            services.push(marker.service.clone());
+        }
+    }
+    services
+}
+
+/// Adds the services that these depend on. `lrps` is in the order of stopping.
+fn with_dependencies(mut services: Vec<String>, lrps: &[DeployedLrp]) -> Vec<String> {
+    for DeployedLrp { marker, .. } in lrps {
+        if services.contains(&marker.service) {
+            services.extend(marker.depends_on.iter().cloned());
+        }
+    }
+    services
+}
+
 /// `start` reads no file, so it cannot run a task that is due.
 fn check_tasks(lrps: &[DeployedLrp], tasks: &[(String, Task)]) -> Result<(), Error> {
     for DeployedLrp { marker, .. } in lrps.iter().filter(|lrp| lrp.marker.stopped.is_some()) {
         for (name, done) in &marker.tasks {
-            if done.sha256.is_empty() || tasks.iter().any(|(service, task)| service == name && task.failed) {
+            let is_due = done.sha256.is_empty();
+            let has_failed = tasks.iter().any(|(service, task)| service == name && task.failed);
+            if is_due || has_failed {
                 let text = format!("{} needs {name}, which has not succeeded", marker.service);
                 return Err(Error::refused(text, "capstan compose up"));
             }
@@ -260,7 +271,9 @@ pub(crate) async fn keep_for_up(
 ) -> Result<BTreeMap<String, String>, Error> {
     let keep = |marker: &mut Marker, _: &mut i64| {
         for name in marker.tasks.keys().chain([&marker.service]) {
-            if let Some((service, rootfs)) = project.service(name).ok().zip(found.get(name)) {
+            if let Ok(service) = project.service(name)
+                && let Some(rootfs) = found.get(name)
+            {
                 marker.pulled.retain(|earlier| !service.may_run(earlier));
                 marker.pulled.insert(rootfs.clone());
             }

@@ -116,10 +116,18 @@ pub fn own_volumes<'a>(
     extras: &Extras,
     all: &'a [VolumeEntry],
 ) -> Vec<&'a VolumeEntry> {
-    let has_any = data::own_paths(lrp, extras).next().is_some();
-    let keyed = all.iter().filter_map(|volume| Some((instance::owner(&volume.name)?, volume)));
-    let mut own = Vec::from_iter(keyed.filter(|(key, _)| has_any && key.guid.as_str() == lrp.process_guid));
-    own.retain(|(key, _)| i64::from(key.index) < lrp.instances.max(1) || lrp.everywhere.is_some());
+    if data::own_paths(lrp, extras).next().is_none() {
+        return Vec::new();
+    }
+    let mut own = Vec::new();
+    for volume in all {
+        let Some(owner) = instance::owner(&volume.name) else { continue };
+        let is_index_wanted = i64::from(owner.index) < lrp.instances.max(1) || lrp.everywhere.is_some();
+        if owner.guid.as_str() == lrp.process_guid && is_index_wanted {
+            own.push((owner, volume));
+        }
+    }
+    // The map keeps the last volume of each index, which is the newest.
     own.sort_by_key(|(_, volume)| (volume.name.len(), &volume.name));
     BTreeMap::from_iter(own).into_values().filter(|volume| volume.state == VolumeState::Used).collect()
 }
@@ -134,10 +142,12 @@ pub fn has_given_up(record: &ExplainedRecord) -> bool {
 }
 
 pub(crate) fn activity(records: &[ExplainedRecord]) -> Activity {
-    match records {
-        _ if records.iter().all(has_given_up) => Activity::Stopped,
-        _ if records.iter().all(|record| record.idle) => Activity::Exited,
-        _ => Activity::Runs,
+    if records.iter().all(has_given_up) {
+        Activity::Stopped
+    } else if records.iter().all(|record| record.idle) {
+        Activity::Exited
+    } else {
+        Activity::Runs
     }
 }
 
@@ -211,12 +221,18 @@ pub async fn lrps(client: &Client, project: &str) -> Result<Vec<DeployedLrp>, Er
 
 /// The LRPs of these services, or of all.
 pub async fn named(client: &Client, project: &str, names: &[String]) -> Result<Vec<DeployedLrp>, Error> {
-    let mut all = lrps(client, project).await?;
-    all.retain(|lrp| names.contains(&lrp.marker.service) || (names.is_empty() && !lrp.marker.one_off));
-    match names.iter().find(|name| all.iter().all(|lrp| lrp.marker.service != **name)) {
-        Some(name) => Err(no_service(project, name)),
-        None => Ok(all),
+    let mut selected = lrps(client, project).await?;
+    if names.is_empty() {
+        selected.retain(|lrp| !lrp.marker.one_off);
+        return Ok(selected);
     }
+    selected.retain(|lrp| names.contains(&lrp.marker.service));
+    for name in names {
+        if !selected.iter().any(|lrp| lrp.marker.service == *name) {
+            return Err(no_service(project, name));
+        }
+    }
+    Ok(selected)
 }
 
 pub fn no_service(project: &str, name: &str) -> Error {

@@ -88,8 +88,9 @@ pub async fn down(
         observer.warn(note);
     }
     // The lock ends a running release, so the question comes first.
-    confirm(&first.deleted_volumes, &(&first.guids() | &stopping(client, name).await?), client, observer)
-        .await?;
+    let mut ending = first.guids();
+    ending.extend(stopping(client, name).await?);
+    confirm(&first.deleted_volumes, &ending, client, observer).await?;
 
     let request = options.request.as_deref();
     let lock =
@@ -162,15 +163,17 @@ impl DownPlan {
         let deleted_volumes = Vec::from_iter(deleted.into_iter().cloned());
         for DeployedLrp { marker, lrp, extras, .. } in removed_lrps.iter().filter(|it| !it.marker.one_off) {
             let paths = Vec::from_iter(extras.kept_paths(&lrp.volumes, lrp.container.as_ref())).join(", ");
-            let own = deployed::own_volumes(lrp, extras, &volumes);
-            let kept =
-                own.into_iter().filter(|volume| !paths.is_empty() && !deleted_volumes.contains(volume));
-            notes.extend(kept.map(|volume| {
-                format!(
-                    "{} has no named volume at {paths}, so the next up starts it without the data in the volume {}",
-                    marker.service, volume.name
-                )
-            }));
+            if paths.is_empty() {
+                continue;
+            }
+            for volume in deployed::own_volumes(lrp, extras, &volumes) {
+                if !deleted_volumes.contains(volume) {
+                    notes.push(format!(
+                        "{} has no named volume at {paths}, so the next up starts it without the data in the volume {}",
+                        marker.service, volume.name
+                    ));
+                }
+            }
         }
         Ok(Self { lrps, tasks, existing, record, removed_lrps, deleted_volumes, notes })
     }
@@ -213,9 +216,12 @@ impl DownPlan {
 
         let removed = self.guids();
         let mounted = self.lrps.iter().flat_map(|deployed| &deployed.lrp.volumes).map(|mount| &mount.name);
+        let lists_recorded = options.volumes || options.services.is_empty();
         let own = self.existing.volumes.iter().filter(|name| {
-            instance::owner(name).is_some_and(|owner| removed.contains(owner.guid.as_str()))
-                || (options.volumes || options.services.is_empty()) && self.record.volumes.contains_key(*name)
+            let is_of_removed =
+                instance::owner(name).is_some_and(|owner| removed.contains(owner.guid.as_str()));
+            let is_recorded = self.record.volumes.contains_key(*name);
+            is_of_removed || (lists_recorded && is_recorded)
         });
         let kept = mounted.chain(own).filter(|name| !name.is_empty() && !deleted_volumes.contains(*name));
         let kept_volumes = kept.cloned().collect();
@@ -234,29 +240,24 @@ fn read_file(
     let unknown = Vec::from_iter(
         record.volumes.iter().filter(|(_, it)| it.kind == VolumeKind::Unknown).map(|(name, _)| &**name),
     );
-    let is_recorded = !record.releases.is_empty()
-        || unknown.is_empty() && (record.revision > 0 || !record.services.is_empty());
+    let has_record = record.revision > 0 || !record.services.is_empty();
+    let is_recorded = !record.releases.is_empty() || (has_record && unknown.is_empty());
     // `down` spares the volumes of other stacks, so they are not an error.
     let existing = ExistingData { claims: Default::default(), ..existing.clone() };
     let selection = &Selection { named: options.services.clone(), existing, ..selection.clone() };
     let findings = Findings::default();
-    let file =
-        match files::is_absent(selection)? {
-            true if is_recorded
-                || !selection.existing.volumes.iter().any(|it| {
-                    selection.project_name.iter().any(|name| it.starts_with(&format!("{name}-")))
-                }) =>
-            {
-                None
-            }
-            _ => Some(files::converted(files::local_loader(selection, &findings)?, selection, false)),
-        };
+    let prefix = selection.project_name.as_ref().map(|name| format!("{name}-"));
+    let has_prefix = |volume: &String| prefix.as_ref().is_some_and(|prefix| volume.starts_with(prefix));
+    let needs_file = !is_recorded && selection.existing.volumes.iter().any(has_prefix);
+    let file = if files::is_absent(selection)? && !needs_file {
+        None
+    } else {
+        Some(files::converted(files::local_loader(selection, &findings)?, selection, false))
+    };
     let is_doubtful = findings.has_errors();
-    if is_doubtful
-        && !(is_recorded
-            && selection.project_name.is_some()
-            && file.iter().all(|file| !file.services.is_empty()))
-    {
+    let is_file_empty = file.as_ref().is_some_and(|file| file.services.is_empty());
+    let record_suffices = is_recorded && selection.project_name.is_some() && !is_file_empty;
+    if is_doubtful && !record_suffices {
         observer.status(
             "--volumes reads the file to spare external volumes, unless you give -p and up has recorded them",
         );
@@ -279,7 +280,8 @@ async fn confirm(
     observer: &mut dyn Observer,
 ) -> Result<(), Error> {
     // The container of a `run` may have ended since the volumes were listed.
-    for volume in client.volumes().await?.iter().filter(|now| volumes.iter().any(|it| it.name == now.name)) {
+    let is_deleted = |name: &str| volumes.iter().any(|volume| volume.name == name);
+    for volume in client.volumes().await?.iter().filter(|volume| is_deleted(&volume.name)) {
         if let Some(other) = volume.lrps.iter().chain(&volume.tasks).find(|user| !own.contains(*user)) {
             let text = format!("the volume {} is also used by {other}", volume.name);
             return Err(Error::refused(text, "keep the volumes, or declare the volume as external"));
@@ -299,11 +301,17 @@ async fn confirm(
 async fn check_permission(client: &Client, volumes: impl Iterator<Item = &str>) -> Result<(), Error> {
     let auth = client.auth().await?;
     let projects = ownership::projects(client).await?;
-    for volume in volumes.filter(|_| auth.required) {
+    if !auth.required {
+        return Ok(());
+    }
+    for volume in volumes {
         let owner = projects.owner(&ObjectKind::Volume.named(volume));
         let is_allowed = owner.and_then(|name| projects.get(name)).is_some_and(|it| it.allow_volume_removal);
-        let scoped = auth.admin_roles.iter().filter_map(|admin| Some(format!("{admin}@{}", owner?)));
-        let sufficient: Vec<_> = scoped.chain(auth.admin_roles.iter().cloned()).collect();
+        let mut sufficient = Vec::new();
+        if let Some(owner) = owner {
+            sufficient.extend(auth.admin_roles.iter().map(|admin| format!("{admin}@{owner}")));
+        }
+        sufficient.extend(auth.admin_roles.iter().cloned());
         if !is_allowed && !sufficient.iter().any(|role| auth.caller.roles.contains(role)) {
             let text = format!("deleting the volume {volume} takes the role {}", sufficient.join(" or "));
             let remedy = owner.map(|name| format!(" for capstan project set {name} --allow-volume-removal"));

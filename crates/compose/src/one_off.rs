@@ -92,7 +92,7 @@ impl<'a> OneOffContainer<'a> {
                 only_prepares: true,
                 ..UpOptions::default()
             };
-            let project = Box::pin(up::deploy(&up, selection, client, observer)).await?.1;
+            let (_, project) = Box::pin(up::deploy(&up, selection, client, observer)).await?;
             let mut manifest = project.service(&options.service)?.manifest.clone();
             for name in manifest.lrp.secret_files.values_mut() {
                 if let Some(value) = project.secrets.get(name).and_then(|secret| secret.value.clone()) {
@@ -145,7 +145,8 @@ impl<'a> OneOffContainer<'a> {
                     if since == Some(line.at) && repeats > 0 {
                         repeats -= 1;
                     } else {
-                        seen = if since.replace(line.at) == Some(line.at) { seen + 1 } else { 1 };
+                        seen = if since == Some(line.at) { seen + 1 } else { 1 };
+                        since = Some(line.at);
                         repeats = 0;
                         observer.event(Event::TaskOutput { service: service.to_owned(), text: line.text });
                     }
@@ -207,13 +208,8 @@ impl<'a> OneOffContainer<'a> {
         self.survey.volumes = client.volumes().await?;
         let guid = self.guid();
         let inspector = Inspector { client, survey: &self.survey, wait_max: self.wait_max };
-        for volume in self
-            .survey
-            .volumes
-            .iter()
-            .map(|it| &it.name)
-            .filter(|name| instance::owner(name).is_some_and(|owner| owner.guid.as_str() == guid))
-        {
+        let is_own = |name: &&String| instance::owner(name).is_some_and(|owner| owner.guid.as_str() == guid);
+        for volume in self.survey.volumes.iter().map(|volume| &volume.name).filter(is_own) {
             down::until_gone(client, guid, self.wait_max, observer).await?;
             for path in data::writable_files(&self.manifest.extras) {
                 let risk = Risk {
@@ -242,9 +238,10 @@ impl<'a> OneOffContainer<'a> {
     /// Makes the next `up` restart the services that share a volume with it, and have other local files for that.
     async fn note_other_files(&self, observer: &mut dyn Observer) -> Result<(), Error> {
         let own = data::parts(&self.manifest.lrp, &self.manifest.extras, &self.survey);
+        let gets_other_files = |part: &VolumePart| own.iter().any(|own| own.changes_files_of(part));
         for DeployedLrp { lrp, extras, marker, .. } in &self.survey.lrps {
             let deployed = data::parts(lrp, extras, &self.survey);
-            if let Some(part) = deployed.iter().find(|part| own.iter().any(|it| it.changes_files_of(part))) {
+            if let Some(part) = deployed.iter().find(|part| gets_other_files(part)) {
                 observer.warn(format!(
                     "{} shares {}, and may see your local changes until the next up",
                     marker.service, part.mount.path
@@ -263,13 +260,11 @@ impl<'a> OneOffContainer<'a> {
         for (name, value) in &self.secrets {
             self.client.put_secret_if_changed(name, value.clone()).await?;
         }
-        let mut all = self.client.secrets(ReadOptions::default()).await?.secrets;
+        let mut unused = self.client.secrets(ReadOptions::default()).await?.secrets;
         let prefix = secret_prefix(&self.manifest.lrp.domain) + OWN_SECRETS;
-        all.retain(|secret| secret.name.starts_with(&prefix) && secret.used_by.is_empty());
-        let now = all.iter().map(|secret| secret.changed_at).max();
-        for secret in
-            all.iter().filter(|it| now.and_then(|now| between(it.changed_at, now)) > Some(ABANDONED_AFTER))
-        {
+        unused.retain(|secret| secret.name.starts_with(&prefix) && secret.used_by.is_empty());
+        let Some(now) = unused.iter().map(|secret| secret.changed_at).max() else { return Ok(()) };
+        for secret in unused.iter().filter(|secret| between(secret.changed_at, now) > Some(ABANDONED_AFTER)) {
             or_default(self.client.delete_secret(&secret.name).await)?;
         }
         Ok(())
@@ -284,7 +279,10 @@ async fn deployed_manifest(
 ) -> Result<Extended<LrpManifest>, Error> {
     let deployed = deployed::named(client, project, std::slice::from_ref(service)).await?.remove(0);
     let LrpVersions { update, versions, .. } = client.lrp_versions(&deployed.lrp.process_guid, None).await?;
-    let number = update.good.filter(|_| update.instances > 0).unwrap_or(update.version);
+    let number = match update.good {
+        Some(good) if update.instances > 0 => good,
+        _ => update.version,
+    };
     let version = versions
         .iter()
         .find(|it| it.version == number)
@@ -302,13 +300,12 @@ pub(crate) fn share_data(
 ) -> Vec<String> {
     let lrp = &mut manifest.base.lrp;
     let extras = &mut manifest.extras;
-    let own = Vec::from_iter(
-        lrp.volumes.extract_if(.., |mount| anonymous.contains(&mount.name)).map(|mount| mount.path),
-    );
-    extras.paths.retain(|path, _| !own.contains(path));
+    let removed = lrp.volumes.extract_if(.., |mount| anonymous.contains(&mount.name));
+    let anonymous_paths = Vec::from_iter(removed.map(|mount| mount.path));
+    extras.paths.retain(|path, _| !anonymous_paths.contains(path));
     extras.image_volumes = None;
-    if let ([volume], Some(deployed)) =
-        (&survey.own_volumes(&lrp.process_guid)[..], survey.lrp(&lrp.process_guid))
+    if let [volume] = survey.own_volumes(&lrp.process_guid)[..]
+        && let Some(deployed) = survey.lrp(&lrp.process_guid)
     {
         for path in data::writable_files(&deployed.extras) {
             if let Some(options) = extras.paths.get_mut(path).filter(|options| options.mount == "rw") {
@@ -319,24 +316,25 @@ pub(crate) fn share_data(
                     path: path.to_owned(),
                     ..Mount::default()
                 });
-                (lrp.selector, lrp.everywhere) = Default::default();
+                lrp.selector = Default::default();
+                lrp.everywhere = None;
             }
         }
     }
 
+    let is_below_mount =
+        |path: &&String| lrp.volumes.iter().any(|mount| path.starts_with(&format!("{}/", mount.path)));
+    let is_mounted = |volume: &str| lrp.volumes.iter().any(|mount| mount.name == volume);
     let mut one_off = OneOff::default();
-    one_off.unmounted = own
-        .iter()
-        .filter(|path| lrp.volumes.iter().any(|mount| path.starts_with(&format!("{}/", mount.path))))
-        .cloned()
-        .collect();
+    one_off.unmounted = anonymous_paths.iter().filter(is_below_mount).cloned().collect();
     let mut copies = data::parts(lrp, extras, survey);
-    copies.retain(|part| part.has_files() && lrp.volumes.iter().any(|mount| mount.name == part.mount.volume));
-    let pinning =
-        survey.volumes.iter().find(|volume| lrp.volumes.iter().any(|mount| mount.name == volume.name));
-    if extras.like_docker && survey.runs_one_offs(pinning.map_or(&lrp.cell, |volume| &volume.cell)) {
-        extras.one_off = (!copies.is_empty() || !one_off.unmounted.is_empty()).then_some(one_off);
-        return own;
+    copies.retain(|part| part.has_files() && is_mounted(&part.mount.volume));
+    let pinning = survey.volumes.iter().find(|volume| is_mounted(&volume.name));
+    let cell = pinning.map_or(&lrp.cell, |volume| &volume.cell);
+    if extras.like_docker && survey.runs_one_offs(cell) {
+        let is_needed = !copies.is_empty() || !one_off.unmounted.is_empty();
+        extras.one_off = is_needed.then_some(one_off);
+        return anonymous_paths;
     }
     for VolumePart { mount, files, .. } in
         copies.iter().filter(|part| survey.used(&part.mount.volume).is_some())
@@ -346,10 +344,11 @@ pub(crate) fn share_data(
             mount.path
         ));
         lrp.files.retain(|file| !files.contains(file));
-        extras.paths.retain(|path, _| *path == mount.path || files.iter().all(|file| file.path != *path));
+        let is_dropped_file = |path: &str| files.iter().any(|file| file.path == path);
+        extras.paths.retain(|path, _| *path == mount.path || !is_dropped_file(path));
         extras.paths.entry(mount.path.clone()).and_modify(|options| options.image.clear());
     }
-    own
+    anonymous_paths
 }
 
 impl RunOptions {

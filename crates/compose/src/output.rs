@@ -22,7 +22,9 @@ pub(crate) async fn for_each(
 ) -> Result<(), CallError> {
     let mut lines = output.await?;
     while let Some(line) = lines.next().await? {
-        serde_json::from_str(&line).into_iter().for_each(&mut visit);
+        if let Ok(line) = serde_json::from_str(&line) {
+            visit(line);
+        }
     }
     Ok(())
 }

@@ -49,15 +49,15 @@ impl<'a> Inventory<'a> {
         let mounts = |lrp: &DeployedLrp, volume: &VolumeEntry| {
             lrp.lrp.volumes.iter().any(|mount| mount.name == volume.name)
         };
+        let is_wanted = |name: &str| wanted.iter().any(|volume| volume.name == name);
         for lrp in self.lrps {
             let name = &lrp.marker.service;
             let has_data = data::own_paths(&lrp.lrp, &lrp.extras).next().is_some()
-                || data::mounts(&lrp.lrp, &lrp.extras)
-                    .iter()
-                    .any(|mount| wanted.iter().any(|it| it.name == mount.volume));
+                || data::mounts(&lrp.lrp, &lrp.extras).iter().any(|mount| is_wanted(&mount.volume));
+            let would_lose_data = self.options.volumes && has_data && !lrp.marker.one_off;
             if !self.options.services.is_empty() && !self.selects(name) {
                 staying.push(lrp);
-            } else if self.options.volumes && has_data && !lrp.marker.one_off && !self.selects(name) {
+            } else if would_lose_data && !self.selects(name) {
                 removal
                     .notes
                     .push(format!("{name} of another profile or file stays, because it would lose data"));
@@ -82,64 +82,69 @@ impl<'a> Inventory<'a> {
     }
 
     fn selects(&self, service: &String) -> bool {
-        match self.file {
-            _ if !self.options.services.is_empty() => self.options.services.contains(service),
-            Some(file) => {
-                file.service(service).is_ok()
-                    || self.options.remove_orphans && !file.inactive.contains(service)
-            }
-            None => record::is_active(self.record, service, self.profiles),
+        if !self.options.services.is_empty() {
+            return self.options.services.contains(service);
         }
+        let Some(file) = self.file else { return record::is_active(self.record, service, self.profiles) };
+        let may_be_orphan = self.options.remove_orphans && !file.inactive.contains(service);
+        file.service(service).is_ok() || may_be_orphan
+    }
+
+    /// The services of the file that the command selects.
+    fn selected_services(&self) -> impl Iterator<Item = &Service> {
+        self.file.iter().flat_map(|file| &file.services).filter(|service| self.selects(&service.name))
     }
 
     fn selects_volume(&self, VolumeEntry { name, state, .. }: &VolumeEntry) -> bool {
+        if *state == VolumeState::Removing {
+            return false;
+        }
         let is_deletable =
             |kind| matches!(kind, VolumeKind::Declared | VolumeKind::Named | VolumeKind::Anonymous);
         let recorded = self.record.volumes.get(name);
-        let of_file =
-            || self.file.iter().flat_map(|file| &file.services).filter(|service| self.selects(&service.name));
-        match (self.file.and_then(|file| file.volumes.get(name)), recorded, instance::owner(name)) {
-            _ if *state == VolumeState::Removing => false,
-            (Some(declared), _, _) => {
-                let is_confirmed = recorded.is_some_and(|it| is_deletable(it.kind));
-                is_deletable(declared.kind)
-                    && (is_confirmed || !self.is_file_doubtful)
-                    && of_file().any(|service| service.volumes().any(|used| used == name))
-            }
-            (None, Some(recorded), _) if recorded.kind == VolumeKind::Instance => {
-                self.selects(&recorded.source)
-            }
-            (None, Some(recorded), _) => {
-                let selects_all = self.options.services.is_empty() && self.profiles.is_empty();
-                let mut users = self
-                    .record
-                    .services
-                    .iter()
-                    .filter(|(_, it)| it.mounts.iter().any(|mount| mount.volume == *name));
-                self.file.is_none()
-                    && is_deletable(recorded.kind)
-                    && (selects_all || users.any(|(user, _)| self.selects(user)))
-            }
-            // Its LRP was removed before the stack had a record, or is that of a `run`.
-            (None, None, Some(owner)) => {
-                let one_offs =
-                    self.lrps.iter().filter(|lrp| lrp.marker.one_off && self.options.services.is_empty());
-                of_file()
-                    .map(Service::guid)
-                    .chain(one_offs.map(|it| &*it.lrp.process_guid))
-                    .any(|guid| guid == owner.guid.as_str())
-            }
-            (None, None, None) => false,
+        if let Some(declared) = self.file.and_then(|file| file.volumes.get(name)) {
+            let is_confirmed = recorded.is_some_and(|recorded| is_deletable(recorded.kind));
+            let is_trusted = is_confirmed || !self.is_file_doubtful;
+            let is_used = self.selected_services().flat_map(Service::volumes).any(|used| used == name);
+            return is_deletable(declared.kind) && is_trusted && is_used;
         }
+        if let Some(recorded) = recorded {
+            if recorded.kind == VolumeKind::Instance {
+                return self.selects(&recorded.source);
+            }
+            return self.file.is_none() && is_deletable(recorded.kind) && self.selects_user_of(name);
+        }
+        // Its LRP was removed before the stack had a record, or is that of a `run`.
+        let Some(owner) = instance::owner(name) else { return false };
+        let guid = owner.guid.as_str();
+        let is_of_service = self.selected_services().any(|service| service.guid() == guid);
+        let is_of_one_off = self.lrps.iter().any(|lrp| lrp.marker.one_off && lrp.lrp.process_guid == guid);
+        is_of_service || (is_of_one_off && self.options.services.is_empty())
+    }
+
+    /// Whether the command selects the whole stack, or a recorded service that mounts this volume.
+    fn selects_user_of(&self, volume: &str) -> bool {
+        if self.options.services.is_empty() && self.profiles.is_empty() {
+            return true;
+        }
+        for (name, service) in &self.record.services {
+            let is_user = service.mounts.iter().any(|mount| mount.volume == volume);
+            if is_user && self.selects(name) {
+                return true;
+            }
+        }
+        false
     }
 
     /// Another stack with a claim, or the project that has the name of an unrecorded volume.
     fn other_owner(&self, volume: &str) -> Option<&str> {
-        let by_name = self.projects.owner(&ObjectKind::Volume.named(volume)).filter(|owner| {
-            let is_known = self.record.volumes.get(volume).is_some_and(|it| it.kind == VolumeKind::Named);
-            !is_known && Some(*owner) != self.projects.owner(&ObjectKind::Domain.named(self.name))
-        });
-        self.existing.rival(volume, self.name).map(String::as_str).or(by_name)
+        if let Some(rival) = self.existing.rival(volume, self.name) {
+            return Some(rival);
+        }
+        let owner = self.projects.owner(&ObjectKind::Volume.named(volume))?;
+        let is_recorded = self.record.volumes.get(volume).is_some_and(|it| it.kind == VolumeKind::Named);
+        let is_same_project = Some(owner) == self.projects.owner(&ObjectKind::Domain.named(self.name));
+        if is_recorded || is_same_project { None } else { Some(owner) }
     }
 }
 

@@ -50,7 +50,9 @@ pub(crate) async fn deploy(
     let has_backups = plan.survey.version >= versions::V7 && !plan.project.volumes.is_empty();
     let mut changed_secrets = BTreeSet::new();
     let submit = async {
-        if lock.has_waited || lock.ticket().is_some() && !plan.survey.is_current(client, stack).await? {
+        let is_locked = lock.ticket().is_some();
+        let is_stale = lock.has_waited || (is_locked && !plan.survey.is_current(client, stack).await?);
+        if is_stale {
             plan = plan_and_push(options, selection, client, observer).await?;
         }
         let approved = plan.approve(options, Some(&lock), client, observer).await?;

@@ -29,7 +29,8 @@ impl Execution<'_> {
             (None, Some(manifest)) => {
                 // A global service cannot stop, so the release has removed it to hand its volume over.
                 let was_removed = progress.changes.get(&step.service).is_some_and(|it| it.is_removed);
-                let version = self.apply(step, manifest, step.version.filter(|_| !was_removed)).await?;
+                let expected = if was_removed { None } else { step.version };
+                let version = self.apply(step, manifest, expected).await?;
                 let change = progress.change(&step.service);
                 change.version = Some(version);
                 change.instances = manifest.own.instances.and_then(|count| count.try_into().ok());
@@ -116,7 +117,8 @@ impl Execution<'_> {
 
     async fn put(&self, manifest: &Extended<LrpManifest>, if_version: Option<u32>) -> Result<u32, Error> {
         let origin = self.request.map(|id| (id, None));
-        Ok(self.client.apply_extended_lrp(manifest, if_version, origin).await?.0.version)
+        let (applied, _) = self.client.apply_extended_lrp(manifest, if_version, origin).await?;
+        Ok(applied.version)
     }
 
     /// Starts an LRP with its deployed manifest. Returns its version, and whether it needs a restart.
@@ -125,8 +127,9 @@ impl Execution<'_> {
         let mut instances = None;
         let started = deployed::change(self.client, &step.guid, |marker, count| {
             was_stopped = *count == 0;
-            let stopped = marker.stopped.take().filter(|_| was_stopped);
-            instances = step.instances.map(i64::from).or(stopped);
+            let count_before_stop = marker.stopped.take();
+            let resumed = if was_stopped { count_before_stop } else { None };
+            instances = step.instances.map(i64::from).or(resumed);
             *count = instances.unwrap_or(*count);
         });
         started.await?;
@@ -136,7 +139,8 @@ impl Execution<'_> {
         let has_ended = activity(&self.client.explain_lrp(&step.guid).await?.records) != Activity::Runs;
         let version = self.client.lrp_versions(&step.guid, Some(1)).await?.update.version;
         let is_idle = was_stopped || step.instances == Some(0);
-        Ok((version, !is_idle && (step.action == ReleaseAction::Restart || has_ended)))
+        let wants_restart = step.action == ReleaseAction::Restart || has_ended;
+        Ok((version, wants_restart && !is_idle))
     }
 
     /// Shows what the output of a new version says about its start.
@@ -150,9 +154,8 @@ impl Execution<'_> {
         let ReleaseStep { service, guid, .. } = step;
         if host_paths(&manifest.lrp).next().is_some() {
             let warning = |line: OutputLine| host_path_warning(&line.text).map(str::to_owned);
-            for line in BTreeSet::from_iter(
-                output::find_in_stderr(warning, self.client, guid, 0, Some(watch.version)).await,
-            ) {
+            let warnings = output::find_in_stderr(warning, self.client, guid, 0, Some(watch.version)).await;
+            for line in BTreeSet::from_iter(warnings) {
                 observer.status(format!("{service}: {line}"));
             }
         }

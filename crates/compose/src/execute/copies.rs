@@ -37,8 +37,9 @@ impl Execution<'_> {
         let survey = self.survey().await?;
         let mut skipped = Vec::new();
         for step in steps {
-            let reason = self.why_skipped(step, &survey, progress).await?;
-            skipped.extend(reason.map(|reason| (&step.service, reason)));
+            if let Some(reason) = self.why_skipped(step, &survey, progress).await? {
+                skipped.push((&step.service, reason));
+            }
         }
         let Some((first, _)) = skipped.first() else { return Ok(()) };
         let lines = skipped

@@ -70,13 +70,7 @@ impl Execution<'_> {
             let mut awaited = Vec::new();
             for DeployedLrp { marker, lrp, .. } in &wave {
                 let name = &marker.service;
-                let rules = or_default(
-                    self.client.lrp_versions(&lrp.process_guid, Some(1)).await.map(|it| it.versions),
-                )?;
-                let rules =
-                    rules.into_iter().find_map(|version| version.manifest.own.stop).unwrap_or_default();
-                let grace: Duration =
-                    [rules.after, rules.within].iter().flatten().filter_map(|it| duration(it)).sum();
+                let grace = self.grace_period(&lrp.process_guid).await?;
                 let is_taken_over =
                     self.gives_up_volume(name) || !written(lrp).is_disjoint(&self.wanted_volumes());
                 if lrp.instances > 0 {
@@ -99,13 +93,22 @@ impl Execution<'_> {
         Ok(())
     }
 
+    /// The time that the stop rules of an LRP give its processes to end.
+    async fn grace_period(&self, guid: &str) -> Result<Duration, Error> {
+        let versions = or_default(self.client.lrp_versions(guid, Some(1)).await.map(|it| it.versions))?;
+        let rules = versions.into_iter().find_map(|version| version.manifest.own.stop).unwrap_or_default();
+        Ok([rules.after, rules.within].iter().flatten().filter_map(|text| duration(text)).sum())
+    }
+
     /// Unlike `compose stop`, this leaves nothing that `compose start` would start beside a new writer.
     async fn retire(&self, name: &str, guid: &str) -> Result<(), Error> {
         let leaves = self.plan.stops.contains(name);
         let retired = deployed::change_with_routes(self.client, guid, |marker, count, routes| {
             marker.stopped = None;
             *count = 0;
-            routes.retain(|key, _| !leaves || key != HOSTS);
+            if leaves {
+                routes.remove(HOSTS);
+            }
         });
         Ok(or_default(retired.await)?)
     }
@@ -122,9 +125,11 @@ impl Execution<'_> {
         };
         let mut taken = Vec::new();
         for (name, manifest) in self.manifests {
-            taken.extend(
-                written(&manifest.lrp).into_iter().filter(|it| is_new_writer(name, it)).map(|it| (name, it)),
-            );
+            for volume in written(&manifest.lrp) {
+                if is_new_writer(name, volume) {
+                    taken.push((name, volume));
+                }
+            }
         }
         if taken.is_empty() {
             return Ok(());

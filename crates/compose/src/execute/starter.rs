@@ -116,7 +116,9 @@ impl<'a> Starter<'a> {
                     Err(error) => drop(first_error.get_or_insert(error.of_service(&step.service))),
                 }
             }
-            first_error.map_or(Ok(()), Err)?;
+            if let Some(error) = first_error {
+                return Err(error);
+            }
         }
         Ok(())
     }
@@ -162,10 +164,12 @@ impl<'a> Starter<'a> {
         let is_early = dependant.action == ReleaseAction::Run && watch.is_some_and(Watch::is_warming_up);
         let least =
             if other.is_classic || is_early { StartCondition::Healthy } else { StartCondition::Started };
-        let is_late = watch.is_some_and(Watch::is_late);
-        let reached =
-            watch.and_then(|watch| watch.reached).max(is_late.then_some(StartCondition::HealthyIfPossible));
-        reached < Some(least.max(*condition))
+        let required = least.max(*condition);
+        let mut reached = watch.and_then(|watch| watch.reached);
+        if watch.is_some_and(Watch::is_late) {
+            reached = reached.max(Some(StartCondition::HealthyIfPossible));
+        }
+        reached < Some(required)
     }
 
     /// Fails if a dependency will never be healthy. An instance that has exited with 0 is done, but serves nobody.
@@ -199,7 +203,9 @@ impl<'a> Starter<'a> {
             ReleaseAction::Run => self.execution.poll_task(step, watch, self.progress, observer).await?,
             _ => {
                 // Crashes do not count while a service that it may need is still starting.
-                watch.crashes_since.take_if(|_| has_excuse);
+                if has_excuse {
+                    watch.crashes_since = None;
+                }
                 watch.poll(self.execution, step, is_alone).await?;
                 if step.gives_up_volume && watch.reached == Some(StartCondition::Completed) {
                     self.execution.allow_reverts(step, watch.version).await?;

@@ -79,7 +79,10 @@ impl FailedRelease<'_> {
         if self.deployed.tasks.get(&step.service) == Some(&TaskRun::Started) {
             return Some(Watch::new(step, 0));
         }
-        let manifest = self.execution.manifest(step).filter(|_| step.action != ReleaseAction::Keep)?;
+        if step.action == ReleaseAction::Keep {
+            return None;
+        }
+        let manifest = self.execution.manifest(step)?;
         let version = self.deployed.version(&step.service)?;
         handover::keeps_data(&manifest.lrp, &manifest.extras).then(|| Watch::new(step, version))
     }
@@ -92,9 +95,8 @@ impl FailedRelease<'_> {
         }
         match watch.poll(&self.execution, step, true).await {
             Err(error) if error.is_transient() => Err(error),
-            polled => {
-                Ok(polled.is_ok() && watch.crash.is_none() && watch.reached < Some(StartCondition::Healthy))
-            }
+            Err(_) => Ok(false),
+            Ok(()) => Ok(watch.crash.is_none() && watch.reached < Some(StartCondition::Healthy)),
         }
     }
 
@@ -117,9 +119,9 @@ impl FailedRelease<'_> {
             let is_under_way = progress.changes.contains_key(name);
             if !is_under_way && !is_own_work(change, before, present.as_ref()) {
                 observer.warn(format!("{name} stays as it is, because another command has changed it"));
-                left_alone.extend(
-                    present.and_then(|it| it.versions.into_iter().next()).map(|it| (name, it.manifest)),
-                );
+                if let Some(newest) = present.and_then(|it| it.versions.into_iter().next()) {
+                    left_alone.push((name, newest.manifest));
+                }
                 continue;
             }
             versions.insert(name, present.as_ref().map(|it| it.update.version));
@@ -152,13 +154,15 @@ impl FailedRelease<'_> {
         let earlier = self.before.get(name).map(|it| written(&it.manifest.lrp)).unwrap_or_default();
         let taken = &written(&stays.lrp) - &earlier;
         let runs = |manifest: &LrpManifest| manifest.own.instances != Some(0);
-        let mut writers = restored.iter().filter(|(_, it)| runs(it) && !written(&it.lrp).is_disjoint(&taken));
-        match writers.next().filter(|_| runs(stays)) {
-            Some((other, _)) => {
-                Err(Error::overtaken(name, &format!("it keeps the volume that {other} needs")))
-            }
-            None => Ok(()),
+        if !runs(stays) {
+            return Ok(());
         }
+        for (other, manifest) in restored {
+            if runs(manifest) && !written(&manifest.lrp).is_disjoint(&taken) {
+                return Err(Error::overtaken(name, &format!("it keeps the volume that {other} needs")));
+            }
+        }
+        Ok(())
     }
 
     fn mark_givers(&self, plan: &mut ReleasePlan, restored: &Manifests) {
@@ -190,9 +194,9 @@ fn is_own_work(
     present: Option<&LrpVersions>,
 ) -> bool {
     let Some(LrpVersions { update, .. }) = present else { return change.is_removed };
-    let left = change.version.or(before.map(|it| it.version));
-    left == Some(update.version)
-        || left.is_some() && left == update.failed.as_ref().map(|failed| failed.version)
+    let Some(left) = change.version.or(before.map(|it| it.version)) else { return false };
+    let was_reverted = update.failed.as_ref().is_some_and(|failed| failed.version == left);
+    left == update.version || was_reverted
 }
 
 /// The earlier manifest with what is not the release's to undo; `None` if nothing differs.
@@ -215,9 +219,10 @@ fn restored_manifest(
         manifest.own.instances = now.own.instances;
     }
 
-    let rest = |it: &LrpManifest| {
+    let unversioned = |it: &LrpManifest| {
         json!([it.own.instances, it.own.update, it.own.stop, it.lrp.routes, it.lrp.annotation])
     };
     let has_new_version = change.version.is_some_and(|version| version != before.version);
-    (is_under_way || has_new_version || rest(&manifest) != rest(now)).then_some(manifest)
+    let differs = is_under_way || has_new_version || unversioned(&manifest) != unversioned(now);
+    differs.then_some(manifest)
 }

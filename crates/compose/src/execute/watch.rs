@@ -161,7 +161,7 @@ impl Watch {
         Err(Error::Release(self.crash.take().unwrap_or_else(|| execution.slow(&step.service, text))))
     }
 
-    /// Unlike a single LRP, a service may crash because another one is not ready yet.
+    /// Whether the wait continues. Unlike a single LRP, a service may crash because another one is not ready yet.
     fn tolerate(&mut self, failure: &DeploymentFailure, records: &[ExplainedRecord], is_alone: bool) -> bool {
         let is_tolerated = |crashes| !is_alone || crashes < CRASHES_ALONE_MAX;
         let has_crashed = matches!(failure, DeploymentFailure::Crashed(it) if is_tolerated(it.crash_count));
@@ -181,18 +181,21 @@ impl Watch {
         let is_active = !matches!(update.stage, UpdateStage::Complete | UpdateStage::Halted);
         let is_pulling = records.iter().any(|record| record.pull.is_some());
         let is_preparing = is_pulling || records.is_empty();
-        let has_progress = update.updated > self.healthy_max
-            || is_preparing != self.is_preparing
-            || is_pulling && has_new_reason;
-        if has_progress || is_active && update.good.is_some() {
+        let has_pull_advanced = is_pulling && has_new_reason;
+        let has_progress =
+            update.updated > self.healthy_max || is_preparing != self.is_preparing || has_pull_advanced;
+        let cluster_may_revert = is_active && update.good.is_some();
+        if has_progress || cluster_may_revert {
             self.note_progress();
         }
         self.healthy_max = self.healthy_max.max(update.updated);
         self.is_preparing = is_preparing;
-        let patience = match update.updated >= update.instances {
-            _ if is_preparing => self.deadline.max(Rules::default().within()),
-            true => self.deadline.saturating_add(CRASHES_FOR_MAX),
-            false => self.deadline,
+        let patience = if is_preparing {
+            self.deadline.max(Rules::default().within())
+        } else if update.updated >= update.instances {
+            self.deadline.saturating_add(CRASHES_FOR_MAX)
+        } else {
+            self.deadline
         };
         capstan_model::mutant!("first-start-has-no-deadline", return false);
         !self.has_ended && self.progress_at.elapsed() > patience

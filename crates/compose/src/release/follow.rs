@@ -111,8 +111,10 @@ impl<'a> Follower<'a> {
             Err(error) => observer.warn(format!("cannot cancel the release: {error}")),
         }
         // The cluster keeps only the first line of the reason.
-        let cancelled = self.progress.failure.as_mut().filter(|it| it.kind == ReleaseFailureKind::Cancelled);
-        if let Some(failure) = cancelled.filter(|it| timeout.to_string().starts_with(&it.message)) {
+        if let Some(failure) = &mut self.progress.failure
+            && failure.kind == ReleaseFailureKind::Cancelled
+            && timeout.to_string().starts_with(&failure.message)
+        {
             *failure = timeout.to_failure();
         }
         self.end(&stop, wait_max, observer)
@@ -268,8 +270,9 @@ pub(super) fn conclude(
         }
         let has_changes = !progress.changed.is_empty() || !progress.stopped.is_empty();
         let is_mixed = has_changes && progress.rollback_to.is_none();
-        if let Some(good) =
-            progress.previous.filter(|_| is_mixed && failure.kind != ReleaseFailureKind::Overtaken)
+        if is_mixed
+            && failure.kind != ReleaseFailureKind::Overtaken
+            && let Some(good) = progress.previous
         {
             observer.status(format!(
                 "capstan compose -p {stack} rollback returns all services to release {good}"

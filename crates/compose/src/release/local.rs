@@ -52,9 +52,9 @@ impl PreparedRelease {
         entry.rollback_to = self.rollback_to;
         let entry =
             if self.is_release { Entry::begin(execution, entry, options.atomic).await? } else { None };
-        let before = match entry.as_ref().filter(|_| options.atomic) {
-            Some(entry) => entry.read_manifests().await?,
-            None => BTreeMap::new(),
+        let before = match &entry {
+            Some(entry) if options.atomic => entry.read_manifests().await?,
+            _ => BTreeMap::new(),
         };
 
         let mut deployed = Progress::default();
@@ -75,8 +75,9 @@ impl PreparedRelease {
         };
         progress.atomic = options.atomic;
         follow::announce_failure(&self.stack, &progress, observer);
-        if let Some(failure) =
-            progress.failure.as_ref().filter(|it| options.atomic && it.kind != ReleaseFailureKind::Overtaken)
+        if options.atomic
+            && let Some(failure) = &progress.failure
+            && failure.kind != ReleaseFailureKind::Overtaken
         {
             let failed = FailedRelease { execution, deployed: &deployed, failure, before: &before };
             progress.undo = Some(entry.undo(&failed, signals, observer).await?);
@@ -150,7 +151,7 @@ impl<'a> Entry<'a> {
             shown.record.releases.last().is_some_and(|last| last.number == self.number)
         });
         let is_newest = ended.await?.unwrap_or_default();
-        if let Some(failure) = progress.failure.as_mut().filter(|_| !is_newest) {
+        if !is_newest && let Some(failure) = &mut progress.failure {
             failure.kind = ReleaseFailureKind::Overtaken;
         }
         Ok(progress)
@@ -168,7 +169,9 @@ impl<'a> Entry<'a> {
             |it: &&ComposeRelease| it.result == ReleaseResult::Succeeded && it.has_versions(running);
         let mut undo = ReleaseUndo::default();
         let mut recorded = None;
-        if let Some(origin) = record.releases.iter().rfind(ran_before).filter(|_| !running.is_empty()) {
+        if !running.is_empty()
+            && let Some(origin) = record.releases.iter().rfind(ran_before)
+        {
             let mut entry = ComposeRelease::default();
             entry.describe("", &origin.commit);
             entry.rollback_to = Some(origin.number);

@@ -122,7 +122,8 @@ impl<'a> StackLock<'a> {
         let only_stops = matches!(self.operation, StackOperation::Stop | StackOperation::Down);
         let newest = if only_stops { self.newest_release().await } else { None };
         loop {
-            sleep(if only_stops { STOP_POLL } else { LOCK_LIFETIME / 4 }).await;
+            let interval = if only_stops { STOP_POLL } else { LOCK_LIFETIME / 4 };
+            sleep(interval).await;
             if let Err(lost @ Error::Refused { .. }) = self.renew().await
                 && (!only_stops || self.newest_release().await > newest)
             {

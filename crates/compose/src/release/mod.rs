@@ -39,12 +39,14 @@ impl PreparedRelease {
                 "run it again",
             ));
         }
-        match lock.ticket().filter(|_| self.is_release) {
-            Some(ticket) => self.upload(ticket, options, lock.client).await.map(Submitted::Running),
-            None => Box::pin(self.run_here(options, signals, lock.client, observer))
-                .await
-                .map(|()| Submitted::Done),
+        if self.is_release
+            && let Some(ticket) = lock.ticket()
+        {
+            let number = self.upload(ticket, options, lock.client).await?;
+            return Ok(Submitted::Running(number));
         }
+        Box::pin(self.run_here(options, signals, lock.client, observer)).await?;
+        Ok(Submitted::Done)
     }
 
     /// Returns the number of the release.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_client::{
     Client,
-    cluster::{ComposeRecord, ReleaseAction, ReleasePlan, ReleaseResult, ReleaseStep},
+    cluster::{ComposeRecord, LrpManifest, ReleaseAction, ReleasePlan, ReleaseResult, ReleaseStep},
 };
 use capstan_model::{ingress::declared::HOSTS, machine::versions};
 use serde_json::json;
@@ -128,20 +128,25 @@ impl ProjectPlan {
         let stored = plan::stored_secrets(&self.project, client).await?;
         for (name, secret) in &self.project.secrets {
             let stays = options.no_recreate && stored.iter().any(|it| it.name == *name);
-            if let Some(value) = secret.value.clone().filter(|_| !stays) {
-                client.put_secret_if_changed(name, value).await?;
+            if !stays && let Some(value) = &secret.value {
+                client.put_secret_if_changed(name, value.clone()).await?;
             }
         }
         let now = plan::stored_secrets(&self.project, client).await?;
         self.decide(&now);
         let mut further = self.replaced();
-        further.retain(|lrp| confirmed.iter().all(|other| other.marker.service != lrp.marker.service));
+        let is_confirmed = |service: &str| confirmed.iter().any(|lrp| lrp.marker.service == service);
+        further.retain(|lrp| !is_confirmed(&lrp.marker.service));
         classic::confirm_loss(client, &further, observer).await?;
 
-        let changed = stored
-            .into_iter()
-            .filter(|old| now.iter().any(|new| new.name == old.name && new.revision != old.revision));
-        Ok(changed.map(|secret| secret.name).filter(|name| self.project.secrets.contains_key(name)).collect())
+        let mut changed = BTreeSet::new();
+        for old in stored {
+            let has_new_revision = now.iter().any(|new| new.name == old.name && new.revision != old.revision);
+            if has_new_revision && self.project.secrets.contains_key(&old.name) {
+                changed.insert(old.name);
+            }
+        }
+        Ok(changed)
     }
 
     fn announce(&self, observer: &mut dyn Observer) {
@@ -170,9 +175,10 @@ impl ProjectPlan {
         let step = |service: &Service, action| {
             let mut step = execute::step(&service.name, action, &service.manifest, options.wait_max);
             step.after = service.conditions();
-            step.version =
-                self.effects.get(&service.name).filter(|_| !service.is_task).and_then(|it| it.replaces);
-            step.gives_up_volume = givers.contains(&*service.name) && !service.is_task;
+            if !service.is_task {
+                step.version = self.effects.get(&service.name).and_then(|effect| effect.replaces);
+                step.gives_up_volume = givers.contains(&*service.name);
+            }
             step
         };
         let mut steps = Vec::new();
@@ -188,8 +194,8 @@ impl ProjectPlan {
                 None => ReleaseAction::Start,
             };
             let mut step = step(service, action);
-            if let Some(deployed) =
-                self.survey.lrp(service.guid()).filter(|_| self.untouched.contains(&service.name))
+            if self.untouched.contains(&service.name)
+                && let Some(deployed) = self.survey.lrp(service.guid())
             {
                 step.is_classic |= deployed.is_classic;
                 step.instances =
@@ -198,8 +204,10 @@ impl ProjectPlan {
             steps.push(step);
         }
         // The command of `run` waits only as its service would.
-        for name in options.services.iter().filter(|_| options.only_prepares) {
-            steps.push(step(self.project.service(name)?, ReleaseAction::Await));
+        if options.only_prepares {
+            for name in &options.services {
+                steps.push(step(self.project.service(name)?, ReleaseAction::Await));
+            }
         }
         Ok(steps)
     }
@@ -216,14 +224,18 @@ impl ProjectPlan {
 
         let mut running = shown.running.clone();
         for (name, service) in &mut running {
-            let scaled = options.scale.iter().rfind(|(other, _)| other == name).map(|(_, count)| *count);
-            service.instances = scaled.filter(|_| self.untouched.contains(name)).or(service.instances);
-            let Some(effect) = self.effects.get(name).filter(|_| self.decisions.actions.contains_key(name))
-            else {
+            if self.untouched.contains(name)
+                && let Some((_, count)) = options.scale.iter().rfind(|(other, _)| other == name)
+            {
+                service.instances = Some(*count);
+            }
+            if !self.decisions.actions.contains_key(name) {
                 continue;
-            };
-            service.instances =
-                service.instances.and(effect.after.own.instances.and_then(|count| count.try_into().ok()));
+            }
+            let Some(effect) = self.effects.get(name) else { continue };
+            if service.instances.is_some() {
+                service.instances = effect.after.own.instances.and_then(|count| count.try_into().ok());
+            }
             service.hosts = effect.after.lrp.routes.get(HOSTS).map(|json| json.get().to_owned());
         }
         is_unsettled
@@ -234,17 +246,16 @@ impl ProjectPlan {
 
     /// Whether a service gets other rules or dependencies. They belong to no version, but a rollback restores them.
     fn has_new_rules(&self, service: &Service) -> bool {
-        let Some((deployed, effect)) = self.survey.lrp(service.guid()).zip(self.effects.get(&service.name))
-        else {
-            return false;
-        };
-        let rules = [effect.before.as_ref(), Some(&effect.after)]
-            .map(|it| it.map(|it| json!([it.own.update, it.own.stop])));
+        let Some(deployed) = self.survey.lrp(service.guid()) else { return false };
+        let Some(effect) = self.effects.get(&service.name) else { return false };
+        let rules = |manifest: &LrpManifest| json!([manifest.own.update, manifest.own.stop]);
+        let has_other_rules =
+            effect.before.as_ref().is_none_or(|before| rules(before) != rules(&effect.after));
         let dependencies = |marker: &Marker| BTreeSet::from_iter(marker.conditions().into_keys());
         let planned = Marker::of(&service.manifest.lrp.annotation).unwrap_or_default();
         let has_new_order = dependencies(&planned) != dependencies(&deployed.marker)
             || !deployed.marker.healthy.is_subset(&planned.healthy)
             || !service.awaited_healthy().all(|name| deployed.marker.healthy.contains(name));
-        !service.is_task && (rules[0] != rules[1] || has_new_order)
+        !service.is_task && (has_other_rules || has_new_order)
     }
 }

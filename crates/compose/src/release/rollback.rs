@@ -97,16 +97,15 @@ impl PlannedRollback {
             Error::refused(format!("cannot roll {stack} back to release {to}: {reason}"), &history)
         };
 
-        let effect = survey.shown.rollbacks.iter().find(|plan| plan.to == to).cloned();
-        let found = effect.zip(survey.shown.record.release(to).cloned());
         let record = &survey.shown.record;
-        let (effect, release) = found.ok_or_else(|| match record.release(to) {
-            Some(_) => refused("it has not succeeded"),
-            None if record.releases.iter().any(|it| it.number > to) && to > 0 => {
-                refused("it is no longer kept")
-            }
-            None => refused("there is no such release"),
-        })?;
+        let Some(release) = record.release(to).cloned() else {
+            let has_existed = to > 0 && record.releases.iter().any(|release| release.number > to);
+            let reason = if has_existed { "it is no longer kept" } else { "there is no such release" };
+            return Err(refused(reason));
+        };
+        let Some(effect) = survey.shown.rollbacks.iter().find(|plan| plan.to == to).cloned() else {
+            return Err(refused("it has not succeeded"));
+        };
         if !effect.obstacles.is_empty() {
             return Err(refused(&effect.obstacles.join("; ")));
         }

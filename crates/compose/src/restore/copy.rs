@@ -17,15 +17,17 @@ pub fn volume_name(name: &str, source: &str, target: &str) -> String {
 }
 
 fn renamed(name: &str, source: &str, target: &str, separator: char) -> String {
-    match name.strip_prefix(source) {
-        _ if source == target => name.to_owned(),
-        Some(rest) if rest.is_empty() && separator == '_' || rest.starts_with(separator) => {
-            format!("{target}{rest}")
-        }
-        // The dot keeps it apart from the names that the stack has generated.
-        _ if separator == '-' => format!("{target}-from.{name}"),
-        _ => format!("{target}_from_{name}"),
+    if source == target {
+        return name.to_owned();
     }
+    if let Some(rest) = name.strip_prefix(source) {
+        let is_default_network = rest.is_empty() && separator == '_';
+        if is_default_network || rest.starts_with(separator) {
+            return format!("{target}{rest}");
+        }
+    }
+    // The dot keeps it apart from the names that the stack has generated.
+    if separator == '-' { format!("{target}-from.{name}") } else { format!("{target}_from_{name}") }
 }
 
 fn secret_name(name: &str, source: &str, target: &str) -> String {

@@ -27,10 +27,12 @@ pub async fn place(
     let existing = survey.volumes.iter().filter(|volume| volume.state != VolumeState::Lost);
     let mut cells = BTreeMap::from_iter(existing.map(|volume| (volume.name.clone(), volume.cell.clone())));
     cells.extend(wanted.iter().filter_map(|(name, cell)| Some((name.clone(), cell.clone()?))));
-    let has_pin = |manifest: &Extended<LrpManifest>| survey.machine(&manifest.lrp.cell).is_some();
     let cell_of = |manifest: &Extended<LrpManifest>, cells: &BTreeMap<String, String>| {
-        let of_volume = volumes_of(manifest).find_map(|name| cells.get(name)).cloned();
-        of_volume.or_else(|| has_pin(manifest).then(|| manifest.lrp.cell.clone()))
+        if let Some(cell) = volumes_of(manifest).find_map(|name| cells.get(name)) {
+            return Some(cell.clone());
+        }
+        let has_pin = survey.machine(&manifest.lrp.cell).is_some();
+        has_pin.then(|| manifest.lrp.cell.clone())
     };
     loop {
         let next = manifests.iter().find_map(|manifest| {
@@ -53,8 +55,10 @@ pub async fn place(
         None if needs_home => Some(emptiest(&survey, &homeless, client).await?),
         home => home,
     };
-    for (name, home) in wanted.keys().zip(home.iter().cycle()) {
-        cells.entry(name.clone()).or_insert_with(|| home.clone());
+    if let Some(home) = &home {
+        for name in wanted.keys() {
+            cells.entry(name.clone()).or_insert_with(|| home.clone());
+        }
     }
     for manifest in manifests.iter_mut().filter(|manifest| !manifest.lrp.cell.is_empty()) {
         let cell = cell_of(manifest, &cells).or(home.clone()).unwrap_or_default();

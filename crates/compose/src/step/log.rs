@@ -34,7 +34,9 @@ impl<'a> StepLog<'a> {
 
 impl Observer for StepLog<'_> {
     fn event(&mut self, event: Event) {
-        if let Some(line) = event.line().filter(|line| !event.repeats() || self.waits.insert(line.clone())) {
+        let Some(line) = event.line() else { return };
+        let is_repeated = event.repeats() && !self.waits.insert(line.clone());
+        if !is_repeated {
             // The deployment works without its log.
             let _ = writeln!(self.to, "{line}");
         }

@@ -95,7 +95,9 @@ impl ComposeStep {
         let args: serde_json::Value = serde_json::from_str(json).map_err(invalid)?;
         let step = Self::deserialize(&args).map_err(invalid)?;
         let is_empty = |key: &&str| args[*key].as_array().is_some_and(Vec::is_empty);
-        if let Some(key) = DOWN_FILTERS.into_iter().find(is_empty).filter(|_| step.down) {
+        if step.down
+            && let Some(key) = DOWN_FILTERS.into_iter().find(is_empty)
+        {
             return Err(ComposeStepError(format!(
                 "{key}: the list is empty, so nothing is removed\nnext: skip the step with 'if', or leave '{key}' out to remove all services"
             )));
@@ -171,16 +173,16 @@ impl ComposeStep {
             );
             for DeployedLrp { marker, lrp, .. } in deployed::named(client, &self.project, &[]).await? {
                 let routes = client.explain_lrp(&lrp.process_guid).await?.routes;
-                routes
-                    .iter()
-                    .filter_map(|route| route.problem.as_ref())
-                    .for_each(|problem| observer.warn(format!("{}: {problem}", marker.service)));
-                let own = Vec::from_iter(routes.into_iter().filter_map(|route| route.url));
-                let image = Image::from_rootfs(&lrp.rootfs)
-                    .and_then(Result::ok)
-                    .map_or(lrp.rootfs, |image| image.to_string());
-                observer.status(format!("{}: {image} {}", marker.service, own.join(" ")).trim_end());
-                urls.insert(marker.service, own);
+                for problem in routes.iter().filter_map(|route| route.problem.as_ref()) {
+                    observer.warn(format!("{}: {problem}", marker.service));
+                }
+                let service_urls = Vec::from_iter(routes.into_iter().filter_map(|route| route.url));
+                let image = match Image::from_rootfs(&lrp.rootfs) {
+                    Some(Ok(image)) => image.to_string(),
+                    _ => lrp.rootfs,
+                };
+                observer.status(format!("{}: {image} {}", marker.service, service_urls.join(" ")).trim_end());
+                urls.insert(marker.service, service_urls);
             }
             Ok::<_, Error>(urls)
         };
@@ -198,6 +200,12 @@ impl ComposeStep {
     }
 
     fn options(&self) -> UpOptions {
+        let wait_secs = match self.wait_secs {
+            // The timeout ends the process, so a rollback needs a part of it.
+            Some(secs) if self.atomic => secs / 2,
+            Some(secs) => secs,
+            None => WAIT_SECS,
+        };
         let mut options = UpOptions {
             services: self.services.clone(),
             pull: self.pull,
@@ -205,10 +213,7 @@ impl ComposeStep {
             atomic: self.atomic,
             replace_data: self.replace_data,
             message: if self.message.is_null() { String::new() } else { plain(&self.message) },
-            // The timeout ends the process, so a rollback needs a part of it.
-            wait_max: Duration::from_secs(
-                self.wait_secs.map_or(WAIT_SECS, |secs| if self.atomic { secs / 2 } else { secs }),
-            ),
+            wait_max: Duration::from_secs(wait_secs),
             request: self.variables.get(REQUEST_ID).cloned(),
             ..UpOptions::default()
         };
@@ -255,7 +260,11 @@ pub(crate) fn replace_builds(
     let mut by_tag = BTreeMap::new();
     for (name, image) in images.iter().filter(|(name, _)| !project.inactive.contains(*name)) {
         match project.service(name) {
-            Ok(service) => by_tag.extend(service.build.as_ref().map(|build| (build.tag.clone(), image))),
+            Ok(service) => {
+                if let Some(build) = &service.build {
+                    by_tag.insert(build.tag.clone(), image);
+                }
+            }
             Err(_) if findings.has_errors() => {}
             Err(_) => findings.add(
                 KeyLocation::of_file("images", 0)
