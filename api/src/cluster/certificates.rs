@@ -99,9 +99,12 @@ pub(crate) async fn ca(api: &Context, head: &RequestHead<'_>) -> Result<Response
 /// HTTP-01 (RFC 8555, 8.3). The response is of use only to the holder of the account key, so any token gets one.
 pub(crate) fn challenge(api: &Context, token: &str) -> Result<Response, ApiError> {
     let view = api.parts.cluster.view();
-    let all = &view.state().certificates;
+    let certificates = &view.state().certificates;
     let is_base64url = token.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'));
-    let keys = all.config().and(all.keys()).filter(|_| is_base64url).ok_or(InputError::NoSuchChallenge)?;
+    if !is_base64url || certificates.config().is_none() {
+        return Err(InputError::NoSuchChallenge.into());
+    }
+    let keys = certificates.keys().ok_or(InputError::NoSuchChallenge)?;
     Ok(response::with_body(StatusCode::OK, response::TEXT, format!("{token}.{}", keys.thumbprint)))
 }
 

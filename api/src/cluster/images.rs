@@ -78,7 +78,10 @@ pub(crate) async fn upload(
     let offset: u64 = query::parsed(head.query, "offset", "is not a number of bytes")?.unwrap_or(0);
     let mut next = BlobUpload::default();
     match api.parts.blobs.put_chunk(image, sha256, offset, chunk).await.map_err(Rejection::from)? {
-        Some(wanted) => (next.offset, next.bytes) = (wanted.start, wanted.end - wanted.start),
+        Some(wanted) => {
+            next.offset = wanted.start;
+            next.bytes = wanted.end - wanted.start;
+        }
         None => next.stored = true,
     }
     Ok(response::json(StatusCode::OK, &next))

@@ -154,11 +154,12 @@ fn effect(state: &State, change: &ProjectChange) -> Result<ProjectEffect, Reject
         }
     }
     let suffix = format!("@{}", change.name);
+    let is_project_role = |role: &str| role.ends_with(&suffix);
     effect.tokens = ops::auth::page(&state.auth, None, usize::MAX).tokens;
-    effect.tokens.retain(|it| it.session_of.is_none() && it.roles.iter().any(|role| role.ends_with(&suffix)));
+    effect.tokens.retain(|token| token.session_of.is_none());
+    effect.tokens.retain(|token| token.roles.iter().any(|role| is_project_role(role)));
     for issuer in &state.auth.policy().issuers {
-        for grant in
-            issuer.grants.iter().filter(|grant| grant.roles.iter().any(|role| role.ends_with(&suffix)))
+        for grant in issuer.grants.iter().filter(|grant| grant.roles.iter().any(|role| is_project_role(role)))
         {
             let claims = Vec::from_iter(grant.claims.iter().map(|(name, value)| format!("{name}={value}")));
             effect.grants.push(format!("{}: {} ({})", issuer.name, claims.join(","), grant.roles.join(",")));

@@ -180,7 +180,8 @@ async fn respond(
     // The push is committed, so a late declaration does not fail it.
     let declared = read::until(&api.parts.cluster, |state| {
         let is_current = state.triggers.specs() == state.specs.current_id();
-        state.index() >= index && (is_current || (!has_triggers && state.triggers.is_empty()))
+        let needs_no_triggers = !has_triggers && state.triggers.is_empty();
+        state.index() >= index && (is_current || needs_no_triggers)
     });
     let _ = timeout(TRIGGERS_WAIT_MAX, declared).await;
     let pushed = SpecsPushed { version: version.to_string(), changed };

@@ -113,8 +113,8 @@ async fn fetch(calls: &dyn ProviderCalls, issuer: &Issuer) -> Result<Provider, S
         return Err(format!("{url} names the issuer {}, not {}", found["issuer"], issuer.url));
     }
     // A provider on another machine must not direct a server to its own plain ports.
-    let is_allowed =
-        |url: &&str| is_secure_url(url) && (url.starts_with("https:") || issuer.url.starts_with("http:"));
+    let is_issuer_plain = issuer.url.starts_with("http:");
+    let is_allowed = |url: &&str| is_secure_url(url) && (url.starts_with("https:") || is_issuer_plain);
     let [keys_url, authorization_endpoint, token_endpoint, userinfo_endpoint] =
         ["jwks_uri", "authorization_endpoint", "token_endpoint", "userinfo_endpoint"]
             .map(|name| found[name].as_str().filter(is_allowed).map(str::to_owned));

@@ -128,7 +128,8 @@ pub(crate) fn is_of_page(headers: &HeaderMap) -> bool {
 /// which browsers send only beside `Sec-Fetch-Site`.
 fn is_browser(headers: &HeaderMap) -> bool {
     let has = |name: &HeaderName| headers.contains_key(name);
-    has(&SEC_FETCH_SITE) || has(&ORIGIN) || has(&ACCEPT_LANGUAGE) && !has(&SEC_FETCH_MODE)
+    let is_same_origin_read = has(&ACCEPT_LANGUAGE) && !has(&SEC_FETCH_MODE);
+    has(&SEC_FETCH_SITE) || has(&ORIGIN) || is_same_origin_read
 }
 
 /// Whether an origin, such as `https://a.example`, is that of a host with or without a port. A proxy may have

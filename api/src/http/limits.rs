@@ -37,9 +37,11 @@ pub(crate) fn check_uri(head: &RequestHead<'_>) -> Result<(), InputError> {
 
 /// Whether a body may turn out large, for a route that takes this many bytes.
 pub(crate) fn may_be_large(headers: &HeaderMap, bytes_max: usize) -> bool {
+    if bytes_max <= SMALL_BYTES_MAX {
+        return false;
+    }
     let is_unknown = headers.contains_key(TRANSFER_ENCODING) || headers.contains_key(CONTENT_ENCODING);
-    bytes_max > SMALL_BYTES_MAX
-        && (is_unknown || announced(headers).is_some_and(|bytes| bytes > SMALL_BYTES_MAX))
+    is_unknown || announced(headers).is_some_and(|bytes| bytes > SMALL_BYTES_MAX)
 }
 
 fn announced(headers: &HeaderMap) -> Option<usize> {

@@ -128,7 +128,7 @@ pub fn host_certificates(state: &State) -> Vec<HostCertificate> {
 /// Whether a host needs an operator, for the doctor and the metrics.
 pub fn is_certificate_failing(certificate: &HostCertificate, now: Timestamp) -> bool {
     let notice = if certificate.issuer == CertificateIssuer::Own { OWN_NOTICE } else { Duration::ZERO };
-    certificate.error.is_some()
-        || certificate.expires_at.is_some_and(|end| end < utc(now.after(notice)))
-        || (certificate.waits_for_proxy && certificate.next_attempt_at < Some(utc(now)))
+    let expires_soon = certificate.expires_at.is_some_and(|end| end < utc(now.after(notice)));
+    let is_overdue = certificate.waits_for_proxy && certificate.next_attempt_at < Some(utc(now));
+    certificate.error.is_some() || expires_soon || is_overdue
 }

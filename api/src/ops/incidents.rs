@@ -178,8 +178,8 @@ fn of_cluster(
 /// `None` without findings.
 fn of_findings(state: &State, name: &str, findings: &[&Finding]) -> Option<Candidate> {
     let first_cause = &findings.first()?.caused_by;
-    let common_cause =
-        first_cause.as_ref().filter(|_| findings.iter().all(|it| it.caused_by == *first_cause));
+    let has_one_cause = findings.iter().all(|finding| finding.caused_by == *first_cause);
+    let common_cause = if has_one_cause { first_cause.as_ref() } else { None };
     let machines = findings.iter().flat_map(|it| &it.nodes).filter_map(|name| state.named(name));
     let nodes: Vec<NodeId> = machines.take(NODES_MAX).collect();
     let problems: Vec<&str> = findings.iter().map(|it| &*it.problem).collect();

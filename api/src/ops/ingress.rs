@@ -81,7 +81,9 @@ pub(crate) fn to_wire(
 }
 
 pub(crate) fn proxy_problem(state: &State) -> Option<String> {
-    state.certificates.config().filter(|_| !state.is_held())?;
+    if state.certificates.config().is_none() || state.is_held() {
+        return None;
+    }
     let Some(proxy) = state.lrps.desired(PROXY) else { return Some(format!("there is no LRP {PROXY}")) };
     let tokens = state.auth.tokens().filter(|token| &*token.caller == PROXY);
     let mut secrets = tokens.map(|token| token_secret(&token.id.to_string()));
@@ -89,7 +91,8 @@ pub(crate) fn proxy_problem(state: &State) -> Option<String> {
         return Some(format!("the token of {PROXY} was revoked"));
     }
     let mut records = state.lrps.groups_of(&proxy.guid).flat_map(|(_, group)| group.records());
-    (!records.any(|(_, actual)| actual.is_running())).then(|| format!("no instance of {PROXY} is healthy"))
+    let is_healthy = records.any(|(_, actual)| actual.is_running());
+    if is_healthy { None } else { Some(format!("no instance of {PROXY} is healthy")) }
 }
 
 /// Whether the proxies are containers that `ingress enable` would give the network of their machines.

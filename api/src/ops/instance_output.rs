@@ -43,7 +43,8 @@ pub(crate) async fn first_page(
     let is_down = |node: NodeId| {
         !state.is_gone(node) && state.record(node).is_some_and(|record| record.lost || record.leaving)
     };
-    if node.is_none() && (!state.workers.is_empty() || state.nodes.keys().copied().any(is_down)) {
+    let needs_events = || !state.workers.is_empty() || state.nodes.keys().copied().any(is_down);
+    if node.is_none() && needs_events() {
         let selection = selection.clone();
         let last = archive::read(view.clone(), move |view| last_cell(view, &selection)).await?;
         node = last.filter(|node| state.is_worker(*node) || is_down(*node));

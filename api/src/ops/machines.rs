@@ -74,10 +74,12 @@ impl MachineFilter {
         limit: usize,
         is_wanted: impl Fn(NodeId) -> bool,
     ) -> (Vec<NodeId>, Option<u64>) {
+        let has_selected_state =
+            |node: NodeId| self.states.is_empty() || self.states.contains(machine_state(state, node).name());
         let is_listed = |node: &NodeId| {
             self.after.is_none_or(|after| *node > after)
                 && state.has_labels(*node, &self.selector)
-                && (self.states.is_empty() || self.states.contains(machine_state(state, *node).name()))
+                && has_selected_state(*node)
                 && is_wanted(*node)
         };
         let mut nodes: Vec<NodeId> = if self.nodes.is_empty() {
@@ -90,7 +92,7 @@ impl MachineFilter {
         nodes.sort_unstable();
         let has_more = nodes.len() > limit;
         nodes.truncate(limit);
-        let next = nodes.last().filter(|_| has_more).map(|node| node.0);
+        let next = if has_more { nodes.last().map(|node| node.0) } else { None };
         (nodes, next)
     }
 

@@ -76,7 +76,8 @@ pub(crate) fn outage(
 ) -> Option<Outage> {
     let counted = summary::to_wire(state, desired, &state.lrps.summary(desired, state.log_time().max(wall)));
     let exited = state.lrps.exited_of_site(desired);
-    if counted.running > exited || counted.wanted == 0 && !is_proxy(state, &desired.guid) {
+    let is_scaled_to_zero = counted.wanted == 0 && !is_proxy(state, &desired.guid);
+    if counted.running > exited || is_scaled_to_zero {
         return None;
     }
     let rollout = state.lrps.rollout(desired.guid.as_str());
@@ -110,18 +111,23 @@ pub(crate) fn outage(
 pub(crate) fn blocking_node(state: &State, desired: &DesiredRecord) -> Option<NodeId> {
     let is_closed = |node: &NodeId| machines::machine_state(state, *node) != MachineState::Up;
     let groups = state.lrps.desired_groups(desired);
-    let mut waiting = groups.filter_map(|(_, group)| group.instance.as_deref()).filter(|it| !it.is_running());
-    let pinned = waiting.find_map(|actual| {
+    let instances = groups.filter_map(|(_, group)| group.instance.as_deref());
+    let pinned = instances.filter(|actual| !actual.is_running()).find_map(|actual| {
         // An instance that crashes on a drained node has a problem of its own.
         let has_no_cell = actual.placement_error().is_some()
-            || actual.instance().is_some_and(|it| is_away(state, it.cell.node));
-        volumes::pin(&state.volumes, actual.bindings.as_deref()?)
-            .ok()?
-            .filter(is_closed)
-            .filter(|_| has_no_cell)
+            || actual.instance().is_some_and(|instance| is_away(state, instance.cell.node));
+        if !has_no_cell {
+            return None;
+        }
+        let pinned = volumes::pin(&state.volumes, actual.bindings.as_deref()?).ok()?;
+        pinned.filter(is_closed)
     });
+    if pinned.is_some() {
+        return pinned;
+    }
     let matching = || state.matching(desired.definition.selector());
-    pinned.or_else(|| matching().next().filter(|_| matching().all(|node| is_closed(&node))))
+    let are_all_closed = matching().all(|node| is_closed(&node));
+    if are_all_closed { matching().next() } else { None }
 }
 
 pub(crate) fn is_away(state: &State, node: NodeId) -> bool {

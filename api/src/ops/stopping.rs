@@ -156,7 +156,8 @@ fn is_down(state: &State, node: NodeId) -> bool {
     let is_silent = cell.is_some_and(|cell| cell.silent);
     let is_lost = state.record(node).is_some_and(|record| record.lost);
     let is_revoked = state.workers.get(node).is_some_and(|worker| worker.is_revoked);
-    is_revoked || !is_restarting && (is_silent || is_lost)
+    let is_unreachable = is_silent || is_lost;
+    is_revoked || (is_unreachable && !is_restarting)
 }
 
 /// The guids of the instances and tasks that the state has on a node.

@@ -5,6 +5,7 @@ use std::iter;
 use capstan_model::{
     machine::state::State,
     requests::{
+        request::LiveRequest,
         spec::Specs,
         triggers::{self, Delivery, Trigger, TriggerSource},
     },
@@ -32,8 +33,9 @@ pub(crate) fn to_wire(state: &State, name: &str, trigger: &Trigger, times: usize
             ("after", format!("after {subject} {}", states.join(", ")).trim_end().to_owned())
         }
     };
-    let next = trigger.when.schedule().filter(|_| trigger.paused.is_none()).map(|schedule| {
-        let due = iter::successors(trigger.next, |at| schedule.after(*at).filter(|_| times > 1));
+    let schedule = if trigger.paused.is_none() { trigger.when.schedule() } else { None };
+    let next = schedule.map(|schedule| {
+        let due = iter::successors(trigger.next, |at| if times > 1 { schedule.after(*at) } else { None });
         due.take(times).map(|at| DueTime { at: utc(at), local: schedule.show(at) }).collect()
     });
     let request = triggers::request_type(name);
@@ -48,13 +50,13 @@ pub(crate) fn to_wire(state: &State, name: &str, trigger: &Trigger, times: usize
             .as_ref()
             .map(|pause| RequestPause { by: pause.by.to_string(), since: utc(pause.since) }),
         last: trigger.last.map(|last| {
-            let now = last
-                .ended
-                .map(|(state, _)| state)
-                .or_else(|| Some(state.requests.get(&last.request)?.state()));
+            let run_state = match last.ended {
+                Some((final_state, _)) => Some(final_state),
+                None => state.requests.get(&last.request).map(LiveRequest::state),
+            };
             TriggerRun {
                 id: last.request.to_string(),
-                state: now.map_or("UNKNOWN", |state| state.name()).to_owned(),
+                state: run_state.map_or("UNKNOWN", |state| state.name()).to_owned(),
                 created_at: utc(last.at),
                 finished_at: last.ended.map(|(_, at)| utc(at)),
             }

@@ -16,8 +16,9 @@ pub(crate) async fn of_machine(api: &Context, state: &State, node: NodeId) -> Us
 /// If the index has two instances, the running one counts. `None` if there is no such index.
 pub(crate) async fn of_instance(api: &Context, state: &State, key: &ActualKey) -> Option<UsageHistory> {
     let (_, actual) = state.lrps.group(key)?.resolved(None)?;
-    let Some(instance) = actual.instance().filter(|_| !actual.is_idle()) else {
-        return Some(unavailable("the instance does not run".to_owned()));
+    let instance = match actual.instance() {
+        Some(instance) if !actual.is_idle() => instance,
+        _ => return Some(unavailable("the instance does not run".to_owned())),
     };
     let history = fetch(api, state, instance.cell.node, Some(instance.instance_guid)).await;
     let cell = state.lrps.cell_of(instance.cell);

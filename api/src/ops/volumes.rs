@@ -50,9 +50,9 @@ pub(crate) fn pinned_to(state: &State, node: NodeId) -> Vec<String> {
 pub(crate) fn left_by_drain(state: &State, node: NodeId) -> Vec<String> {
     let pinned = pinned_to(state, node);
     let moves = |name: &&VolumeName| {
-        volumes::instance::owner(name.as_str()).is_some_and(|key| {
-            state.lrps.is_desired(&key) && !pinned.iter().any(|guid| guid == key.guid.as_str())
-        })
+        let Some(key) = volumes::instance::owner(name.as_str()) else { return false };
+        let is_pinned = pinned.iter().any(|guid| guid == key.guid.as_str());
+        state.lrps.is_desired(&key) && !is_pinned
     };
     let attached = state.volumes.on_node(node).filter(|(_, volume)| volume.is_attached);
     attached.map(|(name, _)| name).filter(moves).map(ToString::to_string).collect()

@@ -30,9 +30,12 @@ pub(super) fn read(
         {
             let value: Value = serde_json::from_str(value.get()).unwrap_or_default();
             let is_used = later.is_on && applies;
-            later.dropped.extend((is_set(&value) && !is_used).then_some(name));
+            if is_set(&value) && !is_used {
+                later.dropped.insert(name);
+            }
             // Without checks, Diego runs the monitor.
-            return is_used && is_set(if value.is_object() { &value["checks"] } else { &value });
+            let content = if value.is_object() { &value["checks"] } else { &value };
+            return is_used && is_set(content);
         }
         let Some(name) = COMMON_NAMES.into_iter().find(|known| known.eq_ignore_ascii_case(name)) else {
             return true;
@@ -43,11 +46,14 @@ pub(super) fn read(
         }
         let alone = go_json::from_body::<Extras>(format!(r#"{{"{name}":{value}}}"#).as_bytes());
         let is_used = alone.is_ok_and(|extras| has_image || extras.is_empty());
-        later.dropped.extend((!is_used).then_some(name));
+        if !is_used {
+            later.dropped.insert(name);
+        }
         is_used
     });
     let rest = serde_json::to_vec(&fields).expect("it has only JSON");
-    go_json::from_body(if fields.len() == count { body } else { &rest })
+    let has_kept_all = fields.len() == count;
+    go_json::from_body(if has_kept_all { body } else { &rest })
 }
 
 #[cfg(test)]

@@ -126,7 +126,9 @@ impl Pipeline {
                 .headers_mut()
                 .insert(headers::SPINCYCLE_VERSION, HeaderValue::from_static(spin_cycle::VERSION));
         }
-        if let Some(caller) = caller.filter(|_| is_access_logged()) {
+        if let Some(caller) = caller
+            && is_access_logged()
+        {
             response.extensions_mut().insert(CallerName(caller));
         }
         self.metrics.record(operation, response.status(), started.elapsed());
@@ -145,9 +147,9 @@ impl Pipeline {
             return Ok(());
         }
         let open_to = || {
-            let needs_credentials = self.cluster().view().state().auth.policy().required
-                || is_receptor && self.access.is_guarded();
-            (!needs_credentials).then_some(&self.names)
+            let needs_token = self.cluster().view().state().auth.policy().required;
+            let needs_password = is_receptor && self.access.is_guarded();
+            if needs_token || needs_password { None } else { Some(&self.names) }
         };
         Ok(browsers::check(head.method, head.headers, open_to)?)
     }

@@ -17,7 +17,7 @@ use crate::{
 };
 
 pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, id: &str) -> Result<Response, ApiError> {
-    let (view, detail) = look(api, head, id).await?;
+    let (view, detail) = read_detail(api, head, id).await?;
     Ok(match detail {
         Some(detail) => {
             let mut response = response(head, &view, &shapes::detail(&detail, &view.state().nodes));
@@ -29,7 +29,7 @@ pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, id: &str) -> Resu
 }
 
 pub(crate) async fn job_chain(api: &Context, head: &RequestHead<'_>, id: &str) -> Result<Response, ApiError> {
-    let (view, detail) = look(api, head, id).await?;
+    let (view, detail) = read_detail(api, head, id).await?;
     Ok(match detail {
         Some(detail) => response(head, &view, &shapes::chain(&detail)),
         None => missing(&view, id),
@@ -38,7 +38,7 @@ pub(crate) async fn job_chain(api: &Context, head: &RequestHead<'_>, id: &str) -
 
 /// Always refused: the cluster starts requests by itself.
 pub(crate) async fn start(api: &Context, head: &RequestHead<'_>, id: &str) -> Result<Response, ApiError> {
-    let (view, detail) = look(api, head, id).await?;
+    let (view, detail) = read_detail(api, head, id).await?;
     let Some(detail) = detail else { return Ok(missing(&view, id)) };
     Err(InputError::NotStartable { state: detail.summary.state.name() }.into())
 }
@@ -47,7 +47,7 @@ pub(super) fn response(head: &RequestHead<'_>, view: &View, body: &impl serde::S
     at_index(json::response(StatusCode::OK, body, json::JsonLayout::of(head)), view.index())
 }
 
-async fn look(
+async fn read_detail(
     api: &Context,
     head: &RequestHead<'_>,
     id: &str,

@@ -44,7 +44,7 @@ struct WatchState {
     last: Vec<Finding>,
     /// The number of problems that each of the last two polls found.
     lasting: usize,
-    looks_at: Instant,
+    poll_at: Instant,
 }
 
 impl Watch {
@@ -53,7 +53,7 @@ impl Watch {
             leaderless_since: None,
             last: Vec::new(),
             lasting: 0,
-            looks_at: Instant::now(),
+            poll_at: Instant::now(),
         }))
     }
 
@@ -71,12 +71,12 @@ impl Watch {
     }
 
     /// Looks for problems in the background, if that is due.
-    pub(super) fn look(&self, ui: &Arc<Ui>) {
+    pub(super) fn poll(&self, ui: &Arc<Ui>) {
         let mut seen = self.seen();
-        if seen.looks_at > Instant::now() {
+        if seen.poll_at > Instant::now() {
             return;
         }
-        seen.looks_at = Instant::now() + FINDINGS_EVERY;
+        seen.poll_at = Instant::now() + FINDINGS_EVERY;
         let ui = Arc::clone(ui);
         drop(runtime::spawn(async move {
             let views = nodes::views(&ui.api).await;
@@ -86,7 +86,7 @@ impl Watch {
             seen.lasting = doctor::lasting(&seen.last, found.clone()).len();
             if seen.lasting < found.len() {
                 // The page of the cluster shows new problems at once, so their number follows soon.
-                seen.looks_at = Instant::now() + doctor::LASTS_MIN;
+                seen.poll_at = Instant::now() + doctor::LASTS_MIN;
             }
             seen.last = found;
         }));

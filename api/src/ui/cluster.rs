@@ -50,12 +50,15 @@ pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
     let statuses: Vec<&ClusterStatus> = views.iter().filter_map(|view| view.status.as_ref()).collect();
     let findings = doctor::fold(doctor::findings(&statuses, reading.now));
     // Drained workers may be many, so the page shows only the one that the reader asks for.
-    let drains =
-        servers.iter().copied().chain(planned.filter(|node| state.is_worker(*node))).filter_map(|node| {
-            let record = state.record(node)?;
-            (!record.lost && (record.draining || planned == Some(node))).then(|| drain(state, node, record))
-        });
-    let drains = drains.collect();
+    let planned_worker = planned.filter(|node| state.is_worker(*node));
+    let mut drains = Vec::new();
+    for node in servers.iter().copied().chain(planned_worker) {
+        let Some(record) = state.record(node) else { continue };
+        let has_drain = record.draining || planned == Some(node);
+        if has_drain && !record.lost {
+            drains.push(drain(state, node, record));
+        }
+    }
     Ok(ui::page(&Cluster {
         views,
         cells: cells::statuses(state, named),

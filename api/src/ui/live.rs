@@ -40,8 +40,8 @@ struct Follower {
     _counted: Arc<()>,
     applied: watch::Receiver<u64>,
     shown: BrowserContent,
-    /// The earliest time of the next look for changes.
-    looks_at: Instant,
+    /// The earliest time of the next poll for changes.
+    poll_at: Instant,
     /// The time of the next heartbeat.
     beat_at: Instant,
 }
@@ -65,7 +65,7 @@ pub(crate) async fn follow(ui: &Arc<Ui>, head: &RequestHead<'_>) -> Result<Respo
         page,
         _counted: ui.open_pages.count_reader(),
         shown: BrowserContent::named(&version),
-        looks_at: Instant::now(),
+        poll_at: Instant::now(),
         beat_at: open.next_heartbeat(),
         open,
     };
@@ -90,9 +90,9 @@ impl Follower {
             // Most log entries of a busy cluster arrive during this pause, and do not wake the follower.
             tokio::select! {
                 () = self.open.ended() => return Err(StreamError::Draining),
-                () = sleep_until(self.looks_at) => {}
+                () = sleep_until(self.poll_at) => {}
             }
-            self.looks_at = Instant::now() + self.ui.open_pages.poll_interval();
+            self.poll_at = Instant::now() + self.ui.open_pages.poll_interval();
             // This comes before the check, so that any later change wakes the follower.
             self.applied.borrow_and_update();
             let allowed = self.open.may_continue_stale(&self.open.cluster().view());
@@ -101,13 +101,13 @@ impl Follower {
                 matches!(allowed, Err(StreamError::Draining))
             );
             allowed?;
-            self.ui.watch.look(&self.ui);
-            let look = tokio::select! {
+            self.ui.watch.poll(&self.ui);
+            let update = tokio::select! {
                 () = self.open.ended() => return Err(StreamError::Draining),
-                look = self.page.look(&self.ui) => look,
+                update = self.page.poll(&self.ui) => update,
             };
             let is_due = self.beat_at <= Instant::now();
-            let lines = self.shown.follow(&look);
+            let lines = self.shown.follow(&update);
             let lines = if lines.is_empty() && is_due { HEARTBEAT.to_vec() } else { lines };
             if !lines.is_empty() {
                 // The token of the reader may have been revoked while this version was made.
@@ -116,8 +116,8 @@ impl Follower {
                 return Ok(Some((lines.into(), self)));
             }
             let wakes_at = self.beat_at.min(Instant::now() + POLL_INTERVAL);
-            let wakes_at = look.refreshes_at.map_or(wakes_at, |at| at.min(wakes_at));
-            drop(look);
+            let wakes_at = update.refreshes_at.map_or(wakes_at, |at| at.min(wakes_at));
+            drop(update);
             tokio::select! {
                 () = self.open.ended() => return Err(StreamError::Draining),
                 changed = self.applied.changed() => changed.map_err(|_| StreamError::Draining)?,

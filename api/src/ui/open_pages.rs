@@ -41,7 +41,7 @@ const PAGES_MAX: usize = 500;
 /// The address of a page, and the rights of its reader.
 type Key = (Address, Arc<str>, Arc<[Arc<str>]>);
 
-/// With more readers than this, each of them looks for new versions less often. Otherwise they would slow
+/// With more readers than this, each of them polls for new versions less often. Otherwise they would slow
 /// down writes.
 const READERS_AT_FULL_PACE: usize = 25;
 
@@ -169,7 +169,7 @@ impl OpenPages {
 impl OpenPage {
     /// The newest version, with all data that this node has at the time of the call. May wait until a new
     /// version is allowed.
-    pub(super) async fn look(&self, ui: &Arc<Ui>) -> PageUpdate {
+    pub(super) async fn poll(&self, ui: &Arc<Ui>) -> PageUpdate {
         let called_at = Instant::now();
         let mut newest = self.newest.lock().await;
         if let Some(known) = &mut *newest {
@@ -270,12 +270,12 @@ impl BrowserContent {
         Self { version: version.to_owned(), ..Self::default() }
     }
 
-    /// The lines that a browser needs to show the same as `look`. Records that the browser has them.
-    pub(super) fn follow(&mut self, look: &PageUpdate) -> Vec<u8> {
-        let mut lines = self.change_to(&look.version).map(Vec::from).unwrap_or_default();
-        if self.notices != look.notices {
-            lines.extend_from_slice(&look.notices);
-            self.notices = look.notices.clone();
+    /// The lines that a browser needs to show the same as `update`. Records that the browser has them.
+    pub(super) fn follow(&mut self, update: &PageUpdate) -> Vec<u8> {
+        let mut lines = self.change_to(&update.version).map(Vec::from).unwrap_or_default();
+        if self.notices != update.notices {
+            lines.extend_from_slice(&update.notices);
+            self.notices = update.notices.clone();
         }
         lines
     }

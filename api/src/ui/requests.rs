@@ -176,7 +176,8 @@ fn list(
     // The search asks for one more row, which shows whether others follow.
     let mut found = listed::find(view, &filter, after, ROWS_MAX + 1)?;
     let mut newer = 0;
-    if let Some(first) = first.filter(|_| after.is_none()) {
+    let is_first_page = after.is_none();
+    if is_first_page && let Some(first) = first {
         newer = found.requests.iter().take_while(|request| request.place() < first).count();
         if newer > 0 {
             found = listed::find(view, &filter, first.previous(), ROWS_MAX + 1)?;
@@ -184,17 +185,19 @@ fn list(
     }
     let has_more = found.requests.len() > ROWS_MAX;
     found.requests.truncate(ROWS_MAX);
-    let [top, bottom] =
-        [found.requests.first(), found.requests.last()].map(|row| row.map(RequestSummary::place));
-    let searched_to = found.searched_to.filter(|_| !has_more);
+    let top = found.requests.first().map(RequestSummary::place);
+    let bottom = found.requests.last().map(RequestSummary::place);
+    let first = if is_first_page { first.or(top) } else { None };
+    let searched_to = if has_more { None } else { found.searched_to };
+    let older = if has_more { bottom } else { searched_to };
     let cursor = |place: Option<ArchiveCursor>| place.map(|place| place.to_string());
     Ok(List {
         requests: remembered.list(view, &found.requests)?,
         is_of_one_type,
-        first: cursor(first.or(top).filter(|_| after.is_none())),
+        first: cursor(first),
         newer,
         after: cursor(after),
-        older: cursor(if has_more { bottom } else { searched_to }),
+        older: cursor(older),
         searched_to: searched_to.map(|place| utc(place.created_at())),
     })
 }

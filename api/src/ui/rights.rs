@@ -61,10 +61,12 @@ impl PageInput {
     pub(super) fn may_start_any(&self, specs: Option<&Specs>) -> bool {
         let mut types =
             specs.into_iter().flat_map(Specs::sequences).filter(|spec| spec.is_request).peekable();
-        (types.peek().is_none() && self.may(Operation::WriteSpecs, None, None))
-            || types.any(|spec| {
-                let acl = Acl::of_request(spec, self.policy());
-                self.may(Operation::Start, Some(&acl), spec.project.as_deref())
-            })
+        if types.peek().is_none() {
+            return self.may(Operation::WriteSpecs, None, None);
+        }
+        types.any(|spec| {
+            let acl = Acl::of_request(spec, self.policy());
+            self.may(Operation::Start, Some(&acl), spec.project.as_deref())
+        })
     }
 }

@@ -61,7 +61,8 @@ pub(super) async fn page(reading: &PageInput, request_type: &str) -> Result<Page
         None => start::given(query::parameters(&reading.query)),
     };
     // Without args there is only one plan, so the call needs no `?plan`. Job types may run a program for it.
-    let is_wanted = reading.is_asked && (query::has(&reading.query, "plan") || declared.is_empty());
+    let asks_for_plan = query::has(&reading.query, "plan") || declared.is_empty();
+    let is_wanted = reading.is_asked && asks_for_plan;
     let specs = Arc::clone(&in_use.specs);
     let plan = if is_wanted && wrong.is_empty() && may_start.is_none() {
         Some(plan(reading, in_use, request_type, &given).await.map_err(|error| error.to_string()))
@@ -91,10 +92,11 @@ pub(super) async fn page(reading: &PageInput, request_type: &str) -> Result<Page
 async fn args_of(reading: &PageInput, request: RequestId) -> Result<Map<String, Value>, ApiError> {
     let visible = reading.requests.clone();
     let read = move |view: &View| {
-        Ok(model::request(view.state(), view, request)?.filter(|_| visible.has_request(view, request)))
+        let detail = model::request(view.state(), view, request)?;
+        Ok(detail.filter(|_| visible.has_request(view, request)))
     };
-    let found = archive::read(reading.view.clone(), read).await?;
-    let args = found.iter().flat_map(|found| &found.created.args).filter(|arg| arg.given);
+    let Some(detail) = archive::read(reading.view.clone(), read).await? else { return Ok(Map::new()) };
+    let args = detail.created.args.iter().filter(|arg| arg.given);
     Ok(args.map(|arg| (arg.name.to_string(), arg.value.to_value())).collect())
 }
 

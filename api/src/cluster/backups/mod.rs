@@ -35,7 +35,9 @@ pub(crate) async fn overview(api: &Context, head: &RequestHead<'_>) -> Result<Re
     let is_visible = visible_subjects(state, &head.caller(), Operation::Read);
     let mut shown = view::overview(state, &is_visible, api.parts.clock.wall().max(state.log_time()));
     // The address and restic's messages about it belong to the cluster.
-    if let Some(repository) = shown.repository.as_mut().filter(|_| !is_visible(&BackupSubject::Cluster)) {
+    if let Some(repository) = &mut shown.repository
+        && !is_visible(&BackupSubject::Cluster)
+    {
         repository.address.clear();
         repository.failure = None;
     }
@@ -48,8 +50,10 @@ pub(crate) async fn catalog(api: &Context, head: &RequestHead<'_>) -> Result<Res
     let state = view.state();
     let is_visible = visible_subjects(state, &head.caller(), Operation::Read)(&subject);
     let mut catalog = BackupCatalog::default();
-    catalog.backups =
-        state.backups.catalog_of(&subject).filter(|_| is_visible).map(|it| view::entry(state, it)).collect();
+    if is_visible {
+        catalog.backups =
+            state.backups.catalog_of(&subject).map(|backup| view::entry(state, backup)).collect();
+    }
     Ok(at_index(response::json(StatusCode::OK, &catalog), view.index()))
 }
 

@@ -43,10 +43,8 @@ pub(crate) async fn coverage(api: &Context, head: &RequestHead<'_>) -> Result<Re
     for (name, volume) in state.volumes.iter() {
         let is_off =
             state.backups.policy(name.as_str()).is_some_and(|it| it.method == Some(BackupMethod::Off));
-        if let Some(guid) = instance::owner(name.as_str())
-            .map(|key| key.guid)
-            .filter(|_| volume.is_attached && volume.was_used)
-        {
+        let is_in_use = volume.is_attached && volume.was_used;
+        if is_in_use && let Some(guid) = instance::owner(name.as_str()).map(|key| key.guid) {
             without_backup.extend(
                 of_instance(state, name, &guid)
                     .filter(|it| is_shown(&it.subject) && all.contains_key(&it.subject)),

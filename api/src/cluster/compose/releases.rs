@@ -64,8 +64,8 @@ pub(crate) async fn upload(api: &Context, call: HttpRequest<'_>) -> Result<Respo
     // Most manifests of a release are those of the last one. Only the holder of the lock can drop them.
     let name = decode_segment(call.params[0])?;
     let view = api.parts.cluster.view();
-    let stack =
-        view.state().compose.get(&name).filter(|it| it.holder().is_some_and(|it| it.ticket == ticket));
+    let stack = view.state().compose.get(&name);
+    let stack = stack.filter(|stack| stack.holder().is_some_and(|holder| holder.ticket == ticket));
     let index = match stack.and_then(|stack| stack.manifest(&receipt.id)) {
         Some(_) => view.index(),
         None => commit(api, &call, StackAction::Upload { ticket, manifest }).await?,

@@ -106,7 +106,8 @@ impl MergedReader {
             if !is_due {
                 continue;
             }
-            if self.follow && (!records.is_empty() || self.cursor.as_ref() != Some(&cursor)) {
+            let has_news = !records.is_empty() || self.cursor.as_ref() != Some(&cursor);
+            if self.follow && has_news {
                 records.push(LrpOutputRecord::Cursor { cursor: cursor.to_string() });
             }
             let is_first = self.cursor.replace(cursor).is_none();

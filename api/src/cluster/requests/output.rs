@@ -73,7 +73,7 @@ async fn so_far(
 ) -> Result<Response, ApiError> {
     let content_type = if wanted.download { response::TEXT } else { response::LINES };
     let mut lines = Vec::new();
-    if reader.look_fresh(view, &mut lines).await? == PollOutcome::Behind {
+    if reader.poll_fresh(view, &mut lines).await? == PollOutcome::Behind {
         wanted.reserve().map_err(InputError::from)?;
         let first = wanted.select(lines, false).await?;
         let follower = Follower::new(open_stream(api, head)?, reader, wanted, first);

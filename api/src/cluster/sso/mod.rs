@@ -70,13 +70,14 @@ async fn sign_in(api: &Context, sent: TokenExchange, caller: &mut Arc<str>) -> R
     // An address from UserInfo must not rename a caller.
     let own_name = id_token.caller(issuer);
     let mut lacking = String::new();
-    if let Some(token) = access_token.filter(|_| issuer.claims_read().any(|name| !claims.contains_key(name)))
+    if let Some(token) = access_token
+        && issuer.claims_read().any(|name| !claims.contains_key(name))
     {
-        let found = flow::user_info(api, issuer, &token).await.map_err(|error| error.to_string());
+        let user_info = flow::user_info(api, issuer, &token).await.map_err(|error| error.to_string());
         let complete = |info: Value| id_token.complete(&info, issuer).map_err(|error| error.to_string());
         // The claims of the ID token may suffice.
-        match found.and_then(|info| info.map(complete).transpose()) {
-            Ok(all) => claims = all.unwrap_or(claims),
+        match user_info.and_then(|info| info.map(complete).transpose()) {
+            Ok(completed) => claims = completed.unwrap_or(claims),
             Err(reason) => {
                 tracing::warn!(issuer = %issuer.name, reason, "a sign-in lacks the claims of UserInfo");
                 lacking = format!(", and UserInfo has failed: {reason}");
@@ -93,7 +94,9 @@ async fn sign_in(api: &Context, sent: TokenExchange, caller: &mut Arc<str>) -> R
     exchange
         .token(&api.parts.cluster.view().state().auth, now)
         .map_err(|error| with_claims(error.to_string()))?;
-    api.rates.sign_ins.admits(caller, Instant::now()).then_some(()).ok_or(InputError::TooManySignIns)?;
+    if !api.rates.sign_ins.admits(caller, Instant::now()) {
+        return Err(InputError::TooManySignIns.into());
+    }
     let created = create_token(api, AuthCommand::Exchange(Box::new(exchange)), drawn.id).await;
     let (expires_at, index) = created.map_err(|error| match error {
         ApiError::Refused(Rejection::InvalidAuth { reason, .. }) => with_claims(reason),

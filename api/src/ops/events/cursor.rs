@@ -57,13 +57,13 @@ where
     }
 
     async fn piece(mut self) -> Result<Option<(Bytes, Self)>, StreamError> {
-        let mut looks = true;
-        mutant!("event-wakeup-lost", looks = false);
+        let mut may_read = true;
+        mutant!("event-wakeup-lost", may_read = false);
         loop {
             // First, so that a change from here on wakes the cursor.
             self.applied.borrow_and_update();
             let piece = match self.news()? {
-                Some(view) if looks => self.read(view).await?,
+                Some(view) if may_read => self.read(view).await?,
                 _ => {
                     tokio::select! {
                         () = self.open.ended() => return Err(StreamError::Draining),
@@ -73,7 +73,7 @@ where
                     Vec::new()
                 }
             };
-            looks = true;
+            may_read = true;
             let is_due = self.beat_at <= Instant::now();
             let piece = if piece.is_empty() && is_due { HEARTBEAT.to_vec() } else { piece };
             if !piece.is_empty() {

@@ -38,7 +38,7 @@ pub(crate) async fn last_lines(
     let try_no = tries::find(view, request, job, try_no).await?;
     let mut reader = TryReader::new(api, request, job, try_no, ReadRange::Tail);
     let mut lines = Vec::new();
-    reader.look_fresh(view, &mut lines).await?;
+    reader.poll_fresh(view, &mut lines).await?;
     reader.finish(&mut lines);
     lines.drain(..lines.len().saturating_sub(tail));
     Ok(lines)
@@ -60,7 +60,7 @@ pub(crate) async fn first_lines(
     let begun = Instant::now();
     loop {
         let mut page = Vec::new();
-        let is_last = reader.look_fresh(view, &mut page).await? != PollOutcome::Behind;
+        let is_last = reader.poll_fresh(view, &mut page).await? != PollOutcome::Behind;
         if is_last {
             reader.finish(&mut page);
         }

@@ -107,7 +107,7 @@ impl TryReader {
     }
 
     /// Adds the next lines.
-    pub(crate) async fn look<E>(&mut self, view: &View, to: &mut Vec<JobOutputLine>) -> Result<PollOutcome, E>
+    pub(crate) async fn poll<E>(&mut self, view: &View, to: &mut Vec<JobOutputLine>) -> Result<PollOutcome, E>
     where
         E: From<ArchiveError> + From<OutputError>,
     {
@@ -137,19 +137,19 @@ impl TryReader {
         }
     }
 
-    /// As [`Self::look`], for a reader that does not follow: it waits for a newer view if it needs one.
-    pub(crate) async fn look_fresh(
+    /// As [`Self::poll`], for a reader that does not follow: it waits for a newer view if it needs one.
+    pub(crate) async fn poll_fresh(
         &mut self,
         view: &View,
         to: &mut Vec<JobOutputLine>,
     ) -> Result<PollOutcome, ApiError> {
         let mut view = view.clone();
         loop {
-            match self.look::<ApiError>(&view, to).await? {
+            match self.poll::<ApiError>(&view, to).await? {
                 PollOutcome::Outdated { index } => {
                     view = self.cluster.read(Consistency::AtLeast(index)).await?;
                 }
-                looked => return Ok(looked),
+                outcome => return Ok(outcome),
             }
         }
     }
@@ -194,11 +194,15 @@ impl TryReader {
     ) -> PollOutcome {
         let has_logs = |node| node == self.cluster.node_id() || view.state().allows_on(node, versions::V5);
         let origin = tail.origin.filter(|(node, _)| self.reach != ReadRange::Tail && has_logs(*node));
-        if let Some(count) = self.take_line_limit().filter(|_| origin.is_some()) {
+        if let Some(count) = self.take_line_limit()
+            && origin.is_some()
+        {
             self.lines.skip_to_last(count, tail.start);
         }
         let after = self.lines.place();
-        if let Some((node, request)) = origin.filter(|_| tail.needs_log(after)) {
+        if let Some((node, request)) = origin
+            && tail.needs_log(after)
+        {
             let may_wait = self.is_patient && tail.is_beyond(after) && read_at.elapsed() < LOG_PATIENCE;
             let selection = ReadJobLog { request, job: self.job, try_no: self.try_no, after };
             let reason = match self.output.read_log(node, selection).await {

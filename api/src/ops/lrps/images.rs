@@ -61,7 +61,10 @@ pub(crate) async fn add_volumes(
     let extras = &mut manifest.extras;
     let view = api.parts.cluster.view();
     let is_needed = extras.like_docker && extras.image_volumes.is_none() && view.state().allows(versions::V5);
-    let Some(Ok(image)) = Image::from_rootfs(&lrp.rootfs).filter(|_| is_needed) else { return Ok(None) };
+    if !is_needed {
+        return Ok(None);
+    }
+    let Some(Ok(image)) = Image::from_rootfs(&lrp.rootfs) else { return Ok(None) };
     // An unchanged image needs no registry.
     let stored =
         view.state().lrps.desired(&lrp.process_guid).filter(|it| *it.definition.rootfs == *lrp.rootfs);

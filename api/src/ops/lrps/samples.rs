@@ -75,9 +75,10 @@ pub(crate) async fn take(api: &Context) -> Vec<LrpSample> {
 fn without_instances(api: &Context, state: &State, lrp: &DesiredRecord) -> LrpSample {
     let wall = api.parts.clock.wall();
     let summary = summary::to_wire(state, lrp, &state.lrps.summary(lrp, state.log_time().max(wall)));
-    let outage = (summary.running == 0).then(|| problems::outage(state, lrp, |_| false, wall)).flatten();
+    let outage = if summary.running == 0 { problems::outage(state, lrp, |_| false, wall) } else { None };
     let outage = outage.map(|outage| {
-        occasions::mention(&outage.reason, outage.during.filter(|_| !outage.reason.is_empty()))
+        let during = if outage.reason.is_empty() { None } else { outage.during };
+        occasions::mention(&outage.reason, during)
     });
     let waits_for_node = summary.running < summary.wanted
         && problems::blocking_node(state, lrp).is_some_and(|node| problems::is_away(state, node));

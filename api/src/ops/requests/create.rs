@@ -182,15 +182,18 @@ pub async fn build(
     (kind, args): (&str, &JsonMap),
     state: &State,
 ) -> Result<BuiltRequest, BuildError> {
-    specs.sequence(kind).map_or(Ok(()), |spec| spec.check_version(state))?;
-    specs.sequence(kind).map_or(Ok(()), |spec| spec.check_rights(state))?;
+    if let Some(spec) = specs.sequence(kind) {
+        spec.check_version(state)?;
+        spec.check_rights(state)?;
+    }
     // Each step of their builder evaluates expressions. The other builder takes many small steps.
     let has_steps = specs.sequence(kind).is_some_and(|spec| spec.frame.is_some());
     let entropy = Arc::clone(entropy);
     let kind = kind.to_owned();
     let args = args.clone();
     let begin = move || Builder::new(specs, &kind, &args, move || generate_job_id(&*entropy));
-    let mut builder = if has_steps { runtime::compute(begin).await } else { begin() }.with_machines(state);
+    let builder = if has_steps { runtime::compute(begin).await } else { begin() };
+    let mut builder = builder.with_machines(state);
     if state.allows(versions::MEMBERS) {
         builder = builder.with_outline();
     }
@@ -199,7 +202,10 @@ pub async fn build(
         let step = move || (builder.step(created), builder);
         let (progress, advanced) = if has_steps { runtime::compute(step).await } else { step() };
         match progress {
-            BuildProgress::Need(calls) => (builder, created) = (advanced, job_types.create(calls).await),
+            BuildProgress::Need(calls) => {
+                builder = advanced;
+                created = job_types.create(calls).await;
+            }
             BuildProgress::Done(built) => return Ok(*built),
             BuildProgress::Refused(refusal) => return Err(refusal),
         }

@@ -25,11 +25,12 @@ pub(crate) fn detail(
     let summary = &detail.summary;
     let requests = &state.requests;
     let live = requests.get(&summary.id);
-    let turn = |live: &LiveRequest| {
-        live.starts_at().map(Waits::Start).or_else(|| Some(Waits::Limit(live.awaited_limit()?.name.clone())))
+    let turn = |live: &LiveRequest| match live.starts_at() {
+        Some(at) => Some(Waits::Start(at)),
+        None => live.awaited_limit().map(|limit| Waits::Limit(limit.name.clone())),
     };
     // A pause ends with its request.
-    let paused = extras.control.paused.as_ref().filter(|_| live.is_some());
+    let paused = if live.is_some() { extras.control.paused.as_ref() } else { None };
     let retry_of = extras.policy.retry_of.as_ref();
     RequestDetail {
         id: summary.id.to_string(),

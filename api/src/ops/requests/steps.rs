@@ -56,8 +56,8 @@ fn items(
         let ends = policy.retry_of.as_ref().and_then(|retry_of| retry_of.ends.get(&place));
         describe(item, step, ends.unwrap_or(&StepEnds::new()));
         if let (FrameShape::Each { .. }, Some(element)) = (&frame.shape, frame.item(place)) {
-            item.element
-                .insert("item".to_owned(), element.to_plain().chars().take(100).collect::<String>().into());
+            let shortened: String = element.to_plain().chars().take(100).collect();
+            item.element.insert("item".to_owned(), shortened.into());
         }
         for id in &mut item.after {
             *id = replaced.get(id).unwrap_or(id).clone();
@@ -81,7 +81,10 @@ fn items(
                 item.parallel = *parallel;
                 item.items = inner;
             }
-            _ => (item.kind, item.items) = (OutlineKind::Sequence, inner),
+            _ => {
+                item.kind = OutlineKind::Sequence;
+                item.items = inner;
+            }
         }
     }
     Ok(unguarded(frame, items))

@@ -48,7 +48,7 @@ impl<'a> Steps<'a> {
         if !job.name.ends_with("_begin") && !job.name.ends_with("_end") {
             return true;
         }
-        self.look(job.request, |written| written.jobs.contains(&job.job)).unwrap_or(true)
+        self.inspect(job.request, |written| written.jobs.contains(&job.job)).unwrap_or(true)
     }
 
     /// Adds their elements to the names of jobs, as in `start-agent for web-03`.
@@ -71,13 +71,13 @@ impl<'a> Steps<'a> {
             let place = written.created.chain.place(job)?;
             Some(listed::element(&written.outline, place))
         };
-        self.look(request, element)?
+        self.inspect(request, element)?
     }
 
     /// Reads a request once, and inspects it; `None` if it cannot be read.
-    fn look<T>(&self, request: RequestId, look: impl FnOnce(&AuthoredRequest) -> T) -> Option<T> {
+    fn inspect<T>(&self, request: RequestId, extract: impl FnOnce(&AuthoredRequest) -> T) -> Option<T> {
         let mut of = self.of.borrow_mut();
-        of.entry(request).or_insert_with(|| self.read(request)).as_ref().map(look)
+        of.entry(request).or_insert_with(|| self.read(request)).as_ref().map(extract)
     }
 
     fn read(&self, request: RequestId) -> Option<AuthoredRequest> {

@@ -122,7 +122,9 @@ impl PageHistory {
         if newest.older.is_some() || self.next.is_none() {
             // Nothing may be missing between the events, so earlier ones are read again.
             *self = Self { older: newest.older, ..Self::default() };
-        } else if let Some(older) = self.older.filter(|_| self.may_search()) {
+        } else if let Some(older) = self.older
+            && self.may_search()
+        {
             let found = search(first..all.end, EventPlace::Before(older))?;
             for news in steps(&found.events).into_iter().rev() {
                 self.news.push_front(news);

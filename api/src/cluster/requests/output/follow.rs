@@ -21,7 +21,7 @@ pub(super) struct Follower {
     reader: TryReader,
     wanted: JobOutputQuery,
     /// The time of the next poll.
-    look_at: Instant,
+    poll_at: Instant,
     /// Encoded lines that the client gets next.
     unsent: Bytes,
     is_over: bool,
@@ -29,7 +29,7 @@ pub(super) struct Follower {
 
 impl Follower {
     pub(super) fn new(open: OpenStream, reader: TryReader, wanted: JobOutputQuery, unsent: Bytes) -> Self {
-        Self { open, reader, wanted, look_at: Instant::now(), unsent, is_over: false }
+        Self { open, reader, wanted, poll_at: Instant::now(), unsent, is_over: false }
     }
 
     pub(super) fn pieces(self) -> Pieces {
@@ -47,15 +47,15 @@ impl Follower {
             }
             tokio::select! {
                 () = self.open.ended() => return Err(StreamError::Draining),
-                () = sleep_until(self.look_at) => {}
+                () = sleep_until(self.poll_at) => {}
             }
-            self.unsent = self.look().await?;
+            self.unsent = self.poll().await?;
         }
         Ok(Some((mem::take(&mut self.unsent), self)))
     }
 
     /// The next lines that the client wants.
-    async fn look(&mut self) -> Result<Bytes, StreamError> {
+    async fn poll(&mut self) -> Result<Bytes, StreamError> {
         let view = self.open.cluster().view();
         if self.wanted.follow {
             self.open.may_continue(&view)?;
@@ -64,24 +64,24 @@ impl Follower {
         }
         let mut lines = Vec::new();
         let begun = Instant::now();
-        let looked = self.reader.look::<StreamError>(&view, &mut lines).await?;
-        match looked {
+        let outcome = self.reader.poll::<StreamError>(&view, &mut lines).await?;
+        match outcome {
             PollOutcome::Behind => {}
             _ if !self.wanted.follow => {
                 self.reader.finish(&mut lines);
                 self.is_over = true;
             }
             PollOutcome::Open | PollOutcome::Silent | PollOutcome::Outdated { .. } => {
-                self.look_at = begun + POLL_INTERVAL;
+                self.poll_at = begun + POLL_INTERVAL;
             }
             PollOutcome::Ended if self.wanted.try_no.is_none() => self.reader.go_to_next_try(),
             PollOutcome::Ended | PollOutcome::Never => self.is_over = true,
         }
-        let has_caught_up = matches!(looked, PollOutcome::Open | PollOutcome::Ended | PollOutcome::Never);
+        let has_caught_up = matches!(outcome, PollOutcome::Open | PollOutcome::Ended | PollOutcome::Never);
         let selected = self.wanted.select(lines, has_caught_up).await?;
         self.wanted.reserve()?;
         self.is_over |= self.wanted.filter.is_exhausted();
-        if looked == PollOutcome::Ended {
+        if outcome == PollOutcome::Ended {
             self.wanted.filter.end_try();
         }
         Ok(selected)
