@@ -53,8 +53,9 @@ pub(crate) async fn run(proxy: &Proxy, options: &CallOptions, console: &mut Cons
 fn leads_to(node: &str, listener: SocketAddr) -> bool {
     let address = node.split_once("://").map_or(node, |(_, address)| address);
     let Ok(node) = address.replace("localhost:", "127.0.0.1:").parse::<SocketAddr>() else { return false };
-    let is_same = node.ip() == listener.ip() || listener.ip().is_unspecified() && node.ip().is_loopback();
-    is_same && node.port() == listener.port()
+    let is_covered_by_wildcard = listener.ip().is_unspecified() && node.ip().is_loopback();
+    let is_same_host = node.ip() == listener.ip() || is_covered_by_wildcard;
+    is_same_host && node.port() == listener.port()
 }
 
 /// Forwards connections until `note`, which gets the problems, fails.

@@ -98,7 +98,8 @@ pub(crate) async fn run(
         let level = if finding.level == spec::Level::Error { "error" } else { "warning" };
         console.note(&crate::text::escape::line(&format!("{level}: {finding}")))?;
     }
-    let Some(sequence) = linted.built().next().filter(|_| linted.is_ok()) else {
+    let sequence = if linted.is_ok() { linted.built().next() } else { None };
+    let Some(sequence) = sequence else {
         return Err(Failure::new(
             Exit::Refused,
             format!("{spec} has errors; nothing was started"),
@@ -241,10 +242,12 @@ async fn local_client(node: &mut dyn LocalNode, sequence: &Sequence) -> Result<C
     let client = Client::new(vec![node.address().to_owned()])?;
     let began = Instant::now();
     while !is_usable(node.address()).await {
-        let late = || (began.elapsed() > LOCAL_START_MAX).then(|| "it is not ready in time".to_owned());
-        node.failure()
-            .or_else(late)
-            .map_or(Ok(()), |reason| Err(ToolError::Node(io::Error::other(reason))))?;
+        if let Some(reason) = node.failure() {
+            return Err(ToolError::Node(io::Error::other(reason)).into());
+        }
+        if began.elapsed() > LOCAL_START_MAX {
+            return Err(ToolError::Node(io::Error::other("it is not ready in time")).into());
+        }
         sleep(Duration::from_millis(5)).await;
     }
     let of_steps = sequence

@@ -45,9 +45,12 @@ pub(super) async fn statuses(options: &CallOptions) -> Result<Vec<NodeResponse>,
     let Some(best) = doctor::best(&statuses) else { return Ok(responses) };
     let missing = best.nodes.iter().filter(|node| statuses.iter().all(|status| status.node_id != node.id));
     let missing: BTreeMap<u64, String> = missing.map(|node| (node.id, node.http.clone())).collect();
+    if missing.is_empty() {
+        return Ok(responses);
+    }
     let through =
         responses.iter().find(|response| response.result.is_ok() && response.node_id == Some(best.node_id));
-    let Some(through) = through.filter(|_| !missing.is_empty()) else { return Ok(responses) };
+    let Some(through) = through else { return Ok(responses) };
     // The first release lacks this call. After any error the nodes keep the errors of their own calls.
     let views = options.client_of(&through.address)?.nodes().await.unwrap_or_default();
     for NodeView { id, status, .. } in views {

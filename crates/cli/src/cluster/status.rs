@@ -92,13 +92,14 @@ fn leader_line(newest: &ClusterStatus, console: &Console) -> String {
 }
 
 fn voter_line(newest: &ClusterStatus, statuses: &[&ClusterStatus], console: &Console) -> String {
-    let answered =
-        newest.voters.iter().filter(|id| statuses.iter().any(|status| status.node_id == **id)).count();
+    let has_responded = |id: u64| statuses.iter().any(|status| status.node_id == id);
+    let answered = newest.voters.iter().filter(|id| has_responded(**id)).count();
     let all = newest.voters.len();
+    let has_leader =
+        |status: &&ClusterStatus| status.ready || status.diagnosis.as_ref().is_some_and(|facts| facts.led);
     let verdict = if answered * 2 > all {
         console.painted(Shade::Good, "a majority")
-    } else if statuses.iter().any(|status| status.ready || status.diagnosis.as_ref().is_some_and(|it| it.led))
-    {
+    } else if statuses.iter().any(has_leader) {
         // A leader with a majority behind it has acknowledged a node within its lease.
         console.painted(Shade::Busy, "the others could not be checked")
     } else {

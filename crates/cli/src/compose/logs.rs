@@ -187,8 +187,10 @@ impl Writer {
             None
         } else if update.failed.as_ref().is_some_and(|failed| failed.version == version.version) {
             Some("failed")
+        } else if !version.complete && version.version != update.version {
+            Some("abandoned")
         } else {
-            (!version.complete && version.version != update.version).then_some("abandoned")
+            None
         }
     }
 

@@ -124,9 +124,14 @@ fn as_json(plan: &Preview) -> Value {
     let mut tasks = BTreeSet::new();
     let mut restarts = BTreeSet::new();
     for PlannedService { name, effect, action, .. } in &plan.services {
-        services.extend(effect.iter().map(|effect| (name, effect)));
-        tasks.extend((effect.is_none() && *action == ServiceAction::Renew).then_some(name));
-        restarts.extend(matches!(action, ServiceAction::Start | ServiceAction::Restart(_)).then_some(name));
+        if let Some(effect) = effect {
+            services.insert(name, effect);
+        } else if *action == ServiceAction::Renew {
+            tasks.insert(name);
+        }
+        if matches!(action, ServiceAction::Start | ServiceAction::Restart(_)) {
+            restarts.insert(name);
+        }
     }
     let new_volumes = BTreeMap::from_iter(plan.new_volumes.iter().map(|(name, (cell, _))| (name, cell)));
     json!({

@@ -71,9 +71,9 @@ pub(super) async fn run(ls: Ls, options: &CallOptions, console: &mut Console) ->
     };
     let since = since.map(|when| when.from(now));
     let at = around.map(|when| when.from(now));
-    let before = match until.filter(|_| before.is_none()) {
-        Some(until) => first_event_from(&client, until).await?,
-        None => before,
+    let before = match until {
+        Some(until) if before.is_none() => first_event_from(&client, until).await?,
+        _ => before,
     };
     let limited = |left: u64| Some(left.min(PAGE_MAX));
     let mut query =
@@ -82,7 +82,10 @@ pub(super) async fn run(ls: Ls, options: &CallOptions, console: &mut Console) ->
     loop {
         let left = limit.saturating_sub(found.events.len() as u64);
         // A page around a time comes alone, because the next one would have only older events.
-        let Some(next) = found.next.clone().filter(|_| left > 0 && at.is_none()) else { break };
+        if left == 0 || at.is_some() {
+            break;
+        }
+        let Some(next) = found.next.clone() else { break };
         query.before = Some(next);
         query.limit = limited(left);
         let page = client.past_events(&query, ReadOptions::default()).await?;

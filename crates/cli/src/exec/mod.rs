@@ -54,7 +54,8 @@ pub struct Exec {
 
 pub(crate) async fn run(exec: Exec, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let client = options.client()?;
-    let has_terminal = exec.tty || !exec.no_tty && console.terminal.input && console.terminal.out;
+    let is_interactive = console.terminal.input && console.terminal.out;
+    let has_terminal = exec.tty || (is_interactive && !exec.no_tty);
     let start = ExecStart {
         command: exec.command,
         index: exec.index,

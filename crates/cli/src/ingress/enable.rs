@@ -183,17 +183,19 @@ async fn plan(
         let plan = client.plan_extended_lrp(&manifest, None).await?;
         Ok::<_, Failure>((manifest, plan))
     };
-    let mut planned = attempt(client.cluster_status().await?.version >= Some(V6)).await?;
+    let has_sockets = client.cluster_status().await?.version >= Some(V6);
+    let (mut manifest, mut plan) = attempt(has_sockets).await?;
     // Behind a relay, visitors could pass for a trusted proxy.
-    if planned.1.unplaced.is_some()
-        && !planned.0.extras.sockets.is_empty()
-        && config.trusted_proxies.is_empty()
+    let may_drop_sockets = !manifest.extras.sockets.is_empty() && config.trusted_proxies.is_empty();
+    if plan.unplaced.is_some()
+        && may_drop_sockets
+        && let Ok(without_sockets) = attempt(false).await
     {
-        planned = attempt(false).await.unwrap_or(planned);
+        (manifest, plan) = without_sockets;
     }
     let next = "choose other machines with --where, or other ports with --http-port and --https-port";
-    check_room(&planned.1).map_err(|failure| failure.suggesting(next))?;
-    Ok(planned)
+    check_room(&plan).map_err(|failure| failure.suggesting(next))?;
+    Ok((manifest, plan))
 }
 
 /// Returns the name of a secret with a valid token. Only a running proxy proves that the `present` one is readable.

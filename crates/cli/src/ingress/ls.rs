@@ -36,12 +36,14 @@ pub(super) async fn run(client: &Client, output: Output, console: &mut Console) 
             json!({ "config": config, "proxies": proxies, "routes": routes, "certificates": certificates });
         return Ok(console.json(&all)?);
     }
-    routes.extend(config.iter().filter(|_| !is_scoped).flat_map(own_routes));
+    if !is_scoped && let Some(config) = &config {
+        routes.extend(own_routes(config));
+    }
     let nodes = if is_scoped { Vec::new() } else { client.nodes().await? };
     let mut servers = nodes.iter().filter_map(|node| node.status.as_ref()?.diagnosis.as_ref());
     let problem = doctor::proxy_problem(servers.clone())
         .or_else(|| doctor::dead_proxies(servers.find(|facts| facts.led)?));
-    console.note(&escape::line(&match (config, problem) {
+    let summary = match (config, problem) {
         (None, _) => "the ingress is disabled".to_owned(),
         _ if is_scoped => "only the routes of your projects are listed".to_owned(),
         (_, Some(problem)) => format!("warning: {problem}; see capstan cluster doctor"),
@@ -52,17 +54,23 @@ pub(super) async fn run(client: &Client, output: Output, console: &mut Console) 
             let all = instances.len();
             format!("{ready} of {all} proxies serve the ports {http} and {https}, at {}", proxies.join(", "))
         }
-    }))?;
+    };
+    console.note(&escape::line(&summary))?;
     if routes.is_empty() {
         return Ok(console.note("no LRP has routes.hosts, and no service has x-capstan.hosts")?);
     }
     let mut table = Table::new(&["URL", "LRP", "INSTANCES", "ISSUER", "EXPIRES", "PROBLEM"]);
     for route in routes {
         let certificate = certificates.iter().find(|it| route.host.as_ref() == Some(&it.host));
-        let expires = certificate.map(|it| {
-            let expires =
-                it.expires_at.map_or_else(|| "not issued yet".to_owned(), |at| ago(at, (console.now)()));
-            it.shared_with.iter().fold(expires, |expires, other| format!("{expires} (that of {other})"))
+        let expires = certificate.map(|certificate| {
+            let expires = match certificate.expires_at {
+                Some(at) => ago(at, (console.now)()),
+                None => "not issued yet".to_owned(),
+            };
+            match &certificate.shared_with {
+                Some(other) => format!("{expires} (that of {other})"),
+                None => expires,
+            }
         });
         let has_instances = route.redirect.is_none() && !route.process_guid.is_empty();
         let redirect = route.redirect.map(|host| format!(" (redirects to {host})")).unwrap_or_default();
@@ -73,7 +81,8 @@ pub(super) async fn run(client: &Client, output: Output, console: &mut Console) 
         } else {
             "no healthy instance"
         };
-        let problem = problem.or_else(|| (has_instances && route.instances == 0).then(|| lack.to_owned()));
+        let lacks_instances = has_instances && route.instances == 0;
+        let problem = problem.or_else(|| lacks_instances.then(|| lack.to_owned()));
         let shade = if problem.is_some() { Shade::Bad } else { Shade::Plain };
         table.row([
             Cell::maybe(route.url.map(|url| format!("{url}{redirect}{limit}"))),

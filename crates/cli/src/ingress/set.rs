@@ -202,7 +202,8 @@ impl Set {
             metrics,
         } = &mut self.options.proxy;
         let variable = |name: &str| {
-            present.env.iter().find(|it| it.name == format!("TRAEFIK_{name}")).map(|it| &it.value)
+            let name = format!("TRAEFIK_{name}");
+            present.env.iter().find(|variable| variable.name == name).map(|variable| &variable.value)
         };
         let file =
             present.files.first().and_then(|file| serde_json::from_str::<Value>(file.text.as_ref()?).ok());
@@ -218,7 +219,8 @@ impl Set {
         }
         let machines = present.everywhere.clone().filter(|selector| selector.to_string() != "kind=server");
         keep(changed, "where", selector, machines);
-        keep(changed, "server-ca", server_ca, text(&transport["rootCAs"][0]).filter(|_| has_own_certificate));
+        let ca = if has_own_certificate { text(&transport["rootCAs"][0]) } else { None };
+        keep(changed, "server-ca", server_ca, ca);
         keep(changed, "server-name", server_name, text(&transport["serverName"]));
         keep(
             changed,

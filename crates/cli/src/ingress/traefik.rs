@@ -229,11 +229,11 @@ impl ProxyOptions {
         let mut addresses: Vec<String> =
             client.cluster_status().await?.nodes.into_iter().map(|node| node.http).collect();
         let is_loopback = |address: &str| address.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_loopback());
+        let shares_network = has_sockets || self.program.is_some();
         // A network of its own has no IPv6 either.
-        let is_reached = |address: &str| {
-            has_sockets || self.program.is_some() || !is_loopback(address) && !address.starts_with('[')
-        };
-        addresses.retain(|address| !address.is_empty() && is_reached(address));
+        let is_routable = |address: &str| !is_loopback(address) && !address.starts_with('[');
+        addresses.retain(|address| !address.is_empty());
+        addresses.retain(|address| shares_network || is_routable(address));
         let Some((_, port)) = addresses.first().and_then(|first| first.rsplit_once(':')) else {
             let next = "raise the cluster version, or name an installed Traefik with --program";
             return Err(Failure::new(

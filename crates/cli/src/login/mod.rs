@@ -80,7 +80,8 @@ pub(crate) async fn run(
     let stored = store.read()?;
     let same = stored.contexts.iter().filter(|(_, context)| context.url_of(&urls[0]).is_some());
     let earlier = same.max_by_key(|(name, _)| stored.current.as_ref() == Some(*name));
-    let flag = options.context.as_ref().filter(|_| options.sources.context == Some(ValueSource::CommandLine));
+    let is_flag = options.sources.context == Some(ValueSource::CommandLine);
+    let flag = if is_flag { options.context.as_ref() } else { None };
     let name = match login.name.as_ref().or(flag).or(earlier.map(|(name, _)| name)) {
         Some(name) => checked(name)?,
         None if stored.contexts.contains_key(&name_of(&urls[0])) => {
@@ -149,13 +150,15 @@ fn urls(given: &str, has_fingerprint: bool) -> Result<Vec<String>, Failure> {
         let is_bare = !address.contains("://");
         let has_port = address.rsplit(']').next().is_some_and(|end| end.contains(':'));
         let address = if has_port { address.to_owned() } else { format!("{address}:{DEFAULT_PORT}") };
-        let is_secure = is_bare && (has_fingerprint || !is_on_this_machine(&address));
+        let needs_tls = has_fingerprint || !is_on_this_machine(&address);
+        let is_secure = is_bare && needs_tls;
         let address = if is_secure { format!("https://{address}") } else { address };
         let options = ClientOptions { ca: Some(trust::nobody()), ..ClientOptions::default() };
         let client = Client::with_options(vec![address], options)
             .map_err(|error| Failure::from(error).suggesting("capstan login https://HOST:8641"))?;
         let url = client.addresses().concat();
-        if client.is_exposed() || has_fingerprint && url.starts_with("http://") {
+        let lacks_certificate = has_fingerprint && url.starts_with("http://");
+        if client.is_exposed() || lacks_certificate {
             let why = if has_fingerprint { "which has no certificate" } else { "which exposes your token" };
             let message = format!("{url} is plain HTTP, {why}");
             let next = format!("capstan login {}", quoted(&url.replacen("http", "https", 1)));
@@ -231,7 +234,7 @@ async fn add_other_servers(context: &mut Context, client: &Client, options: &Cal
     let (Ok(status), Ok(certificates)) = (client.cluster_status().await, client.ca().await) else { return };
     let is_plain = context.addresses[0].starts_with("http://");
     // A node on this machine names the CA of the others.
-    let named = trust::fingerprint_in(&certificates).filter(|_| is_plain).map(str::to_owned);
+    let named = if is_plain { trust::fingerprint_in(&certificates).map(str::to_owned) } else { None };
     let ca = named.or_else(|| context.ca.clone());
     // With the cluster's own CA, TLS proves at each call that a server is one of the cluster. Without it, a
     // server must show that now.
@@ -241,7 +244,8 @@ async fn add_other_servers(context: &mut Context, client: &Client, options: &Cal
         let url = format!("{}://{address}", if is_local { "http" } else { "https" });
         let trust = ClientOptions { ca: ca.as_deref().map(ca_of), ..options.one_attempt(PROBE_PATIENCE) };
         let other = Client::with_options(vec![url], trust).ok()?;
-        let belongs = is_own_ca && !is_local || other.ca().await.is_ok_and(|theirs| theirs == certificates);
+        let is_proved_by_tls = is_own_ca && !is_local;
+        let belongs = is_proved_by_tls || other.ca().await.is_ok_and(|theirs| theirs == certificates);
         belongs.then(|| other.addresses().concat())
     };
     let others = status.nodes.iter().filter(|node| node.id != status.node_id);

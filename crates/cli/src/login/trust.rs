@@ -36,7 +36,10 @@ pub(super) async fn establish(
     };
     let fingerprint = client(&secure, Some(nobody()), options)?.presented_ca().await?;
     let presented = Some(Ca::Hash(fingerprint.clone()));
-    if known == presented || matches!(known, Some(Ca::Pem(_))) && verifies(known.clone()).await {
+    if known == presented {
+        return Ok(known);
+    }
+    if matches!(known, Some(Ca::Pem(_))) && verifies(known.clone()).await {
         return Ok(known);
     }
     // A public certificate in place of the known CA may be that of a proxy that inspects TLS.

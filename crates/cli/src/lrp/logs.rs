@@ -79,7 +79,7 @@ pub(super) async fn run(logs: &Logs, options: &CallOptions, console: &mut Consol
             StreamArg::Stdout => Stream::Out,
             StreamArg::Stderr => Stream::Err,
         }),
-        tail: logs.tail.filter(|_| until.is_none()),
+        tail: if until.is_none() { logs.tail } else { None },
         version: logs.version,
     };
     let client = options.client()?;
@@ -128,7 +128,10 @@ pub(super) async fn run(logs: &Logs, options: &CallOptions, console: &mut Consol
         ))?;
     }
     if logs.follow {
-        let next = last.map_or_else(|| format!("capstan lrp show {guid}"), |last| resume(logs, index, last));
+        let next = match last {
+            Some(last) => resume(logs, index, last),
+            None => format!("capstan lrp show {guid}"),
+        };
         console.note(&format!("{guid}/{index} is gone, or runs on another node now\nnext: {next}"))?;
     }
     Ok(())
@@ -136,9 +139,12 @@ pub(super) async fn run(logs: &Logs, options: &CallOptions, console: &mut Consol
 
 /// The instance that made the selected version fail. The others may never have run it.
 async fn failed_index(client: &Client, logs: &Logs) -> Option<u32> {
-    let version = logs.version.filter(|_| logs.index.is_none())?;
+    if logs.index.is_some() {
+        return None;
+    }
+    let version = logs.version?;
     let failed = client.lrp_versions(&logs.guid, Some(1)).await.ok()?.update.failed?;
-    failed.index(&logs.guid).filter(|_| failed.version == version)
+    if failed.version == version { failed.index(&logs.guid) } else { None }
 }
 
 /// Prints a line of an instance or a task, and returns its time.

@@ -66,16 +66,20 @@ fn table(desired: &[DesiredLrp], actual: Vec<ActualLrp>) -> Table {
         let image = Image::from_rootfs(&lrp.rootfs).and_then(Result::ok);
         let volumes: Vec<_> =
             lrp.volumes.iter().map(|mount| format!("{}{}", mount.name, mount.host)).collect();
-        let lists = [volumes.join(","), lrp.publish.join(",")].map(|list| Cell::text(or_dash(&list)));
-        let cells = [
+        let memory = if lrp.memory_mb == 0 { "-".to_owned() } else { format!("{} MiB", lrp.memory_mb) };
+        let mut cells = vec![
             Cell::text(&lrp.process_guid),
             Cell::text(&lrp.domain),
             Cell::text(format!("{} of {}", rollout.running, rollout.wanted)).shaded(shade),
             Cell::maybe(trouble(rollout.crashed, rollout.unplaced)).shaded(Shade::Bad),
-            Cell::number(if lrp.memory_mb == 0 { "-".to_owned() } else { format!("{} MiB", lrp.memory_mb) }),
+            Cell::number(memory),
             Cell::text(image.map_or_else(|| lrp.rootfs.clone(), |image| image.without_digest().to_string())),
         ];
-        table.row(cells.into_iter().chain(lists.into_iter().filter(|_| has_more)));
+        if has_more {
+            cells.push(Cell::text(or_dash(&volumes.join(","))));
+            cells.push(Cell::text(or_dash(&lrp.publish.join(","))));
+        }
+        table.row(cells);
     }
     table
 }

@@ -135,7 +135,10 @@ pub(crate) async fn until_settled(
 /// `None` if the instance is not healthy.
 fn canary(guid: &str, record: &ExplainedRecord, console: &Console) -> Option<String> {
     let ExplainedRecord { index, version, cell_id, .. } = record;
-    let cell = cell_id.as_ref().filter(|_| record.state == ActualLrpState::Running)?;
+    if record.state != ActualLrpState::Running {
+        return None;
+    }
+    let cell = cell_id.as_ref()?;
     let cell = capstan_client::words::machine(cell, record.cell_name.as_deref());
     let healthy = moment(record.since).and_then(|since| between(since, (console.now)()));
     let healthy = healthy.map_or_else(String::new, |time| format!(", healthy for {}", duration(time)));

@@ -78,12 +78,12 @@ pub(super) async fn update(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let client = options.client()?;
+    let replaces_routes = args.no_routes || !args.routes.is_empty();
     let update = match &args.file {
         Some(file) => read(file, &args.guid, &client, console).await?,
         None => DesiredLrpUpdate {
             instances: args.instances.map(Into::into),
-            routes: (args.no_routes || !args.routes.is_empty())
-                .then(|| args.routes.iter().cloned().collect::<Routes>()),
+            routes: replaces_routes.then(|| args.routes.iter().cloned().collect::<Routes>()),
             annotation: args.annotation.clone(),
         },
     };

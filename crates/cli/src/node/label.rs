@@ -72,16 +72,21 @@ async fn note_staying(
 ) -> Result<(), Failure> {
     // The labels have changed, whatever these calls return.
     let volumes = client.volumes().await.unwrap_or_default();
-    for volume in volumes.iter().filter(|it| {
-        it.state == VolumeState::Used && parse_cell_id(&it.cell).is_some_and(|node| node.0 == machine.id)
-    }) {
-        let Some(guid) = volume.lrps.first().filter(|_| instance::owner(&volume.name).is_some()) else {
+    for volume in &volumes {
+        let is_on_machine = parse_cell_id(&volume.cell).is_some_and(|node| node.0 == machine.id);
+        let is_of_instance = instance::owner(&volume.name).is_some();
+        if volume.state != VolumeState::Used || !is_on_machine || !is_of_instance {
             continue;
-        };
+        }
+        let Some(guid) = volume.lrps.first() else { continue };
         let Ok(lrp) = client.desired_lrp(guid).await else { continue };
-        if lrp.manifest.selector.0.iter().any(|(key, values)| {
-            changed.get(key).is_some_and(|value| value.iter().all(|it| !values.contains(it)))
-        }) {
+        let no_longer_matches = lrp.manifest.selector.0.iter().any(|(key, values)| match changed.get(key) {
+            Some(Some(new_value)) => !values.contains(new_value),
+            // The label was removed.
+            Some(None) => true,
+            None => false,
+        });
+        if no_longer_matches {
             let name = &volume.name;
             let node = &machine.name;
             console.note(&escape::line(&format!(

@@ -61,12 +61,16 @@ pub(super) async fn run(
 
 /// The leader decides which servers exist, because the node that listed the machines may lag.
 fn merged(mut servers: BTreeMap<u64, NodeRow>, machines: Vec<Machine>, selects_all: bool) -> Vec<NodeRow> {
-    let known = machines.into_iter().filter_map(|machine| {
+    let mut nodes = Vec::new();
+    for machine in machines {
         let server = servers.remove(&machine.id);
-        (server.is_some() || machine.kind == MachineKind::Worker).then(|| listed(server, machine))
-    });
-    let mut nodes: Vec<NodeRow> = known.collect();
-    nodes.extend(servers.into_values().filter(|_| selects_all));
+        if server.is_some() || machine.kind == MachineKind::Worker {
+            nodes.push(listed(server, machine));
+        }
+    }
+    if selects_all {
+        nodes.extend(servers.into_values());
+    }
     nodes.sort_by_key(|node| node.id);
     nodes
 }

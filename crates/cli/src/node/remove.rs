@@ -88,7 +88,8 @@ pub(super) async fn run(
     };
     let NodeRemoval { mut removed, .. } = removal.map_err(|error| refused(error, &status, node))?;
     // The volumes of a worker count as lost only when the leader has forgotten it.
-    if !removed && (remove.wait || remove.lost && loses_volumes) {
+    let awaits_removal = remove.wait || (remove.lost && loses_volumes);
+    if !removed && awaits_removal {
         let gone = async {
             if is_worker {
                 wait_until_forgotten(&client, node, remove.wait_max).await

@@ -123,8 +123,8 @@ impl CallOptions {
             Ok(Some((name.clone(), stored.get(name)?.clone())))
         };
         // A flag wins over a variable, and both win over the current context.
-        let addresses_win =
-            !given.is_empty() && (named.is_none() || self.sources.addresses > self.sources.context);
+        let outranks_context = named.is_none() || self.sources.addresses > self.sources.context;
+        let addresses_win = !given.is_empty() && outranks_context;
         let found = if addresses_win { find().unwrap_or_default() } else { find()? };
         let Some((name, context)) = found else { return Ok(Target::NoContext) };
         match given.iter().find(|address| context.url_of(address).is_none()) {

@@ -55,9 +55,10 @@ fn describe(command: &mut Command, mut globals: Vec<Id>, printed: &mut BTreeSet<
     let _ = writeln!(page, "    {}", usage.trim_start_matches("Usage: "));
     // Settings, such as `cell.zone`, have their own page.
     let is_setting = |arg: &Arg| arg.get_id().as_str().contains('.');
-    let is_listed = |arg: &Arg| is_setting(arg) || (arg.is_global_set() && globals.contains(arg.get_id()));
-    let own = |arg: &&Arg| !is_listed(arg) && !arg.is_hide_set() && arg.get_id() != "help";
-    let options: Vec<_> = command.get_arguments().filter(own).collect();
+    let is_inherited = |arg: &Arg| arg.is_global_set() && globals.contains(arg.get_id());
+    let is_hidden = |arg: &Arg| arg.is_hide_set() || arg.get_id() == "help";
+    let is_shown = |arg: &&Arg| !is_setting(arg) && !is_inherited(arg) && !is_hidden(arg);
+    let options: Vec<_> = command.get_arguments().filter(is_shown).collect();
     if !options.is_empty() {
         page.push('\n');
         for arg in &options {
@@ -66,7 +67,9 @@ fn describe(command: &mut Command, mut globals: Vec<Id>, printed: &mut BTreeSet<
     }
     globals.extend(options.iter().filter(|arg| arg.is_global_set()).map(|arg| arg.get_id().clone()));
     let notes = command.get_after_help().map(ToString::to_string);
-    if let Some(notes) = notes.filter(|notes| printed.insert(notes.clone())) {
+    if let Some(notes) = notes
+        && printed.insert(notes.clone())
+    {
         let _ = writeln!(page, "\n```text\n{notes}\n```");
     }
     for below in command.get_subcommands_mut().filter(|below| !below.is_hide_set()) {

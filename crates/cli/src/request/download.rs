@@ -80,19 +80,22 @@ pub(super) async fn save_all(client: &Client, id: &str, console: &mut Console) -
 impl Download {
     fn choose<'a>(&self, all: &'a [ArtifactEntry]) -> Result<Vec<&'a ArtifactEntry>, Failure> {
         let is_called = |artifact: &ArtifactEntry, name: &str| {
-            artifact.name == name || artifact.step == name && !artifact.superseded
+            let is_latest_of_step = artifact.step == name && !artifact.superseded;
+            artifact.name == name || is_latest_of_step
         };
         let is_wanted = |artifact: &&ArtifactEntry| {
-            self.names.is_empty() && !artifact.superseded
-                || self.names.iter().any(|name| is_called(artifact, name))
+            if self.names.is_empty() {
+                return !artifact.superseded;
+            }
+            self.names.iter().any(|name| is_called(artifact, name))
         };
         let chosen: Vec<_> = all.iter().filter(is_wanted).collect();
-        let message =
-            match self.names.iter().find(|name| !all.iter().any(|artifact| is_called(artifact, name))) {
-                Some(name) => format!("request {} has no artifact {}", self.id, quoted(name)),
-                None if chosen.is_empty() => format!("request {} has no artifacts", self.id),
-                None => return Ok(chosen),
-            };
+        let exists = |name: &str| all.iter().any(|artifact| is_called(artifact, name));
+        let message = match self.names.iter().find(|name| !exists(name)) {
+            Some(name) => format!("request {} has no artifact {}", self.id, quoted(name)),
+            None if chosen.is_empty() => format!("request {} has no artifacts", self.id),
+            None => return Ok(chosen),
+        };
         let next = format!("capstan request show {} lists its steps and artifacts", quoted(&self.id));
         Err(Failure::new(Exit::Refused, message, next))
     }

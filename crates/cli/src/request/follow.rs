@@ -120,7 +120,7 @@ pub(super) async fn run(
         steps: Steps::default(),
     };
     follower.show_ended(console).await?;
-    let mut look_at = Instant::now();
+    let mut poll_at = Instant::now();
     let mut pause = FIRST_POLL_INTERVAL;
     let mut is_over = false;
     loop {
@@ -129,13 +129,13 @@ pub(super) async fn run(
             Some((followed, batch)) = follower.streams.next() => {
                 batch.into_iter().try_for_each(|next| follower.take(&followed, next, console))?;
             }
-            () = sleep_until(look_at), if !is_over => {
+            () = sleep_until(poll_at), if !is_over => {
                 is_over = match follower.poll(console).await {
                     // The cluster has responded before, so this may be a failover.
                     Err(failure) if failure.is_unavailable() => false,
-                    looked => looked?,
+                    polled => polled?,
                 };
-                look_at = Instant::now() + pause;
+                poll_at = Instant::now() + pause;
                 pause = (pause * 2).min(POLL_INTERVAL);
             }
             // The request has ended, and so have all streams.
@@ -160,14 +160,14 @@ impl Follower<'_> {
         let status = self.client.running(Some(id), options).await?;
         let is_new =
             |job: &JobStatus| !waits(job) && !self.tries.contains_key(&(job.job_id.clone(), job.try_no));
-        if self.log.is_run && self.tries.len() < ORDERED_TRIES && status.jobs.iter().any(is_new) {
+        let is_unknown = |job: &JobStatus| is_new(job) && !self.steps.knows(&job.job_id);
+        let keeps_order = self.log.is_run && self.tries.len() < ORDERED_TRIES;
+        if keeps_order && status.jobs.iter().any(is_new) {
             // The output of a step comes after that of the steps before it.
             if !self.show_ended(console).await? {
                 return Ok(false);
             }
-        } else if !self.log.is_run
-            && status.jobs.iter().any(|job| is_new(job) && !self.steps.knows(&job.job_id))
-        {
+        } else if !self.log.is_run && status.jobs.iter().any(is_unknown) {
             match self.steps.read(self.client, id).await {
                 Err(failure) if failure.is_unavailable() => {}
                 read => drop(read?),
@@ -303,10 +303,10 @@ impl Follower<'_> {
         }
         self.is_log_old = false;
         self.log_at = Instant::now() + LOG_PAUSE * begun.elapsed();
-        entries.retain(|entry| {
-            self.log.has_job(&self.steps, &entry.job_id, &entry.name)
-                && (self.log.is_run || !self.log.hides(entry))
-        });
+        entries.retain(|entry| self.log.has_job(&self.steps, &entry.job_id, &entry.name));
+        if !self.log.is_run {
+            entries.retain(|entry| !self.log.hides(entry));
+        }
         log::sort(&mut entries);
         for entry in &entries {
             let key = (entry.job_id.clone(), entry.try_no);

@@ -87,7 +87,8 @@ impl Log {
 
     /// Whether the command leaves out this try, because it is a `noop` or a group without a problem.
     pub(super) fn hides(&self, entry: &JobLogEntry) -> bool {
-        let is_uneventful = (entry.kind == "noop" || is_child(&entry.kind)) && entry.state == State::Complete;
+        let is_noop_or_group = entry.kind == "noop" || is_child(&entry.kind);
+        let is_uneventful = is_noop_or_group && entry.state == State::Complete;
         is_uneventful && !self.all && self.only().is_none()
     }
 }

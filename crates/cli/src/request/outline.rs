@@ -99,7 +99,10 @@ pub(super) async fn kept(client: &Client, retry: &RequestDetail) -> Result<(usiz
         // `retry` lacks the jobs of child requests. Only a kept job is complete without a try.
         let is_kept_inside =
             has_children && item.state == State::Complete.name() && item.try_no == 0 && !item.skipped;
-        count += usize::from(item.kind == OutlineKind::Job && (kept.contains(&*item.id) || is_kept_inside));
+        let is_kept = kept.contains(&*item.id) || is_kept_inside;
+        if item.kind == OutlineKind::Job && is_kept {
+            count += 1;
+        }
         left.extend(&item.items);
     }
     Ok((count, total(&steps.counts)))
@@ -168,10 +171,10 @@ impl Rows<'_> {
     fn job(&mut self, item: &OutlineItem, name: &str) {
         let live = self.running.get(item.id.as_str()).copied();
         // For a job that has not begun, the API gives the start of its request.
-        let begun =
-            live.filter(|_| item.waits.as_ref().is_none_or(|wait| wait.reason == WaitReason::Approval));
+        let has_begun = item.waits.as_ref().is_none_or(|wait| wait.reason == WaitReason::Approval);
+        let begun = if has_begun { live } else { None };
         let since = begun.and_then(|live| u64::try_from(live.started_at).ok()).map(UtcTime::from_unix_nanos);
-        let failed = self.failed.get(&item.id).filter(|_| item.state == State::Fail.name());
+        let failed = if item.state == State::Fail.name() { self.failed.get(&item.id) } else { None };
         // The chain lacks the jobs of child requests.
         let tries_max =
             self.chain.jobs.get(&item.id).map(|job| format!(" of {}", job.retry + 1)).unwrap_or_default();

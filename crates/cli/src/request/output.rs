@@ -110,10 +110,9 @@ fn needs_stream(log: &Log, entry: &JobLogEntry) -> bool {
     // A try that was lost with its node has reported no output, but the machine may be back.
     let may_be_lost = is_empty && entry.state != State::Complete;
     let has_order = !entry.stdout.is_empty() && !entry.stderr.is_empty();
-    entry.truncated
-        || has_order
-        || may_be_lost && (log.raw || log.only().is_some())
-        || log.grep.is_some() && (may_be_lost || !is_empty)
+    let wants_lost_output = may_be_lost && (log.raw || log.only().is_some());
+    let needs_search = log.grep.is_some() && (may_be_lost || !is_empty);
+    entry.truncated || has_order || wants_lost_output || needs_search
 }
 
 #[cfg(test)]

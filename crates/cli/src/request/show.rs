@@ -97,7 +97,7 @@ fn facts(
     let moment = |moment: Option<UtcTime>| moment.map_or_else(|| "-".to_owned(), |moment| when(moment, now));
     let or_dash = |text: &str| if text.is_empty() { "-".to_owned() } else { escape::line(text) };
     let took = request.started_at.and_then(|start| between(start, request.finished_at.unwrap_or(now)));
-    let name = detail.node_name.as_ref().filter(|_| !request.jr_url.is_empty());
+    let name = if request.jr_url.is_empty() { None } else { detail.node_name.as_ref() };
     let mut facts = vec![
         ("id", escape::line(&request.id)),
         ("request", escape::line(&request.kind)),

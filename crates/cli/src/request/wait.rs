@@ -216,20 +216,17 @@ fn failed_jobs(log: &[JobLogEntry], steps: &Steps) -> Vec<String> {
     if failed.iter().any(|entry| !is_child(&entry.kind)) {
         failed.retain(|entry| !is_child(&entry.kind));
     }
-    failed
-        .into_iter()
-        .flat_map(|entry| {
-            let why =
-                if entry.error.is_empty() { format!("exit {}", entry.exit) } else { entry.error.clone() };
-            let name = steps.name(&entry.job_id, &entry.name);
-            let head = format!("job {name} ({}) failed in try {}: {why}", entry.job_id, entry.try_no);
-            // The program of a step may have printed its error too.
-            let stderr = entry.stderr.trim_end().strip_suffix(&format!("\n{why}"));
-            let stderr = if entry.stderr.trim_end() == why { "" } else { stderr.unwrap_or(&entry.stderr) };
-            let lines: Vec<&str> = stderr.lines().filter(|line| is_in_summary(line)).collect();
-            let tail =
-                lines[lines.len().saturating_sub(OUTPUT_LINES_MAX)..].iter().map(|line| format!("  {line}"));
-            std::iter::once(head).chain(tail.collect::<Vec<_>>())
-        })
-        .collect()
+    let mut summary = Vec::new();
+    for entry in failed {
+        let why = if entry.error.is_empty() { format!("exit {}", entry.exit) } else { entry.error.clone() };
+        let name = steps.name(&entry.job_id, &entry.name);
+        summary.push(format!("job {name} ({}) failed in try {}: {why}", entry.job_id, entry.try_no));
+        // The program of a step may have printed its error too.
+        let stderr = entry.stderr.trim_end().strip_suffix(&format!("\n{why}"));
+        let stderr = if entry.stderr.trim_end() == why { "" } else { stderr.unwrap_or(&entry.stderr) };
+        let lines: Vec<&str> = stderr.lines().filter(|line| is_in_summary(line)).collect();
+        let tail = &lines[lines.len().saturating_sub(OUTPUT_LINES_MAX)..];
+        summary.extend(tail.iter().map(|line| format!("  {line}")));
+    }
+    summary
 }

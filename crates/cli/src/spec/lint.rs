@@ -48,10 +48,13 @@ pub(super) async fn run(
     let SpecFiles { files, passed_over } = tools.read(&options.directory)?;
     let jobs = job_types(options.jobs.as_deref(), tools).await?;
     let texts = || files.iter().map(|(path, text)| (path, text.as_ref().map_err(Clone::clone)));
-    let only_file = options.directory.file_name().filter(|_| options.directory.is_file());
+    let only_file = if options.directory.is_file() { options.directory.file_name() } else { None };
     let mut linted = if only_file.is_some() { lint_alone(texts(), &jobs) } else { lint(texts(), &jobs) };
     // A file without specs is probably meant to have steps.
-    if let Some(name) = only_file.filter(|_| linted.sequences.is_empty() && linted.is_ok()) {
+    if let Some(name) = only_file
+        && linted.sequences.is_empty()
+        && linted.is_ok()
+    {
         linted = lint_ad_hoc(&name.to_string_lossy(), texts(), &jobs);
     }
     if linted.sequences.is_empty() && linted.is_ok() {
@@ -109,7 +112,10 @@ impl Lint {
                 format!("capstan spec lint {}", quoted_path(&self.directory)),
             ));
         }
-        Ok((!self.sequences.is_empty()).then(|| self.sequences.iter().map(|name| (**name).into()).collect()))
+        if self.sequences.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(self.sequences.iter().map(|name| (**name).into()).collect()))
     }
 }
 

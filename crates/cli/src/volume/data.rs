@@ -212,7 +212,8 @@ async fn warn_of_other_cells(volume: &VolumeEntry, client: &Client, console: &mu
 }
 
 fn is_on(volume: &VolumeEntry, cell: &str) -> bool {
-    volume.state != VolumeState::Lost && (volume.cell == cell || volume.cell_name.as_deref() == Some(cell))
+    let has_cell = volume.cell == cell || volume.cell_name.as_deref() == Some(cell);
+    has_cell && volume.state != VolumeState::Lost
 }
 
 fn start(kind: VolumeTransferKind, cell: Option<String>) -> VolumeTransferStart {

@@ -217,7 +217,8 @@ impl Transfer<'_> {
                 // The command has failed, and `follow` gets the reason.
                 return std::future::pending().await;
             }
-            if accepted.closed || !input.eof && accepted.offset >= input.offset + input.data.0.len() as u64 {
+            let is_delivered = !input.eof && accepted.offset >= input.offset + input.data.0.len() as u64;
+            if accepted.closed || is_delivered {
                 return Ok(());
             }
         }
