@@ -58,9 +58,9 @@ fn expanded<T: DeserializeOwned>(
     for (field, is_null) in
         [("image", short.image.is_none()), ("run", short.run.is_none()), ("user", short.user.is_none())]
     {
-        if let at @ Some(_) = place(field).filter(|_| is_null) {
+        if is_null && let Some(at) = place(field) {
             return Err(ParseError {
-                at,
+                at: Some(at),
                 reason: format!("{field} has no value; give it one, or remove the field"),
             });
         }

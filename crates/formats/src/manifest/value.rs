@@ -106,8 +106,9 @@ impl<'a> Node<'a> {
             };
             return Err(self.wrong(&wanted));
         };
-        let is_known = |name: &Text| {
-            known.is_none_or(|known| known.iter().chain(self.others).any(|known| *known == name.value))
+        let is_known = |name: &Text| match known {
+            Some(known) => known.iter().chain(self.others).any(|field| *field == name.value),
+            None => true,
         };
         if let Some((name, _)) = members.iter().find(|(name, _)| !is_known(name)) {
             let own = known.unwrap_or_default();

@@ -107,10 +107,14 @@ fn takes(callee: &ParsedSequence, arg: &str) -> bool {
 
 /// Whether every arg of a sequence was read and has a name.
 fn knows_args(sequence: &ParsedSequence) -> bool {
-    let args = sequence.body.args.iter();
-    let mut lists = args.flat_map(|args| [&args.required, &args.optional]).flatten().flatten();
-    let named = |arg: &Arg| arg.name.as_ref().is_some_and(|name| !name.value.is_empty());
-    sequence.is_whole && lists.all(|arg| arg.value.as_ref().is_some_and(named))
+    if !sequence.is_whole {
+        return false;
+    }
+    let Some(args) = &sequence.body.args else { return true };
+    let has_name = |arg: &Arg| arg.name.as_ref().is_some_and(|name| !name.value.is_empty());
+    let required = args.required.iter().flatten();
+    let optional = args.optional.iter().flatten();
+    required.chain(optional).all(|entry| entry.value.as_ref().is_some_and(has_name))
 }
 
 fn names(args: Option<&List<Arg>>) -> impl Iterator<Item = &str> {

@@ -55,8 +55,8 @@ pub(super) fn callees_first<'a>(parsed: &'a ParsedSpecs, findings: &mut Findings
 /// The names of the sequences that a node may call.
 pub(super) fn callees(node: &Node) -> impl Iterator<Item = &Text> {
     let category = node.category();
-    let called = node.kind.as_ref().filter(|_| category == Some(Category::Sequence));
-    let branches = node.branches.as_ref().filter(|_| category == Some(Category::Conditional));
+    let called = if category == Some(Category::Sequence) { node.kind.as_ref() } else { None };
+    let branches = if category == Some(Category::Conditional) { node.branches.as_ref() } else { None };
     let targets =
         branches.into_iter().flat_map(|branches| &branches.value.0).filter_map(|(_, to)| to.as_ref());
     called.into_iter().chain(targets)

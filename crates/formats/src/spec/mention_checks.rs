@@ -101,14 +101,19 @@ fn wrong_args(call: &Call, called: &Sequence) -> Vec<String> {
         return vec![format!("'{}' is not a request; give it 'request: true'", call.called)];
     }
     let settable = || called.settable_args().map(|arg| &*arg.name);
-    let unknown = call.args.iter().filter(|given| settable().all(|known| known != &***given));
-    let unknown = unknown
-        .map(|given| format!("'{}' has no arg '{given}'{}", call.called, did_you_mean(given, settable())));
-    let missing =
-        called.args.iter().filter(|arg| arg.kind == ArgKind::Required && !call.args.contains(&arg.name));
-    unknown
-        .chain(missing.map(|arg| format!("'{}' needs an arg; add with: {{{}: …}}", call.called, arg.name)))
-        .collect()
+    let mut problems = Vec::new();
+    for given in &call.args {
+        if !settable().any(|known| known == &**given) {
+            let near = did_you_mean(given, settable());
+            problems.push(format!("'{}' has no arg '{given}'{near}", call.called));
+        }
+    }
+    for arg in called.args.iter().filter(|arg| arg.kind == ArgKind::Required) {
+        if !call.args.contains(&arg.name) {
+            problems.push(format!("'{}' needs an arg; add with: {{{}: …}}", call.called, arg.name));
+        }
+    }
+    problems
 }
 
 fn wrong_job(call: &Call, jobs: &JobTypes) -> Vec<(Rule, String)> {

@@ -112,21 +112,11 @@ pub(super) fn parse<P: AsRef<str>, T: AsRef<str>>(
     let strict_level = if source == SpecSource::Accepted { Level::Warning } else { Level::Error };
     let (sequences, steps, mentions, lost) = Default::default();
     let mut parsed = ParsedSpecs { sequences, steps, mentions, strict_level, lost };
-    let mut expanded = 0_usize;
-    let mut refused = BTreeMap::new();
-    for (path, _) in files.iter().filter(|_| source != SpecSource::Accepted) {
-        let with_file = expanded.saturating_add(texts.get(path.as_ref()).map_or(0, |text| alias_bytes(text)));
-        if with_file > super::ALIAS_BYTES_MAX {
-            let reason = format!(
-                "with this file, the YAML aliases of all specs expand to more than {} MiB; call a sequence \
-                 instead of repeating large values",
-                super::ALIAS_BYTES_MAX >> 20
-            );
-            refused.insert(path.as_ref(), ParseError { at: None, reason });
-        } else {
-            expanded = with_file;
-        }
-    }
+    let refused = if source == SpecSource::Accepted {
+        BTreeMap::new()
+    } else {
+        over_alias_limit(files.iter().map(|(path, _)| path.as_ref()), &texts)
+    };
     let texts: Texts<'_> = texts.into_iter().filter(|(path, _)| !refused.contains_key(path)).collect();
     let listed = texts
         .iter()
@@ -153,6 +143,29 @@ pub(super) fn parse<P: AsRef<str>, T: AsRef<str>>(
     parsed
 }
 
+/// An error for each file whose YAML aliases, with those of the files before it, expand to too many bytes.
+fn over_alias_limit<'a>(
+    paths: impl Iterator<Item = &'a str>,
+    texts: &Texts<'_>,
+) -> BTreeMap<&'a str, ParseError> {
+    let mut expanded = 0_usize;
+    let mut refused = BTreeMap::new();
+    for path in paths {
+        let with_file = expanded.saturating_add(texts.get(path).map_or(0, |text| alias_bytes(text)));
+        if with_file > super::ALIAS_BYTES_MAX {
+            let reason = format!(
+                "with this file, the YAML aliases of all specs expand to more than {} MiB; call a sequence \
+                 instead of repeating large values",
+                super::ALIAS_BYTES_MAX >> 20
+            );
+            refused.insert(path, ParseError { at: None, reason });
+        } else {
+            expanded = with_file;
+        }
+    }
+    refused
+}
+
 /// The finding for a file that is not text, or not YAML.
 fn unreadable(path: &str, ParseError { at, reason: message }: ParseError) -> Finding {
     let file = path.into();
@@ -170,7 +183,7 @@ fn parse_file(
         Ok(read) => read,
         Err(ParseError { at, reason }) => {
             let line = at.and_then(|at| text.lines().nth(usize::try_from(at.line).ok()?.checked_sub(1)?));
-            let hint = line.filter(|_| !text.contains("sequences:")).map_or("", quoting_hint);
+            let hint = if text.contains("sequences:") { "" } else { line.map_or("", quoting_hint) };
             findings.push(unreadable(path, ParseError { at, reason: reason + hint }));
             parsed.lost.push(Some(text.to_owned()));
             return;
@@ -206,10 +219,11 @@ fn parse_file(
                 tree.at,
                 format!("'{}' is already defined in {first}; set another 'name'", request.name),
             ),
-            None => drop(parsed.steps.insert(
-                request.name.clone(),
-                (file.clone(), Some(request).filter(|_| reader.failures == 0)),
-            )),
+            None => {
+                let name = request.name.clone();
+                let valid = (reader.failures == 0).then_some(request);
+                parsed.steps.insert(name, (file.clone(), valid));
+            }
         }
     }
     for Problem { level, rule, at, sequence, node, message } in reader.problems {

@@ -42,8 +42,8 @@ pub(super) fn read(
     let args = build::build_args(body);
     let mut options = SequenceOptions::default();
     if body.request == Some(true) {
-        options.request =
-            reader.request_options(name, &args, |key| tree.get(key).filter(|_| key != "schedule"));
+        let field = |key: &str| if key == "schedule" { None } else { tree.get(key) };
+        options.request = reader.request_options(name, &args, field);
     } else if let Some((key, tree)) =
         ["limit", "priority", "triggers"].iter().find_map(|key| Some((key, tree.get(key)?)))
     {
@@ -59,9 +59,9 @@ pub(super) fn read(
         let passed = items(node.args.as_ref()).filter_map(|arg| Some(&*arg.expected.as_ref()?.value));
         let elements = super::each_checks::entries(node).map(|entry| entry.element);
         let names: Vec<&str> = passed.chain(elements).collect();
-        options
-            .placements
-            .extend(placement(reader, tree, node, &names).map(|placement| (name.clone(), placement)));
+        if let Some(placement) = placement(reader, tree, node, &names) {
+            options.placements.insert(name.clone(), placement);
+        }
         let Some(option) = ["lock", "secrets", "secret_files"].iter().find_map(|key| tree.get(key)) else {
             continue;
         };
@@ -70,9 +70,9 @@ pub(super) fn read(
             reader.fail(Rule::P1, option.at, "only jobs that run a process can have a lock or secrets");
             continue;
         }
-        options.locks.extend(
-            tree.get("lock").and_then(|lock| reader.lock(lock, &names)).map(|lock| (name.clone(), lock)),
-        );
+        if let Some(lock) = tree.get("lock").and_then(|lock| reader.lock(lock, &names)) {
+            options.locks.insert(name.clone(), lock);
+        }
         let refs = reader.secret_refs(tree.get("secrets"), tree.get("secret_files"));
         if !refs.is_empty() {
             let mut secrets = JobSecrets { refs, templates: BTreeMap::new() };

@@ -235,15 +235,19 @@ impl SpecReader {
     pub(super) fn check_braces(&mut self, text: &str, at: Position, mut is_arg: impl FnMut(&str) -> bool) {
         let roots =
             ["args.", "steps.", "inputs.", "tasks.", "workflow.", "params.", "item}", "item ", "item."];
-        let mut is_meant = |(start, _): &(usize, &str)| {
+        let mut is_meant = |start: usize| {
+            if text[..start].ends_with('$') {
+                return false;
+            }
             let inner = text[start + 2..].trim_start();
-            let (name, rest) =
-                inner.split_at(inner.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(0));
-            !text[..*start].ends_with('$')
-                && (roots.iter().any(|root| inner.starts_with(root))
-                    || rest.trim_start().starts_with("}}") && is_arg(name))
+            if roots.iter().any(|root| inner.starts_with(root)) {
+                return true;
+            }
+            let name_end = inner.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(0);
+            let (name, rest) = inner.split_at(name_end);
+            rest.trim_start().starts_with("}}") && is_arg(name)
         };
-        if text.match_indices("{{").any(|found| is_meant(&found)) {
+        if text.match_indices("{{").any(|(start, _)| is_meant(start)) {
             let message = "'{{ … }}' is not an expression; write ${{ args.NAME }}, or \"$NAME\" in a script";
             self.fail(Rule::P3, at, message);
         }

@@ -67,7 +67,8 @@ fn mark_bytes(text: &str) -> usize {
 /// The rest of a line that begins with a marker between documents.
 fn after_marker(line: &str) -> Option<&str> {
     let rest = line.strip_prefix(START).or_else(|| line.strip_prefix(END))?;
-    (rest.is_empty() || rest.starts_with(char::is_whitespace)).then_some(rest)
+    let stands_alone = rest.is_empty() || rest.starts_with(char::is_whitespace);
+    stands_alone.then_some(rest)
 }
 
 /// If an invisible character stands before an error, it is the likely cause, and is reported instead.

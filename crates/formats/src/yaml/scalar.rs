@@ -65,8 +65,13 @@ fn is_among(text: &str, words: &[&str]) -> bool {
 }
 
 fn boolean(text: &str) -> Option<Value> {
-    let is_true = is_among(text, &["true", "yes", "y", "on"]);
-    (is_true || is_among(text, &["false", "no", "n", "off"])).then_some(Value::Bool(is_true))
+    if is_among(text, &["true", "yes", "y", "on"]) {
+        Some(Value::Bool(true))
+    } else if is_among(text, &["false", "no", "n", "off"]) {
+        Some(Value::Bool(false))
+    } else {
+        None
+    }
 }
 
 fn integer(text: &str) -> Option<Value> {

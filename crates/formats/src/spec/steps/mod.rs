@@ -155,11 +155,11 @@ pub(super) fn read(
         NamesInScope { has_workspace: workspace == Workspace::Own, ..NamesInScope::new(&sequence.args) };
     let mut environment = steps.environment(&fields, &mut visible);
     environment.umask = fields.get("umask").and_then(|tree| read_umask(steps.reader, tree));
-    let mut read = environment.selector.iter().flat_map(Data::expressions).flat_map(Expression::references);
-    if let Some(tree) = fields.get("where").filter(|_| read.any(|path| path[0] == "request")) {
+    let expressions = environment.selector.iter().flat_map(Data::expressions);
+    let reads_request = expressions.flat_map(Expression::references).any(|path| path[0] == "request");
+    if reads_request && let Some(tree) = fields.get("where") {
         steps.reader.fail(Rule::P4, tree.at, "the 'where' of a file can read only args");
     }
-    drop(read);
     let title = fields.get("title").map(|tree| steps.title(tree, &visible));
     let mut frame = Frame { title, environment, workspace, files, ..Frame::default() };
     let (main, ended) =

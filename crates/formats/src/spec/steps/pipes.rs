@@ -10,8 +10,9 @@ pub(super) fn hides_failure(script: &str) -> bool {
         |names: &[&str], command: &str| command.split_whitespace().take(2).any(|word| names.contains(&word));
     let hides = |pipeline: &str| {
         let Some((writers, reader)) = pipeline.rsplit_once('|') else { return false };
-        (!is_one_of(&JUDGING_READERS, reader) || reader.contains(" -v"))
-            && writers.split('|').any(|writer| !is_one_of(&HARMLESS_WRITERS, writer))
+        let is_judged = is_one_of(&JUDGING_READERS, reader) && !reader.contains(" -v");
+        let may_fail = writers.split('|').any(|writer| !is_one_of(&HARMLESS_WRITERS, writer));
+        may_fail && !is_judged
     };
     let code = code(script).replace("||", ";").replace("&&", ";").replace("|\n", "|");
     !script.contains("pipefail") && code.split(['\n', ';', '(', '`']).any(hides)
@@ -24,30 +25,34 @@ fn code(script: &str) -> String {
     let mut end_of_document = None;
     for line in script.lines() {
         if let Some(end) = end_of_document {
-            end_of_document = Some(end).filter(|end| line.trim() != *end);
+            if line.trim() == end {
+                end_of_document = None;
+            }
             continue;
         }
-        let mut own = String::new();
+        let mut unquoted = String::new();
         let mut chars = line.chars();
         while let Some(c) = chars.next() {
             match (quote, c) {
                 (None | Some('"'), '\\') => _ = chars.next(),
-                (None, '#') if own.chars().next_back().is_none_or(char::is_whitespace) => break,
+                (None, '#') if unquoted.chars().next_back().is_none_or(char::is_whitespace) => break,
                 (None, '"' | '\'') => quote = Some(c),
-                (None, _) => own.push(c),
-                (Some(open), _) => quote = quote.filter(|_| c != open),
+                (None, _) => unquoted.push(c),
+                (Some(open), _) if c == open => quote = None,
+                (Some(_), _) => {}
             }
         }
-        let marker = line
-            .split_once("<<")
-            .filter(|_| own.contains("<<"))
-            .and_then(|(_, rest)| rest.split_whitespace().next());
-        end_of_document = marker.map(|marker| marker.trim_matches(['-', '"', '\'']));
-        for part in own.split(';') {
-            code += part
-                .split_once(')')
-                .filter(|(pattern, _)| !pattern.contains('('))
-                .map_or(part, |(_, rest)| rest);
+        if unquoted.contains("<<")
+            && let Some((_, rest)) = line.split_once("<<")
+        {
+            let marker = rest.split_whitespace().next();
+            end_of_document = marker.map(|marker| marker.trim_matches(['-', '"', '\'']));
+        }
+        for part in unquoted.split(';') {
+            code += match part.split_once(')') {
+                Some((pattern, rest)) if !pattern.contains('(') => rest,
+                _ => part,
+            };
             code.push('\n');
         }
     }

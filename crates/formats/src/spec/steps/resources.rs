@@ -31,7 +31,7 @@ pub(super) fn read(
     let cpu_millis = limit("cpu_millis", CPU_MILLIS);
     let volumes = fields.get("volumes").and_then(|tree| volumes(reader, tree, has_image)).unwrap_or_default();
     let is_pinned = volumes.iter().any(|mount| matches!(mount.source, MountOrigin::Volume(_)));
-    if let Some(tree) = fields.get("everywhere").filter(|_| is_pinned) {
+    if is_pinned && let Some(tree) = fields.get("everywhere") {
         let message = "only one machine has a named volume; remove 'everywhere', or mount a 'host' path";
         reader.fail(Rule::P1, tree.at, message);
     }

@@ -62,7 +62,8 @@ impl StepsReader<'_> {
         let health = fields.get("health").and_then(|health| self.reader.service_health(health, &ports));
         let mut checks: Vec<_> = ports.into_iter().map(ServiceCheck::Tcp).chain(health).collect();
         checks.dedup();
-        if self.reader.failures == before && (image.is_none() || checks.is_empty()) {
+        let is_incomplete = image.is_none() || checks.is_empty();
+        if is_incomplete && self.reader.failures == before {
             let missing = if image.is_none() {
                 "an 'image'"
             } else {

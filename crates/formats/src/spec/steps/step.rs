@@ -218,10 +218,8 @@ impl StepsReader<'_> {
             ..Step::new(own, action)
         };
         self.refuse_idle_options(&step, &fields);
-        if visible.has_egress
-            && !visible.has_image
-            && matches!(step.action, Action::Script(_) | Action::Program(_))
-        {
+        let runs_program = matches!(step.action, Action::Script(_) | Action::Program(_));
+        if visible.has_egress && !visible.has_image && runs_program {
             let problem = "'egress' cannot limit a step on the machine itself; add 'image', or move 'egress' to other steps";
             self.reader.fail(Rule::P1, tree.at, problem);
         }
@@ -248,7 +246,8 @@ impl StepsReader<'_> {
         let is_group = matches!(step.action, Action::Group { .. });
         let job_type = if let Action::Job { job_type, .. } = &step.action { &**job_type } else { "noop" };
         let is_process = is_script || is_program || runs_process(job_type);
-        let has_secrets = is_group || is_process && !job_type.starts_with("lrp/");
+        let is_lrp_job = job_type.starts_with("lrp/");
+        let has_secrets = is_group || (is_process && !is_lrp_job);
         for key in fields.keys() {
             let is_for = match &*key.value {
                 "env" | "secrets" | "dir" | "inputs" | "where" | "lock" | "idempotent"
@@ -521,11 +520,13 @@ fn ended(step: &Step, mut ended: EndedSteps) -> EndedSteps {
     for inside in ended.values_mut() {
         // The outputs of an `each` are lists, with null for those that are missing.
         let was_certain = !inside.is_uncertain || step.each.is_some();
-        if step.condition.is_some() || step.continue_on_error {
-            inside.condition = step.condition.clone().filter(|_| was_certain && !step.continue_on_error);
+        if step.continue_on_error {
+            inside.condition = None;
+        } else if step.condition.is_some() {
+            inside.condition = if was_certain { step.condition.clone() } else { None };
         }
-        inside.is_uncertain =
-            !was_certain || step.condition.is_some() || step.continue_on_error && step.each.is_none();
+        let may_fail_alone = step.continue_on_error && step.each.is_none();
+        inside.is_uncertain = !was_certain || step.condition.is_some() || may_fail_alone;
     }
     ended
 }
