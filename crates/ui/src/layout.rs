@@ -270,14 +270,17 @@ fn settle(items: &[Item], layer: &[usize], is_forward: bool, tops: &mut [i64]) {
     let mut blocks: Vec<(i64, i64)> = Vec::new();
     let mut above = 0;
     for (at, preferred_top) in layer.iter().zip(preferred_tops) {
-        let mut block = (preferred_top - above, 1);
-        while let Some((sum, count)) = blocks.last().copied()
-            && sum * block.1 > block.0 * count
+        let mut sum = preferred_top - above;
+        let mut count = 1;
+        // The block above overlaps this one if its mean is greater.
+        while let Some((sum_above, count_above)) = blocks.last().copied()
+            && sum_above * count > sum * count_above
         {
             blocks.pop();
-            block = (block.0 + sum, block.1 + count);
+            sum += sum_above;
+            count += count_above;
         }
-        blocks.push(block);
+        blocks.push((sum, count));
         above += items[*at].shape.height + BOX_GAP;
     }
     let mut left = layer.iter();

@@ -83,7 +83,8 @@ impl Client {
                 call.body = at(&file, |file| read_chunk(file, next))?.into();
                 call.extra_time = CHUNK_TIME;
                 next = patient.call(&call).await?.json()?;
-                progress(sent + if next.bytes == 0 { bytes } else { next.offset }, total);
+                let sent_of_blob = if next.bytes == 0 { bytes } else { next.offset };
+                progress(sent + sent_of_blob, total);
             }
             sent += bytes;
         }

@@ -58,14 +58,18 @@ impl Client {
         // Without this header the node streams events.
         call.headers.insert(header::ACCEPT, HeaderValue::from_static("application/json"));
         let EventQuery { kinds, request, process, node, since, before, after, at, limit } = query;
-        let kinds = (!kinds.is_empty()).then(|| kinds.join(","));
-        let texts = [("request", request), ("process", process), ("before", before), ("after", after)];
-        let numbers = [("node", node), ("limit", limit)].map(|(name, n)| (name, n.map(|n| n.to_string())));
-        call.query.extend(kinds.map(|kinds| ("kind", kinds)));
-        call.query.extend(texts.into_iter().filter_map(|(name, text)| Some((name, text.clone()?))));
-        let times = [("since", since), ("at", at)].map(|(name, time)| (name, time.map(|t| t.to_string())));
-        let others = times.into_iter().chain(numbers);
-        call.query.extend(others.filter_map(|(name, value)| Some((name, value?))));
+        let parameters = [
+            ("kind", (!kinds.is_empty()).then(|| kinds.join(","))),
+            ("request", request.clone()),
+            ("process", process.clone()),
+            ("before", before.clone()),
+            ("after", after.clone()),
+            ("since", since.map(|time| time.to_string())),
+            ("at", at.map(|time| time.to_string())),
+            ("node", node.map(|node| node.to_string())),
+            ("limit", limit.map(|limit| limit.to_string())),
+        ];
+        call.query.extend(parameters.into_iter().filter_map(|(name, value)| Some((name, value?))));
         self.call(&call).await?.json()
     }
 

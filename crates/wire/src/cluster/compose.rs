@@ -380,11 +380,11 @@ impl ComposeProject {
     /// deployed since.
     pub fn rollback_target(&self) -> Option<u32> {
         let is_replaced = |last: &&ComposeRelease| {
-            let differs = |(name, now): (&String, &ReleasedService)| {
-                last.services.get(name).is_some_and(|it| it.fingerprint != now.fingerprint)
+            let differs = |(name, running): (&String, &ReleasedService)| {
+                last.services.get(name).is_some_and(|released| released.fingerprint != running.fingerprint)
             };
-            last.result == ReleaseResult::Succeeded
-                && (self.running.is_empty() || self.running.iter().any(differs))
+            let has_changed = self.running.is_empty() || self.running.iter().any(differs);
+            last.result == ReleaseResult::Succeeded && has_changed
         };
         self.record
             .releases
@@ -400,7 +400,8 @@ impl ComposeProject {
         let is_recorded =
             self.record.good_before(u32::MAX).is_some_and(|good| good.has_versions(&self.running));
         let is_unknown = |last: &ComposeRelease| {
-            (is_atomic || last.result == ReleaseResult::Succeeded) && self.unready.is_empty() && !is_recorded
+            let counts = is_atomic || last.result == ReleaseResult::Succeeded;
+            counts && self.unready.is_empty() && !is_recorded
         };
         !self.running.is_empty() && self.record.releases.last().is_none_or(is_unknown)
     }

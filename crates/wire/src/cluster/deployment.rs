@@ -54,15 +54,12 @@ impl Deployment {
         let failure = match (update.course_of(version), nowhere) {
             (Course::Failed { reason }, _) => Some(DeploymentFailure::Update(reason.to_owned())),
             // An LRP remembers one failure, so that of the revert displaces that of the version.
-            (Course::Replaced, _) => Some(
-                match update.failed.as_ref().filter(|it| it.version == update.version && it.version < version)
-                {
-                    Some(failed) => {
-                        DeploymentFailure::Update(format!("that has failed too: {}", failed.reason))
-                    }
-                    None => DeploymentFailure::Replaced,
-                },
-            ),
+            (Course::Replaced, _) => match &update.failed {
+                Some(failed) if failed.version == update.version && failed.version < version => {
+                    Some(DeploymentFailure::Update(format!("that has failed too: {}", failed.reason)))
+                }
+                _ => Some(DeploymentFailure::Replaced),
+            },
             (Course::Complete, Some(reason)) => Some(DeploymentFailure::NoMachine(reason)),
             // After crashes, the cluster returns to the good version by itself.
             (Course::Runs | Course::Waits, _) if update.good.is_some() => None,
@@ -122,8 +119,10 @@ impl Deployment {
 impl ExplainedDesire {
     /// Why a system LRP has no instance.
     pub fn lack_of_machines(self) -> Option<String> {
-        (self.everywhere && self.instances == 0)
-            .then(|| self.unmatched.unwrap_or_else(|| "no matching machine has an open cell".to_owned()))
+        if !self.everywhere || self.instances != 0 {
+            return None;
+        }
+        Some(self.unmatched.unwrap_or_else(|| "no matching machine has an open cell".to_owned()))
     }
 }
 
@@ -131,9 +130,8 @@ impl ExplainedRecord {
     /// Whether it runs again after a crash, but not for long. `now` is [`LrpExplanation::now`].
     pub fn has_just_restarted(&self, now: Option<UtcTime>) -> bool {
         let is_young = |now: UtcTime| now.unix_nanos().abs_diff(self.since.into()) < RECOVERY.as_nanos();
-        (self.crash_count > 0 || !self.crash_reason.is_empty())
-            && self.state == ActualLrpState::Running
-            && !self.idle
-            && now.is_some_and(is_young)
+        let has_crashed = self.crash_count > 0 || !self.crash_reason.is_empty();
+        let runs = self.state == ActualLrpState::Running && !self.idle;
+        has_crashed && runs && now.is_some_and(is_young)
     }
 }

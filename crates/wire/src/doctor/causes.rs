@@ -16,7 +16,8 @@ impl<'a> Observations<'a> {
     /// The node that explains all of some waiting LRPs, of which only one is known by name.
     pub(super) fn blocker_of_all(&self, waiting: &Waiting) -> Option<&'a str> {
         let node = self.blocker_of_lrp(&waiting.example)?;
-        (self.blocked_lrps(node).count() as u64 >= waiting.count).then_some(node)
+        let blocks_all = self.blocked_lrps(node).count() as u64 >= waiting.count;
+        blocks_all.then_some(node)
     }
 
     fn blocked_lrps(&self, node: &str) -> impl Iterator<Item = &'a str> {
@@ -70,7 +71,8 @@ pub fn fold(findings: Vec<Finding>) -> Vec<Finding> {
             folded.len() - 1
         });
         if root != place {
-            folded[at].1.consequences.push(finding.clone());
+            let (_, cause) = &mut folded[at];
+            cause.consequences.push(finding.clone());
         }
     }
     folded.into_iter().map(|(_, finding)| finding).collect()

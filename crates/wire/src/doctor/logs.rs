@@ -31,11 +31,17 @@ pub fn log_findings(statuses: &[&ClusterStatus]) -> (Option<Finding>, Vec<Findin
         Finding::new(Problem::Alarm, "the log collector gets no logs", evidence, next)
     });
     let mut found = Vec::new();
-    let missing = [(total(|it| it.dropped_lines), "line"), (total(|it| it.gaps), "part")];
-    if missing.iter().any(|(amount, _)| *amount > 0) {
-        let [lines, parts] = missing.map(|(amount, noun)| (amount > 0).then(|| count(amount, noun)));
-        let parts = parts.map(|parts| format!("{parts} of the output of steps"));
-        let amounts = list(&Vec::from_iter(lines.into_iter().chain(parts)));
+    let dropped_lines = total(|it| it.dropped_lines);
+    let gaps = total(|it| it.gaps);
+    let mut missing = Vec::new();
+    if dropped_lines > 0 {
+        missing.push(count(dropped_lines, "line"));
+    }
+    if gaps > 0 {
+        missing.push(format!("{} of the output of steps", count(gaps, "part")));
+    }
+    if !missing.is_empty() {
+        let amounts = list(&missing);
         let nodes = nodes_where(|it| it.dropped_lines > 0 || it.gaps > 0);
         found.push(Finding::new(
             Problem::Alarm,

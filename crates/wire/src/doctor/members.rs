@@ -32,9 +32,9 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
     // One finding for each node. A later one replaces an earlier one, because it has the cause.
     let failed: BTreeMap<u64, Finding> = silent.chain(stalled).chain(hanging_disks(seen)).collect();
     let unchecked = unchecked(seen, &failed);
-    let numbers = || too_few(seen).or_else(|| even(seen)).or_else(|| one_zone(seen));
-    let numbers = (!seen.is_local()).then(numbers).flatten();
-    failed.into_values().chain(unchecked).chain(numbers).chain(blocked(seen)).collect()
+    let voter_advice =
+        if seen.is_local() { None } else { too_few(seen).or_else(|| even(seen)).or_else(|| one_zone(seen)) };
+    failed.into_values().chain(unchecked).chain(voter_advice).chain(blocked(seen)).collect()
 }
 
 /// By node.

@@ -64,7 +64,8 @@ fn unwell(health: &WorkerHealth, all: u64) -> impl Iterator<Item = Finding> {
 }
 
 fn many_servers(servers: u64, max: u64) -> Option<Finding> {
-    (servers * 100 >= max.saturating_mul(SERVERS_PERCENT)).then(|| {
+    let is_near_limit = servers * 100 >= max.saturating_mul(SERVERS_PERCENT);
+    is_near_limit.then(|| {
         Finding::new(
             Problem::ManyServers,
             format!("the cluster has {servers} servers, and admits at most {max}"),

@@ -61,7 +61,9 @@ fn document(manifest: Value, guid_field: &str, env: &[EnvironmentVariable]) -> S
     if image.is_some() || rootfs == HOST_ROOTFS {
         fields.remove("rootfs");
     }
-    fields.extend(image.map(|image| ("image".to_owned(), image.into())));
+    if let Some(image) = image {
+        fields.insert("image".to_owned(), image.into());
+    }
 
     let mut fields: Vec<_> = fields.iter().collect();
     fields.sort_by_key(|(name, _)| {

@@ -23,10 +23,9 @@ pub fn indented(text: &str) -> String {
 /// characters occur only in its strings.
 pub fn output(text: &str) -> String {
     let is_colour = |rest: &str| {
-        let code = rest.strip_prefix("\x1b[");
-        code.is_some_and(|code| {
-            code.trim_start_matches(|c: char| c.is_ascii_digit() || c == ';').starts_with('m')
-        })
+        let Some(code) = rest.strip_prefix("\x1b[") else { return false };
+        let after_parameters = code.trim_start_matches(|c: char| c.is_ascii_digit() || c == ';');
+        after_parameters.starts_with('m')
     };
     let mut safe = String::with_capacity(text.len());
     for (at, c) in text.char_indices() {

@@ -228,11 +228,12 @@ fn row(project: &ComposeProject, happening: &Happening, now: Minute) -> Markup {
 fn releases_during(project: &ComposeProject, begin: UtcTime, minutes: u32) -> Markup {
     let first = minute_of(begin);
     let began_before =
-        |end: Minute| move |release: &&ComposeRelease| release.at.is_some_and(|at| minute_of(at) < end);
+        |release: &ComposeRelease, end: Minute| release.at.is_some_and(|at| minute_of(at) < end);
     let releases = &project.record.releases;
     let had_succeeded = |release: &&ComposeRelease| release.result == ReleaseResult::Succeeded;
-    let running = releases.iter().filter(began_before(first)).rfind(had_succeeded);
-    let begun = releases.iter().filter(began_before(first + minutes)).filter(|it| !began_before(first)(it));
+    let running = releases.iter().filter(|release| began_before(release, first)).rfind(had_succeeded);
+    let end = first + minutes;
+    let begun = releases.iter().filter(|release| began_before(release, end) && !began_before(release, first));
     html! {
         @if let Some(release) = running { "release " (release.number) " " span.dim { "was running" } }
         @for release in begun {

@@ -45,7 +45,10 @@ pub(in crate::pages) fn fold<'a>(
             is_near && line.gist == gist && line.event.by == event.by
         });
         match repeated {
-            Some(line) => (lines[line].count, lines[line].first_at) = (lines[line].count + 1, sentence.at),
+            Some(line) => {
+                lines[line].count += 1;
+                lines[line].first_at = sentence.at;
+            }
             None => lines.push(FoldedEvent { event, first_at: sentence.at, sentence, count: 1, gist }),
         }
     }

@@ -153,11 +153,13 @@ impl Picture<'_> {
 
 /// The path of a line in an area with this corner.
 fn path(line: &Line, left: i64, top: i64) -> String {
-    let x = line.from.0 + left;
-    let y = line.from.1 + top;
+    let (from_x, from_y) = line.from;
+    let (to_x, to_y) = line.to;
+    let x = from_x + left;
+    let y = from_y + top;
     let bend = line.bend + left;
-    let end = line.to.0 + left;
-    let end_y = line.to.1 + top;
+    let end = to_x + left;
+    let end_y = to_y + top;
     if y == end_y {
         format!("M{x} {y}H{end}")
     } else if x == end {

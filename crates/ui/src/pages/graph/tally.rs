@@ -104,8 +104,10 @@ pub(super) fn word(style: StatusStyle) -> &'static str {
 /// complete.
 pub(super) fn job_of<'a>(steps: &[&'a OutlineItem], wanted: StatusStyle) -> &'a str {
     let first = |fits: &dyn Fn(StatusStyle) -> bool| steps.iter().find_map(|step| first_job(step, fits));
-    let found = first(&|style| style == wanted).or_else(|| first(&|style| style != StatusStyle::Good));
-    &found.or_else(|| first(&|_| true)).unwrap_or(steps[0]).id
+    let job = first(&|style| style == wanted)
+        .or_else(|| first(&|style| style != StatusStyle::Good))
+        .or_else(|| first(&|_| true));
+    &job.unwrap_or(steps[0]).id
 }
 
 fn first_job<'a>(step: &'a OutlineItem, fits: &dyn Fn(StatusStyle) -> bool) -> Option<&'a OutlineItem> {

@@ -43,8 +43,9 @@ impl<'a> Cards<'a> {
 
     fn take_requests(&mut self, guid: &str, version: u32) -> Vec<&'a ListedRequest> {
         let has_deployed = |request: &mut &ListedRequest| {
-            let instance = deploy(request).map(|deploy| &deploy.instance);
-            instance.is_some_and(|of| of.guid == guid && of.version.is_none_or(|of| of == version))
+            let Some(deploy) = deploy(request) else { return false };
+            let instance = &deploy.instance;
+            instance.guid == guid && instance.version.is_none_or(|deployed| deployed == version)
         };
         self.failed.extract_if(.., has_deployed).collect()
     }

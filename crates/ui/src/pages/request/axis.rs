@@ -75,9 +75,9 @@ impl Axis {
         };
         let end = match folds.last_mut() {
             // Nothing runs now.
-            Some(fold) if fold.1 == passed => {
-                fold.1 = now.max(fold.0 + 1);
-                fold.1
+            Some((from, to)) if *to == passed => {
+                *to = now.max(*from + 1);
+                *to
             }
             _ => end,
         };
@@ -160,7 +160,7 @@ fn union(stretches: impl Iterator<Item = TimeRange>) -> Vec<TimeRange> {
     let mut joined: Vec<TimeRange> = Vec::new();
     for (from, to) in stretches {
         match joined.last_mut() {
-            Some(last) if from <= last.1 => last.1 = last.1.max(to),
+            Some((_, last_to)) if from <= *last_to => *last_to = to.max(*last_to),
             _ => joined.push((from, to)),
         }
     }

@@ -127,7 +127,8 @@ fn stop(shown: &RequestView) -> Action {
 /// Whether only the steps of `finally` are left, which a plain stop does not end.
 fn is_ending(shown: &RequestView) -> bool {
     let has_begun = shown.outline.items.last().is_some_and(|last| last.name == "finally" && last.try_no > 0);
-    shown.request.closing || shown.format != SpecFormat::Sequences && has_begun
+    let is_steps_file = shown.format != SpecFormat::Sequences;
+    shown.request.closing || (is_steps_file && has_begun)
 }
 
 fn force_stop(shown: &RequestView) -> Action {

@@ -197,7 +197,8 @@ fn args(form: &Form) -> BTreeMap<&str, &Value> {
 
 /// Whether a request could start with this arg as it is.
 fn is_ready(arg: &FormArg) -> bool {
-    arg.wrong.is_none() && (arg.value.is_some() || arg.declared.kind != ArgKind::Required)
+    let is_missing = arg.value.is_none() && arg.declared.kind == ArgKind::Required;
+    arg.wrong.is_none() && !is_missing
 }
 
 fn fields(form: &Form) -> Markup {
@@ -239,7 +240,8 @@ fn field(at: usize, arg: &FormArg) -> Markup {
     let is_single = !arg.is_list && arg.wrong.is_none();
     let as_text = format!("{}{name}", Shape::Text.prefix());
     if *is_boolean && is_single && ["", "true", "false"].contains(&&*text) {
-        let is_checked = text == "true" || text.is_empty() && default.as_deref() == Some("true");
+        let value = if text.is_empty() { default.as_deref() } else { Some(text.as_str()) };
+        let is_checked = value == Some("true");
         return html! {
             div.field {
                 // An unchecked box sends nothing. Of two fields with one name, the last counts.
@@ -251,7 +253,8 @@ fn field(at: usize, arg: &FormArg) -> Markup {
             }
         };
     }
-    let is_select = is_single && !choices.is_empty() && (text.is_empty() || choices.contains(&text));
+    let fits_choices = text.is_empty() || choices.contains(&text);
+    let is_select = is_single && !choices.is_empty() && fits_choices;
     let default = default.map(|text| format!("default: {text}"));
     html! {
         div.field {
