@@ -342,15 +342,21 @@ impl Callers {
         let parent = by.parent.unwrap_or(create.by);
         // Codes and sessions end just before their token.
         let latest = by.ends.map(|ends| Timestamp(ends.0 - 1));
-        let end = |time| latest.into_iter().chain([at.after(time)]).min();
+        let end = |time| {
+            let wanted = at.after(time);
+            latest.map_or(wanted, |latest| latest.min(wanted))
+        };
         let name = Arc::clone(&by.name);
         let roles = by.roles.clone();
-        let ends = end(CODE_MAX);
-        let opens_until = end(SESSION_MAX);
+        let ends = Some(end(CODE_MAX));
+        let opens_until = Some(end(SESSION_MAX));
         let children = || self.tokens.iter().filter(|(_, bearer)| bearer.parent == Some(parent));
-        let first = children().min_by_key(|(_, bearer)| bearer.ends).map(|(id, _)| *id);
-        let replaced = first.filter(|_| children().count() >= CHILDREN_MAX);
-        replaced.map(|id| self.tokens.remove(&id));
+        let first_to_end = children().min_by_key(|(_, bearer)| bearer.ends).map(|(id, _)| *id);
+        if children().count() >= CHILDREN_MAX
+            && let Some(id) = first_to_end
+        {
+            self.tokens.remove(&id);
+        }
         self.tokens.insert(create.id, Bearer { name, roles, ends, parent: Some(parent), opens_until });
         Ok(CommandOutput::TokenCreated { id: create.id })
     }
@@ -444,17 +450,20 @@ impl Bearer {
 /// Checks that a command which stores a request has the ACL of the specs that the request was built from, if
 /// they are still kept. The error names the wrong ACL.
 pub(crate) fn carries_its_acl(author: &Author, command: &Command, specs: &SpecStore) -> Result<(), String> {
-    let create = created(command).and_then(|create| Some((create, specs.version(create.specs?)?)));
+    let Some(create) = created(command) else { return Ok(()) };
+    let Some(version) = create.specs.and_then(|id| specs.version(id)) else { return Ok(()) };
     // A file that comes with its request has no ACL.
-    let create = create.filter(|(create, _)| !create.request_type.starts_with("run:"));
-    let Some((create, version)) = create else { return Ok(()) };
+    if create.request_type.starts_with("run:") {
+        return Ok(());
+    }
     let files = specs.files(version).map(|(path, text)| (&**path, &**text));
     let expected = marked::acl_of(&create.request_type, files);
     // Steps are for operators under some policies, and the policy may have changed since the call.
     let operators = Acl(vec![AclEntry { role: "operator".into(), admin: true, start: true, stop: true }]);
     let path = format!("{}.yaml", create.request_type);
     let has_steps = specs.files(version).any(|(of, text)| **of == *path && !text.contains("sequences:"));
-    if author.acl.as_ref().is_some_and(|acl| *acl == expected || has_steps && *acl == operators) {
+    let is_right = |acl: &Acl| *acl == expected || (has_steps && *acl == operators);
+    if author.acl.as_ref().is_some_and(is_right) {
         return Ok(());
     }
     let kind = &create.request_type;

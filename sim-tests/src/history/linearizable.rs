@@ -195,7 +195,8 @@ impl<'a> Search<'a> {
             (Call::Delete, Outcome::Unknown) => Some(None),
             (Call::Get, Outcome::Absent) => register.is_none().then_some(None),
             (Call::Get, Outcome::Found { value, .. }) => {
-                (register.is_some() && self.writers.get(value).copied() == register).then_some(register)
+                let is_current = register.is_some() && self.writers.get(value).copied() == register;
+                is_current.then_some(register)
             }
             _ => None,
         }

@@ -48,32 +48,35 @@ impl SpecVersions {
     pub(crate) fn push(&mut self, push: &PushSpecs, reply: &Reply) -> Reply {
         let (number, current) =
             self.kept.last_key_value().map_or((0, None), |(number, id)| (*number, Some(*id)));
-        let own = |id: Option<SpecsId>| self.parts.get(&id?)?.get(&push.project);
+        let project_files = |id: Option<SpecsId>| self.parts.get(&id?)?.get(&push.project);
         let stale = Err(Rejection::OtherSpecs { current });
         let is_gone = |id: SpecsId| {
-            self.kept.values().all(|kept| *kept != id) || (self.dropped.contains(&id) && *reply == stale)
+            let is_kept = self.kept.values().any(|kept| *kept == id);
+            let may_be_gone = self.dropped.contains(&id);
+            !is_kept || (may_be_gone && *reply == stale)
         };
-        if push.expected != current
-            && (push.checked.is_none()
-                || push.expected.is_some_and(is_gone)
-                || own(push.expected) != own(current))
-        {
-            return stale;
+        if push.expected != current {
+            let is_project_changed = project_files(push.expected) != project_files(current);
+            if push.checked.is_none() || push.expected.is_some_and(is_gone) || is_project_changed {
+                return stale;
+            }
         }
-        if push.checked.map_or(self.has_projects(current), |checked| checked.0 != number) {
+        let is_built_from_other =
+            push.checked.map_or(self.has_projects(current), |checked| checked.0 != number);
+        if is_built_from_other {
             return Err(Rejection::BuiltFromOtherSpecs { current });
         }
         let mut parts = current.map(|id| self.parts[&id].clone()).unwrap_or_default();
         parts.insert(push.project.clone(), push.files.clone());
         parts.retain(|_, files| !files.is_empty());
-        let mut all = BTreeMap::new();
+        let mut texts = BTreeMap::new();
         for (project, files) in &parts {
             let directory = project.as_ref().map(|name| format!("//{name}/")).unwrap_or_default();
-            all.extend(
-                files.iter().map(|file| (format!("{directory}{}", file.path), Arc::clone(&file.text))),
-            );
+            for file in files {
+                texts.insert(format!("{directory}{}", file.path), Arc::clone(&file.text));
+            }
         }
-        let id = content(all.iter().map(|(path, text)| (&**path, &**text)));
+        let id = content(texts.iter().map(|(path, text)| (&**path, &**text)));
         self.parts.insert(id, parts);
         self.append(current, id)
     }

@@ -79,13 +79,15 @@ impl ChildrenFollowParents {
                 return Err(format!("request {id} has outlived its parent {of}"));
             };
             // The first job of a request with `finally` has all other steps.
-            let must_stop = parent.progress.stopped_at.is_some() || parent.control.is_closing && job.0 == 1;
-            if must_stop && child.progress.stopped_at.is_none() && !child.control.is_closing {
+            let is_closed_by_parent = parent.control.is_closing && job.0 == 1;
+            let must_stop = parent.progress.stopped_at.is_some() || is_closed_by_parent;
+            let is_stopping = child.progress.stopped_at.is_some() || child.control.is_closing;
+            if must_stop && !is_stopping {
                 return Err(format!("request {of} is stopped, and its child {id} is not"));
             }
             let is_new = committed.before.requests.get(id).is_none();
-            let is_stopping = child.progress.stopped_at.is_some() || child.control.is_closing;
-            if is_new && !is_stopping && parent.control.paused.is_some() && child.control.paused.is_none() {
+            let misses_pause = parent.control.paused.is_some() && child.control.paused.is_none();
+            if is_new && !is_stopping && misses_pause {
                 return Err(format!("request {of} is paused, and its new child {id} is not"));
             }
         }

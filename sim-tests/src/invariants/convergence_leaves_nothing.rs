@@ -119,14 +119,17 @@ pub(super) fn on_drained(state: &State) -> impl Iterator<Item = (&ActualKey, u12
     });
     records.filter_map(move |record| {
         let group = state.lrps.group(record.key)?;
-        let is_wanted = record.actual.stopping().is_none()
-            && !record.actual.is_pinned()
-            && !keeps_proxy(state, record.key)
-            && record.actual.instance().is_none_or(|it| {
-                !(has_data_on(state, record.key, it.cell.node) && is_awaited(state, record.key, it.cell.node))
-            });
+        let instance = record.actual.instance()?;
+        let node = instance.cell.node;
         let is_alone = group.instance.is_some() && group.evacuating.is_none();
-        let instance = record.actual.instance().filter(|_| is_wanted && is_alone)?;
+        let is_movable = record.actual.stopping().is_none() && !record.actual.is_pinned();
+        if !is_alone || !is_movable || keeps_proxy(state, record.key) {
+            return None;
+        }
+        let stays_with_data = has_data_on(state, record.key, node) && is_awaited(state, record.key, node);
+        if stays_with_data {
+            return None;
+        }
         Some((record.key, instance.instance_guid))
     })
 }

@@ -116,11 +116,9 @@ impl CrashedInstancesRestart {
         if !lrps.is_unchanged(&committed.before.lrps) {
             self.watched.retain(|id, Watched { key, .. }| {
                 let records = lrps.group(key).into_iter().flat_map(Group::records).map(|(_, actual)| actual);
-                let mut wanted =
-                    records.chain(lrps.stranded(key)).filter(|actual| actual.stopping().is_none());
-                wanted.any(|actual| {
-                    actual.instance().is_some_and(|it| UnitId::Instance(it.instance_guid) == *id)
-                })
+                let wanted = records.chain(lrps.stranded(key)).filter(|actual| actual.stopping().is_none());
+                let mut instances = wanted.filter_map(|actual| actual.instance());
+                instances.any(|instance| UnitId::Instance(instance.instance_guid) == *id)
             });
         }
     }

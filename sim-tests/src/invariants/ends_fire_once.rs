@@ -101,11 +101,13 @@ impl EndsFireOnce {
         let waits = |name: &&Arc<str>| {
             self.triggers.get(*name).is_some_and(|it| matches!(it.when, TriggerSource::After { .. }))
         };
-        if let Some(name) = led_by.last().filter(waits).filter(|_| is_fired) {
+        if is_fired && let Some(name) = led_by.last().filter(waits) {
             let cause = request.args.iter().find(|arg| &*arg.name == "cause").map(|arg| arg.value.to_plain());
             let at = self.owed.iter().position(|(of, owed)| of == name && Some(owed) == cause.as_ref());
-            self.owed
-                .remove(at.ok_or_else(|| format!("{name} starts for {cause:?}, and owes {:?}", self.owed))?);
+            let Some(at) = at else {
+                return Err(format!("{name} starts for {cause:?}, and owes {:?}", self.owed));
+            };
+            self.owed.remove(at);
             sometimes!("the request of a trigger fires another one", led_by.len() > 1);
         }
         if policy.frame.as_ref().is_none_or(|frame| frame.base.is_none() && !frame.is_ad_hoc) {

@@ -56,8 +56,8 @@ impl Invariant for FormerLivesRunNothing {
                         // The cluster cannot tell a copy from a restart once the original is disconnected.
                         Event::NodeJoined(joined) if is_copy(joined.incarnation) => continue,
                         Event::NodeLost { incarnation } => {
-                            (!excused(self.lease_faults.affect_node(incarnation.node.0)))
-                                .then_some(*incarnation)
+                            let is_excused = excused(self.lease_faults.affect_node(incarnation.node.0));
+                            if is_excused { None } else { Some(*incarnation) }
                         }
                         Event::NodeJoined(joined) => self.newest.insert(joined.node(), joined.incarnation),
                         _ => None,

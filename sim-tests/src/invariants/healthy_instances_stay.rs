@@ -118,10 +118,10 @@ impl HealthyInstancesStay {
 /// By a kill, a removal, a smaller number of instances, an update, a label, a drain, or the removal of its node.
 fn was_asked_to_stop(committed: &Committed, key: &ActualKey, actual: &ActualRecord) -> bool {
     judged();
-    let (state, Some(instance)) = (&committed.after, actual.instance()) else { return true };
-    let (node, Some(desired)) = (instance.cell.node, state.lrps.desired(key.guid.as_str())) else {
-        return true;
-    };
+    let state = &committed.after;
+    let Some(instance) = actual.instance() else { return true };
+    let Some(desired) = state.lrps.desired(key.guid.as_str()) else { return true };
+    let node = instance.cell.node;
     let is_killed = committed
         .commands
         .iter()
@@ -137,7 +137,8 @@ fn was_asked_to_stop(committed: &Committed, key: &ActualKey, actual: &ActualReco
     let is_updated = next.is_some_and(|next| next.version != actual.version || next.stopping().is_some());
     let is_closed = state.record(node).is_none_or(|record| record.draining || record.leaving)
         || !state.matches(node, desired.definition.selector());
-    is_killed || is_retired || is_updated || state.is_gone(node) || desired.is_system() && is_closed
+    let must_leave_node = state.is_gone(node) || (desired.is_system() && is_closed);
+    is_killed || is_retired || is_updated || must_leave_node
 }
 
 /// Whether its index has a healthy record again, or another instance has got its place beside its data or its address.

@@ -21,15 +21,20 @@ impl Invariant for HeldRunsNothing {
         match observation {
             Observation::Committed(committed) => {
                 self.is_held = committed.after.is_held();
+                if !self.is_held {
+                    return Ok(());
+                }
                 let is_fired = |event: &&Event| matches!(event, Event::Trigger(TriggerEvent::Fired { .. }));
-                if let Some(fired) = committed.events.iter().find(is_fired).filter(|_| self.is_held) {
+                if let Some(fired) = committed.events.iter().find(is_fired) {
                     return Err(format!("index {} has {fired:?}", committed.index));
                 }
-                let mut records = committed.after.records().filter(|_| self.is_held).inspect(|_| judged());
-                match records.find(|record| record.is_available()) {
-                    Some(record) => Err(format!("index {} gives work to {record:?}", committed.index)),
-                    None => Ok(()),
+                for record in committed.after.records() {
+                    judged();
+                    if record.is_available() {
+                        return Err(format!("index {} gives work to {record:?}", committed.index));
+                    }
                 }
+                Ok(())
             }
             Observation::ProcessStarted { process } if self.is_held => Err(format!("{process} starts")),
             Observation::UnitStarted { process } if self.is_held => Err(format!("{process} starts")),

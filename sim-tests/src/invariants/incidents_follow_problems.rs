@@ -232,6 +232,7 @@ fn of_lrp(state: &State, desired: &DesiredRecord) -> Option<Evidence> {
     let has_failed =
         records.iter().any(|it| it.phase == InstancePhase::Crashed || it.placement_error().is_some());
     let has_run = state.lrps.rollout(desired.guid.as_str()).is_some_and(|rollout| rollout.good.is_some());
-    let is_certain = !records.is_empty() && !desired.is_system() && (has_failed || has_run);
+    let has_ordinary_instances = !records.is_empty() && !desired.is_system();
+    let is_certain = has_ordinary_instances && (has_failed || has_run);
     Some(if is_certain { Evidence::Certain } else { Evidence::Possible })
 }

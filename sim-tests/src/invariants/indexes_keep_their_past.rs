@@ -68,13 +68,11 @@ fn may_be_attached(name: &VolumeName, before: &State, after: &State) -> bool {
             let is_closed = state.lrps.cell_on(old.node).is_none_or(|cell| cell.evacuating);
             let is_excluded = placed.is_some_and(|actual| !may_run(state, &key, actual, old.node));
             sometimes!("an index leaves its volume because of labels", is_excluded && !is_closed);
-            match has_data_on(before, &key, old.node) {
-                true => {
-                    is_closed && !is_awaited(state, &key, old.node)
-                        || is_excluded && has_other_selectors(state, &key)
-                }
-                false => is_closed || is_excluded,
+            if !has_data_on(before, &key, old.node) {
+                return is_closed || is_excluded;
             }
+            let is_given_up = is_closed && !is_awaited(state, &key, old.node);
+            is_given_up || (is_excluded && has_other_selectors(state, &key))
         })
     })
 }
@@ -89,8 +87,10 @@ pub(super) fn is_awaited(state: &State, key: &ActualKey, node: NodeId) -> bool {
     let Some((record, wait)) = state.record(node).zip(state.settings.instance_volume_wait()) else {
         return false;
     };
-    state.lrps.desired(key.guid.as_str()).is_some_and(|lrp| lrp.instances() == 1)
-        && !(record.draining || state.is_leaving(node) || state.is_gone(node))
-        && (!record.lost
-            || record.lost_at.is_some_and(|at| u128::from(state.log_time().0 - at.0) < wait.as_nanos()))
+    let is_only_instance = state.lrps.desired(key.guid.as_str()).is_some_and(|lrp| lrp.instances() == 1);
+    let is_withdrawn = record.draining || state.is_leaving(node) || state.is_gone(node);
+    if !is_only_instance || is_withdrawn {
+        return false;
+    }
+    !record.lost || record.lost_at.is_some_and(|at| u128::from(state.log_time().0 - at.0) < wait.as_nanos())
 }

@@ -82,11 +82,9 @@ fn gives_up(events: &[Event], on: NodeId) -> bool {
 fn cell_of(state: &State, unit: &Unit) -> Option<Incarnation> {
     match unit {
         Unit::Instance { key, instance } => {
-            let mut records = state.lrps.group(key)?.records();
-            records.find_map(|(_, actual)| {
-                let found = actual.instance()?;
-                (found.instance_guid == instance.instance_guid).then_some(found.cell)
-            })
+            let records = state.lrps.group(key)?.records();
+            let mut placed = records.filter_map(|(_, actual)| actual.instance());
+            placed.find(|placed| placed.instance_guid == instance.instance_guid).map(|placed| placed.cell)
         }
         Unit::Task { guid, created_at } => {
             let task = state.tasks.get(guid.as_str()).filter(|task| task.created_at == *created_at)?;

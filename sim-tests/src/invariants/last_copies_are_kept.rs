@@ -203,18 +203,16 @@ fn may_go(committed: &Committed, key: &ActualKey, gone: InstanceKey) -> bool {
     });
     let is_other = |instance: InstanceKey| instance.instance_guid != gone.instance_guid;
     let runs_other = |state: &State| {
-        state
-            .lrps
-            .group(key)
-            .is_some_and(|group| group.records().any(|(_, actual)| healthy(actual).is_some_and(is_other)))
+        let Some(group) = state.lrps.group(key) else { return false };
+        group.records().filter_map(|(_, actual)| healthy(actual)).any(is_other)
     };
     // A later command of the entry may have stopped the other copy, or removed its LRP.
     let is_stopped = committed
         .events
         .iter()
         .any(|event| matches!(event, Event::Lrp(LrpEvent::StopAsked { key: of, .. }) if of == key));
-    let has_other = runs_other(&committed.after)
-        || runs_other(&committed.before) && (is_stopped || !committed.after.lrps.is_desired(key));
+    let is_other_dismissed = is_stopped || !committed.after.lrps.is_desired(key);
+    let has_other = runs_other(&committed.after) || (runs_other(&committed.before) && is_other_dismissed);
     // Its node may have announced a restart later in the same entry, which makes the cell present again.
     let fell_silent = committed.events.iter().any(|event| {
         matches!(event, Event::Lrp(LrpEvent::CellChanged(cell)) if cell.incarnation == gone.cell && cell.silent)
@@ -226,10 +224,10 @@ fn may_go(committed: &Committed, key: &ActualKey, gone: InstanceKey) -> bool {
         actual.bindings.as_ref().is_some_and(|it| it.has_local_data() || !it.volumes.is_empty())
     };
     let next = committed.after.lrps.group(key).and_then(|group| group.instance.as_deref());
-    let makes_way = next
-        .filter(|next| !next.overlaps())
-        .and_then(ActualRecord::instance)
-        .is_some_and(|it| is_other(it) && it.cell.node == gone.cell.node)
-        && next.into_iter().chain(record_of(&committed.before, key, gone)).any(has_data);
+    let successor = next.filter(|next| !next.overlaps()).and_then(ActualRecord::instance);
+    let is_succeeded_on_node =
+        successor.is_some_and(|successor| is_other(successor) && successor.cell.node == gone.cell.node);
+    let old = record_of(&committed.before, key, gone);
+    let makes_way = is_succeeded_on_node && (next.is_some_and(has_data) || old.is_some_and(has_data));
     is_told || makes_way || is_replaced || has_other || is_cell_gone
 }

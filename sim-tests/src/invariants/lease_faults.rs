@@ -71,13 +71,16 @@ impl LeaseFaults {
 
     fn affect_within(&self, node: Place, time: Duration) -> bool {
         let mut ends = self.ended.get(&node).into_iter().chain(&self.hurried);
-        self.slow.contains(&node)
-            || self.fast.contains(&self.leader.1)
-            || ends.any(|end| end.elapsed() < time)
+        self.slow.contains(&node) || self.has_fast_leader() || ends.any(|end| end.elapsed() < time)
+    }
+
+    fn has_fast_leader(&self) -> bool {
+        let (_, leader) = self.leader;
+        self.fast.contains(&leader)
     }
 
     fn note_leader(&mut self) {
-        if self.fast.contains(&self.leader.1) {
+        if self.has_fast_leader() {
             self.hurried = Some(Instant::now());
         }
     }

@@ -148,9 +148,10 @@ impl Queue {
 fn overtakes(committed: &Committed, (.., request, of): &Turn) -> bool {
     committed.commands.iter().any(|(command, _)| {
         let Command::PlaceParts(placements) = command else { return false };
+        let Some((job, _)) = of else { return false };
         placements
             .iter()
-            .any(|it| it.overtakes && it.request == *request && of.is_some_and(|(job, _)| job == it.job))
+            .any(|placement| placement.overtakes && placement.request == *request && placement.job == *job)
     })
 }
 
@@ -204,11 +205,10 @@ fn has_slot(state: &State, runner: Option<Incarnation>) -> bool {
             && takes_slot(&live.chain().job(job).job_type)
             && live.runs_on(job) == runner
     };
-    let taken: usize = state
-        .requests
-        .iter()
-        .map(|live| live.chain().places().filter(|job| takes_one(live, *job)).count())
-        .sum();
+    let mut taken = 0;
+    for live in state.requests.iter() {
+        taken += live.chain().places().filter(|job| takes_one(live, *job)).count();
+    }
     state.records().any(|node| {
         Some(node.incarnation) == runner && node.is_available() && taken < node.usable_slots() as usize
     })

@@ -52,7 +52,9 @@ impl Invariant for LogTimeIsTrue {
             }
             Observation::ClockRate { node, rate } => {
                 self.gained += self.fast.remove(node).as_ref().map_or(Duration::ZERO, gain);
-                self.fast.extend((*rate > RIGHT).then(|| (*node, (*rate, Instant::now()))));
+                if *rate > RIGHT {
+                    self.fast.insert(*node, (*rate, Instant::now()));
+                }
             }
             Observation::Committed(committed) => {
                 let now = committed.after.log_time();

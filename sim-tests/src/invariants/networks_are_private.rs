@@ -68,9 +68,11 @@ impl NetworksArePrivate {
 fn has_rules(state: &State, key: &ActualKey, actual: &ActualRecord) -> bool {
     let Some(program) = state.lrps.program(&key.guid, actual.version) else { return false };
     let definition = &program.definition;
-    let is_restricted = state.settings.mapped_ports() == MappedPorts::Closed
-        || state.settings.diego_fields() == DiegoFields::Enforce && !definition.egress_rules.is_empty()
-        || definition.sandbox.extras.as_ref().is_some_and(|extras| extras.egress.is_some());
+    let has_closed_ports = state.settings.mapped_ports() == MappedPorts::Closed;
+    let has_diego_rules =
+        state.settings.diego_fields() == DiegoFields::Enforce && !definition.egress_rules.is_empty();
+    let has_egress = definition.sandbox.extras.as_ref().is_some_and(|extras| extras.egress.is_some());
+    let is_restricted = has_closed_ports || has_diego_rules || has_egress;
     is_restricted && definition.rootfs.starts_with("docker:")
 }
 

@@ -29,16 +29,15 @@ impl Invariant for NewestRequestWins {
             }
         }
         for new in contenders(after) {
-            let Some((limit, mode)) = new.policy.limit.as_ref().and_then(|it| Some((it, it.supersede?)))
-            else {
-                continue;
-            };
+            let Some(limit) = &new.policy.limit else { continue };
+            let Some(mode) = limit.supersede else { continue };
             judged();
             let is_left = |old: &&LiveRequest| {
                 // The `finally` of a request that has done its work goes on.
                 let works = mode == Supersede::Running && old.tally().complete <= 1;
                 let is_rival = old.policy.limit.as_ref().is_some_and(|own| own.name == limit.name);
-                is_rival && is_newer(new, old) && (works || old.progress.started_at.is_none())
+                let can_be_superseded = works || old.progress.started_at.is_none();
+                is_rival && is_newer(new, old) && can_be_superseded
             };
             if let Some(old) = contenders(after).find(is_left) {
                 return Err(format!(

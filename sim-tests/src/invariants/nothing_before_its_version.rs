@@ -59,7 +59,8 @@ impl NothingBeforeItsVersion {
         if is_founded && after != FIRST {
             return Err(format!("the cluster is founded at version {after}"));
         }
-        if after < before || after > before && !committed.commands.is_empty() {
+        let is_raised_beside_commands = after > before && !committed.commands.is_empty();
+        if after < before || is_raised_beside_commands {
             return Err(format!("version {before} becomes {after}"));
         }
         for (sent, (command, _)) in committed.sent.iter().zip(&committed.commands) {

@@ -81,7 +81,8 @@ impl OldProgramsStop {
         judged();
         let has_known = |program: &Program| {
             let has_just_gone_back = program.since_us + GONE_BACK_US_MAX > self.now_us;
-            program.newest >= version || program.before >= version && has_just_gone_back
+            let knew_just_now = program.before >= version && has_just_gone_back;
+            program.newest >= version || knew_just_now
         };
         let mut voters = self.memberships.committed().iter().flatten();
         match voters.find(|node| !self.programs.get(node).is_some_and(has_known)) {

@@ -40,12 +40,10 @@ impl Invariant for OrdersAreSparing {
                 |it: &IssuedCertificate| at < it.expires_at && it.expires_at.since(at) <= 60 * MINUTE;
             let is_urgent = committed.before.allows(V6) && now.issued.as_ref().is_some_and(expires_soon);
             // Few runs last long enough to show the attempts that would follow.
-            if !is_urgent
-                && now
-                    .attempts
-                    .as_ref()
-                    .is_some_and(|it| !it.is_open && it.count > 1 && it.next_at.since(at) < MINUTE)
-            {
+            let retries_soon = now.attempts.as_ref().is_some_and(|attempts| {
+                !attempts.is_open && attempts.count > 1 && attempts.next_at.since(at) < MINUTE
+            });
+            if !is_urgent && retries_soon {
                 return Err(format!("{host} does not back off at {at}: {now:?}"));
             }
             let Some(attempts) = now.attempts.as_ref().filter(|attempts| attempts.is_open) else { continue };
@@ -54,14 +52,16 @@ impl Invariant for OrdersAreSparing {
                 begun.clear();
             }
             // Each of those has half of the remaining time, which `orders_are_timely.rs` guards.
-            begun.extend((!is_urgent || attempts.count == 1).then_some(at));
+            if !is_urgent || attempts.count == 1 {
+                begun.push(at);
+            }
             let within = |time: Duration| begun.iter().filter(|begun| at.since(**begun) < time).count();
             let is_fresh = |old: &IssuedCertificate| {
                 old.source == attempts.source && old.renew_at.is_none_or(|due| at < due)
             };
             judged();
-            if within(2 * MINUTE) > 3 || within(60 * MINUTE) > 5 || now.issued.as_ref().is_some_and(is_fresh)
-            {
+            let is_too_often = within(2 * MINUTE) > 3 || within(60 * MINUTE) > 5;
+            if is_too_often || now.issued.as_ref().is_some_and(is_fresh) {
                 return Err(format!("{host} is ordered at {begun:?}, and has {now:?}"));
             }
         }

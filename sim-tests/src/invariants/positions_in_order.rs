@@ -54,9 +54,11 @@ impl Invariant for PositionsInOrder {
             Observation::Crashed { node, loss } => {
                 let positions = self.nodes.entry(*node).or_default();
                 let is_power = *loss == Loss::Power || positions.loss == Some(Loss::Power);
-                let stored = positions.stored.max(positions.before.1);
+                let (earlier_snapshot, earlier_stored) = positions.before;
+                let snapshot = positions.snapshot.max(earlier_snapshot);
+                let stored = positions.stored.max(earlier_stored);
                 *positions = Positions {
-                    before: (positions.snapshot.max(positions.before.0), stored),
+                    before: (snapshot, stored),
                     loss: Some(if is_power { Loss::Power } else { Loss::Process }),
                     ..Positions::default()
                 };
@@ -93,7 +95,7 @@ impl Positions {
                 self.stored = self.applied;
                 // The rows that a power loss took no longer count. The next crash may take the ones that the
                 // node found.
-                self.before.1 = None;
+                self.before = (snapshot, None);
                 self.loss = None;
                 is_kept && self.found >= *flushed && self.snapshot >= snapshot && self.is_ordered()
             }

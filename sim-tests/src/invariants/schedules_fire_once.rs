@@ -104,8 +104,10 @@ impl SchedulesFireOnce {
         let Cause::Due { first, newest, passed, .. } = fire.cause else { return Ok(None) };
         let served = self.served.insert(Arc::clone(&fire.trigger), newest);
         let is_unbroken = !self.unbroken.insert(Arc::clone(&fire.trigger));
-        let is_next =
-            served.is_none_or(|served| first == served.after(PERIOD) || first > served && !is_unbroken);
+        let is_next = served.is_none_or(|served| {
+            let follows_a_break = first > served && !is_unbroken;
+            first == served.after(PERIOD) || follows_a_break
+        });
         let is_counted = newest.since(first) == PERIOD * passed || newest.since(first) >= COUNTED_MAX;
         sometimes!("a schedule has missed several due times", passed > 0);
         sometimes!("a schedule is too late", fire.request.is_err());

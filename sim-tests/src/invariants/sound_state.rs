@@ -32,9 +32,12 @@ impl Invariant for SoundState {
             let is_undrained = committed.commands.iter().any(undrains);
             let may_free =
                 committed.events.iter().any(|event| matches!(event, Event::Lrp(_) | Event::Task(_)));
-            let is_due = is_undrained || may_free && awaits_memory(&committed.after);
-            let judged = if is_due { invariant::check(&committed.after) } else { Ok(()) };
-            return judged.map_err(|violation| format!("index {}: {violation}", committed.index));
+            let is_due = is_undrained || (may_free && awaits_memory(&committed.after));
+            if !is_due {
+                return Ok(());
+            }
+            return invariant::check(&committed.after)
+                .map_err(|violation| format!("index {}: {violation}", committed.index));
         }
         if let Observation::Settled { state, .. } = observation {
             judged();

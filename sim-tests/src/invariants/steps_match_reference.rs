@@ -128,12 +128,14 @@ impl StepsMatchReference {
                     let is_same_job = (finish.id.request, finish.id.job) == (ended.request, spec.id);
                     reply.is_ok() && is_same_job && !is_shutdown(finish.report.end, ended.report.end)
                 });
+                let report = &ended.report;
                 // Other invariants check that a lost or stopped try has a cause.
-                run.is_disturbed |= !matches!(ended.report.end, TryEnd::Complete | TryEnd::Failed)
-                    || *spec.job_type == *RUN && !is_reported
-                    || ended.report.exit > 1
-                    || is_outage(&ended.report.error)
-                    || *ended.report.error == ChildRetryError::OriginalRemoved.to_string();
+                let is_cut_short = !matches!(report.end, TryEnd::Complete | TryEnd::Failed);
+                let is_unreported_run = *spec.job_type == *RUN && !is_reported;
+                let has_foreign_error = report.exit > 1
+                    || is_outage(&report.error)
+                    || *report.error == ChildRetryError::OriginalRemoved.to_string();
+                run.is_disturbed |= is_cut_short || is_unreported_run || has_foreign_error;
             }
             WorkflowEvent::RequestStopped { .. }
             | WorkflowEvent::RequestClosing { .. }
@@ -203,7 +205,8 @@ impl Run {
 fn is_lost(host: &Host, state: &State) -> bool {
     state.record(host.incarnation.node).is_none_or(|record| {
         let stops = record.leaving && record.guardian.is_none_or(|guardian| !guardian.restarts);
-        stops || !host.survives && (record.leaving || record.lost || record.incarnation != host.incarnation)
+        let incarnation_ends = record.leaving || record.lost || record.incarnation != host.incarnation;
+        stops || (incarnation_ends && !host.survives)
     })
 }
 

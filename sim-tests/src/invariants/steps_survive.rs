@@ -63,9 +63,11 @@ impl Invariant for StepsSurvive {
 impl StepsSurvive {
     fn may_stop(&self, process: &Process) -> bool {
         let claimed = self.claims.of(&process.tried()).map(|claim| &claim.index);
-        [&self.drained_until, &self.stopping_until]
-            .iter()
-            .any(|until| until.get(&process.incarnation.node) >= claimed)
+        let node = &process.incarnation.node;
+        let was_drained = self.drained_until.get(node) >= claimed;
+        let was_stopping = self.stopping_until.get(node) >= claimed;
+        was_drained
+            || was_stopping
             || self.stopping_requests.contains(&process.key.request)
             || self.overdue.contains(&process.tried())
             || excused(self.lease_faults.affect(process))

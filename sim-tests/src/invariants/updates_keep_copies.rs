@@ -66,7 +66,10 @@ fn steady<'a>(committed: &'a Committed, guid: &ProcessGuid) -> Option<&'a Rollou
         _ => None,
     });
     let is_steady = changes.all(|now| now.as_ref().is_some_and(|now| now.wanted == wanted));
-    committed.after.lrps.rollout(guid.as_str()).filter(|_| is_steady).map(|rollout| &**rollout)
+    if !is_steady {
+        return None;
+    }
+    committed.after.lrps.rollout(guid.as_str()).map(|rollout| &**rollout)
 }
 
 /// Judges a running instance that gets a successor. Without a drain, only an update starts one.
@@ -116,8 +119,11 @@ fn retired(committed: &Committed, key: &ActualKey, old: &ActualRecord) -> Option
     let before = &committed.before.lrps;
     let after = &committed.after.lrps;
     let update = before.rollout(key.guid.as_str()).filter(|rollout| rollout.is_active())?;
-    let now = steady(committed, &key.guid).filter(|_| after.is_desired(key))?;
-    let gone = old.instance().filter(|_| old.stopping().is_none())?;
+    let now = steady(committed, &key.guid)?;
+    let gone = old.instance()?;
+    if !after.is_desired(key) || old.stopping().is_some() {
+        return None;
+    }
     let is_reported = committed.commands.iter().any(|(command, reply)| match command {
         Command::Lrp(LrpCommand::Crashed { instance, .. } | LrpCommand::Stopped { instance, .. }) => {
             *instance == gone && reply.is_ok()
@@ -146,8 +152,11 @@ fn retired(committed: &Committed, key: &ActualKey, old: &ActualRecord) -> Option
     let healthy_for = update.rules.healthy_for().min(now.rules.healthy_for());
     let proved = committed.after.log_time().since(new.since);
     let is_judged = starts_first && now.stage != RolloutStage::Halted;
-    (is_judged && new.is_running() && new.version != old.version && proved < healthy_for)
-        .then(|| format!("the new copy was healthy for {proved:?}, and not for {healthy_for:?}"))
+    let runs_other_version = new.is_running() && new.version != old.version;
+    if is_judged && runs_other_version && proved < healthy_for {
+        return Some(format!("the new copy was healthy for {proved:?}, and not for {healthy_for:?}"));
+    }
+    None
 }
 
 /// Whether the cell of a record is there, and not drained, before and after the entry, and the entry neither

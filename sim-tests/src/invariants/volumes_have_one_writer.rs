@@ -54,7 +54,8 @@ impl VolumesHaveOneWriter {
                 .iter()
                 .all(|state| state.lrps.cell_on(old.node).is_none_or(|cell| cell.silent));
             // A transfer has held the volume since its cell was last reachable.
-            if user.is_some() || is_unreachable && old.transfer.is_none() {
+            let may_be_used_unseen = is_unreachable && old.transfer.is_none();
+            if user.is_some() || may_be_used_unseen {
                 return Err(format!(
                     "at {index} {name} leaves node {}; unreachable: {is_unreachable}, user: {user:?}",
                     old.node
@@ -82,11 +83,10 @@ impl VolumesHaveOneWriter {
                 of.guid == key.guid && has.volumes.iter().any(|name| uses.volumes.contains(name));
             let shares_port =
                 has.ports.iter().any(|port| uses.ports.iter().any(|own| own.collides_with(port)));
-            other.node == process.node
-                && other.unit.id() != process.unit.id()
-                && (shares_port
-                    || !uses.overlaps
-                        && (shares_volume || of == key && has.writes_to_host && uses.writes_to_host))
+            let shares_host_files = of == key && has.writes_to_host && uses.writes_to_host;
+            let is_second_writer = !uses.overlaps && (shares_volume || shares_host_files);
+            let is_neighbour = other.node == process.node && other.unit.id() != process.unit.id();
+            is_neighbour && (shares_port || is_second_writer)
         };
         judged();
         if let Some(other) = self.running.values().find(collides) {

@@ -120,12 +120,12 @@ fn keeps_records(committed: &Committed) -> Result<(), String> {
 /// A volume whose cell has yet to delete or transfer it, and could.
 pub(crate) fn being_removed(state: &State) -> Option<&VolumeName> {
     let has_cell = |node| state.lrps.cell_on(node).is_some_and(|cell| !cell.silent);
-    state
-        .volumes
-        .iter()
-        .find(|(_, volume)| {
-            volume.is_removing && has_cell(volume.node)
-                || volume.transfer.is_some_and(|it| it.actors().any(has_cell))
-        })
-        .map(|(name, _)| name)
+    for (name, volume) in state.volumes.iter() {
+        let can_be_deleted = volume.is_removing && has_cell(volume.node);
+        let can_be_transferred = volume.transfer.is_some_and(|transfer| transfer.actors().any(has_cell));
+        if can_be_deleted || can_be_transferred {
+            return Some(name);
+        }
+    }
+    None
 }

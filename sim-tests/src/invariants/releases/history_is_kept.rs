@@ -44,11 +44,13 @@ impl Invariant for HistoryIsKept {
                 .all(|it| stack.is_some_and(|stack| stack.manifest(&it.manifest).is_some()))
         };
         let kept = releases(&committed.after);
-        let mut needed = self.good.iter().rev().take(GOOD_RELEASES_KEPT);
-        let lost = needed.find(|number| !kept.iter().any(|it| it.number == **number && is_whole(it)));
-        lost.map_or(Ok(()), |number| {
-            Err(format!("at {} release {number} of {STACK} is lost", committed.index))
-        })
+        for number in self.good.iter().rev().take(GOOD_RELEASES_KEPT) {
+            let is_kept = kept.iter().any(|release| release.number == *number && is_whole(release));
+            if !is_kept {
+                return Err(format!("at {} release {number} of {STACK} is lost", committed.index));
+            }
+        }
+        Ok(())
     }
 }
 
