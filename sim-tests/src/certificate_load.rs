@@ -162,7 +162,11 @@ pub(crate) async fn settle(client: &mut PipelineClient) {
     loop {
         let state = client.state();
         let lacking = plan::hosts(&state).into_iter().find_map(|host| {
-            let source = plan::source(&state, &host).filter(|_| !HOSTS[..2].contains(&host.as_str()))?;
+            let source = plan::source(&state, &host)?;
+            let is_bad_host = HOSTS[..2].contains(&host.as_str());
+            if is_bad_host {
+                return None;
+            }
             let is_fresh = state.certificates.issued(&host).is_some_and(|issued| {
                 issued.source == source && issued.renew_at.is_none_or(|at| at > state.log_time())
             });
@@ -176,7 +180,9 @@ pub(crate) async fn settle(client: &mut PipelineClient) {
             }
             // Several faults in a row have caused a long back-off.
             Some((host, source)) => {
-                state.certificates.attempts(&host, &source).filter(|it| it.count > 1).map(|_| retry(&host))
+                let attempts = state.certificates.attempts(&host, &source);
+                let backs_off = attempts.is_some_and(|attempts| attempts.count > 1);
+                backs_off.then(|| retry(&host))
             }
             None if state.certificates.config().is_some() => Some(Call::new(Method::DELETE, CONFIG)),
             None if state.lrps.desired(PROXY).is_some() => {

@@ -103,8 +103,10 @@ impl Coverage {
             (&[Area::Restores], 100, OF_RESTORES.to_vec()),
         ];
         let share = |areas: &[Area]| areas.iter().map(|area| area.share() as u64).sum::<u64>();
-        let due = groups.into_iter().filter(|(own, seeds_min, _)| {
-            own.iter().all(|area| areas.contains(area)) && seeds * share(own) >= seeds_min * share(areas)
+        let due = groups.into_iter().filter(|(group_areas, seeds_min, _)| {
+            let are_all_run = group_areas.iter().all(|area| areas.contains(area));
+            let has_enough_seeds = seeds * share(group_areas) >= seeds_min * share(areas);
+            are_all_run && has_enough_seeds
         });
         let missed = self.missed(seeds);
         due.flat_map(|(_, _, places)| places).filter(|place| missed.contains(place)).collect()

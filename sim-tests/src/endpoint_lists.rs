@@ -38,9 +38,14 @@ fn wrong_endpoint(state: &State, guid: &str, shown: &[Endpoint]) -> Option<Strin
         state.lrps.groups_of(&guid).any(|(_, group)| group.records().any(|(_, actual)| actual.is_serving()));
     let is_right = |endpoint: &Endpoint| {
         let key = ActualKey::new(&guid, endpoint.instance);
-        let group = state.lrps.group(&key).filter(|_| state.lrps.is_desired(&key));
-        group.is_some_and(|group| group.records().any(|(_, actual)| serves(actual, endpoint)))
-            || !is_served && state.lrps.stranded(&key).is_some_and(|actual| serves(actual, endpoint))
+        let has_record = state
+            .lrps
+            .group(&key)
+            .is_some_and(|group| group.records().any(|(_, actual)| serves(actual, endpoint)));
+        if has_record && state.lrps.is_desired(&key) {
+            return true;
+        }
+        !is_served && state.lrps.stranded(&key).is_some_and(|actual| serves(actual, endpoint))
     };
     if let Some(wrong) = shown.iter().find(|endpoint| !is_right(endpoint)) {
         return Some(format!("{wrong:?} is there"));
@@ -48,16 +53,18 @@ fn wrong_endpoint(state: &State, guid: &str, shown: &[Endpoint]) -> Option<Strin
     // If an index has two copies, the list may have either.
     let alone = state.lrps.groups_of(&guid).filter(|(_, group)| group.evacuating.is_none());
     let has_ports = state.lrps.desired(guid.as_str()).is_some_and(|it| !it.definition.ports.is_empty());
-    let due = alone.filter(|(key, group)| {
-        let is_due = |actual: &ActualRecord| {
-            actual.is_running()
-                && actual.stopping().is_none()
-                && (has_ports || !fixed_ports(actual).is_empty())
-        };
-        state.lrps.is_desired(key) && group.instance.as_ref().is_some_and(|actual| is_due(actual))
-    });
-    let mut missing = due.filter(|(key, _)| shown.iter().all(|endpoint| endpoint.instance != key.index));
-    missing.next().map(|(key, _)| format!("{key} is missing"))
+    let is_due = |actual: &ActualRecord| {
+        let has_endpoint = has_ports || !fixed_ports(actual).is_empty();
+        actual.is_running() && actual.stopping().is_none() && has_endpoint
+    };
+    for (key, group) in alone {
+        let must_be_shown = state.lrps.is_desired(key) && group.instance.as_deref().is_some_and(is_due);
+        let is_shown = shown.iter().any(|endpoint| endpoint.instance == key.index);
+        if must_be_shown && !is_shown {
+            return Some(format!("{key} is missing"));
+        }
+    }
+    None
 }
 
 /// Whether a healthy copy that need not stop has this endpoint.

@@ -123,18 +123,18 @@ impl Tailers {
         self.stay.send_replace(true);
         let upto = self.oracle.with_event_log(EventLog::len);
         let deadline = Instant::now() + TOLD_WITHIN;
-        let waits = || {
+        let is_any_behind = || {
             let places = self.places.borrow();
             self.oracle.with_event_log(|log| places.iter().any(|place| log.untold(place, upto).is_some()))
         };
-        while waits() && Instant::now() < deadline {
+        while is_any_behind() && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;
         }
         self.oracle.tailers_settled(&self.places.borrow(), upto);
         let has_tailers = !self.places.borrow().is_empty();
         if has_tailers {
             for node in serving {
-                self.look_back(node).await;
+                self.read_past_events(node).await;
             }
         }
     }

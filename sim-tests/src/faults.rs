@@ -21,7 +21,7 @@ mod target;
 mod versions;
 mod workers;
 
-use std::{collections::BTreeSet, fmt, sync::Arc, time::Duration};
+use std::{fmt, sync::Arc, time::Duration};
 
 use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 use serde::{Deserialize, Serialize};
@@ -314,15 +314,16 @@ pub fn heal_core(world: &World, rng: &mut SmallRng) -> Vec<Place> {
     }
     let voters = world.machines.oracle.voters();
     // Of seven nodes, two may have no vote.
-    let is_enough = |without: &Place, core: &[Place]| {
-        let counts = |voters: &BTreeSet<Place>| {
-            core.iter().filter(|node| *node != without && voters.contains(*node)).count()
-        };
-        voters.iter().all(|voters| 2 * counts(voters) > voters.len())
+    let has_majority_without = |outsider: &Place, core: &[Place]| {
+        voters.iter().all(|voters| {
+            let remaining = core.iter().filter(|node| *node != outsider && voters.contains(*node));
+            2 * remaining.count() > voters.len()
+        })
     };
     let mut rules = Vec::new();
     while core.len() > majority {
-        let spare: Vec<Place> = core.iter().filter(|node| is_enough(node, &core)).copied().collect();
+        let spare: Vec<Place> =
+            core.iter().filter(|node| has_majority_without(node, &core)).copied().collect();
         let Some(outsider) = spare.choose(rng).copied() else { break };
         core.retain(|node| *node != outsider);
         let others = || world.machines.net.nodes().filter(move |other| *other != outsider);

@@ -273,9 +273,9 @@ impl Guardian {
             .filter_map(|(key, _)| self.kept.deadline(&key, &self.lease))
             .filter(|at| *at > self.now())
             .min();
-        let looks = self.begins.as_ref().map(|_| Instant::now() + POLL_INTERVAL);
+        let next_poll = self.begins.as_ref().map(|_| Instant::now() + POLL_INTERVAL);
         let lease_over = lease.and_then(|at| self.post.clock.when(at.since_boot()));
-        children.chain(lease_over).chain(looks).chain(self.units.due()).chain(self.gives_up_at()).min()
+        children.chain(lease_over).chain(next_poll).chain(self.units.due()).chain(self.gives_up_at()).min()
     }
 
     /// The time at which it ends the instances and tasks of a node that stays away.
@@ -311,13 +311,9 @@ impl Guardian {
                 }
             }
             Message::Output(key, offset, response) => {
-                drop(
-                    response.send(
-                        self.register
-                            .running_mut(&key)
-                            .and_then(|child| self.post.logs.tail(child.tried, offset)),
-                    ),
-                );
+                let child = self.register.running_mut(&key);
+                let output = child.and_then(|child| self.post.logs.tail(child.tried, offset));
+                drop(response.send(output));
             }
             Message::List(response) => drop(response.send(self.register.list())),
             Message::ValidUntil(until) => {
@@ -408,9 +404,12 @@ impl Guardian {
         }
         let Post { node, is_service, processes, instances, .. } = &self.post;
         let has_leftovers = processes.has_leftovers(*node, self.incarnation_no)
-            || !is_service && instances.has_leftovers(*node, self.incarnation_no);
+            || (!is_service && instances.has_leftovers(*node, self.incarnation_no));
         sometimes!("a new incarnation waits for processes of an earlier one", has_leftovers);
-        !self.purges() && !self.units.has_doomed() && (!has_leftovers || keeps_leftovers())
+        if self.purges() || self.units.has_doomed() {
+            return false;
+        }
+        !has_leftovers || keeps_leftovers()
     }
 
     fn report_lease(&self) {

@@ -206,7 +206,7 @@ enum Kind {
     Remove,
     Domain,
     Task,
-    Look,
+    Read,
 }
 
 impl LrpClient {
@@ -222,7 +222,7 @@ impl LrpClient {
                 Some(Kind::Remove) => self.remove().await,
                 Some(Kind::Domain) => self.domain().await,
                 Some(Kind::Task) => self.task().await,
-                Some(Kind::Look) => self.look().await,
+                Some(Kind::Read) => self.read_any_list().await,
                 None => return,
             }
         }
@@ -237,7 +237,7 @@ impl LrpClient {
             (Kind::Remove, remove),
             (Kind::Domain, domain),
             (Kind::Task, task),
-            (Kind::Look, look),
+            (Kind::Read, look),
         ];
         let sum: u32 = kinds.iter().map(|(_, weight)| weight).sum();
         if sum == 0 {
@@ -328,7 +328,7 @@ impl LrpClient {
         self.write(asked, call).await;
     }
 
-    async fn look(&self) {
+    async fn read_any_list(&self) {
         let path = match self.draw(6) {
             0 => "/v1/desired_lrps".to_owned(),
             1 => "/v1/actual_lrps".to_owned(),

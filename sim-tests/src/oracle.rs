@@ -477,8 +477,8 @@ impl Oracle {
     }
 
     /// Reads the entries that were kept, in order. The first one has index 1.
-    pub(crate) fn with_log<T>(&self, look: impl FnOnce(&[Committed]) -> T) -> T {
-        look(self.lock().log.as_deref().unwrap_or_default())
+    pub(crate) fn with_log<T>(&self, read: impl FnOnce(&[Committed]) -> T) -> T {
+        read(self.lock().log.as_deref().unwrap_or_default())
     }
 
     /// Whether any clock was wrong so far.
@@ -518,18 +518,18 @@ impl Oracle {
     }
 
     /// Reads the model of the log's responses.
-    pub(crate) fn with_registers<T>(&self, look: impl FnOnce(&Registers) -> T) -> T {
-        look(&self.lock().registers)
+    pub(crate) fn with_registers<T>(&self, read: impl FnOnce(&Registers) -> T) -> T {
+        read(&self.lock().registers)
     }
 
     /// Reads the times at which requests were stored, ended and were deleted.
-    pub(crate) fn with_lifetimes<T>(&self, look: impl FnOnce(&Lifetimes) -> T) -> T {
-        look(&self.lock().lifetimes)
+    pub(crate) fn with_lifetimes<T>(&self, read: impl FnOnce(&Lifetimes) -> T) -> T {
+        read(&self.lock().lifetimes)
     }
 
     /// Reads the events that streams must have.
-    pub(crate) fn with_event_log<T>(&self, look: impl FnOnce(&EventLog) -> T) -> T {
-        look(&self.lock().events)
+    pub(crate) fn with_event_log<T>(&self, read: impl FnOnce(&EventLog) -> T) -> T {
+        read(&self.lock().events)
     }
 
     /// Takes an observation of a tailer.

@@ -220,8 +220,8 @@ impl PipelineClient {
         let is_missing = ["secret_missing", "no request type", "cannot find specs"]
             .iter()
             .any(|words| text.contains(words));
-        let is_invalid =
-            response.status() == StatusCode::BAD_REQUEST && (!is_missing || text.contains("invalid_specs"));
+        let may_lag = is_missing && !text.contains("invalid_specs");
+        let is_invalid = response.status() == StatusCode::BAD_REQUEST && !may_lag;
         if is_invalid || response.status().is_server_error() {
             self.shared.calls.misunderstood(&format!("{call:?}"), &response);
         }

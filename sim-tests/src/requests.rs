@@ -166,7 +166,7 @@ impl RequestClient {
                 (5, Some(_)) => self.storm().await,
                 (6, Some(known)) => self.read_log(known).await,
                 (7, Some(_)) => self.list().await,
-                (_, Some(known)) => self.look(known).await,
+                (_, Some(known)) => self.poll_request(known).await,
             }
         }
     }
@@ -271,7 +271,7 @@ impl RequestClient {
 
     /// Reads a request. It must be there, and if it had ended, it must still have the same end. A stale read
     /// may miss both, unless it asks for a later index.
-    async fn look(&mut self, (place, id): (usize, String)) {
+    async fn poll_request(&mut self, (place, id): (usize, String)) {
         let freshness = match self.rng.random_range(0..10) {
             0..6 => Freshness::Newest,
             6..8 => Freshness::Stale,

@@ -134,12 +134,10 @@ async fn change(client: &mut PipelineClient, name: &str, verb: &str) {
 async fn deliver(client: &mut PipelineClient) {
     let is_known = client.rng.random_bool(0.9);
     let body = json!({ "fails": client.rng.random_range(0..2).to_string() });
+    let token = if is_known { hook_secret() } else { "another".into() };
     let call = Call::new(Method::POST, "/cluster/v1/hooks/tick/hook")
         .with_body(body.to_string())
-        .with(
-            HeaderName::from_static("x-gitlab-token"),
-            &if is_known { hook_secret() } else { "another".into() },
-        )
+        .with(HeaderName::from_static("x-gitlab-token"), &token)
         .with(HeaderName::from_static("x-gitlab-event-uuid"), &client.rng.random::<u64>().to_string());
     let is_declared = !client.state().triggers.is_empty();
     let responses: Vec<_> =
@@ -150,7 +148,7 @@ async fn deliver(client: &mut PipelineClient) {
     // If log time jumps, the cluster may have forgotten the first delivery.
     let is_repeated = ids.iter().collect::<BTreeSet<_>>().len() > 1 && !oracle.was_clock_off();
     let is_misjudged = responses.iter().any(|it| (it.status() == StatusCode::UNAUTHORIZED) == is_known);
-    if is_repeated || is_misjudged && is_declared {
+    if is_repeated || (is_misjudged && is_declared) {
         let found = format!("{call:?} was answered {responses:?}");
         oracle.violated("a delivery starts one request, if its caller knows the secret", found);
     }

@@ -33,7 +33,7 @@ const ATTEMPTS_MAX: u32 = 4;
 /// The probability that a client sends a write with a key through two nodes at once.
 const TWICE_ODDS: f64 = 0.1;
 /// The probability that a client reads its own write at once, through any node.
-const LOOK_ODDS: f64 = 0.25;
+const READ_BACK_ODDS: f64 = 0.25;
 
 /// The load of the clients.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -158,7 +158,7 @@ impl Client {
                     let call = self.choose();
                     let node = self.workload.net.any(&mut self.rng);
                     let outcome = self.call(node, &key, call).await;
-                    if matches!(outcome, Outcome::Put { .. }) && self.rng.random_bool(LOOK_ODDS) {
+                    if matches!(outcome, Outcome::Put { .. }) && self.rng.random_bool(READ_BACK_ODDS) {
                         let node = self.workload.net.any(&mut self.rng);
                         self.call(node, &key, Call::Get).await;
                     }

@@ -49,8 +49,9 @@ fn agrees(recorded: &[AuditRow], done: &[Done]) -> Result<(), String> {
     }
     // Triggers and rejected sign-ins are callers without a token.
     let needs_no_token = |record: &AuditRow| {
-        record.token.is_none()
-            && (record.caller.starts_with("trigger ") || record.operation.name() == "auth:sign-in")
+        let is_trigger = record.caller.starts_with("trigger ");
+        let is_sign_in = record.operation.name() == "auth:sign-in";
+        record.token.is_none() && (is_trigger || is_sign_in)
     };
     let recorded: Vec<&AuditRow> = recorded.iter().filter(|record| !needs_no_token(record)).collect();
     for (record, done) in recorded.iter().zip(done) {

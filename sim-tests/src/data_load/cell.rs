@@ -136,9 +136,11 @@ impl SimVolumes {
     }
 
     fn has_writer(&self, name: &str) -> bool {
-        let frozen = self.pause().clone().filter(|pause| Instant::now() < pause.ends_at);
-        let is_frozen =
-            |id: UnitId| frozen.iter().flat_map(|it| &it.guids).any(|guid| id == UnitId::Instance(*guid));
+        let pause = self.pause().clone().filter(|pause| Instant::now() < pause.ends_at);
+        let is_frozen = |id: UnitId| {
+            let Some(pause) = &pause else { return false };
+            pause.guids.iter().any(|guid| id == UnitId::Instance(*guid))
+        };
         self.instances.running().iter().any(|process| {
             let mut volumes = process.bindings.iter().flat_map(|bindings| &bindings.volumes);
             process.node == self.node

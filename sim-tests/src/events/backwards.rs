@@ -18,7 +18,7 @@ const PAGE_LEN: usize = 50;
 
 impl Tailers {
     /// Reads the newest events at a node, page by page.
-    pub(super) async fn look_back(&self, node: Place) {
+    pub(super) async fn read_past_events(&self, node: Place) {
         let mut before = String::new();
         let mut left = None;
         for _ in 0..PAGES_MAX {
@@ -44,7 +44,10 @@ impl Tailers {
             match (rest, page.next) {
                 (Err(found), _) => return violated(found),
                 (Ok(_), None) => return,
-                (Ok(rest), Some(next)) => (left, before) = (Some(rest), next),
+                (Ok(rest), Some(next)) => {
+                    left = Some(rest);
+                    before = next;
+                }
             }
             sometimes!("a list of past events has several pages");
         }

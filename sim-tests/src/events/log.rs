@@ -66,9 +66,8 @@ impl Told {
 
     /// Whether a stream of these kinds has it. No kinds mean all.
     fn is_of(&self, kinds: &[&str]) -> bool {
-        kinds.is_empty()
-            || kinds.contains(&self.kind)
-            || kinds == [OF_DIEGO] && self.kind == "lrp" && self.name != VOLUME_LEFT
+        let is_diego_event = self.kind == "lrp" && self.name != VOLUME_LEFT;
+        kinds.is_empty() || kinds.contains(&self.kind) || (kinds == [OF_DIEGO] && is_diego_event)
     }
 
     /// Whether a received event is this one.
@@ -184,16 +183,17 @@ impl EventLog {
             }
             Event::NodeLost { incarnation } => {
                 let is_left = self.leaving.contains(incarnation);
-                of_node(if is_left { "node_left" } else { "node_lost" }, *incarnation)
+                let name = if is_left { "node_left" } else { "node_lost" };
+                of_node(name, *incarnation)
             }
             Event::NodeLeaving { incarnation } => {
                 self.leaving.insert(*incarnation);
                 of_node("node_leaving", *incarnation)
             }
-            Event::NodeDrained { node, draining } => of_node(
-                if *draining { "node_drained" } else { "node_undrained" },
-                *self.incarnations.get(node)?,
-            ),
+            Event::NodeDrained { node, draining } => {
+                let name = if *draining { "node_drained" } else { "node_undrained" };
+                of_node(name, *self.incarnations.get(node)?)
+            }
             Event::Workflow(event) => return self.of_workflow(event),
             Event::Task(event) => return of_task(event),
             Event::Lrp(event) => return of_lrp(event),

@@ -295,7 +295,9 @@ impl Strike {
                 state.nodes.contains_key(*learner) && machines.net.nodes().any(|node| node == learner.0)
             };
             let admitted: Vec<&NodeId> = learners.iter().filter(reports).collect();
-            if let Some(newest) = admitted.last().filter(|_| admitted.len() >= count) {
+            if admitted.len() >= count
+                && let Some(newest) = admitted.last()
+            {
                 return newest.0;
             }
             tokio::time::sleep(POLL_INTERVAL).await;

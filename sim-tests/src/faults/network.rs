@@ -242,11 +242,13 @@ impl Strike {
         let mut chosen: Vec<Place> = net.nodes().filter(|_| rng.random_bool(0.5)).collect();
         let pause = self.lasts / (2 * chosen.len().max(1) as u32);
         let clogged = |nodes: &[Place]| -> Vec<Rule> {
-            nodes
-                .iter()
-                .flat_map(|node| self.others(*node).map(|other| (*node, other)))
-                .flat_map(|(node, other)| [Rule::Clog(node, other), Rule::Clog(other, node)])
-                .collect()
+            let mut rules = Vec::new();
+            for &node in nodes {
+                for other in self.others(node) {
+                    rules.extend([Rule::Clog(node, other), Rule::Clog(other, node)]);
+                }
+            }
+            rules
         };
         chosen.shuffle(&mut rng);
         for count in 1..=chosen.len() {

@@ -27,9 +27,13 @@ pub fn schedule(swarm: &Swarm) -> Vec<Planned> {
     let mut rng = SmallRng::seed_from_u64(swarm.seed);
     let mood = Mood::draw(&mut rng);
     let kind_odds = mood.kind_odds();
-    let some =
-        families().map(|kinds| kinds.iter().filter(|_| rng.random_bool(kind_odds)).collect::<Vec<&Kind>>());
-    let mut drawn: Vec<Vec<&Kind>> = some.into_iter().filter(|kinds| !kinds.is_empty()).collect();
+    let mut drawn: Vec<Vec<&Kind>> = Vec::new();
+    for family in families() {
+        let kinds: Vec<&Kind> = family.iter().filter(|_| rng.random_bool(kind_odds)).collect();
+        if !kinds.is_empty() {
+            drawn.push(kinds);
+        }
+    }
     let (preferred, times) = mood.preferred();
     if let Some(one) = preferred.choose(&mut rng) {
         drawn.extend(std::iter::repeat_n(vec![*one], times));

@@ -171,11 +171,12 @@ impl Strike {
     async fn lag(&self, laggard: Place, workers: &[Place]) {
         let lagging = self.cut_to(laggard, Channel::Raft);
         let net = &self.world.machines.net;
-        let disconnect = || workers.iter().for_each(|worker| net.break_pipes(*worker));
         // A worker gets the newest index from one server, and may choose the laggard next.
         for _ in 0..RECONNECTIONS {
             self.under(lagging.clone(), RECONNECTS_EVERY).await;
-            disconnect();
+            for worker in workers {
+                net.break_pipes(*worker);
+            }
         }
         let others: Vec<Place> = self.others(laggard).collect();
         self.under([lagging, apart(workers, &others)].concat(), self.lasts).await;

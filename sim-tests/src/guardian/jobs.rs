@@ -132,11 +132,10 @@ impl Guardian {
             let is_late = self.kept.deadline(&key, &self.lease).is_some_and(|at| at <= now) && !is_ignored;
             sometimes!("a lease ends while processes run", is_late && !is_kept);
             sometimes!("a guardian kills a step at the end of its grace period", is_late && is_kept);
-            if is_late || is_over && !is_kept {
-                child.kill(
-                    KillReason::LeaseOver,
-                    Instant::now() + self.rng.random_range(Duration::ZERO..KILLED_MAX),
-                );
+            let ends_with_lease = is_over && !is_kept;
+            if is_late || ends_with_lease {
+                let killed_at = Instant::now() + self.rng.random_range(Duration::ZERO..KILLED_MAX);
+                child.kill(KillReason::LeaseOver, killed_at);
             }
         }
     }

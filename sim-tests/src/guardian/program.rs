@@ -157,7 +157,8 @@ pub(super) fn unit_course(process: &Process, driven: u128, checked: u32) -> Unit
     let listens = (&*process.path == "page").then(|| {
         let late = millis(number(0));
         let sick = millis(number(1));
-        late..late + if sick.is_zero() { FOR_EVER } else { sick }
+        let listens_for = if sick.is_zero() { FOR_EVER } else { sick };
+        late..late + listens_for
     });
     UnitCourse { runs, end, is_deaf, is_check: matches!(&*process.path, "check" | "flaky"), listens }
 }

@@ -136,7 +136,7 @@ async fn read(client: &mut PipelineClient, tried: Try, log: SimLog) -> u64 {
         let line = line.expect("the response has lines of JSON");
         match files::number_of(tried, &line.text) {
             _ if line.is_note => sometimes!("a reader misses a part of a log"),
-            Some(number) if number == next || number > next && is_noted => {
+            Some(number) if number == next || (number > next && is_noted) => {
                 count += 1;
                 next = number + 1;
             }

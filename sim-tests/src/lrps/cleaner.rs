@@ -55,5 +55,6 @@ fn is_restless(state: &State, desired: &DesiredRecord) -> bool {
     let rollout = state.lrps.rollout(desired.guid.as_str());
     let returns = rollout.is_some_and(|rollout| rollout.is_active() && rollout.good.is_some());
     let has_no_cell = desired.definition.sandbox.cell.is_some_and(|node| state.is_gone(node));
-    (*desired.definition.log_guid == *FAULTY || crashes || has_no_cell) && !returns
+    let is_faulty = *desired.definition.log_guid == *FAULTY;
+    (is_faulty || crashes || has_no_cell) && !returns
 }

@@ -268,8 +268,8 @@ impl Operator {
         let is_changing = voters.iter().any(|voter| {
             machines.handle(*voter).is_none_or(|handle| handle.raft_members().voters != unchanged)
         });
-        let remaining =
-            voters.iter().filter(|voter| **voter != node && machines.net.nodes().any(|it| it == **voter));
+        let exists = |voter: Place| machines.net.nodes().any(|place| place == voter);
+        let remaining = voters.iter().filter(|voter| **voter != node && exists(**voter));
         !is_changing && 2 * remaining.count() > voters.len()
     }
 

@@ -100,10 +100,13 @@ impl Net {
                 return Ok(());
             }
             let is_up = inner.incarnation_of(arrived.from) == Some(arrived.from_incarnation);
-            let sender = inner.party(arrived.from).filter(|_| is_up);
             // A sender that has ended says no hello.
-            let Some(both) = sender.zip(inner.party(arrived.to)) else { return Ok(()) };
-            both
+            if !is_up {
+                return Ok(());
+            }
+            let Some(sender) = inner.party(arrived.from) else { return Ok(()) };
+            let Some(receiver) = inner.party(arrived.to) else { return Ok(()) };
+            (sender, receiver)
         };
         if let Err(reason) = receiver.admits(&sender).and_then(|()| sender.admits(&receiver)) {
             let newest = self.oracle.committed_state();

@@ -167,8 +167,13 @@ impl Net {
     pub fn gateway_of(&self, worker: Place) -> Option<Place> {
         let inner = self.lock();
         let works = |ends: &&[End; 2]| ends.iter().all(|end| end.state == EndState::Open);
-        let mut own = inner.pipes.open.values().filter(|ends| ends[WORKER].place == worker).filter(works);
-        own.next().filter(|_| own.next().is_none()).map(|ends| ends[SERVER].place)
+        let mut connections =
+            inner.pipes.open.values().filter(|ends| ends[WORKER].place == worker).filter(works);
+        let first = connections.next()?;
+        if connections.next().is_some() {
+            return None;
+        }
+        Some(first[SERVER].place)
     }
 
     /// The monotonic clock of a worker when it wrote the newest bytes that have reached a server.

@@ -49,7 +49,7 @@ impl Browser {
             let node = self.shared.choose(&mut self.rng);
             let path = self.choose();
             if let Some((index, document)) = self.shared.document(node, &path).await {
-                self.look(&path, index, &document);
+                self.check_page(&path, index, &document);
                 let shown = Shown::of(&document).unwrap_or_default();
                 self.follow(Open { node, path, shown, heard_at: Instant::now() }).await;
             }
@@ -74,9 +74,12 @@ impl Browser {
     }
 
     /// Compares a page with the state at its index.
-    fn look(&self, path: &str, index: u64, document: &str) {
-        let state = self.shared.oracle.state_at(index).filter(|_| path == VARIABLES);
-        let names = state.iter().flat_map(|state| state.variables.iter().map(|(name, _)| name.to_string()));
+    fn check_page(&self, path: &str, index: u64, document: &str) {
+        if path != VARIABLES {
+            return;
+        }
+        let Some(state) = self.shared.oracle.state_at(index) else { return };
+        let names = state.variables.iter().map(|(name, _)| name.to_string());
         let missing: Vec<String> = names.filter(|name| !document.contains(name.as_str())).collect();
         if !missing.is_empty() {
             let found = format!("the page of index {index} lacks {missing:?}: {document}");

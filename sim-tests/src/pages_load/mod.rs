@@ -152,14 +152,17 @@ impl Browsers {
         let state = self.oracle.committed_state();
         let has_work = state.lrps.all_desired().next().is_some() || !state.tasks.is_empty();
         let node = self.open.borrow().iter().flatten().map(|open| open.node).next();
-        let Some(node) = node.filter(|_| !has_work && state.nodes.len() > 1) else { return };
+        let Some(node) = node else { return };
+        if has_work || state.nodes.len() <= 1 {
+            return;
+        }
         self.steer(node, "drain").await;
-        let ends = || !self.open.borrow().iter().flatten().any(|open| open.node == node);
+        let has_open_pages = || self.open.borrow().iter().flatten().any(|open| open.node == node);
         let deadline = Instant::now() + ENDED_WITHIN;
-        while !ends() && Instant::now() < deadline {
+        while has_open_pages() && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;
         }
-        if !ends() {
+        if has_open_pages() {
             self.oracle.violated("the open pages of a drained node end", format!("node {node}"));
         }
         self.steer(node, "undrain").await;

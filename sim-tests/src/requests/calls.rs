@@ -116,7 +116,8 @@ impl RequestClient {
                 let id = |response| self.read::<serde_json::Value>(response)?.get("id").cloned();
                 // The request may have been deleted between the two responses.
                 let is_gone = self.has_trimmed(&one) || self.has_trimmed(&other);
-                if !is_gone && (one.status() != other.status() || id(&one) != id(&other)) {
+                let differ = || one.status() != other.status() || id(&one) != id(&other);
+                if !is_gone && differ() {
                     let found = format!(
                         "{} {:?}, and {} {:?}",
                         one.status(),

@@ -195,7 +195,7 @@ impl ControlClient {
 
     /// Decides the first waiting approval of a request, if there is one.
     async fn decide(&mut self, place: usize, id: &str) {
-        let Some(detail) = self.look(place, id).await else { return };
+        let Some(detail) = self.poll_request(place, id).await else { return };
         let Some(awaited) = detail.awaiting.first() else { return };
         let try_no = self.caller.rng.random_bool(NAMES_TRY_ODDS).then_some(awaited.try_no);
         if self.caller.rng.random_bool(THINKS_ODDS) {
@@ -312,7 +312,7 @@ impl ControlClient {
     }
 
     /// Reads a request, which must be there.
-    async fn look(&mut self, place: usize, id: &str) -> Option<RequestDetail> {
+    async fn poll_request(&mut self, place: usize, id: &str) -> Option<RequestDetail> {
         let answer = self.caller.call(Method::GET, format!("/cluster/v1/requests/{id}"), "").await;
         let Answer::Response(response) = answer else { return None };
         if self.caller.is_trimmed(id, &response) {

@@ -8,7 +8,7 @@ use crate::{calls::index_of, endpoint_lists};
 
 impl RolloutClient {
     /// Reads the endpoints of an LRP, and sometimes waits for their next change.
-    pub(super) async fn look_at_endpoints(&mut self, guid: &str) {
+    pub(super) async fn poll_endpoints(&mut self, guid: &str) {
         let path = format!("/cluster/v1/endpoints/{guid}");
         let Some(response) = self.read(path.clone()).await else { return };
         let Some(index) = endpoint_lists::check(&self.shared.calls, guid, &response) else { return };
@@ -19,7 +19,7 @@ impl RolloutClient {
     }
 
     /// Reads the versions of an LRP.
-    pub(super) async fn look_at_versions(&mut self, guid: &str) {
+    pub(super) async fn poll_versions(&mut self, guid: &str) {
         let Some(response) = self.read(path(guid, "versions")).await else { return };
         let versions = serde_json::from_slice::<LrpVersions>(response.body()).ok();
         let Some((index, versions)) = index_of(&response).zip(versions) else {

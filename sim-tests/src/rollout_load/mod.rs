@@ -180,8 +180,8 @@ impl RolloutClient {
                 19 => {
                     self.write(Call::new(Method::DELETE, format!("/v1/desired_lrps/{guid}"))).await;
                 }
-                20 => self.look_at_versions(&guid).await,
-                _ => self.look_at_endpoints(&guid).await,
+                20 => self.poll_versions(&guid).await,
+                _ => self.poll_endpoints(&guid).await,
             }
         }
     }

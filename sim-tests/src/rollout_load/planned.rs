@@ -52,15 +52,13 @@ impl RolloutClient {
             let guid = self.name();
             let mark = self.mark();
             let manifest = manifests::draw_calm(&mut self.rng, &guid, &mark, &self.load);
-            let (Ok(id), Some(plan)) = (guid.parse::<ProcessGuid>(), self.plan(&guid, &manifest).await)
-            else {
-                continue;
-            };
+            let Some(plan) = self.plan(&guid, &manifest).await else { continue };
+            let Ok(id) = guid.parse::<ProcessGuid>() else { continue };
             let before = instances(&self.state(), &id);
             let began = Instant::now();
             let Some(applied) = self.apply(&guid, manifest).await else { continue };
             let end = self.follow(&id, Duration::from_secs(plan.lasts_secs)).await;
-            let found = match end {
+            let mut difference = match end {
                 None => Some("it has not ended".to_owned()),
                 Some(end) => differs(&plan, &applied, end, &before, &self.state(), &id),
             };
@@ -68,9 +66,11 @@ impl RolloutClient {
             // The plan has whole seconds.
             let least = Duration::from_secs(plan.lasts_secs.saturating_sub(1));
             let is_short = end == Some(End::Complete) && lasted < least;
-            let found = found.or_else(|| is_short.then(|| format!("it took only {lasted:?}")));
-            if let Some(found) = found {
-                let found = format!("{guid}: {found}, and the plan was {plan:?}");
+            if difference.is_none() && is_short {
+                difference = Some(format!("it took only {lasted:?}"));
+            }
+            if let Some(difference) = difference {
+                let found = format!("{guid}: {difference}, and the plan was {plan:?}");
                 return self.shared.calls.oracle().violated("a plan says what its update does", found);
             }
             self.finish(&guid, &id, end).await;

@@ -5,7 +5,10 @@ use std::{sync::Arc, time::Duration};
 use capstan_model::{cluster::nodes::NodeRecord, ids::NodeId};
 use capstan_raft_store::handle::View;
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
-use tokio::{task::JoinSet, time::Instant};
+use tokio::{
+    task::{JoinHandle, JoinSet},
+    time::Instant,
+};
 
 use super::{doctor, rest};
 use crate::{
@@ -108,53 +111,35 @@ impl Participants<'_> {
         S: FnOnce(World, Workload) -> F,
         F: Future<Output = ()>,
     {
-        let Self { plan, world, trace, workload, requests, lrps, specs, auth, readers, .. } = self;
+        let Self { plan, world, trace, workload, specs, auth, readers, .. } = self;
         let polling = tokio::task::spawn_local(world.clone().poll_conditions());
         // Random numbers for the newer clients, so that they do not change the choices of others.
-        let mut own = SmallRng::seed_from_u64(plan.seed ^ 0x10ad);
+        let mut newer_rng = SmallRng::seed_from_u64(plan.seed ^ 0x10ad);
         if plan.auth.clients > 0 || plan.scenario.is_some() {
-            auth.set_up(own.random()).await;
+            auth.set_up(newer_rng.random()).await;
         }
         let mut clients: Vec<_> = (1..=plan.load.clients)
             .map(|id| tokio::task::spawn_local(workload.client(id, rng.random()).run(plan.load.clone())))
             .collect();
         let tailing = self.tail();
         let browsing = self.browse();
-        clients.extend(
-            (1..=plan.auth.clients)
-                .map(|id| tokio::task::spawn_local(auth.client(id, own.random()).run(plan.auth.think_max))),
-        );
-        clients.extend(
-            (0..plan.retention.clients).map(|_| {
-                tokio::task::spawn_local(readers.client(own.random()).run(plan.retention.think_max))
-            }),
-        );
+        clients.extend((1..=plan.auth.clients).map(|id| {
+            tokio::task::spawn_local(auth.client(id, newer_rng.random()).run(plan.auth.think_max))
+        }));
+        clients.extend((0..plan.retention.clients).map(|_| {
+            tokio::task::spawn_local(readers.client(newer_rng.random()).run(plan.retention.think_max))
+        }));
         let keeper = plan
             .retention
             .keeps_few()
             .then(|| tokio::task::spawn_local(retention::keep_few(world.clone(), plan.retention.clone())));
-        clients
-            .extend((1..=plan.specs.clients).map(|id| {
-                tokio::task::spawn_local(specs.client(id, own.random()).run(plan.specs.think_max))
-            }));
+        clients.extend((1..=plan.specs.clients).map(|id| {
+            tokio::task::spawn_local(specs.client(id, newer_rng.random()).run(plan.specs.think_max))
+        }));
         if plan.specs.has_projects {
             clients.push(tokio::task::spawn_local(specs.clone().push_for_projects(plan.specs.think_max)));
         }
-        clients.extend(
-            (1..=plan.requests.clients)
-                .map(|id| tokio::task::spawn_local(requests.client(id, rng.random(), &plan.requests).run())),
-        );
-        let control = requests.control_clients(&plan.control, plan.seed, plan.requests.run_max);
-        clients.extend(control.into_iter().map(|client| tokio::task::spawn_local(client.run())));
-        clients.extend(
-            (1..=plan.lrps.clients)
-                .map(|id| tokio::task::spawn_local(lrps.client(id, rng.random(), &plan.lrps).run())),
-        );
-        let updaters = self.rollouts.clients(&plan.rollouts, plan.seed ^ UPDATERS);
-        clients.extend(updaters.into_iter().map(|client| tokio::task::spawn_local(client.run())));
-        if plan.pipelines.is_on() {
-            clients.push(tokio::task::spawn_local(self.pipelines.clone().run(plan.seed ^ PIPELINES)));
-        }
+        clients.extend(self.spawn_work_clients(&mut rng));
         let joining = worker_load::join_all(world.clone(), plan.workers.machines, plan.seed ^ WORKERS);
         let joining = tokio::task::spawn_local(joining);
         let mut scenario_cluster = None;
@@ -169,7 +154,7 @@ impl Participants<'_> {
             Arc::clone(trace),
             plan.schedule.clone(),
         ));
-        let operators = self.operate(own.random());
+        let operators = self.operate(newer_rng.random());
         let story = scenario(world.clone(), workload.clone());
         tokio::join!(tokio::time::sleep(plan.safety), story);
         if let Some((cluster, name)) = scenario_cluster.zip(plan.scenario.as_ref()) {
@@ -197,27 +182,10 @@ impl Participants<'_> {
         if plan.has_faulty_scenario() {
             cleaning_up.spawn_local(scenario::clean_up(world.clone()));
         }
-        tokio::time::sleep(Duration::from_secs(2)).await;
-        faults::await_repairs(world, self.elections()).await;
-        if plan.versions.never_upgraded != NeverUpgraded::All {
-            versions_load::settle(world, self.elections()).await;
-        }
-        if plan.members.is_on() || plan.has_faulty_scenario() {
-            members_load::settle(world, self.elections()).await;
-        }
-        if plan.budget.kib.is_some() {
-            budget_load::settle(world).await;
-        }
+        self.settle_servers().await;
         worker_load::settle(world, joining).await;
         browsing.browsers.stay(world.serving());
-        workload.close();
-        requests.close();
-        lrps.close();
-        self.rollouts.close();
-        specs.close();
-        auth.close();
-        readers.close();
-        self.pipelines.close();
+        self.close_loads();
         if let Some(keeper) = keeper {
             keeper.abort();
         }
@@ -251,17 +219,72 @@ impl Participants<'_> {
         cleaning.abort();
         polling.abort();
         if plan.scenario.is_none() {
-            judge(world, workload, requests);
-            self.rollouts.judge();
-            specs.judge();
-            auth.judge();
-            readers.judge();
-            self.pipelines.calls.judge();
+            self.judge_loads();
         }
         if plan.backups.is_on() && world.machines.oracle.violations().is_empty() {
             let seed = plan.seed ^ NEW_CLUSTERS;
             self.backups.begin_anew(&plan.backups, seed, &workload.history(), self.elections()).await;
         }
+    }
+
+    /// Starts the clients of requests, LRPs and pipelines.
+    fn spawn_work_clients(&self, rng: &mut SmallRng) -> Vec<JoinHandle<()>> {
+        let Self { plan, requests, lrps, .. } = self;
+        let mut clients = Vec::new();
+        for id in 1..=plan.requests.clients {
+            clients.push(tokio::task::spawn_local(requests.client(id, rng.random(), &plan.requests).run()));
+        }
+        for client in requests.control_clients(&plan.control, plan.seed, plan.requests.run_max) {
+            clients.push(tokio::task::spawn_local(client.run()));
+        }
+        for id in 1..=plan.lrps.clients {
+            clients.push(tokio::task::spawn_local(lrps.client(id, rng.random(), &plan.lrps).run()));
+        }
+        for client in self.rollouts.clients(&plan.rollouts, plan.seed ^ UPDATERS) {
+            clients.push(tokio::task::spawn_local(client.run()));
+        }
+        if plan.pipelines.is_on() {
+            clients.push(tokio::task::spawn_local(self.pipelines.clone().run(plan.seed ^ PIPELINES)));
+        }
+        clients
+    }
+
+    /// Waits for the repairs of a healed cluster, and settles its versions, members and budget.
+    async fn settle_servers(&self) {
+        let Self { plan, world, .. } = self;
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        faults::await_repairs(world, self.elections()).await;
+        if plan.versions.never_upgraded != NeverUpgraded::All {
+            versions_load::settle(world, self.elections()).await;
+        }
+        if plan.members.is_on() || plan.has_faulty_scenario() {
+            members_load::settle(world, self.elections()).await;
+        }
+        if plan.budget.kib.is_some() {
+            budget_load::settle(world).await;
+        }
+    }
+
+    /// Tells the clients to stop.
+    fn close_loads(&self) {
+        self.workload.close();
+        self.requests.close();
+        self.lrps.close();
+        self.rollouts.close();
+        self.specs.close();
+        self.auth.close();
+        self.readers.close();
+        self.pipelines.close();
+    }
+
+    /// Checks the histories that the clients have recorded.
+    fn judge_loads(&self) {
+        judge(&self.world, &self.workload, &self.requests);
+        self.rollouts.judge();
+        self.specs.judge();
+        self.auth.judge();
+        self.readers.judge();
+        self.pipelines.calls.judge();
     }
 
     /// Starts the operators that change nodes and their programs, and those that save backups, manage

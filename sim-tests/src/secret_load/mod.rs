@@ -103,10 +103,13 @@ pub(crate) async fn settle(world: &World) {
         let state = machines.oracle.committed_state();
         let lacking = world.serving().into_iter().find_map(|node| {
             let keys = machines.machine(node).keys().clone();
-            let mut secrets = state.secrets.iter();
-            secrets
-                .find(|(name, secret)| keys.iter().all(|key| key.open(name, secret).is_none()))
-                .map(|it| (node, it))
+            for (name, secret) in state.secrets.iter() {
+                let can_decrypt = keys.iter().any(|key| key.open(name, secret).is_some());
+                if !can_decrypt {
+                    return Some((node, (name, secret)));
+                }
+            }
+            None
         });
         let Some((node, secret)) = lacking else { return };
         if start.elapsed() > FETCHED_WITHIN {

@@ -39,7 +39,7 @@ const COMMON_MARKS: u64 = 3;
 /// The probability that a push has wrong specs.
 const WRONG_ODDS: f64 = 0.05;
 /// The probability that a client reads the current version before it replaces it.
-const LOOK_ODDS: f64 = 0.7;
+const LIST_FIRST_ODDS: f64 = 0.7;
 /// The longest running time of a job in a marked request, in milliseconds.
 const RUN_MS_MAX: u64 = 3_000;
 
@@ -128,15 +128,15 @@ impl SpecClient {
             match self.rng.random_range(0..10) {
                 0..3 => self.push().await,
                 3 => self.revert().await,
-                4..6 => self.look().await,
+                4..6 => self.list_versions().await,
                 _ => self.start().await,
             }
         }
     }
 
     async fn push(&mut self) {
-        if self.rng.random_bool(LOOK_ODDS) {
-            self.look().await;
+        if self.rng.random_bool(LIST_FIRST_ODDS) {
+            self.list_versions().await;
         }
         self.marks += 1;
         let mark = match self.rng.random_bool(COMMON_MARK_ODDS) {
@@ -164,8 +164,8 @@ impl SpecClient {
     }
 
     async fn revert(&mut self) {
-        if self.rng.random_bool(LOOK_ODDS) {
-            self.look().await;
+        if self.rng.random_bool(LIST_FIRST_ODDS) {
+            self.list_versions().await;
         }
         let Some(to) = self.kept.get(self.rng.random_range(0..self.kept.len().max(1))).cloned() else {
             return;
@@ -203,7 +203,7 @@ impl SpecClient {
     }
 
     /// Lists the versions, and compares them with the state at the index in the response.
-    async fn look(&mut self) {
+    async fn list_versions(&mut self) {
         let least = self.shared.calls.seen();
         let call = Call::new(Method::GET, PATH);
         let Answer::Response(response) = self.shared.calls.read(&mut self.rng, &call).await else { return };

@@ -64,14 +64,13 @@ pub(crate) async fn act(client: &mut PipelineClient) {
 async fn change_retention(client: &mut PipelineClient) {
     let state = client.state();
     let is_retried = |request| {
-        state
-            .requests
-            .iter()
-            .any(|live| live.policy.retry_of.as_ref().is_some_and(|of| of.request == request))
+        let mut originals = state.requests.iter().filter_map(|live| live.policy.retry_of.as_ref());
+        originals.any(|original| original.request == request)
     };
     let keeps_none = state.blobs.iter().any(|(_, blob)| blob.requests.iter().copied().any(is_retried));
     if keeps_none != state.settings.artifact_age_max().is_zero() {
-        let setting = Setting::ArtifactDays(if keeps_none { 0 } else { 7 });
+        let days = if keeps_none { 0 } else { 7 };
+        let setting = Setting::ArtifactDays(days);
         let node = client.shared.calls.any_node(&mut client.rng);
         console::propose(&client.shared.world, node, Command::SetSetting(setting)).await;
     }

@@ -84,8 +84,8 @@ pub(crate) fn is_stuck(state: &State, live: &LiveRequest) -> bool {
             state.lrps.used(cell.incarnation).memory_mb + u64::from(needs.peak_mb())
                 > u64::from(cell.capacity.memory_mb)
         });
-        needs.demand.as_ref().is_some_and(|demand| demand.needs_cell)
-            && (is_full || state.why_no_host(needs).is_some())
+        let needs_cell = needs.demand.as_ref().is_some_and(|demand| demand.needs_cell);
+        needs_cell && (is_full || state.why_no_host(needs).is_some())
     })
 }
 
@@ -167,7 +167,7 @@ impl VolumeClient {
             }
             31..34 => self.back_up(volume).await,
             34 => self.send(Method::GET, "/cluster/v1/volumes", &Value::Null).await,
-            35..=38 if kind == Kind::FixedPort => self.look_at_endpoints(guid).await,
+            35..=38 if kind == Kind::FixedPort => self.poll_endpoints(guid).await,
             n if n >= 40 && state.allows(versions::V5) => self.transfer(volume).await,
             _ => self.send(Method::GET, &format!("{lrp}/explain"), &Value::Null).await,
         }
@@ -204,7 +204,7 @@ impl VolumeClient {
         }
     }
 
-    async fn look_at_endpoints(&mut self, guid: &str) {
+    async fn poll_endpoints(&mut self, guid: &str) {
         let call = Call::new(Method::GET, format!("/cluster/v1/endpoints/{guid}"));
         if let Answer::Response(response) = self.calls.read(&mut self.rng, &call).await
             && response.status() != StatusCode::NOT_FOUND

@@ -52,16 +52,22 @@ fn relabel(leader: ClusterHandle) {
     let Some(node) = chosen_worker(view.state()) else { return };
     let Some(labels) = view.state().labels.get(node) else { return };
     // A reserved worker without labels matches no selector.
-    let changes = [true, false].map(|is_stripped| {
-        let values =
-            labels.values.iter().map(|(key, value)| (key.clone(), (!is_stripped).then(|| value.clone())));
-        let is_reserved = Some(is_stripped || labels.is_reserved);
-        SetLabels { node, name: None, is_reserved, values: values.collect() }
-    });
+    let strip = SetLabels {
+        node,
+        name: None,
+        is_reserved: Some(true),
+        values: labels.values.keys().map(|key| (key.clone(), None)).collect(),
+    };
+    let restore = SetLabels {
+        node,
+        name: None,
+        is_reserved: Some(labels.is_reserved),
+        values: labels.values.iter().map(|(key, value)| (key.clone(), Some(value.clone()))).collect(),
+    };
     sometimes!("a worker loses its labels between an auction and its commit");
     // This task runs before that of the auctioneer, and uses the same lane.
     runtime::spawn(async move {
-        for change in changes {
+        for change in [strip, restore] {
             let command = Command::Workers(WorkersCommand::SetLabels(Box::new(change)));
             // A run must pass with any labels.
             drop(leader.propose(command, ProposeOptions::progress()).await);
