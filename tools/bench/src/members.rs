@@ -97,14 +97,17 @@ impl Servers<'_> {
         while self.running.len() < count {
             self.start_next(&["--join", &client.invite(&InvitationCreate::default()).await?.token])?;
             let started = self.running.len();
-            let has_joined =
-                async || (client.cluster_status().await.ok()?.members.len() == started).then_some(());
+            let has_joined = async || {
+                let status = client.cluster_status().await.ok()?;
+                (status.members.len() == started).then_some(())
+            };
             self.until("a new member", has_joined).await?;
         }
-        self.until("all voters", async || {
-            (client.cluster_status().await.ok()?.voters.len() == count).then_some(())
-        })
-        .await
+        let all_vote = async || {
+            let status = client.cluster_status().await.ok()?;
+            (status.voters.len() == count).then_some(())
+        };
+        self.until("all voters", all_vote).await
     }
 
     /// Kills all servers, and makes a new cluster of the first. Returns the time until it accepts a write.

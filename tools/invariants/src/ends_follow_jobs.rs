@@ -53,11 +53,14 @@ impl Invariant for EndsFollowJobs {
                         return Err(format!("index {}: a job is complete by {ended:?}", committed.index));
                     }
                     let counts = self.claims.policy(request).frame.as_ref().is_some_and(|frame| {
-                        is_of_items(&frame.shape)
-                            || matches!(frame.shape, FrameShape::Guarded | FrameShape::Finally)
-                                && frame.step(ended.job).is_some_and(|step| !step.continue_on_error)
+                        let is_guarded = matches!(frame.shape, FrameShape::Guarded | FrameShape::Finally);
+                        let must_succeed =
+                            || frame.step(ended.job).is_some_and(|step| !step.continue_on_error);
+                        is_of_items(&frame.shape) || (is_guarded && must_succeed())
                     });
-                    jobs.passed_over.extend((counts && real_end != ended.then).then_some(real_end));
+                    if counts && real_end != ended.then {
+                        jobs.passed_over.push(real_end);
+                    }
                     match ended.then {
                         AfterTry::Complete => jobs.complete.insert(ended.job),
                         AfterTry::Failed => jobs.failed.insert(ended.job),

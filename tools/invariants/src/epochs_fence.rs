@@ -24,7 +24,8 @@ impl Invariant for EpochsFence {
                 continue;
             };
             let is_taken_over = after.owner.is_some() && before.owner != after.owner;
-            if before.epoch > after.epoch || is_taken_over && before.epoch == after.epoch {
+            let is_unfenced = is_taken_over && before.epoch == after.epoch;
+            if before.epoch > after.epoch || is_unfenced {
                 return Err(format!("at index {index} request {request} went from {before:?} to {after:?}"));
             }
         }

@@ -41,9 +41,10 @@ impl Invariant for LabelsAreKept {
                                     || other.actual.version == after.version
                                     || was_there(committed, other.actual, other.key)
                             });
-                            (may_run(state, key, after, instance.cell.node)
-                                || has_data_on(state, key, instance.cell.node))
-                                && (!is_alone || has_place(state, key, after, instance.cell))
+                            let node = instance.cell.node;
+                            let may_be_there =
+                                may_run(state, key, after, node) || has_data_on(state, key, node);
+                            may_be_there && (!is_alone || has_place(state, key, after, instance.cell))
                         }
                         _ => true,
                     }
@@ -55,14 +56,14 @@ impl Invariant for LabelsAreKept {
                     _ => true,
                 },
                 Event::LabelsChanged { node, .. } => state.lrps.cell_on(*node).is_none_or(|cell| {
-                    let groups =
-                        state.lrps.groups().filter_map(|(key, group)| Some((key, group.instance.as_ref()?)));
-                    let here = groups.filter(|(_, actual)| {
-                        actual.instance().is_some_and(|it| it.cell == cell.incarnation)
-                    });
-                    let mut free =
-                        here.filter(|(_, actual)| actual.stopping().is_none() && !actual.is_pinned());
-                    free.all(|(key, actual)| {
+                    state.lrps.groups().all(|(key, group)| {
+                        let Some(actual) = &group.instance else { return true };
+                        let is_here =
+                            actual.instance().is_some_and(|instance| instance.cell == cell.incarnation);
+                        let is_movable = actual.stopping().is_none() && !actual.is_pinned();
+                        if !is_here || !is_movable {
+                            return true;
+                        }
                         may_run(state, key, actual, *node) || has_data_on(state, key, *node)
                     })
                 }),

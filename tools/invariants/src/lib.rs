@@ -195,29 +195,39 @@ pub fn used(state: &State, cell: &Cell) -> UsedResources {
 /// Whether the labels, pins, egress rules and fixed ports of a waiting record allow a cell. Reads every record.
 pub fn is_allowed(state: &State, key: &ActualKey, actual: &ActualRecord, cell: &Cell) -> bool {
     let node = cell.incarnation.node;
-    let program = state.lrps.program(&key.guid, actual.version).filter(|_| !actual.is_pinned());
-    let home = program.and_then(|program| instance::home(state, key, &program.definition));
-    if !home.map_or_else(|| may_run(state, key, actual, node), |home| home == node)
+    let home = match state.lrps.program(&key.guid, actual.version) {
+        Some(program) if !actual.is_pinned() => instance::home(state, key, &program.definition),
+        _ => None,
+    };
+    let is_right_node = match home {
+        Some(home) => home == node,
+        None => may_run(state, key, actual, node),
+    };
+    if !is_right_node
         || !labels_are_kept::has_place(state, key, actual, cell.incarnation)
         || lacks_filter(state, key, actual, node)
     {
         return false;
     }
     let Some(bindings) = &actual.bindings else { return true };
-    let own = instance::attached(&state.volumes, key).filter(|_| bindings.has_own_volume);
+    let attached = instance::attached(&state.volumes, key);
     let is_open = |home| {
         state.lrps.cell_on(home).is_some_and(|cell| !cell.evacuating) && may_run(state, key, actual, home)
     };
-    let is_held = own.is_some_and(|(_, own)| own.node != node && is_open(own.node)) && !bindings.is_pinned();
+    let is_held_elsewhere = bindings.has_own_volume
+        && attached.is_some_and(|(_, volume)| volume.node != node && is_open(volume.node))
+        && !bindings.is_pinned();
     // Only work with further fields has rules for restarts.
     let is_old =
         state.workers.get(node).is_some_and(|worker| worker.newest < capstan_model::machine::versions::V5);
-    if is_held || is_old && bindings.restarts.is_some() {
+    let lacks_restarts = is_old && bindings.restarts.is_some();
+    if is_held_elsewhere || lacks_restarts {
         return false;
     }
     let mut volumes = bindings.volumes.iter().map(|name| state.volumes.get(name.as_str()));
     let has_volumes = volumes.all(|volume| {
-        key.index == 0 && volume.is_some_and(|it| it.node == node && !it.is_removing && !it.is_held())
+        let Some(volume) = volume else { return false };
+        key.index == 0 && volume.node == node && !volume.is_removing && !volume.is_held()
     });
     let records = state.lrps.groups().flat_map(|(_, group)| group.records()).map(|(_, actual)| actual);
     let on_node = records.filter(|other| other.instance().is_some_and(|instance| instance.cell.node == node));

@@ -25,12 +25,11 @@ impl Invariant for PinnedStay {
             else {
                 continue;
             };
-            let Some(instance) = actual
-                .instance()
-                .filter(|_| actual.bindings.as_ref().is_some_and(|it| it.outlasts_silence()))
-            else {
+            let Some(instance) = actual.instance() else { continue };
+            let is_pinned = actual.bindings.as_ref().is_some_and(|bindings| bindings.outlasts_silence());
+            if !is_pinned {
                 continue;
-            };
+            }
             let is_silent = |state: &State| state.lrps.cell_of(instance.cell).is_some_and(|cell| cell.silent);
             let stays = is_silent(&committed.before) && is_silent(&committed.after);
             judged();

@@ -33,7 +33,8 @@ impl Invariant for RecordsChangeLegally {
                 Event::Lrp(LrpEvent::ActualCreated { key, presence, actual }) => {
                     let continues = *presence == Presence::Ordinary
                         && (was_evacuating(committed, key, actual) || self.has_returned(actual));
-                    self.wrong_start(key, if continues { Presence::Evacuating } else { *presence }, actual)
+                    let judged_as = if continues { Presence::Evacuating } else { *presence };
+                    self.wrong_start(key, judged_as, actual)
                 }
                 Event::Lrp(LrpEvent::ActualChanged { before, after, .. }) => wrong_change(before, after),
                 Event::Lrp(LrpEvent::ActualRemoved { actual, .. })
@@ -112,7 +113,8 @@ fn wrong_change(before: &ActualRecord, after: &ActualRecord) -> Option<&'static 
         }
         (InstancePhase::Unclaimed { .. }, InstancePhase::Claimed { stopping: None, .. }) => true,
         (InstancePhase::Unclaimed { .. }, InstancePhase::Unclaimed { placement_error }) => {
-            !placement_error.is_empty() || Restarts::of(after).has_run && !Restarts::of(before).has_run
+            let notes_first_run = Restarts::of(after).has_run && !Restarts::of(before).has_run;
+            !placement_error.is_empty() || notes_first_run
         }
         (
             InstancePhase::Claimed { instance: was, stopping: None }
@@ -136,9 +138,11 @@ fn wrong_change(before: &ActualRecord, after: &ActualRecord) -> Option<&'static 
         _ => false,
     };
     judged();
-    match (is_same && is_next, may_follow) {
-        (false, _) => Some("the domain or needs changed, or the tag is not the next"),
-        (true, false) => Some("the new phase cannot follow the old one"),
-        (true, true) => None,
+    if !is_same || !is_next {
+        return Some("the domain or needs changed, or the tag is not the next");
     }
+    if !may_follow {
+        return Some("the new phase cannot follow the old one");
+    }
+    None
 }

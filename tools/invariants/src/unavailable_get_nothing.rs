@@ -134,7 +134,9 @@ impl UnavailableGetNothing {
     ) -> Result<(), String> {
         let node = owner.and_then(|owner| self.nodes.get(&owner.node));
         let is_available = node.is_some_and(|node| {
-            Some(&node.newest) == owner && (!node.is_drained || is_bound) && !node.is_leaving
+            let is_newest = Some(&node.newest) == owner;
+            let takes_this_work = !node.is_drained || is_bound;
+            is_newest && takes_this_work && !node.is_leaving
         });
         judged();
         if is_available {

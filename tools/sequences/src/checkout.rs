@@ -105,7 +105,10 @@ impl Checkout {
                 let slot = dice.pick(&[0, 1, 1, 1, 2, 3]);
                 self.mounts[dice.below(2)][slot] = dice.pick(MOUNTS[slot]);
             }
-            3 => (self.secret, self.code) = (value, value),
+            3 => {
+                self.secret = value;
+                self.code = value;
+            }
             4 => self.optional = dice.pick(&["cache", "web"]),
             5 if !is_mounted && self.dir.join("dir").exists() => {
                 fs::remove_dir_all(self.dir.join("dir"))?;

@@ -155,9 +155,11 @@ impl Project {
                 // Docker recreates the dependencies.
                 licence.deploys = is_docker;
                 licence.hides = is_docker;
-                self.secrets.extend(is_docker.then(|| checkout.secret.to_string()));
-                if let Some((location, _)) =
-                    locate(service, &checkout.spec(service), path).filter(|_| !licence.is_partial)
+                if is_docker {
+                    self.secrets.insert(checkout.secret.to_string());
+                }
+                if let Some((location, _)) = locate(service, &checkout.spec(service), path)
+                    && !licence.is_partial
                 {
                     self.marks.entry(location).or_default().push(line.clone());
                 }
@@ -169,7 +171,8 @@ impl Project {
                 let mounted = |service: &&str| {
                     Vec::from_iter(locations(service, &checkout.spec(service)).map(|(_, at, _)| at.source))
                 };
-                let deleted = Vec::from_iter(selected.iter().filter(|_| *volumes).flat_map(mounted));
+                let deleted =
+                    if *volumes { Vec::from_iter(selected.iter().flat_map(mounted)) } else { Vec::new() };
                 for files in self.writable.values_mut() {
                     // A new volume of the same name has nothing that the service has seen.
                     files.retain(|(_, at)| {
@@ -179,7 +182,8 @@ impl Project {
                 self.marks.retain(|at, _| match &at.source {
                     Source::Directory => true,
                     Source::Instance(service) => {
-                        *volumes && !selected.contains(&&**service) || self.running.contains_key(service)
+                        let is_spared = *volumes && !selected.contains(&&**service);
+                        is_spared || self.running.contains_key(service)
                     }
                     Source::Anonymous(service, _) if is_docker => self.running.contains_key(service),
                     source => !deleted.contains(source),
@@ -215,18 +219,18 @@ impl Project {
                         .chain(&["/a/sub/g", "/a/sub/sub/f"])
                         .any(|path| locate(name, &view.spec, path).is_some_and(|(at, _)| at == location))
                 };
-                if self.marks.get(&location).is_some_and(|marks| !marks.is_empty()) && !sees((service, view))
-                {
-                    let is_shared = matches!(location.source, Source::Named(_) | Source::Directory);
-                    let is_left = is_shared
-                        && locate(service, &view.spec, path).is_none()
-                        && (licence.is_partial || self.running.iter().any(sees));
-                    demand(licence.hides || is_left, || {
-                        format!("{service} no longer sees {location:?}, without consent")
-                    })?;
-                    if !is_shared {
-                        self.marks.remove(&location);
-                    }
+                let has_marks = self.marks.get(&location).is_some_and(|marks| !marks.is_empty());
+                if !has_marks || sees((service, view)) {
+                    continue;
+                }
+                let is_shared = matches!(location.source, Source::Named(_) | Source::Directory);
+                let may_have_other_user = licence.is_partial || self.running.iter().any(sees);
+                let is_left = is_shared && locate(service, &view.spec, path).is_none() && may_have_other_user;
+                demand(licence.hides || is_left, || {
+                    format!("{service} no longer sees {location:?}, without consent")
+                })?;
+                if !is_shared {
+                    self.marks.remove(&location);
                 }
             }
         }
@@ -244,11 +248,14 @@ impl Project {
             {
                 let Some(marks) = self.marks.get_mut(&location) else { continue };
                 let has = |mark: &String| {
-                    view.files.get(path).is_some_and(|text| text.lines().any(|line| line == mark))
+                    let Some(text) = view.files.get(path) else { return false };
+                    text.lines().any(|line| line == mark)
                 };
                 let is_local = location.source == Source::Directory || path == "/conf";
                 let is_own = matches!(location.source, Source::Instance(_));
-                if licence.replaces && is_local || is_own && (licence.drains || licence.hides) {
+                let may_be_replaced = is_local && licence.replaces;
+                let may_be_dropped = is_own && (licence.drains || licence.hides);
+                if may_be_replaced || may_be_dropped {
                     marks.retain(has);
                 }
                 for mark in &*marks {

@@ -149,8 +149,10 @@ impl Generator<'_> {
     fn options(&mut self, action: &Action, visible: &mut Visible) -> Options {
         let dice = &mut *self.dice;
         let is_group = matches!(action, Action::Group(_));
+        let has_timeout = !self.is_calm && dice.percent(25);
+        let timeout_max = if is_group { 250 } else { 90 };
         let mut options = Options {
-            timeout: (!self.is_calm && dice.percent(25)).then(|| dice.time(if is_group { 250 } else { 90 })),
+            timeout: has_timeout.then(|| dice.time(timeout_max)),
             has_workspace: is_group && dice.percent(15),
             ..Options::default()
         };
@@ -161,8 +163,13 @@ impl Generator<'_> {
         if is_group || matches!(action, Action::Run) {
             let keys = ["secrets: {S: s}", "secret_files: {f: s}"];
             options.neutral.extend(keys.into_iter().filter(|_| dice.percent(10)));
-            options.env =
-                dice.pick(&["a", "E", "F"]).zip(dice.pick(&visible.values)).filter(|_| dice.percent(40));
+            let name = dice.pick(&["a", "E", "F"]);
+            let value = dice.pick(&visible.values);
+            if let Some(variable) = name.zip(value)
+                && dice.percent(40)
+            {
+                options.env = Some(variable);
+            }
             for key in ["dir", "image", "network", "services", "where"] {
                 let chance = match key {
                     "services" if is_group || self.is_calm => 0,
@@ -170,16 +177,22 @@ impl Generator<'_> {
                     "where" if visible.has_workspace && !options.has_workspace => 0,
                     _ => 15,
                 };
-                options.defaults.extend(dice.percent(chance).then(|| (key, dice.pick(&MACHINES).unwrap())));
+                if dice.percent(chance) {
+                    options.defaults.insert(key, dice.pick(&MACHINES).unwrap());
+                }
             }
         }
         if matches!(action, Action::Run) && !self.is_calm && dice.percent(20) {
             options.defaults.extend(dice.pick(&[("memory_mb", "64"), ("cpu_millis", "500")]));
             options.neutral.extend(dice.pick(&["grace: 0", "grace: 5m"]));
-            options.defaults.extend(options.defaults.contains_key("image").then_some(("volumes", "/data")));
+            if options.defaults.contains_key("image") {
+                options.defaults.insert("volumes", "/data");
+            }
         }
         if matches!(action, Action::Run) && !self.is_calm {
-            options.defaults.extend(dice.percent(10).then_some(("cache", "{c: kept}")));
+            if dice.percent(10) {
+                options.defaults.insert("cache", "{c: kept}");
+            }
             options.has_artifacts = dice.percent(60);
             options.inputs.extend(visible.with_artifacts.iter().filter(|_| dice.percent(50)).cloned());
         }
