@@ -190,7 +190,12 @@ pub(crate) fn ok(call: &'static str, body: impl Into<String>) -> Reply {
 }
 
 /// Starts a node that responds from the table until the test ends, and returns its address.
-pub(crate) async fn node(mut replies: Vec<Reply>) -> String {
+pub(crate) async fn node(replies: Vec<Reply>) -> String {
+    recording_node(replies, Arc::default()).await
+}
+
+/// As [`node`], and adds the text of each HTTP request to `calls`.
+pub(crate) async fn recording_node(mut replies: Vec<Reply>, calls: Arc<Mutex<Vec<String>>>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     tokio::spawn(async move {
@@ -203,7 +208,9 @@ pub(crate) async fn node(mut replies: Vec<Reply>) -> String {
                     "the connection ended before the call did"
                 );
             }
-            let reply = take(&mut replies, &String::from_utf8_lossy(&call));
+            let call = String::from_utf8_lossy(&call).into_owned();
+            let reply = take(&mut replies, &call);
+            calls.lock().unwrap().push(call);
             let length = reply.body.len();
             let head =
                 format!("HTTP/1.1 {}\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n", reply.status);

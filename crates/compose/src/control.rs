@@ -65,16 +65,21 @@ pub(crate) async fn with_timeout(
         client.apply_extended_lrp(&manifest, Some(update.version), None).await.map(|_| before)
     };
     let mut changed = Vec::new();
-    if let Some(timeout) = timeout {
-        for DeployedLrp { lrp, .. } in lrps {
-            let within = format!("{}s", timeout.as_secs().max(1));
-            let before = swap(&lrp.process_guid, Some(within)).await?;
-            changed.push((&lrp.process_guid, before));
+    let change_and_work = async {
+        if let Some(timeout) = timeout {
+            for DeployedLrp { lrp, .. } in lrps {
+                let within = format!("{}s", timeout.as_secs().max(1));
+                let before = swap(&lrp.process_guid, Some(within)).await?;
+                changed.push((&lrp.process_guid, before));
+            }
         }
-    }
-    let result = work.await;
+        work.await
+    };
+    let mut result = change_and_work.await;
+    // After a failure too, each service must get its own timeout back.
     for (guid, within) in changed {
-        record::or_default(swap(guid, within).await)?;
+        let restored = record::or_default(swap(guid, within).await);
+        result = result.and(restored.map(drop).map_err(Error::from));
     }
     result
 }

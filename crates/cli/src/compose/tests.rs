@@ -1,6 +1,6 @@
 //! The commands against a scripted node.
 
-use std::{fs, os::unix::fs::PermissionsExt, time::Duration};
+use std::{fs, os::unix::fs::PermissionsExt, sync::Arc, time::Duration};
 
 use capstan_client::{Client, spin_cycle::UtcTime};
 use capstan_compose::{
@@ -13,7 +13,7 @@ use crate::{
     compose::Reporter,
     console::Console,
     failure::{Exit, Failure},
-    testing::{Reply, node, ok, run},
+    testing::{Reply, node, ok, recording_node, run},
 };
 
 async fn responding(bodies: Vec<Value>) -> Client {
@@ -140,4 +140,44 @@ async fn compose_and_lrp_commands_come_to_the_common_verdict() {
         };
         case.check(ended.err().map(|error| in_words_of_lrps(error.to_string())).as_deref());
     }
+}
+
+#[tokio::test]
+async fn a_failed_restart_gives_each_service_its_own_timeout_back() {
+    let lrp = |name: &str| {
+        let annotation = json!({ "compose_service": name }).to_string();
+        json!({ "process_guid": name, "instances": 1, "annotation": annotation, "like_docker": true })
+    };
+    let update = json!({
+        "version": 7, "stage": "complete", "instances": 1, "updated": 1, "replacing": 0, "waits_for": "",
+    });
+    let version = json!({
+        "version": 7, "created_at": "2027-01-01T00:00:00Z", "by": "", "complete": true, "running": 1,
+        "manifest": { "process_guid": "db", "stop": { "within": "5m" } },
+    });
+    let versions = json!({ "process_guid": "db", "update": update, "versions": [version] }).to_string();
+    let applied = ok(
+        "PUT /cluster/v1/lrps/",
+        json!({ "process_guid": "db", "version": 7, "created": false }).to_string(),
+    );
+    let refused = Reply { status: "409 Conflict", ..ok("PUT /cluster/v1/lrps/", r#"{"message":"busy"}"#) };
+    let replies = vec![
+        ok("/desired_lrps?", json!([lrp("db"), lrp("web")]).to_string()),
+        ok("/versions", versions),
+        applied.clone(),
+        refused,
+        applied,
+    ];
+    let calls = Arc::default();
+    let client = Client::new(vec![recording_node(replies, Arc::clone(&calls)).await]).unwrap();
+
+    let targets = Targets { timeout: Some(Duration::from_secs(1)), ..Targets::default() };
+    let console = &mut Console::of_process();
+    let ended = control::start(&targets, true, "shop", &client, &mut Reporter::new(console)).await;
+
+    assert!(ended.unwrap_err().to_string().contains("busy"));
+    let calls = calls.lock().unwrap();
+    let changes = calls.iter().filter(|call| call.starts_with("PUT /cluster/v1/lrps/"));
+    let has_own_timeout = Vec::from_iter(changes.map(|call| call.contains(r#""within":"5m""#)));
+    assert_eq!(has_own_timeout, [false, false, true]);
 }
