@@ -8,9 +8,9 @@
 //! `newest_apply_wins.rs`, `updates_keep_copies.rs`, `updates_end.rs` and `last_copies_are_kept.rs` in
 //! `invariants/` check the updates themselves.
 
-mod looks;
 mod manifests;
 mod planned;
+mod polls;
 
 use std::{cell::Cell, collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
