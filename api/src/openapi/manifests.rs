@@ -15,11 +15,11 @@ This page lists every field of [LRPs](#lrp), [tasks](#task) and their [actions](
 [Long-running processes](../guides/lrps.md) shows how to write a manifest. `capstan spec schema manifest` prints a JSON
 Schema for editors.
 
-* The commands and `PUT /cluster/v1/lrps/{process_guid}` take the short forms: `name`, `image`, `run`, `user`, and
-  `env` as a map. The domain is `default` unless you name one. Diego's API under `/v1` has neither short forms nor
+* The commands and `PUT /cluster/v1/lrps/{process_guid}` take the short forms: `name`, `image`, `run`, `user`, `node`,
+  `per_node`, and `env` as a map. The domain is `default` unless you name one. Diego's API under `/v1` has neither short forms nor
   these defaults.
 * `health`, `label`, `stop` and `update` need `capstan lrp apply`.
-* `endpoint_mode`, `image_volumes` and `max_restarts` are only for LRPs.
+* `endpoint_mode`, `image_volumes`, `max_restarts` and `per_node` are only for LRPs.
 ";
 
 #[test]

@@ -84,7 +84,7 @@ fn as_json(project: &Project) -> Value {
 
 /// The commands that must come first, and a document for each service in the order of their dependencies.
 pub(crate) fn as_yaml(project: &Project) -> String {
-    let cell = project.home.as_ref().map_or_else(|| "CELL".to_owned(), |(cell, _)| quoted(cell));
+    let cell = project.home.as_ref().map_or_else(|| "NODE".to_owned(), |(cell, _)| quoted(cell));
     let volumes =
         project.volumes.keys().map(|name| format!("# capstan volume create {name} --node {cell}\n"));
     let secrets = project.secrets.keys().map(|name| format!("# capstan secret put {name}\n"));

@@ -4,7 +4,7 @@ use std::{fs::File, io, path::Path};
 
 use rustix::fs::{StatVfs, fstatvfs, statvfs};
 
-const RESERVE_BYTES_MAX: u64 = 1 << 30;
+const RESERVE_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
 /// The room on a file system, in bytes. When its inodes run out first, the same share of its size counts as free.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

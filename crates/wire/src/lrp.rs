@@ -60,7 +60,7 @@ pub struct DesiredLrpCreate {
     /// Data for routers. The ingress reads `hosts` and `cf-router`, and the endpoints read `names`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "null_is_empty")]
     pub routes: Routes,
-    /// Diego's name for the stream of output. It has no effect: Capstan keeps all output.
+    /// Diego's name for the stream of output. It has no effect: Capstan records output also without it.
     pub log_guid: String,
     /// The source that lines of output name; empty stands for `LOG`.
     pub log_source: String,

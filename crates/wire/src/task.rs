@@ -28,7 +28,7 @@ pub struct TaskCreate {
     pub disk_mb: i64,
     /// The domain that the task belongs to.
     pub domain: String,
-    /// Diego's name for the stream of output. It has no effect: Capstan keeps all output.
+    /// Diego's name for the stream of output. It has no effect: Capstan records output also without it.
     pub log_guid: String,
     /// The source that lines of output name; empty stands for `LOG`.
     pub log_source: String,

@@ -21,7 +21,7 @@ pub struct Audit {
     #[arg(long, value_name = "NAME")]
     caller: Option<String>,
     /// Only changes that need this permission: requests:start, requests:stop, variables:write, lrps:write,
-    /// lrps:exec, secrets:write, cluster:write, specs:write or auth:admin
+    /// lrps:exec, secrets:write, cluster:write, specs:write or auth:admin; auth:sign-in for sign-ins
     #[arg(long)]
     operation: Option<String>,
     /// Only records older than this number

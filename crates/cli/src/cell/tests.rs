@@ -26,7 +26,7 @@ fn detail(state: &str, instances: u64) -> String {
     detail_of(state, instances, "")
 }
 
-/// As [`detail`], with instances whose replacements found no cell.
+/// As [`detail`], with instances whose replacements found no node.
 fn detail_of(state: &str, instances: u64, error: &str) -> String {
     let mut cell = cell(state, instances);
     // The cell measured only the first instance.
@@ -139,9 +139,9 @@ async fn an_evacuation_names_instances_that_no_other_cell_takes() {
     let ran = run(&node(replies).await, &line).await;
     let expected = "\
 cell-2 has 2 instances left
-web/0 stays, since no other cell takes it: insufficient resources: memory
-web/1 stays, since no other cell takes it: insufficient resources: memory
-error: cell-2 still has 2 instances after 300ms; no other cell takes web/0 (insufficient resources: memory), \
+web/0 stays, since no other node takes it: insufficient resources: memory
+web/1 stays, since no other node takes it: insufficient resources: memory
+error: cell-2 still has 2 instances after 300ms; no other node takes web/0 (insufficient resources: memory), \
 web/1 (insufficient resources: memory); no instance is stopped, and the evacuation continues
 next: make room (capstan lrp explain web lists the missing resources), or capstan node undrain 2 to let cell-2 take \
 work again
@@ -152,7 +152,7 @@ work again
     let shown = run(&still, &["cell", "show", "cell-2"]).await.out;
     let expected = "\
 GUID  INDEX  STATE                            SINCE      MEMORY     CPU TIME  WHY
-web       0  runs until another cell runs it  3 min ago  41.00 MiB  12.3 s    no other cell: \
+web       0  runs until another node runs it  3 min ago  41.00 MiB  12.3 s    no other node: \
 insufficient resources: memory
 ";
     assert!(shown.ends_with(expected), "{shown}");

@@ -10,6 +10,11 @@ use capstan_os::Space;
 
 use crate::forwarding::{ActiveOutput, ForwardingDirectory, SentPosition, ignore_missing};
 
+/// The files that the output of one index keeps.
+const SEGMENTS_MAX: usize = 10;
+/// How long output stays after its last line.
+const AGE_MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+
 /// The most files of an output while they wait for the log collector, and the disk has room.
 pub const UNSENT_SEGMENTS_MAX: usize = 256;
 
@@ -28,7 +33,7 @@ pub struct Bounds {
 /// Files of 1 MiB, at most ten of them, and a week.
 impl Default for Bounds {
     fn default() -> Self {
-        Self { segment_bytes: 1024 * 1024, segments_max: 10, age_max: Duration::from_secs(7 * 24 * 60 * 60) }
+        Self { segment_bytes: 1024 * 1024, segments_max: SEGMENTS_MAX, age_max: AGE_MAX }
     }
 }
 

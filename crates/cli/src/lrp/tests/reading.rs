@@ -18,7 +18,7 @@ async fn lrps_are_listed_with_their_running_instances() {
     let ran = run(&node(replies).await, &["lrp", "ls", "--domain", "d"]).await;
     let expected = "\
 GUID  DOMAIN  RUNNING  TROUBLE                      MEMORY   ROOTFS
-web   d       1 of 3   1 crashed, 1 without a cell  128 MiB  preloaded:host
+web   d       1 of 3   1 crashed, 1 without a node  128 MiB  preloaded:host
 ";
     assert_eq!(ran.out, expected);
 }
@@ -39,7 +39,7 @@ async fn lrps_with_problems_are_listed_with_the_reason() {
     let expected = "\
 GUID  DOMAIN  RUNNING  TROUBLE                      WHY
 api   e       0 of 1   -                            index 0 is not healthy yet on cell-1
-web   d       1 of 3   1 crashed, 1 without a cell  index 2 has no cell: insufficient resources: memory
+web   d       1 of 3   1 crashed, 1 without a node  index 2 has no node: insufficient resources: memory
 ";
     assert_eq!((&*ran.out, ran.exit), (expected, Exit::Done));
     assert_eq!(ran.err, "next: capstan lrp explain api\n");
@@ -56,7 +56,7 @@ async fn an_lrp_is_shown_with_its_instances() {
     let expected = "\
 guid        web
 domain      d
-instances   1 of 2 running, 1 waiting for a cell
+instances   1 of 2 running, 1 waiting for a node
 rootfs      preloaded:host
 memory      128 MiB
 disk        unlimited
@@ -163,10 +163,10 @@ web has 6 desired instances, each with 128 MiB of memory, from preloaded:host
 DNS cannot answer for web.shop: set routes.names to a name of at most 63 letters, digits, - and _
 index 0 runs on cell-1 in zone z1; it became healthy 3 min ago; it uses 41.00 MiB of memory, and \
 has used 12.3 s of CPU time
-index 1 found no cell 3 min ago: insufficient resources: memory; the next try follows when a cell joins or has more room, at the latest after 30 s
+index 1 found no node 3 min ago: insufficient resources: memory; the next try follows when a node joins or has more room, at the latest after 30 s
 index 2 has crashed 3 times in a row, last: Exited with status 1; it restarts in 25 s
 index 3 has crashed 3 times in a row, last: Exited with status 1; it does not restart; capstan lrp kill web 3 replaces it
-index 4 still runs on cell-1 in zone z1, until another cell runs it
+index 4 still runs on cell-1 in zone z1, until another node runs it
 index 5 on cell-1 in zone z1 gets no traffic; its cell is stopping it
 
 One more instance would go to cell-2: zone z2 has the fewest instances. Running instances move only with capstan lrp rebalance.

@@ -56,7 +56,7 @@ async fn the_end_of_followed_lines_suggests_the_next_command() {
         node(vec![ok("GET /v1/actual_lrps/web/index/0/logs?follow=true ", format!("{written}\n"))]).await;
     let ran = run(&node, &["lrp", "logs", "web", "--follow"]).await;
     let expected = "\
-web/0 is gone, or runs on another cell now
+web/0 is gone, or runs on another node now
 next: capstan lrp logs web --index 0 --follow --since 2026-11-20T14:16:50Z
 ";
     assert_eq!((&*ran.out, &*ran.err, ran.exit), ("one\n", expected, Exit::Done));
@@ -132,7 +132,7 @@ async fn events_are_printed_one_a_line_until_the_stream_ends() {
     let ran = run(&node(replies()).await, &["lrp", "events"]).await;
     let expected = "\
 7-0        desired_lrp_created  web was created with 2 instances
-8-0        actual_lrp_created   web/1 has no cell: no room
+8-0        actual_lrp_created   web/1 has no node: no room
 9-0        actual_lrp_changed   web/0 runs on cell-1 at 10.0.0.1 8080→61001
 9-1        desired_lrp_changed  web was changed: 2 → 1 instances
 9-2        moon_rose            moon rose

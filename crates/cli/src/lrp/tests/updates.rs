@@ -194,7 +194,7 @@ async fn a_plan_shows_the_members_that_differ_and_the_room() {
 web: version 8 would replace version 7
   rootfs     preloaded:a → preloaded:b
   instances  indexes 1, 0 (one at a time); each new copy starts beside the old one
-  room       every copy finds a cell; 256 MiB more are needed during the update, on cell-2
+  room       every copy finds a node; 256 MiB more are needed during the update, on cell-2
   duration   at least 20.0 s
 ";
     assert_eq!((&*ran.out, ran.exit), (expected, Exit::Done), "{}", ran.err);
@@ -202,8 +202,8 @@ web: version 8 would replace version 7
     let ran = with_manifest(vec![planned(Some(0))], &["plan", "-"]).await;
     assert_eq!(ran.exit, Exit::Refused);
     let expected = "\
-error: web/0 finds no cell beside its old copy: insufficient resources: memory
-next: set order: stop-first under update, which needs no extra room, or add a cell
+error: web/0 finds no node beside its old copy: insufficient resources: memory
+next: set order: stop-first under update, which needs no extra room, or add a node
 ";
     assert_eq!(ran.err, expected);
 }
