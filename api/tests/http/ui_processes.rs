@@ -188,7 +188,7 @@ async fn tasks_are_paged_and_the_search_field_finds_names() {
     check(&problems, &["exit 4", "href=\"/ui/nodes/1\""]);
     check(&page(&node, "/ui/tasks?domain=infra").await, &["There is no task in this domain."]);
     check(&page(&node, "/ui/tasks/web-51").await, &["The task failed: exit 4"]);
-    check(&page(&node, "/ui/tasks/web-00").await, &["The task waits for a cell."]);
+    check(&page(&node, "/ui/tasks/web-00").await, &["The task waits for a node."]);
     for unknown in ["/ui/tasks/web-52", "/ui/tasks/a%20b"] {
         assert_eq!(get(&node, unknown).await.0, StatusCode::NOT_FOUND, "{unknown}");
     }
@@ -215,7 +215,7 @@ async fn the_cluster_shows_what_a_drain_would_move() {
     let own = page(&node, "/ui/nodes/1").await;
     check(
         &own,
-        &["Cell in zone z1", ">web/0</a>", "it serves this page", "<a href=\"/ui/nodes/1\">node 1</a>"],
+        &["Zone z1", ">web/0</a>", "it serves this page", "<a href=\"/ui/nodes/1\">node 1</a>"],
     );
     assert_eq!(get(&node, "/ui/nodes/7").await.0, StatusCode::NOT_FOUND);
 }

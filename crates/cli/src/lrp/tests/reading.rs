@@ -167,7 +167,7 @@ index 1 found no node 3 min ago: insufficient resources: memory; the next try fo
 index 2 has crashed 3 times in a row, last: Exited with status 1; it restarts in 25 s
 index 3 has crashed 3 times in a row, last: Exited with status 1; it does not restart; capstan lrp kill web 3 replaces it
 index 4 still runs on cell-1 in zone z1, until another node runs it
-index 5 on cell-1 in zone z1 gets no traffic; its cell is stopping it
+index 5 on cell-1 in zone z1 gets no traffic; its node is stopping it
 
 One more instance would go to cell-2: zone z2 has the fewest instances. Running instances move only with capstan lrp rebalance.
 NODE    ZONE  IN ZONE  ON NODE  VERDICT
