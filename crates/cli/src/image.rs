@@ -128,7 +128,8 @@ async fn list(client: &Client, console: &mut Console) -> Result<(), Failure> {
     Ok(console.line(table.render(console))?)
 }
 
-/// Deletes the unused ones first, so that one in use keeps no other.
+/// Deletes the images with this name or reference, and returns their references. Unused ones go first, because the
+/// first image in use ends the command.
 async fn remove(given: &str, client: &Client, console: &mut Console) -> Result<Vec<String>, Failure> {
     let store = format!("{}/", Image::STORE);
     let wanted = format!("{store}{}", given.strip_prefix(&store).unwrap_or(given));

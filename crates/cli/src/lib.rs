@@ -264,8 +264,9 @@ async fn execute(
     let is_ui = matches!(command, Command::Ui(_));
     let options = command.options_mut();
     options.select_context(store);
-    // The session of a browser ends with its token.
-    let signed_in = options.exchange_id_token().await.filter(|_| !is_ui);
+    let exchanged = options.exchange_id_token().await;
+    // `capstan ui` keeps its token, because the session of the browser would end with it.
+    let signed_in = if is_ui { None } else { exchanged };
     let options = options.clone();
     let result = dispatch(command, tools, store, console).await;
     if let Some(client) = signed_in {

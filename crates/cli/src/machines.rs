@@ -46,10 +46,10 @@ impl MachineFilter {
     }
 }
 
-/// Fails with `unmatched` of a list, the reason why a selector matches nothing.
+/// Fails if a list has `unmatched`, the reason why its selector matches nothing.
 pub(crate) fn check_matched(unmatched: Option<&str>) -> Result<(), Failure> {
-    let failure = |why| Failure::new(Exit::NotFound, escape::line(why), "capstan node ls lists all labels");
-    unmatched.map(failure).map_or(Ok(()), Err)
+    let Some(reason) = unmatched else { return Ok(()) };
+    Err(Failure::new(Exit::NotFound, escape::line(reason), "capstan node ls lists all labels"))
 }
 
 /// The cells of [`COLUMNS`].
@@ -105,7 +105,8 @@ impl NamedNode {
 pub(crate) struct CellNames(BTreeMap<String, String>);
 
 impl CellNames {
-    /// Has no names if the caller may use only Diego's API, or if the node is of an older release.
+    /// Looks up the names of these cells. Finds none if the caller may use only Diego's API, or if the node is of
+    /// an older release.
     pub(crate) async fn read(client: &Client, cells: impl IntoIterator<Item = &str>) -> Self {
         let nodes: BTreeSet<u64> = cells.into_iter().filter_map(parse_cell_id).map(|node| node.0).collect();
         let mut names = BTreeMap::new();

@@ -156,7 +156,8 @@ impl CallOptions {
         self.authenticated(Client::with_options(self.nodes(), options)?)
     }
 
-    /// Does not wait for nodes to start. A node that hangs leaves time for the next.
+    /// Returns client options that do not wait for nodes to start. An attempt gets half of the time, so a node that
+    /// hangs leaves time for the next.
     pub(crate) fn impatient(&self, time_max: Duration) -> ClientOptions {
         let once = self.one_attempt(time_max);
         ClientOptions { attempt_timeout: once.timeout / 2, ..once }
@@ -196,8 +197,8 @@ impl CallOptions {
         self.authenticated(Client::with_options(vec![address.to_owned()], options)?)
     }
 
-    /// These options for a command that also calls nodes that others name. Such nodes may need HTTPS even
-    /// though those on this machine do not. One on this machine names the certificate authority for that.
+    /// Returns these options with the certificate authority that a node on this machine names. A command that also
+    /// calls the other nodes needs it, because they may require HTTPS even though local nodes do not.
     pub(crate) async fn for_all_nodes(&self) -> Self {
         let mut options = self.clone();
         if matches!(self.trusted_ca(), Ok(None))
@@ -226,8 +227,8 @@ impl CallOptions {
         }
     }
 
-    /// The certificate authority that the user has given, else that of the context. Each client begins with
-    /// it, so none is made for a context that cannot be used.
+    /// Returns the certificate authority that the user has given, else that of the context. Fails if the context
+    /// cannot be used, so that no client is made for it.
     fn trusted_ca(&self) -> Result<Option<Ca>, Failure> {
         if let Target::Unusable(message) = &self.target {
             return Err(Failure::Message(message.clone()));
@@ -259,14 +260,15 @@ impl CallOptions {
         // An empty variable counts as not set.
         let file = self.token_file.as_ref().filter(|path| !path.as_os_str().is_empty());
         let given = self.token.as_ref().map(|token| token.0.as_str()).filter(|token| !token.is_empty());
-        let from_file = file.filter(|_| given.is_none()).map(|path| {
-            read_token(path).map_err(|error| {
-                let message = format!("cannot read {}: {error}", path.display());
-                Failure::new(Exit::Usage, message, "name a file that holds a token, or use --token")
-            })
-        });
-        let from_file = from_file.transpose()?;
-        Ok(given.or(from_file.as_deref()).map(|token| bare_token(token).to_owned()))
+        if let Some(token) = given {
+            return Ok(Some(bare_token(token).to_owned()));
+        }
+        let Some(path) = file else { return Ok(None) };
+        let token = read_token(path).map_err(|error| {
+            let message = format!("cannot read {}: {error}", path.display());
+            Failure::new(Exit::Usage, message, "name a file that holds a token, or use --token")
+        })?;
+        Ok(Some(bare_token(&token).to_owned()))
     }
 
     /// The ID token from the command line or the environment, unless they also give a token.
@@ -283,8 +285,8 @@ impl CallOptions {
         if let Some(context) = self.selected()
             && let Some(token) = &context.token
         {
-            let is_own = client.addresses().iter().all(|url| context.addresses.contains(url));
-            return if is_own { with_token(client, &token.0) } else { Ok(client) };
+            let calls_only_context = client.addresses().iter().all(|url| context.addresses.contains(url));
+            return if calls_only_context { with_token(client, &token.0) } else { Ok(client) };
         }
         // Jobs, tasks and instances never become admin without asking; `--token-file` still works.
         let token = if is_work() { None } else { self.admin_token(&client, Path::new(ADMIN_TOKEN_FILE)) };

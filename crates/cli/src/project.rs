@@ -93,7 +93,8 @@ pub struct Set {
 
 impl Set {
     fn to_update(&self) -> ProjectUpdate {
-        let without_empty = |all: &Vec<String>| all.iter().filter(|text| !text.is_empty()).cloned().collect();
+        let without_empty =
+            |values: &Vec<String>| values.iter().filter(|text| !text.is_empty()).cloned().collect();
         let mut update = ProjectUpdate::default();
         update.allow_host = self.allow_host;
         update.add_hosts.clone_from(&self.add_host);
@@ -128,7 +129,8 @@ pub(crate) async fn run(
             create.allow_host = allow_host;
             create.hosts = hosts;
             let effect = client.create_project(&create, true).await?;
-            if preview(&effect, "gains", console)? || !effect.grants.is_empty() {
+            let affects_others = preview(&effect, "gains", console)?;
+            if affects_others || !effect.grants.is_empty() {
                 confirm::ask(&format!("Create project {name}?"), consent, console)?;
             }
             ("created", name, client.create_project(&create, false).await?)
@@ -139,7 +141,9 @@ pub(crate) async fn run(
             ("changed", set.name, effect)
         }
         ProjectCommand::Rm(Target { name, consent }) => {
-            if preview(&client.remove_project(&name, true).await?, "loses", console)? {
+            let planned = client.remove_project(&name, true).await?;
+            let affects_others = preview(&planned, "loses", console)?;
+            if affects_others {
                 confirm::ask(&format!("Remove project {name}?"), consent, console)?;
             }
             let effect = client.remove_project(&name, false).await?;
@@ -149,7 +153,7 @@ pub(crate) async fn run(
     options.output.print(&effect, format!("{verb} project {name}"), console)
 }
 
-/// Returns whether the change affects objects or tokens.
+/// Prints the effect of a change, and returns whether it affects objects or tokens.
 fn preview(effect: &ProjectEffect, verb: &str, console: &mut Console) -> Result<bool, Failure> {
     note_handovers(effect, console)?;
     for token in &effect.tokens {
@@ -207,23 +211,27 @@ fn show(
         let text = format!("there is no project {name}, or you have no role that reads it");
         Failure::new(Exit::NotFound, text, "capstan project ls")
     })?;
-    let sources =
-        (!project.sources.is_empty()).then(|| ("SOURCES", escape::line(&project.sources.join(","))));
-    let removal = project.allow_volume_removal.then(|| ("VOLUME REMOVAL", "yes".to_owned()));
-    let shown = COLUMNS.into_iter().zip(values(project)).chain(sources).chain(removal);
-    options.output.print(project, facts(shown.chain(network_facts(project))), console)
+    let mut shown = Vec::from_iter(COLUMNS.into_iter().zip(values(project)));
+    if !project.sources.is_empty() {
+        shown.push(("SOURCES", escape::line(&project.sources.join(","))));
+    }
+    if project.allow_volume_removal {
+        shown.push(("VOLUME REMOVAL", "yes".to_owned()));
+    }
+    shown.extend(network_facts(project));
+    options.output.print(project, facts(shown), console)
 }
 
-/// Those that differ from the defaults.
+/// Lists the network settings that differ from the defaults, by name.
 fn network_facts(project: &ProjectEntry) -> impl Iterator<Item = (&'static str, String)> {
     let rules =
         |rules: &Vec<String>| if rules.is_empty() { "denies all".to_owned() } else { rules.join(",") };
     let ports = Vec::from_iter(project.tcp_ports.iter().map(u16::to_string));
-    let all = [
+    let settings = [
         ("EGRESS", project.egress.as_ref().map(rules)),
         ("DIEGO FIELDS", project.enforce_diego_fields.then(|| "enforced".to_owned())),
         ("MAPPED PORTS", project.mapped_ports.clone()),
         ("TCP PORTS", (!ports.is_empty()).then(|| ports.join(","))),
     ];
-    all.into_iter().filter_map(|(name, value)| Some((name, escape::line(&value?))))
+    settings.into_iter().filter_map(|(name, value)| Some((name, escape::line(&value?))))
 }

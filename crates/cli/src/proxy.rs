@@ -83,12 +83,14 @@ pub(crate) async fn serve(
     }
 }
 
+/// Connects to a node, and copies bytes between it and the program.
+///
 /// # Errors
-/// No node can be reached.
+/// No node can be reached. The program gets a 503 then.
 async fn forward(mut program: TcpStream, client: Client) -> Result<(), CallError> {
     match client.connect().await {
         Ok(mut node) => {
-            // Both ends see how the other one ended.
+            // Errors need no report here, because each end sees how the other one ended.
             let _ = program.set_nodelay(true);
             let _ = copy_bidirectional(&mut program, &mut node).await;
             Ok(())

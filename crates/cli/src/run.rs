@@ -111,7 +111,7 @@ pub(crate) async fn run(
     let file = RunFile { spec, files, args: arg::by_name(run.args, console)? };
     check_start(sequence, &file, run.local)?;
     let images = sequence.frame.as_ref().is_some_and(|frame| frame.has_images());
-    let mut node = run.local.then(|| tools.local_node(run.jobs.as_deref(), images)).transpose()?;
+    let mut node = if run.local { Some(tools.local_node(run.jobs.as_deref(), images)?) } else { None };
     let client = match &mut node {
         Some(node) => local_client(&mut **node, sequence).await?,
         None => run.scope.client(options).await?,
@@ -120,6 +120,7 @@ pub(crate) async fn run(
     // From here on, ctrl-C must not leave a request behind.
     let mut interrupts = signal(SignalKind::interrupt())?;
     let mut terminations = signal(SignalKind::terminate())?;
+    // Under `nohup`, SIGHUP must stay ignored, so this listener gets SIGTERM instead.
     let hangup = if ignores_hangups() { SignalKind::terminate() } else { SignalKind::hangup() };
     let mut hangups = signal(hangup)?;
     let request = client.run_file(&file).await?;
@@ -180,7 +181,8 @@ fn ignores_hangups() -> bool {
     mask.is_some_and(|mask| mask & 1 == 1)
 }
 
-/// The node would refuse these too, but with advice for callers of a cluster.
+/// Fails if a required arg is missing, or if a local run has a step that starts another request. The node would
+/// refuse these too, but with advice for callers of a cluster.
 fn check_start(sequence: &Sequence, file: &RunFile, is_local: bool) -> Result<(), Failure> {
     let mut required = sequence.args.iter().filter(|arg| arg.kind == spec::ArgKind::Required);
     if let Some(arg) = required.find(|arg| !file.args.contains_key(&*arg.name)) {
@@ -188,7 +190,7 @@ fn check_start(sequence: &Sequence, file: &RunFile, is_local: bool) -> Result<()
         return Err(Failure::new(Exit::Refused, message, format!("pass {}=VALUE", arg.name)));
     }
     let mut steps = sequence.frame.iter().flat_map(|frame| frame.all_steps());
-    if let Some(step) = steps.find(|step| is_local && matches!(step.action, Action::Request { .. })) {
+    if is_local && let Some(step) = steps.find(|step| matches!(step.action, Action::Request { .. })) {
         let message = format!("step {}: a temporary node has no request type {}", step.name, step.called());
         return Err(Failure::new(
             Exit::Refused,
@@ -203,18 +205,17 @@ fn check_start(sequence: &Sequence, file: &RunFile, is_local: bool) -> Result<()
 fn read(file: &Path, tools: &dyn SpecTools) -> Result<(String, Vec<SpecFile>), Failure> {
     let unreadable =
         |reason| Failure::new(Exit::Usage, reason, "name a file in the steps format, or a command after --");
-    let name = file
-        .file_name()
-        .filter(|_| file.is_file())
-        .ok_or_else(|| unreadable(format!("there is no file {}", file.display())))?;
+    let name = if file.is_file() { file.file_name() } else { None };
+    let name = name.ok_or_else(|| unreadable(format!("there is no file {}", file.display())))?;
     Ok((
         name.to_string_lossy().into_owned(),
         tools.read(file).map_err(|error| unreadable(error.to_string()))?.files,
     ))
 }
 
+/// Builds a spec with one step that runs the command after `--`. Returns the same as [`read`].
 fn of_command(run: &Run) -> (String, Vec<SpecFile>) {
-    // JSON is YAML, and the words stay text.
+    // The spec is written as JSON, which is YAML too. Escaping `{{` keeps the words from being read as templates.
     let words: Vec<String> = run.command.iter().map(|word| word.replace("{{", "${{ '{{' }}")).collect();
     let labels = |selector: &Selector| {
         let values =
@@ -250,16 +251,21 @@ async fn local_client(node: &mut dyn LocalNode, sequence: &Sequence) -> Result<C
         }
         sleep(Duration::from_millis(5)).await;
     }
-    let of_steps = sequence
+    let environments = sequence
         .frame
         .iter()
         .flat_map(|frame| frame.all_steps().map(|step: &Step| &step.environment).chain([&frame.environment]));
-    let named: Vec<_> = of_steps
+    let secret_uses: Vec<_> = environments
         .flat_map(|environment| environment.secrets.env.iter().chain(&environment.secrets.files))
         .collect();
-    for secret in named.iter().map(|(_, secret)| *secret).collect::<std::collections::BTreeSet<_>>() {
-        let variables =
-            || named.iter().filter(|(_, of)| *of == secret).map(|(name, _)| name.replace(['.', '-'], "_"));
+    let secrets: std::collections::BTreeSet<_> = secret_uses.iter().map(|(_, secret)| *secret).collect();
+    for secret in secrets {
+        let variables = || {
+            secret_uses
+                .iter()
+                .filter(|(_, used)| *used == secret)
+                .map(|(name, _)| name.replace(['.', '-'], "_"))
+        };
         let Some(value) = variables().find_map(std::env::var_os) else {
             let next = format!("export {}=...", variables().next().unwrap_or_default());
             return Err(Failure::new(

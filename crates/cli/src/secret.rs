@@ -93,7 +93,7 @@ fn value(name: &str, file: Option<PathBuf>, console: &mut Console) -> Result<Vec
     } else if console.terminal.input {
         value = prompt(name, console)?.into_bytes();
     } else {
-        // A line ending does not count.
+        // Two more bytes leave room for the line ending, which a single line loses.
         (&mut console.input).take(bytes_max + 2).read_to_end(&mut value)?;
         let line = value.strip_suffix(b"\n").map(|line| line.strip_suffix(b"\r").unwrap_or(line));
         if let Some(length) = line.filter(|line| !line.contains(&b'\n')).map(<[u8]>::len) {

@@ -117,7 +117,7 @@ impl SpecTools for Files {
     fn read(&self, directory: &Path) -> Result<SpecFiles, ToolError> {
         let mut found = SpecFiles::default();
         // A file stands for its directory.
-        let directory = directory.parent().filter(|_| directory.is_file()).unwrap_or(directory);
+        let directory = if directory.is_file() { directory.parent().unwrap_or(directory) } else { directory };
         for entry in fs::read_dir(directory).map_err(|error| ToolError::Specs(error.into()))? {
             let path = entry.map_err(|error| ToolError::Specs(error.into()))?.path();
             let name = path.file_name().unwrap().to_str().unwrap().to_owned();

@@ -115,7 +115,8 @@ impl TriggerArg {
             return Ok((request.to_owned(), name.to_owned()));
         }
         let triggers = client.triggers(ReadOptions::default()).await?.triggers;
-        match &triggers.iter().filter(|trigger| trigger.request == self.trigger).collect::<Vec<_>>()[..] {
+        let of_request: Vec<_> = triggers.iter().filter(|trigger| trigger.request == self.trigger).collect();
+        match &of_request[..] {
             [only] => Ok((only.request.clone(), only.name.clone())),
             [] => Err(Failure::new(
                 Exit::NotFound,

@@ -50,7 +50,7 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    /// The place that the XDG Base Directory Specification names. It ignores relative paths.
+    /// Uses the directory that the XDG Base Directory Specification names, which ignores relative paths.
     pub(crate) fn of_process() -> Self {
         let path = |variable| env::var_os(variable).map(PathBuf::from).filter(|path| path.is_absolute());
         let config = path("XDG_CONFIG_HOME").or_else(|| Some(path("HOME")?.join(".config")));

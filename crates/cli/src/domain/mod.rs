@@ -60,7 +60,7 @@ async fn set(set: &Set, options: &CallOptions, console: &mut Console) -> Result<
     }
     let secs = set.ttl.map(|ttl| ttl.as_secs());
     options.client()?.upsert_domain(&set.name, secs).await?;
-    let long = secs.map_or_else(|| "for ever".to_owned(), |secs| format!("for {secs} s"));
-    let line = format!("{} is fresh {long}", set.name);
+    let period = secs.map_or_else(|| "for ever".to_owned(), |secs| format!("for {secs} s"));
+    let line = format!("{} is fresh {period}", set.name);
     options.output.print(&json!({ "domain": set.name, "ttl_secs": secs }), line, console)
 }

@@ -46,8 +46,8 @@ pub(super) async fn follow(
     let name = &*wanted.name;
     let command = wanted.run.as_deref();
     let mut known: Option<EndpointList> = None;
+    let mut is_unreachable = false;
     // An earlier run may have ended between a change of the file and its command.
-    let mut is_cut_off = false;
     let mut must_run = true;
     loop {
         let list = match &known {
@@ -62,15 +62,15 @@ pub(super) async fn follow(
                 if !failure.is_unavailable() {
                     return Err(failure);
                 }
-                if !is_cut_off {
+                if !is_unreachable {
                     console.note(&format!("{} stays as it is: {reason}", path.display()))?;
                 }
-                is_cut_off = true;
+                is_unreachable = true;
                 sleep(RETRY_WAIT).await;
                 continue;
             }
         };
-        is_cut_off = false;
+        is_unreachable = false;
         match (wrong_port(wanted, &list), &known) {
             (Some(problem), None) => return Err(Failure::new(Exit::NotFound, problem, CHOOSE_PORT)),
             // An update has removed the port, and a revert may bring it back.
@@ -87,7 +87,7 @@ pub(super) async fn follow(
             console.note(&format!("{} has changed: {count} endpoints", path.display()))?;
             must_run = true;
         }
-        if let Some(command) = command.filter(|_| must_run) {
+        if must_run && let Some(command) = command {
             let problem = execute(command, RUN_MAX).await;
             must_run = problem.is_some();
             if let Some(problem) = problem {

@@ -82,7 +82,10 @@ const CHOOSE_PORT: &str = "give one of these ports to --port, or leave it out";
 /// The problem, if there are healthy instances and none has the wanted port.
 fn wrong_port(wanted: &Endpoints, list: &EndpointList) -> Option<String> {
     let ports: BTreeSet<u16> = list.endpoints.iter().map(|endpoint| endpoint.container_port).collect();
-    let port = wanted.port.filter(|port| !ports.is_empty() && !ports.contains(port))?;
+    let port = wanted.port?;
+    if ports.is_empty() || ports.contains(&port) {
+        return None;
+    }
     let ports: Vec<String> = ports.iter().map(u16::to_string).collect();
     Some(format!("the healthy instances of {} have no port {port}, only {}", wanted.name, ports.join(", ")))
 }
@@ -135,6 +138,11 @@ fn first_ports(mut endpoints: Vec<Endpoint>, port: Option<u16>) -> Vec<Endpoint>
     endpoints
 }
 
+/// Picks an endpoint at random; `None` if there is none.
 fn any(mut endpoints: Vec<Endpoint>) -> Option<Endpoint> {
-    (!endpoints.is_empty()).then(|| endpoints.swap_remove(rand::random_range(..endpoints.len())))
+    if endpoints.is_empty() {
+        return None;
+    }
+    let index = rand::random_range(..endpoints.len());
+    Some(endpoints.swap_remove(index))
 }

@@ -75,30 +75,39 @@ pub(super) async fn run(ls: Ls, options: &CallOptions, console: &mut Console) ->
         Some(until) if before.is_none() => first_event_from(&client, until).await?,
         _ => before,
     };
-    let limited = |left: u64| Some(left.min(PAGE_MAX));
-    let mut query =
-        EventQuery { kinds, request, process, node, since, before, at, limit: limited(limit), after: None };
-    let mut found = client.past_events(&query, ReadOptions::default()).await?;
+    let page_limit = |left: u64| Some(left.min(PAGE_MAX));
+    let mut query = EventQuery {
+        kinds,
+        request,
+        process,
+        node,
+        since,
+        before,
+        at,
+        limit: page_limit(limit),
+        after: None,
+    };
+    let mut listing = client.past_events(&query, ReadOptions::default()).await?;
     loop {
-        let left = limit.saturating_sub(found.events.len() as u64);
+        let left = limit.saturating_sub(listing.events.len() as u64);
         // A page around a time comes alone, because the next one would have only older events.
         if left == 0 || at.is_some() {
             break;
         }
-        let Some(next) = found.next.clone() else { break };
+        let Some(next) = listing.next.clone() else { break };
         query.before = Some(next);
-        query.limit = limited(left);
+        query.limit = page_limit(left);
         let page = client.past_events(&query, ReadOptions::default()).await?;
-        found.events.extend(page.events);
-        found.next = page.next;
+        listing.events.extend(page.events);
+        listing.next = page.next;
     }
-    found.events.retain(|event| until.is_none_or(|until| !is_from(event, until)));
+    listing.events.retain(|event| until.is_none_or(|until| !is_from(event, until)));
     match options.output {
-        Output::Json => console.json(&found)?,
-        Output::Table if found.events.is_empty() => console.note_dim("no events")?,
+        Output::Json => console.json(&listing)?,
+        Output::Table if listing.events.is_empty() => console.note_dim("no events")?,
         Output::Table => {
-            console.line(table(&found.events, now).render(console))?;
-            if let Some(next) = found.next {
+            console.line(table(&listing.events, now).render(console))?;
+            if let Some(next) = listing.next {
                 console.note(&format!("next: for older events use --before {next}"))?;
             }
         }
@@ -113,6 +122,7 @@ async fn first_event_from(client: &Client, time: UtcTime) -> Result<Option<Strin
     Ok(around.into_iter().rfind(|event| is_from(event, time)).map(|event| event.id))
 }
 
+/// Whether the event happened at or after `time`.
 fn is_from(event: &PastEvent, time: UtcTime) -> bool {
     Sentence::of_past(event).at.is_some_and(|at| at >= time)
 }

@@ -85,7 +85,8 @@ pub(crate) async fn run(exec: Exec, options: &CallOptions, console: &mut Console
     Err(Failure::new(FAILED, format!("lost the command in {instance}: {reason}"), next))
 }
 
-/// Gives an error before the command the exit code that tells it from those of the command.
+/// Gives exit code 125 to a failure before the command has started, so that it differs from the command's own
+/// codes. Usage errors and explicit codes stay.
 pub(crate) fn not_started(mut failure: Failure) -> Failure {
     if let Failure::Shown(exit) | Failure::Message(Message { exit, .. }) = &mut failure
         && !matches!(exit, Exit::Usage | Exit::Code(_))
@@ -95,11 +96,12 @@ pub(crate) fn not_started(mut failure: Failure) -> Failure {
     failure
 }
 
-/// Returns at the end of the command, or after a signal. The terminal is then as before.
+/// Copies the streams until the command ends or a signal arrives. With `raw`, the terminal is in raw mode
+/// meanwhile.
 async fn follow(session: &Session, raw: bool) -> Result<ExecEnd, Failure> {
     let kinds = [SignalKind::hangup(), SignalKind::interrupt(), SignalKind::quit(), SignalKind::terminate()];
     let mut signals = kinds.into_iter().map(signal).collect::<io::Result<Vec<_>>>()?;
-    let _raw_mode = raw.then(RawMode::enter).transpose()?;
+    let _raw_mode = if raw { Some(RawMode::enter()?) } else { None };
     tokio::select! {
         end = session.follow() => end,
         (_, index, _) = select_all(signals.iter_mut().map(|signal| Box::pin(signal.recv()))) => {
@@ -113,12 +115,13 @@ fn code_of(signal: SignalKind) -> u8 {
     u8::try_from(128 + signal.as_raw_value()).expect("signals have small numbers")
 }
 
-/// Nothing has run.
+/// Converts an error in creating the session. The command has not run then.
 fn refused(name: &str, error: CallError) -> Failure {
     let next = match error.code() {
         Some("no_such_lrp") => Some("capstan lrp ls".to_owned()),
         Some("not_running") => Some(show(name)),
-        _ => error.may_have_happened().then(|| "the command has not run; try again".to_owned()),
+        _ if error.may_have_happened() => Some("the command has not run; try again".to_owned()),
+        _ => None,
     };
     match Failure::from(error) {
         Failure::Message(message) => Failure::new(FAILED, message.text, next.unwrap_or(message.next)),

@@ -58,6 +58,7 @@ impl Session {
         Ok(end)
     }
 
+    /// Sends standard input to the command, and resends what the cell has not accepted. Returns only with an error.
     async fn copy_input(&self) -> Result<Infallible, Failure> {
         let mut pieces = stdio::read_input(self.has_terminal);
         let mut input = ExecInput::default();
@@ -78,8 +79,9 @@ impl Session {
             if accepted.closed {
                 return pending().await;
             }
-            let count = usize::try_from(accepted.offset.saturating_sub(input.offset)).unwrap_or(usize::MAX);
-            input.data.0.drain(..count.min(input.data.0.len()));
+            let accepted_bytes =
+                usize::try_from(accepted.offset.saturating_sub(input.offset)).unwrap_or(usize::MAX);
+            input.data.0.drain(..accepted_bytes.min(input.data.0.len()));
             input.offset = accepted.offset;
         }
     }

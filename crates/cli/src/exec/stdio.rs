@@ -43,12 +43,13 @@ impl Drop for RawMode {
 
 /// The size of the terminal, or the usual one without a terminal.
 pub(super) fn size() -> TerminalSize {
-    let size = tcgetwinsize(stdout()).or_else(|_| tcgetwinsize(stdin())).ok().filter(|size| size.ws_row > 0);
+    let size = tcgetwinsize(stdout()).or_else(|_| tcgetwinsize(stdin()));
+    let size = size.ok().filter(|size| size.ws_row > 0);
     let (rows, columns) = size.map_or((24, 80), |size| (size.ws_row, size.ws_col));
     TerminalSize { rows, columns }
 }
 
-/// Standard input in pieces. For a terminal, the last one types the end of the input.
+/// Reads standard input in a thread, and returns its chunks. For a terminal, the last chunk is Ctrl-D.
 pub(super) fn read_input(for_terminal: bool) -> mpsc::Receiver<io::Result<Vec<u8>>> {
     let (sender, pieces) = mpsc::channel(4);
     thread::spawn(move || {
@@ -56,10 +57,16 @@ pub(super) fn read_input(for_terminal: bool) -> mpsc::Receiver<io::Result<Vec<u8
         let mut is_in_line = false;
         let last = loop {
             match stdin().read(&mut buffer) {
-                Ok(0) if for_terminal => break Ok(vec![CTRL_D; 1 + usize::from(is_in_line)]),
+                Ok(0) if for_terminal && is_in_line => break Ok(vec![CTRL_D, CTRL_D]),
+                Ok(0) if for_terminal => break Ok(vec![CTRL_D]),
                 Ok(0) => return,
-                Ok(count) if sender.blocking_send(Ok(buffer[..count].to_vec())).is_err() => return,
-                Ok(count) => is_in_line = buffer[count - 1] != b'\n',
+                Ok(count) => {
+                    let sent = sender.blocking_send(Ok(buffer[..count].to_vec()));
+                    if sent.is_err() {
+                        return;
+                    }
+                    is_in_line = buffer[count - 1] != b'\n';
+                }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => break Err(io::Error::other(format!("cannot read standard input: {error}"))),
             }

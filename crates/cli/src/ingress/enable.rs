@@ -84,7 +84,8 @@ pub struct Disable {
 }
 
 impl Enable {
-    /// With `based_on`, it changes nothing if another command has changed the ingress since that was read.
+    /// Stores the configuration, starts or updates the proxies, and waits for them. With `based_on`, it changes
+    /// nothing if another command has changed the ingress since that was read.
     pub(super) async fn run(
         self,
         based_on: Option<&ReadIngress>,
@@ -124,11 +125,14 @@ impl Enable {
         }
         let mut has_set_config = based_on.is_none();
         let started = async {
-            let present = plan.before.and_then(|mut before| before.lrp.secrets.remove(TOKEN_VARIABLE));
-            let secret = ensure_token(client, present).await?;
+            let present_secret = plan.before.and_then(|mut before| before.lrp.secrets.remove(TOKEN_VARIABLE));
+            let secret = ensure_token(client, present_secret).await?;
             manifest.lrp.secrets.insert(TOKEN_VARIABLE.to_owned(), secret.clone());
             let applied = match based_on {
-                None => client.apply_extended_lrp(&manifest, None, None).await?.0,
+                None => {
+                    let (applied, _not_enforced) = client.apply_extended_lrp(&manifest, None, None).await?;
+                    applied
+                }
                 Some(read) => {
                     let applied = read.replace(&manifest, &config, client).await?;
                     has_set_config = true;
@@ -172,7 +176,8 @@ impl Disable {
     }
 }
 
-/// Passed sockets need cluster version 6, also of workers. Without that, the proxies bind their ports themselves.
+/// Builds the manifest of the proxies and its plan. Passed sockets need cluster version 6, also of workers. Without
+/// that, the proxies bind their ports themselves.
 async fn plan(
     proxy: &ProxyOptions,
     config: &IngressConfig,
@@ -198,7 +203,8 @@ async fn plan(
     Ok((manifest, plan))
 }
 
-/// Returns the name of a secret with a valid token. Only a running proxy proves that the `present` one is readable.
+/// Returns the name of a secret with a valid token, and creates both if needed. The `present` secret is reused only
+/// while a proxy runs, because only that proves that it is readable.
 async fn ensure_token(client: &Client, present: Option<String>) -> Result<String, CallError> {
     if let Some(secret) = present
         && client.tokens().await?.iter().any(|token| token_secret(&token.id) == secret)
@@ -215,6 +221,7 @@ async fn ensure_token(client: &Client, present: Option<String>) -> Result<String
     Ok(secret)
 }
 
+/// Revokes the tokens of the proxies and deletes their secrets, except `kept_secret` and its token.
 async fn remove_tokens(client: &Client, kept_secret: Option<&str>) -> Result<(), Failure> {
     for token in client.tokens().await? {
         if token.name == PROXY && kept_secret != Some(token_secret(&token.id).as_str()) {
@@ -223,7 +230,8 @@ async fn remove_tokens(client: &Client, kept_secret: Option<&str>) -> Result<(),
     }
     for secret in client.secrets(ReadOptions::default()).await?.secrets {
         let id = secret.name.strip_prefix(&token_secret(""));
-        if id.is_some_and(|id| id.parse::<TokenId>().is_ok()) && kept_secret != Some(secret.name.as_str()) {
+        let holds_proxy_token = id.is_some_and(|id| id.parse::<TokenId>().is_ok());
+        if holds_proxy_token && kept_secret != Some(secret.name.as_str()) {
             ignore_missing(client.delete_secret(&secret.name).await)?;
         }
     }

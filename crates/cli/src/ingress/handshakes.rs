@@ -29,6 +29,7 @@ pub(crate) struct Handshakes {
 }
 
 impl Handshakes {
+    /// Checks all proxies. Wrong handshakes count only if a second round confirms them.
     pub(crate) async fn run(client: &Client) -> Result<Self, CallError> {
         let first = Self::once(client).await?;
         if first.wrong.is_empty() {
@@ -52,43 +53,46 @@ impl Handshakes {
         Some(Finding::new(Problem::CertificateExpires, problem, evidence, next))
     }
 
+    /// Does one round: a handshake with each running proxy, for each host that has a certificate.
     async fn once(client: &Client) -> Result<Self, CallError> {
-        let mut found = Self::default();
+        let mut handshakes = Self::default();
         let config = match client.ingress_config().await {
             // Servers before 0.4.0 have no ingress.
             Err(error) if error.status() == Some(404) => None,
             config => config?,
         };
-        let Some(config) = config else { return Ok(found) };
+        let Some(config) = config else { return Ok(handshakes) };
         let mut certificates = client.ingress_certificates().await?;
         certificates.retain(|certificate| !certificate.fingerprints.is_empty());
         let mut proxies = client.instances_of(PROXY).await?;
-        proxies.retain(|proxy| proxy.state == ActualLrpState::Running && !certificates.is_empty());
+        if certificates.is_empty() {
+            return Ok(handshakes);
+        }
+        proxies.retain(|proxy| proxy.state == ActualLrpState::Running);
 
         let connect =
             async |address: &str| timeout(TIMEOUT, TcpStream::connect((address, config.https_port))).await?;
         let reached = join_all(proxies.iter().map(|proxy| connect(&proxy.address))).await;
         for (proxy, reached) in proxies.iter().zip(reached) {
             if reached.is_err() {
-                found.unreachable.push(proxy.address.clone());
+                handshakes.unreachable.push(proxy.address.clone());
                 continue;
             }
             let check = async |HostCertificate { host, fingerprints, .. }: &HostCertificate| {
-                let shown = async {
+                let presented = async {
                     timeout(TIMEOUT, presented_certificate(connect(&proxy.address).await?, host)).await?
                 };
-                let instead = match shown.await {
-                    Ok(shown) if fingerprints.contains(&shown) => return None,
-                    Ok(shown) => format!("serves another one, {shown}"),
+                let instead = match presented.await {
+                    Ok(presented) if fingerprints.contains(&presented) => return None,
+                    Ok(presented) => format!("serves another one, {presented}"),
                     Err(error) => format!("ends the handshake: {error}"),
                 };
                 Some(((host.clone(), proxy.address.clone()), instead))
             };
             let checks = stream::iter(Vec::from_iter(certificates.iter().map(check)));
-            found.wrong.extend(
-                checks.buffer_unordered(HANDSHAKES_AT_ONCE).collect::<Vec<_>>().await.into_iter().flatten(),
-            );
+            let results = checks.buffer_unordered(HANDSHAKES_AT_ONCE).collect::<Vec<_>>().await;
+            handshakes.wrong.extend(results.into_iter().flatten());
         }
-        Ok(found)
+        Ok(handshakes)
     }
 }

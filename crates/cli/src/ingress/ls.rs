@@ -32,9 +32,9 @@ pub(super) async fn run(client: &Client, output: Output, console: &mut Console) 
     let healthy = instances.iter().filter(|instance| instance.state == ActualLrpState::Running);
     let proxies: Vec<&str> = healthy.map(|instance| instance.address.as_str()).collect();
     if output == Output::Json {
-        let all =
+        let listing =
             json!({ "config": config, "proxies": proxies, "routes": routes, "certificates": certificates });
-        return Ok(console.json(&all)?);
+        return Ok(console.json(&listing)?);
     }
     if !is_scoped && let Some(config) = &config {
         routes.extend(own_routes(config));
@@ -51,8 +51,11 @@ pub(super) async fn run(client: &Client, output: Output, console: &mut Console) 
             let http = config.http_port;
             let https = config.https_port;
             let ready = proxies.len();
-            let all = instances.len();
-            format!("{ready} of {all} proxies serve the ports {http} and {https}, at {}", proxies.join(", "))
+            let total = instances.len();
+            format!(
+                "{ready} of {total} proxies serve the ports {http} and {https}, at {}",
+                proxies.join(", ")
+            )
         }
     };
     console.note(&escape::line(&summary))?;
@@ -82,7 +85,7 @@ pub(super) async fn run(client: &Client, output: Output, console: &mut Console) 
             "no healthy instance"
         };
         let lacks_instances = has_instances && route.instances == 0;
-        let problem = problem.or_else(|| lacks_instances.then(|| lack.to_owned()));
+        let problem = if problem.is_none() && lacks_instances { Some(lack.to_owned()) } else { problem };
         let shade = if problem.is_some() { Shade::Bad } else { Shade::Plain };
         table.row([
             Cell::maybe(route.url.map(|url| format!("{url}{redirect}{limit}"))),
@@ -102,12 +105,12 @@ pub(super) async fn run(client: &Client, output: Output, console: &mut Console) 
 /// The hosts that lead to the servers.
 fn own_routes(config: &IngressConfig) -> Vec<IngressRoute> {
     let Ok(stored) = Config::try_from(config.clone()) else { return Vec::new() };
-    let all = [(&stored.hooks_host, "/cluster/v1/hooks"), (&stored.ui_host, "/ui")].into_iter();
+    let hosts_and_paths = [(&stored.hooks_host, "/cluster/v1/hooks"), (&stored.ui_host, "/ui")].into_iter();
     let route = |(host, path): (&String, &str)| {
         let mut route = IngressRoute::default();
         route.host = Some(host.clone());
         route.url = Some(stored.origin(host) + path);
         route
     };
-    all.filter(|(host, _)| !host.is_empty()).map(route).collect()
+    hosts_and_paths.filter(|(host, _)| !host.is_empty()).map(route).collect()
 }

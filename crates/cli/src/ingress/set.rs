@@ -39,7 +39,8 @@ pub(super) struct ReadIngress {
 }
 
 impl ReadIngress {
-    /// Writes the proxies first, because only that write has a condition.
+    /// Replaces the proxies and the configuration, unless they have changed since the read. The proxies come first,
+    /// because only that write is conditional.
     pub(super) async fn replace(
         &self,
         manifest: &Extended<LrpManifest>,
@@ -100,8 +101,10 @@ impl FromArgMatches for Set {
         let is_given = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
         let mut changed: BTreeSet<String> =
             option_names().into_iter().filter(|(id, _)| is_given(id)).map(|(_, long)| long).collect();
-        for name in matches.get_many::<String>(UNSET).into_iter().flatten().collect::<BTreeSet<_>>() {
-            if !changed.insert(name.clone()) {
+        let unset: BTreeSet<_> = matches.get_many::<String>(UNSET).into_iter().flatten().collect();
+        for name in unset {
+            let is_also_given = !changed.insert(name.clone());
+            if is_also_given {
                 let message = format!("--{name} is both given and unset\n");
                 return Err(clap::Error::raw(clap::error::ErrorKind::ArgumentConflict, message));
             }
@@ -238,6 +241,7 @@ impl Set {
     }
 }
 
+/// Sets an option to its present value, unless the command line gives or unsets it.
 fn keep<T>(changed: &BTreeSet<String>, name: &str, option: &mut T, present: T) {
     if !changed.contains(name) {
         *option = present;

@@ -71,11 +71,11 @@ fn metrics_address(text: &str) -> Result<SocketAddr, &'static str> {
 }
 
 pub(super) fn host_name(text: &str) -> Result<String, &'static str> {
-    is_host_name(text).then(|| text.to_owned()).ok_or("write a name such as capstan.example.com")
+    if is_host_name(text) { Ok(text.to_owned()) } else { Err("write a name such as capstan.example.com") }
 }
 
 impl ProxyOptions {
-    /// Without the token.
+    /// Builds the manifest of the proxies. The caller adds the secret with their token.
     pub(super) async fn manifest(
         &self,
         config: &IngressConfig,
@@ -138,8 +138,9 @@ impl ProxyOptions {
 
     /// The static configuration of Traefik.
     fn variables(&self, config: &IngressConfig, file: &str, has_sockets: bool) -> BTreeMap<String, String> {
-        let mut all = BTreeMap::new();
-        let mut set = |name: &str, value: &str| _ = all.insert(format!("TRAEFIK_{name}"), value.to_owned());
+        let mut variables = BTreeMap::new();
+        let mut set =
+            |name: &str, value: &str| _ = variables.insert(format!("TRAEFIK_{name}"), value.to_owned());
         set("GLOBAL_CHECKNEWVERSION", "false");
         set("LOG_NOCOLOR", "true");
         set("PING_MANUALROUTING", "true");
@@ -189,14 +190,16 @@ impl ProxyOptions {
             let buckets = LATENCY_BOUNDS_MS.map(|ms| (f64::from(ms) / 1_000.0).to_string());
             set("METRICS_PROMETHEUS_BUCKETS", &buckets.join(","));
             set("ENTRYPOINTS_CAPSTAN_OBSERVABILITY_METRICS", "false");
-            all.insert(metrics::VARIABLE.to_owned(), "true".to_owned());
+            variables.insert(metrics::VARIABLE.to_owned(), "true".to_owned());
         }
-        all
+        variables
     }
 
+    /// Selects the machines of the proxies: those of `--where`, or else the servers that can run them.
     async fn machines(&self, client: &Client) -> Result<Selector, Failure> {
-        let with = |label: &str, values| Selector([(label.to_owned(), values)].into());
-        let selector = self.selector.clone().unwrap_or_else(|| with("kind", vec!["server".to_owned()]));
+        let selector_of = |label: &str, values| Selector([(label.to_owned(), values)].into());
+        let selector =
+            self.selector.clone().unwrap_or_else(|| selector_of("kind", vec!["server".to_owned()]));
         let cells =
             client.cells_of(&MachineQuery { selector: selector.clone(), ..MachineQuery::default() }).await?;
         let able = cells
@@ -214,12 +217,13 @@ impl ProxyOptions {
             let next = "install the package capstan-containers, or name an installed Traefik with --program";
             Err(Failure::new(Exit::Refused, format!("no node with {selector} runs images"), next))
         } else if self.selector.is_none() && names.len() < cells.len() {
-            Ok(with("name", names))
+            Ok(selector_of("name", names))
         } else {
             Ok(selector)
         }
     }
 
+    /// Builds the file of Traefik's dynamic configuration that routes its polls to the servers.
     async fn route_to_servers(
         &self,
         config: &IngressConfig,
@@ -242,10 +246,13 @@ impl ProxyOptions {
                 next,
             ));
         };
-        // A later server needs none of today's.
-        let own = format!("{OWN_HOST}:{port}");
-        let servers: Vec<_> =
-            addresses.iter().chain([&own]).map(|at| json!({ "url": format!("https://{at}") })).collect();
+        // The proxy's own machine is added, so that a server that joins later depends on none of the listed ones.
+        let own_address = format!("{OWN_HOST}:{port}");
+        let servers: Vec<_> = addresses
+            .iter()
+            .chain([&own_address])
+            .map(|at| json!({ "url": format!("https://{at}") }))
+            .collect();
         let ca = match &self.server_ca {
             Some(ca) => ca.replace('{', ""),
             None => client.ca().await?,

@@ -78,8 +78,9 @@ pub(crate) async fn run(
     };
     let urls = urls(&url, login.ca_fingerprint.is_some())?;
     let stored = store.read()?;
-    let same = stored.contexts.iter().filter(|(_, context)| context.url_of(&urls[0]).is_some());
-    let earlier = same.max_by_key(|(name, _)| stored.current.as_ref() == Some(*name));
+    let same_cluster = stored.contexts.iter().filter(|(_, context)| context.url_of(&urls[0]).is_some());
+    // The current context wins among them.
+    let earlier = same_cluster.max_by_key(|(name, _)| stored.current.as_ref() == Some(*name));
     let is_flag = options.sources.context == Some(ValueSource::CommandLine);
     let flag = if is_flag { options.context.as_ref() } else { None };
     let name = match login.name.as_ref().or(flag).or(earlier.map(|(name, _)| name)) {
@@ -133,7 +134,7 @@ pub(crate) async fn run(
     }
     store.update(|stored| {
         stored.contexts.insert(name.clone(), context.clone());
-        // Work shares the file with its user, whose commands must not move to another cluster.
+        // A job, task or instance shares the file with its user, and must not switch that user's cluster.
         if !is_work() {
             stored.current = Some(name.clone());
         }
@@ -179,6 +180,7 @@ fn name_of(url: &str) -> String {
     name.replace(':', "-").replace(['[', ']'], "").trim_start_matches('-').to_owned()
 }
 
+/// Returns the name if it is valid for a context.
 fn checked(name: &str) -> Result<String, Failure> {
     let is_word = name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-'));
@@ -246,11 +248,11 @@ async fn add_other_servers(context: &mut Context, client: &Client, options: &Cal
         let other = Client::with_options(vec![url], trust).ok()?;
         let is_proved_by_tls = is_own_ca && !is_local;
         let belongs = is_proved_by_tls || other.ca().await.is_ok_and(|theirs| theirs == certificates);
-        belongs.then(|| other.addresses().concat())
+        if belongs { Some(other.addresses().concat()) } else { None }
     };
     let others = status.nodes.iter().filter(|node| node.id != status.node_id);
-    let found = join_all(others.map(|node| verified(&node.http))).await;
-    for url in found.into_iter().flatten() {
+    let verified_urls = join_all(others.map(|node| verified(&node.http))).await;
+    for url in verified_urls.into_iter().flatten() {
         if url.starts_with("https://") {
             context.ca.clone_from(&ca);
         }

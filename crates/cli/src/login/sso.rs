@@ -65,21 +65,28 @@ async fn callback(listener: &TcpListener, state: &str) -> io::Result<(TcpStream,
     let mut open = FuturesUnordered::new();
     loop {
         tokio::select! {
-            accepted = listener.accept() => open.push(read_query(accepted?.0, state)),
-            Some(read) = open.next() => if let Some(found) = read {
-                return Ok(found);
+            accepted = listener.accept() => {
+                let (stream, _peer) = accepted?;
+                open.push(read_query(stream, state));
+            }
+            Some(read) = open.next() => if let Some((stream, query)) = read {
+                return Ok((stream, query));
             },
         }
     }
 }
 
+/// Reads an HTTP request, and returns its connection and query if it is the callback with this state. Responds to
+/// other requests with 404.
 async fn read_query(mut stream: TcpStream, state: &str) -> Option<(TcpStream, String)> {
     let mut lines = BufReader::new((&mut stream).take(HEAD_BYTES_MAX)).lines();
-    let first = lines.next_line().await.ok()??;
+    let request_line = lines.next_line().await.ok()??;
     // Closing a connection with unread bytes would reset it.
     while !lines.next_line().await.ok()??.is_empty() {}
-    let query =
-        first.strip_prefix("GET /callback?").and_then(|rest| rest.split(' ').next()).unwrap_or_default();
+    let query = request_line
+        .strip_prefix("GET /callback?")
+        .and_then(|rest| rest.split(' ').next())
+        .unwrap_or_default();
     if query.split('&').any(|pair| pair.strip_prefix("state=") == Some(state)) {
         return Some((stream, query.to_owned()));
     }

@@ -115,7 +115,8 @@ fn interrupted(mut failure: Failure, before: &[GivenLrp], after: &[GivenLrp]) ->
     failure
 }
 
-/// The response has every field that the manifest leaves out.
+/// Returns the update rules of a plan. Its manifest comes from the cluster, so it has the fields that the user left
+/// out.
 fn rules(plan: &LrpPlan) -> Rules {
     validate::extended_manifest(&plan.after, &plan.after_extras).map(|valid| valid.rules).unwrap_or_default()
 }
@@ -123,8 +124,9 @@ fn rules(plan: &LrpPlan) -> Rules {
 /// Fails if an instance of the plan finds no cell.
 pub(crate) fn check_room(plan: &LrpPlan) -> Result<(), Failure> {
     let Some(index) = plan.unplaced else { return Ok(()) };
-    let had = plan.before.as_ref().and_then(|before| before.own.instances).unwrap_or(0);
-    let has_old_copy = i64::from(index) < had && rules(plan).order == ReplacementOrder::StartFirst;
+    let instances_before = plan.before.as_ref().and_then(|before| before.own.instances).unwrap_or(0);
+    let has_old_copy =
+        i64::from(index) < instances_before && rules(plan).order == ReplacementOrder::StartFirst;
     let cause =
         plan.placement_cause.clone().unwrap_or_else(|| legacy::placement_error(&plan.placement_error));
     let (place, next) = match has_old_copy {
@@ -176,7 +178,7 @@ pub(crate) fn row(difference: &Difference) -> (String, String) {
     (difference.member.clone(), difference.to_string())
 }
 
-/// Aligns the second column.
+/// Prints pairs of name and value, with the values aligned.
 pub(crate) fn show_rows(rows: &[(String, String)], console: &mut Console) -> Result<(), Failure> {
     let width = rows.iter().map(|(name, _)| name.chars().count()).max().unwrap_or(0);
     for (name, value) in rows {
@@ -203,6 +205,7 @@ fn order(plan: &LrpPlan, rules: &Rules) -> String {
     format!("{indexes} ({pace} at a time); {way}{then}")
 }
 
+/// Describes the nodes and the extra memory that the new instances need.
 async fn room(plan: &LrpPlan, client: &Client) -> String {
     let cells = match plan.cells.len() {
         0 => String::new(),

@@ -44,7 +44,8 @@ pub(super) async fn run(
     wait_and_show(guid, "desired", args.wait, options, console).await
 }
 
-/// Only warns, because other routers may use any key.
+/// Warns of route keys that resemble `names` or `hosts`. They are not errors, because other routers may use any
+/// key.
 pub(super) fn note_misspelt_routes(
     guid: &str,
     routes: &Routes,

@@ -28,11 +28,11 @@ pub struct Diff {
 }
 
 pub(super) async fn run(diff: &Diff, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
-    let found = options.client()?.lrp_versions(&diff.guid, None).await;
-    let found = found.map_err(|error| about_update(error, &diff.guid))?;
-    let to = diff.to.unwrap_or(found.update.version);
-    let older = version(&found, diff.from)?;
-    let newer = version(&found, to)?;
+    let history = options.client()?.lrp_versions(&diff.guid, None).await;
+    let history = history.map_err(|error| about_update(error, &diff.guid))?;
+    let to = diff.to.unwrap_or(history.update.version);
+    let older = version(&history, diff.from)?;
+    let newer = version(&history, to)?;
     let differences = differences::of(&older.extended(), &newer.extended());
     match options.output {
         Output::Json => {
@@ -44,9 +44,9 @@ pub(super) async fn run(diff: &Diff, options: &CallOptions, console: &mut Consol
     Ok(())
 }
 
-fn version(found: &LrpVersions, number: u32) -> Result<&LrpVersion, Failure> {
-    found.versions.iter().find(|version| version.version == number).ok_or_else(|| {
-        let guid = &found.process_guid;
+fn version(history: &LrpVersions, number: u32) -> Result<&LrpVersion, Failure> {
+    history.versions.iter().find(|version| version.version == number).ok_or_else(|| {
+        let guid = &history.process_guid;
         let message = format!("{guid} has no version {number} any more, or never had it");
         Failure::new(Exit::NotFound, message, format!("capstan lrp history {guid}"))
     })

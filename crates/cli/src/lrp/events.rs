@@ -36,11 +36,11 @@ pub(super) async fn run(
     let opened = client.lrp_events(events.after.as_deref()).await;
     let hint = "capstan lrp ls to see the current LRPs, then follow without --after";
     let mut stream = opened.map_err(suggest_on(410, hint))?;
-    let mut last = events.after.clone();
+    let mut last_id = events.after.clone();
     loop {
-        let notice = next(&mut stream, last.as_deref()).await?;
+        let notice = next(&mut stream, last_id.as_deref()).await?;
         if !notice.id.is_empty() {
-            last = Some(notice.id.clone());
+            last_id = Some(notice.id.clone());
         }
         let mut sentence = Sentence::of(&notice.name, &notice.data);
         if events.guid.as_deref().is_some_and(|guid| sentence.process() != Some(guid)) {

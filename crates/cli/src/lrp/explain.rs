@@ -54,7 +54,9 @@ async fn advise_on_volumes(
     explanation: &LrpExplanation,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    if explanation.desired.iter().flat_map(|desired| &desired.volumes).all(|mount| mount.name.is_empty()) {
+    let mounts = explanation.desired.as_ref().map_or(&[][..], |desired| &desired.volumes[..]);
+    let has_named_volume = mounts.iter().any(|mount| !mount.name.is_empty());
+    if !has_named_volume {
         return Ok(());
     }
     // The explanation is complete without the advice.

@@ -29,25 +29,27 @@ pub(super) async fn run(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let found = options.client()?.lrp_versions(&history.guid, None).await;
-    let found = found.map_err(|error| about_update(error, &history.guid))?;
+    let versions = options.client()?.lrp_versions(&history.guid, None).await;
+    let versions = versions.map_err(|error| about_update(error, &history.guid))?;
     if options.output == Output::Json {
-        return Ok(console.json(&found)?);
+        return Ok(console.json(&versions)?);
     }
     let now = (console.now)();
-    let state = words::update(&found.update, now);
-    console.line(escape::line(&format!("{}: {state}", found.process_guid)))?;
-    console.line(format!("\n{}", table(&found, now).render(console)))?;
+    let state = words::update(&versions.update, now);
+    console.line(escape::line(&format!("{}: {state}", versions.process_guid)))?;
+    console.line(format!("\n{}", table(&versions, now).render(console)))?;
     Ok(())
 }
 
-fn table(found: &LrpVersions, now: UtcTime) -> Table {
-    let has_labels = found.versions.iter().any(|version| version.manifest.own.label.is_some());
+fn table(history: &LrpVersions, now: UtcTime) -> Table {
+    let has_labels = history.versions.iter().any(|version| version.manifest.own.label.is_some());
     let mut header = vec!["VERSION", "CREATED", "BY", "INSTANCES", "STATE"];
-    header.extend(has_labels.then_some("LABEL"));
+    if has_labels {
+        header.push("LABEL");
+    }
     let mut table = Table::new(&header);
-    for version in &found.versions {
-        let (state, shade) = state(version, &found.update);
+    for version in &history.versions {
+        let (state, shade) = state(version, &history.update);
         let cells = [
             Cell::number(version.version),
             Cell::text(when(version.created_at, now)),

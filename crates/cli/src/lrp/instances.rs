@@ -14,7 +14,8 @@ use crate::{
     },
 };
 
-/// Has a column for versions if `version` knows any, and one for machines if `name` does.
+/// Builds the table. It has a version column if `version` knows any. `name` gives the machine of an instance, which
+/// otherwise shows as its cell id.
 pub(super) fn table(
     instances: &[ActualLrp],
     version: &dyn Fn(&ActualLrp) -> Option<u32>,

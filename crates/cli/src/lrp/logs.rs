@@ -108,28 +108,30 @@ pub(super) async fn run(logs: &Logs, options: &CallOptions, console: &mut Consol
         let others = if logs.version.is_some() { "--index selects another" } else { "--all merges them" };
         console.note(&format!("showing {guid}/{index}, one of {} instances; {others}", indexes.len()))?;
     }
-    let mut last = None;
+    let mut last_shown_at = None;
     let mut window = LineWindow::new(until, logs.tail);
-    while let Some(line) = lines.next().await.map_err(|error| broken(error, logs, index, last))? {
-        let at = until.and_then(|_| serde_json::from_str::<OutputLine>(&line).ok()).map(|line| line.at);
+    while let Some(line) = lines.next().await.map_err(|error| broken(error, logs, index, last_shown_at))? {
+        // Only `--until` needs the time of a line.
+        let parsed = if until.is_some() { serde_json::from_str::<OutputLine>(&line).ok() } else { None };
+        let at = parsed.map(|line| line.at);
         if let Some(line) = window.offer(index, at, line) {
-            last = show_line(line, options.output, console)?.or(last);
+            last_shown_at = show_line(line, options.output, console)?.or(last_shown_at);
         }
         if logs.follow {
             console.flush()?;
         }
     }
     for line in window.finish() {
-        last = show_line(line, options.output, console)?;
+        last_shown_at = show_line(line, options.output, console)?;
     }
-    if until.is_some() && last.is_none() {
+    if until.is_some() && last_shown_at.is_none() {
         console.note(&format!(
             "the present node of {guid}/{index} has no such lines; --all also reads its earlier nodes"
         ))?;
     }
     if logs.follow {
-        let next = match last {
-            Some(last) => resume(logs, index, last),
+        let next = match last_shown_at {
+            Some(last_shown_at) => resume(logs, index, last_shown_at),
             None => format!("capstan lrp show {guid}"),
         };
         console.note(&format!("{guid}/{index} is gone, or runs on another node now\nnext: {next}"))?;
@@ -167,7 +169,7 @@ pub(crate) fn show_line(
     Ok(at)
 }
 
-/// A terminal gets no control characters.
+/// Escapes control characters if the output is a terminal.
 pub(crate) fn shown_text(text: &str, console: &Console) -> String {
     if console.terminal.out { escape::line(text) } else { text.to_owned() }
 }

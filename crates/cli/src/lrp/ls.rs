@@ -53,11 +53,11 @@ fn table(desired: &[DesiredLrp], actual: Vec<ActualLrp>) -> Table {
     for instance in actual {
         by_guid.entry(instance.process_guid.clone()).or_default().push(instance);
     }
-    let has_more =
+    let has_extra_columns =
         desired.iter().any(|lrp| !lrp.manifest.volumes.is_empty() || !lrp.manifest.publish.is_empty());
-    let more: &[&str] = if has_more { &["VOLUMES", "PUBLISH"] } else { &[] };
+    let extra_columns: &[&str] = if has_extra_columns { &["VOLUMES", "PUBLISH"] } else { &[] };
     let mut table =
-        Table::new(&[&["GUID", "DOMAIN", "RUNNING", "TROUBLE", "MEMORY", "ROOTFS"], more].concat());
+        Table::new(&[&["GUID", "DOMAIN", "RUNNING", "TROUBLE", "MEMORY", "ROOTFS"], extra_columns].concat());
     for desired in desired {
         let lrp = &desired.manifest;
         let instances = by_guid.get(&lrp.process_guid).map_or(&[][..], Vec::as_slice);
@@ -75,7 +75,7 @@ fn table(desired: &[DesiredLrp], actual: Vec<ActualLrp>) -> Table {
             Cell::number(memory),
             Cell::text(image.map_or_else(|| lrp.rootfs.clone(), |image| image.without_digest().to_string())),
         ];
-        if has_more {
+        if has_extra_columns {
             cells.push(Cell::text(or_dash(&volumes.join(","))));
             cells.push(Cell::text(or_dash(&lrp.publish.join(","))));
         }
@@ -120,5 +120,5 @@ fn trouble(crashed: u32, unplaced: u32) -> Option<String> {
         .filter(|(count, _)| *count > 0)
         .map(|(count, what)| format!("{count} {what}"))
         .collect();
-    (!problems.is_empty()).then(|| problems.join(", "))
+    if problems.is_empty() { None } else { Some(problems.join(", ")) }
 }

@@ -100,7 +100,8 @@ impl GivenLrp {
     }
 }
 
-/// `--set image=…` on a whole directory must not give the database the image of the application.
+/// Fails if the manifests have images of different repositories. `--set image=…` on a whole directory must not give
+/// the database the image of the application.
 fn check_one_repository(sources: &[Manifest]) -> Result<(), Failure> {
     let repository = |source: &Manifest| {
         let image = Image::from_rootfs(&source.read_versioned().ok()?.lrp.rootfs)?.ok()?;

@@ -34,7 +34,7 @@ pub(super) async fn run(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let client = options.client()?;
-    let mut all = Rebalanced::default();
+    let mut all_rounds = Rebalanced::default();
     loop {
         let Rebalanced { moves } = client.rebalance(args.guid.as_deref()).await.map_err(about_lrp)?;
         if options.output == Output::Table {
@@ -46,14 +46,14 @@ pub(super) async fn run(
             }
             console.flush()?;
         }
-        all.moves.extend_from_slice(&moves);
+        all_rounds.moves.extend_from_slice(&moves);
         if moves.is_empty() || args.wait.no_wait {
             break;
         }
         until_moved(&client, &moves, args.wait, console).await?;
     }
-    match (options.output, all.moves.len()) {
-        (Output::Json, _) => console.json(&all)?,
+    match (options.output, all_rounds.moves.len()) {
+        (Output::Json, _) => console.json(&all_rounds)?,
         (Output::Table, 0) => {
             console.line("nothing to move; pinned instances and LRPs in an update or a move stay")?;
         }
@@ -78,16 +78,18 @@ async fn until_moved(
     let mut progress = Progress::new(console);
     let mut done = 0;
     while let Some(InstanceMove { process_guid: guid, .. }) = moves.get(done) {
-        let [count, of] = [done, moves.len()].map(|count| u32::try_from(count).unwrap_or(u32::MAX));
+        let [count, total] = [done, moves.len()].map(|count| u32::try_from(count).unwrap_or(u32::MAX));
         progress.show(
-            format!("{count} of {of} moved"),
-            &ProgressCount { count, of, doing: "moving" },
+            format!("{count} of {total} moved"),
+            &ProgressCount { count, of: total, doing: "moving" },
             console,
         )?;
         // The old instance stands for its index until the new one is healthy.
         match poller.read(client.instances_of(guid)).await? {
             Some(instances) if instances.iter().all(|instance| !instance.evacuating) => {
-                done += moves[done..].iter().take_while(|next| next.process_guid == *guid).count();
+                let moves_of_lrp =
+                    moves[done..].iter().take_while(|later| later.process_guid == *guid).count();
+                done += moves_of_lrp;
                 continue;
             }
             Some(_) => {}

@@ -119,7 +119,9 @@ pub(crate) async fn until_settled(
         } else if update.stage == UpdateStage::Rolling && update.updated >= update.instances.max(1) {
             progress.say_once(STAYS_HEALTHY.to_owned(), console)?;
         }
-        for (index, pull) in records.iter().filter_map(|record| Some((record.index, record.pull.as_ref()?))) {
+        for record in &records {
+            let Some(pull) = &record.pull else { continue };
+            let index = record.index;
             progress.say_once(format!("{guid}/{index} {}", pull_progress(pull)), console)?;
         }
     }
@@ -132,7 +134,7 @@ pub(crate) async fn until_settled(
     ))
 }
 
-/// `None` if the instance is not healthy.
+/// Describes a canary instance in one line; `None` if it is not healthy.
 fn canary(guid: &str, record: &ExplainedRecord, console: &Console) -> Option<String> {
     let ExplainedRecord { index, version, cell_id, .. } = record;
     if record.state != ActualLrpState::Running {

@@ -89,18 +89,23 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
     let records = explained.iter().flat_map(|explained| &explained.records);
     let records: BTreeMap<_, _> = records.map(|record| ((record.index, record.evacuating), record)).collect();
     let record = |lrp: &ActualLrp| records.get(&(lrp.index, lrp.evacuating));
-    let version = |lrp: &ActualLrp| update.and(record(lrp)).map(|record| record.version);
+    let has_versions = update.is_some();
+    let version =
+        |lrp: &ActualLrp| if has_versions { record(lrp).map(|record| record.version) } else { None };
     // The instance may have moved between the two reads.
     let name = |lrp: &ActualLrp| {
-        record(lrp).filter(|of| of.cell_id.as_ref() == Some(&lrp.cell_id))?.cell_name.clone()
+        let record = record(lrp)?;
+        let is_on_same_cell = record.cell_id.as_ref() == Some(&lrp.cell_id);
+        if is_on_same_cell { record.cell_name.clone() } else { None }
     };
     // Diego's API does not show `health`. The outer `None` means that it is unknown.
     let health = match update {
-        Some(update) => client.lrp_versions(&show.guid, None).await.ok().and_then(|found| {
-            let wanted = found.versions.into_iter().find(|of| of.version == update.version)?;
+        Some(update) => client.lrp_versions(&show.guid, None).await.ok().and_then(|history| {
+            let wanted = history.versions.into_iter().find(|entry| entry.version == update.version)?;
             Some(wanted.manifest.own.health)
         }),
-        None => is_explained.then_some(None),
+        None if is_explained => Some(None),
+        None => None,
     };
     let routes = explained.as_ref().map_or(&[][..], |explained| &explained.routes[..]);
     ingress::note_problems(routes, &client, console).await?;
@@ -150,10 +155,11 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
 async fn target_manifest(client: &Client, guid: &str) -> Result<Extended<LrpManifest>, Failure> {
     match client.lrp_versions(guid, None).await {
         Ok(LrpVersions { update, versions, .. }) => {
-            let target = versions.into_iter().find(|of| of.version == update.version).ok_or_else(|| {
-                let message = format!("the node does not list version {} of {guid}", update.version);
-                Failure::new(Exit::NotFound, message, format!("capstan lrp history {guid}"))
-            });
+            let target =
+                versions.into_iter().find(|entry| entry.version == update.version).ok_or_else(|| {
+                    let message = format!("the node does not list version {} of {guid}", update.version);
+                    Failure::new(Exit::NotFound, message, format!("capstan lrp history {guid}"))
+                });
             Ok(target?.extended())
         }
         Err(error) if error.is_not_found() => {
@@ -166,7 +172,8 @@ async fn target_manifest(client: &Client, guid: &str) -> Result<Extended<LrpMani
     }
 }
 
-/// `health` is `None` if the caller cannot read it.
+/// Says how the health of the instances is checked. `health` is `None` if the caller cannot read it, and
+/// `Some(None)` if the LRP has none.
 fn monitored(desired: &DesiredLrp, health: Option<Option<&Health>>) -> String {
     let check = match health {
         _ if desired.extras.check_definition.is_some() => ", by its check_definition".to_owned(),
@@ -232,7 +239,7 @@ fn attachments(
     };
     let lists = [
         ("pinned to", Vec::from_iter(pinned_to)),
-        ("where", Vec::from_iter((!lrp.selector.is_empty()).then(|| lrp.selector.to_string()))),
+        ("where", if lrp.selector.is_empty() { Vec::new() } else { vec![lrp.selector.to_string()] }),
         ("per cell", lrp.per_cell.iter().map(|count| format!("at most {count}")).collect()),
         (
             "everywhere",
@@ -254,7 +261,7 @@ fn attachments(
             extras
                 .egress
                 .iter()
-                .map(|all| if all.is_empty() { "none".into() } else { all.join(", ") })
+                .map(|rules| if rules.is_empty() { "none".into() } else { rules.join(", ") })
                 .collect(),
         ),
     ];

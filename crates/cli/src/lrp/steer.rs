@@ -40,31 +40,31 @@ struct UpdateFlags {
 }
 
 pub(super) async fn promote(
-    Promote { of }: &Promote,
+    Promote { of: flags }: &Promote,
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let applied = options.client()?.promote_lrp(&of.guid, of.if_version).await;
-    let applied = applied.map_err(|error| about_update(error, &of.guid))?;
-    wait_and_show(&applied, of.wait, options, console).await
+    let applied = options.client()?.promote_lrp(&flags.guid, flags.if_version).await;
+    let applied = applied.map_err(|error| about_update(error, &flags.guid))?;
+    wait_and_show(&applied, flags.wait, options, console).await
 }
 
 pub(super) async fn revert(
-    Revert { of, to }: &Revert,
+    Revert { of: flags, to }: &Revert,
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let applied = options.client()?.revert_lrp(&of.guid, *to, of.if_version).await;
-    let applied = applied.map_err(|error| about_update(error, &of.guid))?;
-    wait_and_show(&applied, of.wait, options, console).await
+    let applied = options.client()?.revert_lrp(&flags.guid, *to, flags.if_version).await;
+    let applied = applied.map_err(|error| about_update(error, &flags.guid))?;
+    wait_and_show(&applied, flags.wait, options, console).await
 }
 
 pub(super) async fn restart(
-    Restart { of }: &Restart,
+    Restart { of: flags }: &Restart,
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let applied = options.client()?.restart_lrp(&of.guid, of.if_version).await;
-    let applied = applied.map_err(|error| about_update(error, &of.guid))?;
-    wait_and_show(&applied, of.wait, options, console).await
+    let applied = options.client()?.restart_lrp(&flags.guid, flags.if_version).await;
+    let applied = applied.map_err(|error| about_update(error, &flags.guid))?;
+    wait_and_show(&applied, flags.wait, options, console).await
 }

@@ -113,13 +113,13 @@ async fn read(
         let wanted = to_json(&manifest.read_lrp()?)?;
         let desired = to_json(&client.desired_lrp(guid).await.map_err(about_desired(guid))?)?;
         let differs = |member: &&str| {
-            let long: &[&str] = match *member {
+            let long_forms: &[&str] = match *member {
                 "name" => &["process_guid"],
                 "image" => &["rootfs"],
                 "run" | "user" => &["setup", "action", "monitor", "container"],
                 _ => std::slice::from_ref(member),
             };
-            !can_change(member) && long.iter().any(|field| wanted.get(*field) != desired.get(*field))
+            !can_change(member) && long_forms.iter().any(|field| wanted.get(*field) != desired.get(*field))
         };
         let differing: Vec<_> = manifest.members().filter(differs).collect();
         if !differing.is_empty() {

@@ -89,7 +89,7 @@ pub(super) fn mount(mount: &Mount) -> String {
     format!("{}{} at {}{read_only}", mount.name, mount.host, mount.path)
 }
 
-/// `names` are those that DNS cannot express.
+/// Explains that DNS cannot express these names, and how to fix that.
 pub(super) fn only_http(names: &[String]) -> String {
     format!(
         "DNS cannot answer for {}: set routes.names to a name of at most 63 letters, digits, - and _",
@@ -115,7 +115,7 @@ pub(super) fn update(update: &LrpUpdate, now: UtcTime) -> String {
     text
 }
 
-/// `has_versions` adds the version of the instance.
+/// Describes the state of an instance in one sentence. `has_versions` adds its version.
 pub(super) fn record(guid: &str, record: &ExplainedRecord, has_versions: bool, now: UtcTime) -> String {
     let version = if has_versions { format!(" (version {})", record.version) } else { String::new() };
     let index = format!("{}{version}", record.index);

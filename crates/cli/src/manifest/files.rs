@@ -49,7 +49,7 @@ pub(super) fn read(file: &Path, console: &mut Console) -> Result<(String, String
     Ok((name, if text.contains('\n') { text } else { text.replace('\r', "\n") }))
 }
 
-/// By name, without hidden files such as those of editors.
+/// Lists the manifest files of a directory by name, without hidden files such as those of editors.
 fn files_in(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
     let entries =
         fs::read_dir(directory).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());

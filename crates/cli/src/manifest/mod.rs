@@ -98,7 +98,7 @@ impl Manifest {
         Ok(read)
     }
 
-    /// Diego's API refuses an illegal guid with only the name of its field.
+    /// Fails if the name is not a legal guid, and says why. Diego's API would only name the field.
     fn check_guid(&self) -> Result<(), Failure> {
         let Value::Mapping(fields) = &self.tree.value else { return Ok(()) };
         for (name, value) in
@@ -116,14 +116,14 @@ impl Manifest {
     /// Adds the locations of the fields that the message of a failure names.
     pub(crate) fn locate(&self, mut failure: Failure) -> Failure {
         if let Failure::Message(message) = &mut failure {
-            let found = forms::named(&self.tree, &message.text);
-            if found.is_empty() {
+            let named_fields = forms::named(&self.tree, &message.text);
+            if named_fields.is_empty() {
                 message.text = format!("{}\n  {}", message.text, self.place());
             }
-            message.text.extend(found.into_iter().map(|(member, at)| match at {
-                OUTSIDE => format!("\n  --set {member}"),
+            message.text.extend(named_fields.into_iter().map(|(field, at)| match at {
+                OUTSIDE => format!("\n  --set {field}"),
                 Position { line, column } => {
-                    format!("\n  {}, line {line}, column {column}: {member}", self.name)
+                    format!("\n  {}, line {line}, column {column}: {field}", self.name)
                 }
             }));
         }

@@ -37,7 +37,7 @@ pub struct Drain {
 fn parse_hold(text: &str) -> Result<Duration, String> {
     let hold = humantime::parse_duration(text).map_err(|error| error.to_string())?;
     let longest = humantime::format_duration(ALERT_HOLD_MAX);
-    (hold <= ALERT_HOLD_MAX).then_some(hold).ok_or_else(|| format!("the longest hold is {longest}"))
+    if hold <= ALERT_HOLD_MAX { Ok(hold) } else { Err(format!("the longest hold is {longest}")) }
 }
 
 #[derive(Debug, clap::Args)]
@@ -135,7 +135,8 @@ async fn wait_until_empty(
     ended.unwrap_or_else(|_| Err(evacuation.unfinished(wait_max)))
 }
 
-/// `reported` has the number and the kind of the work in the last note.
+/// Waits until the node has no requests and jobs, and notes each change. `reported` has the number and the kind of
+/// the work in the last note.
 async fn until_handed_over(
     client: &Client,
     node: &NamedNode,

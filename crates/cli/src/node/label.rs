@@ -37,10 +37,11 @@ pub struct Label {
 }
 
 pub(super) async fn run(label: &Label, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
+    let changes_reservation = label.reserved || label.unreserved;
     let change = LabelsChange {
         labels: by_key(&label.labels)?,
         name: label.name.clone(),
-        reserved: (label.reserved || label.unreserved).then_some(label.reserved),
+        reserved: if changes_reservation { Some(label.reserved) } else { None },
     };
     let client = options.client()?;
     let node = NamedNode::resolve(&client, &label.node).await?;
@@ -111,7 +112,7 @@ fn change(text: &str) -> Result<(String, Option<String>), String> {
     }
 }
 
-/// Refuses a key that is given twice, because a machine has one value for each.
+/// Collects labels into a map. Rejects a key that is given twice, because a machine has one value for each.
 pub(super) fn by_key<V: Clone>(labels: &[(String, V)]) -> Result<BTreeMap<String, V>, Failure> {
     let mut by_key = BTreeMap::new();
     for (key, value) in labels {

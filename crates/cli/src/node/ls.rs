@@ -59,7 +59,8 @@ pub(super) async fn run(
     options.output.print_list(&nodes, table, "no nodes", console)
 }
 
-/// The leader decides which servers exist, because the node that listed the machines may lag.
+/// Combines servers and machines into rows, by id. The leader decides which servers exist, because the node that
+/// listed the machines may lag.
 fn merged(mut servers: BTreeMap<u64, NodeRow>, machines: Vec<Machine>, selects_all: bool) -> Vec<NodeRow> {
     let mut nodes = Vec::new();
     for machine in machines {
@@ -98,7 +99,7 @@ fn listed(server: Option<NodeRow>, machine: Machine) -> NodeRow {
 fn servers(status: &ClusterStatus) -> BTreeMap<u64, NodeRow> {
     let nodes = status.nodes.iter().map(|node| node.id);
     let ids: BTreeSet<u64> = nodes.chain(status.members.iter().map(|member| member.id)).collect();
-    let of = |id| {
+    let row_of = |id| {
         let node = status.nodes.iter().find(|node| node.id == id);
         let member = status.members.iter().find(|member| member.id == id);
         let address = member.map(|member| &member.address).or(node.map(|node| &node.address));
@@ -113,7 +114,7 @@ fn servers(status: &ClusterStatus) -> BTreeMap<u64, NodeRow> {
             ..NodeRow::default()
         }
     };
-    ids.into_iter().map(|id| (id, of(id))).collect()
+    ids.into_iter().map(|id| (id, row_of(id))).collect()
 }
 
 fn state(node: Option<&NodeStatus>, member: Option<&MemberStatus>) -> &'static str {

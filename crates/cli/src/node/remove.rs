@@ -62,11 +62,11 @@ pub(super) async fn run(
     let status = view::of_leader(options).await?;
     let node = &NamedNode::resolve(&client, &remove.node).await?;
     let is_member = status.members.iter().any(|member| member.id == node.id);
-    let is_worker =
-        !is_member && machine(&client, node.id).await?.is_some_and(|found| found.kind == MachineKind::Worker);
+    let is_worker = !is_member
+        && machine(&client, node.id).await?.is_some_and(|machine| machine.kind == MachineKind::Worker);
     let restores = remove.lost && will_restore(node, remove, &client, console).await?;
     let loses_volumes = remove.lose_volumes || restores;
-    // The cluster refuses to remove an unknown node, and to revoke a server.
+    // There is no question for an unknown node, or for a server with `--now`: the cluster refuses both.
     if is_member && !remove.now {
         note_remaining(&status, node, console)?;
         confirm(node, remove, loses_volumes, console)?;
@@ -138,7 +138,7 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Whether the volumes of a lost node get their backups. At a terminal, that is offered.
+/// Decides whether to restore the volumes of a lost node from backups. Without `--restore`, it asks at a terminal.
 async fn will_restore(
     node: &NamedNode,
     remove: &Remove,
@@ -164,8 +164,11 @@ async fn will_restore(
     }
     let volumes = client.volumes().await?.into_iter().filter(|volume| volume.cell == node.cell());
     let names = Vec::from_iter(volumes.map(|volume| escape::line(&volume.name)));
+    if names.is_empty() {
+        return Ok(false);
+    }
     let question = format!("Node {node} has the volumes {}. Restore them on other nodes?", names.join(", "));
-    Ok(!names.is_empty() && crate::confirm::ask(&question, Consent { yes: false }, console).is_ok())
+    Ok(crate::confirm::ask(&question, Consent { yes: false }, console).is_ok())
 }
 
 /// The failure of a removal. If the others need the vote of the node, the next step names the unreachable ones.
@@ -177,14 +180,14 @@ fn refused(error: CallError, status: &ClusterStatus, node: &NamedNode) -> Failur
     }
     let needs_vote = error.code() == Some("too_few_voters");
     let failure = about_node(error);
-    let is_silent = |id: u64| status.nodes.iter().any(|known| known.id == id && known.lost);
-    let silent = status.voters.iter().filter(|id| **id != node.id && is_silent(**id));
-    let silent: Vec<String> = silent.map(|id| format!("node {}", status.name_of(*id))).collect();
-    if !needs_vote || silent.is_empty() {
+    let is_lost = |id: u64| status.nodes.iter().any(|known| known.id == id && known.lost);
+    let lost_voters = status.voters.iter().filter(|id| **id != node.id && is_lost(**id));
+    let lost_voters: Vec<String> = lost_voters.map(|id| format!("node {}", status.name_of(*id))).collect();
+    if !needs_vote || lost_voters.is_empty() {
         return failure;
     }
-    let silent = silent.join(" and ");
-    failure.suggesting(format!("bring {silent} back, or add a machine first: capstan node invite"))
+    let lost_voters = lost_voters.join(" and ");
+    failure.suggesting(format!("bring {lost_voters} back, or add a machine first: capstan node invite"))
 }
 
 /// Shows the members that will remain.
@@ -271,7 +274,8 @@ fn unfinished(node: &NamedNode, left: &str, waited: Duration) -> Failure {
 /// The next thing that the node hands over; `None` once it is removed.
 fn left(status: &ClusterStatus, node: &NamedNode) -> Option<String> {
     let member = status.members.iter().find(|member| member.id == node.id)?;
-    let requests = status.nodes.iter().find(|found| found.id == node.id).map_or(0, |found| found.requests);
+    let requests =
+        status.nodes.iter().find(|server| server.id == node.id).map_or(0, |server| server.requests);
     let blobs = status.diagnosis.as_ref().and_then(|facts| facts.blobs.clone()).unwrap_or_default();
     Some(match requests {
         0 if member.votes => "its vote".to_owned(),

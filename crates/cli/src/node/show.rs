@@ -63,9 +63,10 @@ fn describe(disk: &DiskUsage) -> String {
         return format!("the disk of {path}: {inodes} inodes are free; Capstan has {bound}these files{rows}");
     }
     let used = space.total_bytes.saturating_sub(space.free_bytes);
-    let rest = disk.contents.values().fold(used, |rest, bytes| rest.saturating_sub(*bytes));
+    let unaccounted = disk.contents.values().fold(used, |rest, bytes| rest.saturating_sub(*bytes));
     let others = if disk.is_partial { "not counted in time, or not Capstan's" } else { "not Capstan's" };
-    let rows = largest_first(disk.contents.clone().into_iter().chain([(others.to_owned(), rest)]), size);
+    let rows =
+        largest_first(disk.contents.clone().into_iter().chain([(others.to_owned(), unaccounted)]), size);
     let [free, total, reserve] = [space.free_bytes, space.total_bytes, space.reserve_bytes].map(size);
     format!("the disk of {path}: {free} of {total} are free, and {reserve} must stay free{rows}")
 }

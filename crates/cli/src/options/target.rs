@@ -83,10 +83,18 @@ impl CallOptions {
         };
         // The credentials in variables belong to the usual cluster of this shell, not to the one in the flag.
         if self.sources.context == Some(ValueSource::CommandLine) && self.selected().is_some() {
-            self.token.take_if(|_| is_variable(self.sources.token));
-            self.token_file.take_if(|_| is_variable(self.sources.token_file));
-            self.id_token.take_if(|_| is_variable(self.sources.id_token));
-            self.ca.take_if(|_| is_variable(self.sources.ca));
+            if is_variable(self.sources.token) {
+                self.token = None;
+            }
+            if is_variable(self.sources.token_file) {
+                self.token_file = None;
+            }
+            if is_variable(self.sources.id_token) {
+                self.id_token = None;
+            }
+            if is_variable(self.sources.ca) {
+                self.ca = None;
+            }
         }
     }
 
@@ -111,10 +119,10 @@ impl CallOptions {
     fn target_in(&self, store: &Store) -> Result<Target, Failure> {
         let given = self.given_addresses();
         let named = self.context.as_ref().filter(|name| !name.is_empty());
-        let find = || -> Result<Option<(String, Context)>, Failure> {
+        let find_context = || -> Result<Option<(String, Context)>, Failure> {
             match named {
                 Some(name) if name == LOCAL => return Ok(Some((name.clone(), Context::local()))),
-                // Work may run as a user who has logged in, but it never acts as that user without asking.
+                // A job, task or instance may run as a user who has logged in, but never gets that login by default.
                 None if is_work() => return Ok(None),
                 _ => {}
             }
@@ -125,8 +133,8 @@ impl CallOptions {
         // A flag wins over a variable, and both win over the current context.
         let outranks_context = named.is_none() || self.sources.addresses > self.sources.context;
         let addresses_win = !given.is_empty() && outranks_context;
-        let found = if addresses_win { find().unwrap_or_default() } else { find()? };
-        let Some((name, context)) = found else { return Ok(Target::NoContext) };
+        let named_context = if addresses_win { find_context().unwrap_or_default() } else { find_context()? };
+        let Some((name, context)) = named_context else { return Ok(Target::NoContext) };
         match given.iter().find(|address| context.url_of(address).is_none()) {
             None => Ok(Target::Named(name, context)),
             Some(_) if addresses_win => Ok(Target::NoContext),
@@ -143,7 +151,10 @@ impl CallOptions {
     /// may be empty, and a list may end with a comma.
     pub(super) fn given_addresses(&self) -> Vec<String> {
         let is_given = self.sources.addresses > Some(ValueSource::DefaultValue);
-        self.addresses.iter().filter(|address| is_given && !address.trim().is_empty()).cloned().collect()
+        if !is_given {
+            return Vec::new();
+        }
+        self.addresses.iter().filter(|address| !address.trim().is_empty()).cloned().collect()
     }
 
     pub(super) fn selected(&self) -> Option<&Context> {

@@ -79,7 +79,9 @@ fn describe(command: &mut Command, mut globals: Vec<Id>, printed: &mut BTreeSet<
 
 /// Writes an option or a positional argument.
 fn option(page: &mut String, arg: &Arg) {
-    let short = arg.get_short().filter(|_| arg.get_long().is_some()).map(|short| format!("-{short}"));
+    // Without a long name, the argument displays as its short one already.
+    let short = if arg.get_long().is_some() { arg.get_short() } else { None };
+    let short = short.map(|short| format!("-{short}"));
     let aliases = arg.get_visible_aliases().unwrap_or_default();
     let aliases = aliases.iter().map(|alias| format!("--{alias}"));
     let names = short.into_iter().chain([arg.to_string()]).chain(aliases);

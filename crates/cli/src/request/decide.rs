@@ -36,7 +36,7 @@ pub(super) async fn run(
     let client = options.client()?;
     let request = client.request_detail(&id, ReadOptions::default()).await.map_err(about_request(&id))?;
     let awaited = choose(&request, job.as_deref())?;
-    if let Some(later) = request.superseded_by.as_ref().filter(|_| approved) {
+    if approved && let Some(later) = &request.superseded_by {
         console.note(&format!(
             "warning: the later run {later} has passed this approval; {id} may undo its work"
         ))?;
@@ -57,12 +57,12 @@ fn choose<'a>(request: &'a RequestDetail, named: Option<&str>) -> Result<&'a Awa
     let matches = |awaited: &&AwaitedApproval| {
         named.is_none_or(|named| awaited.job_id == named || awaited.name == named)
     };
-    let found: Vec<&AwaitedApproval> = request.awaiting.iter().filter(matches).collect();
-    if let [awaited] = found[..] {
+    let matching: Vec<&AwaitedApproval> = request.awaiting.iter().filter(matches).collect();
+    if let [awaited] = matching[..] {
         return Ok(awaited);
     }
     let id = &request.id;
-    let problem = match (named, found.len()) {
+    let problem = match (named, matching.len()) {
         (None, 0) => format!("no job of {id} waits for approval: it is {}", request.state),
         (Some(named), 0) => format!("job {named} of {id} does not wait for approval"),
         (None, _) => format!("several jobs of {id} wait for approval"),

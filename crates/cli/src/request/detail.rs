@@ -43,7 +43,9 @@ pub(super) fn lines(request: &RequestDetail, kept: usize, now: UtcTime) -> Vec<S
     for retry in &request.retried_by {
         fact("retried", format!("as {retry}"));
     }
-    if let Some(later) = request.superseded_by.as_ref().filter(|_| request.state != "FAIL") {
+    if request.state != "FAIL"
+        && let Some(later) = &request.superseded_by
+    {
         fact("outdated", format!("superseded by {later}"));
     }
     for decision in &request.decisions {

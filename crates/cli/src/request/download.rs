@@ -66,7 +66,7 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// For a temporary node, which takes its artifacts with it.
+/// Saves the newest artifacts of a request, before a temporary node ends and deletes them.
 pub(super) async fn save_all(client: &Client, id: &str, console: &mut Console) -> Result<(), Failure> {
     let download = Download { id: id.to_owned(), names: Vec::new(), dir: Path::new(DIRECTORY).join(id) };
     for artifact in list(client, id).await?.iter().filter(|artifact| !artifact.superseded) {
@@ -100,7 +100,7 @@ impl Download {
         Err(Failure::new(Exit::Refused, message, next))
     }
 
-    /// A new directory, so that no step can replace a file of the caller.
+    /// Returns the directory for an artifact. Fails if it exists, so that no step can replace a file of the caller.
     fn target(&self, artifact: &ArtifactEntry) -> Result<PathBuf, Failure> {
         let target = self.dir.join(artifact.name.replace('/', "_"));
         if target.symlink_metadata().is_ok() {
@@ -132,11 +132,15 @@ impl Download {
 
 fn unpack(archive: &Path, target: &Path) -> Result<(), ArchiveError> {
     fs::create_dir(target)?;
-    // A part of the files must not look like all of them.
-    Unpacker::new(target)?.unpack(&mut File::open(archive)?).inspect_err(|_| drop(fs::remove_dir_all(target)))
+    let unpacked = Unpacker::new(target)?.unpack(&mut File::open(archive)?);
+    if unpacked.is_err() {
+        // A part of the files must not look like all of them.
+        let _ = fs::remove_dir_all(target);
+    }
+    unpacked
 }
 
-/// Empty for a node of 0.3.0.
+/// Lists the artifacts of a request. A node of 0.3.0 lacks the route, which counts as none.
 pub(super) async fn list(client: &Client, id: &str) -> Result<Vec<ArtifactEntry>, Failure> {
     match client.artifacts(id, ReadOptions::default()).await {
         Err(error) if error.is_not_found() => Ok(Vec::new()),
@@ -153,7 +157,8 @@ pub(super) fn show(
     if artifacts.is_empty() {
         return Ok(());
     }
-    let (shown, hidden) = artifacts.split_at_checked(ROWS_MAX).filter(|_| !all).unwrap_or((artifacts, &[]));
+    let shown_count = if all { artifacts.len() } else { artifacts.len().min(ROWS_MAX) };
+    let (shown, hidden) = artifacts.split_at(shown_count);
     let mut table = Table::new(&["ARTIFACT", "SIZE", "NOTE"]);
     for artifact in shown {
         table.row([

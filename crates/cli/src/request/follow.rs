@@ -164,7 +164,8 @@ impl Follower<'_> {
         let keeps_order = self.log.is_run && self.tries.len() < ORDERED_TRIES;
         if keeps_order && status.jobs.iter().any(is_new) {
             // The output of a step comes after that of the steps before it.
-            if !self.show_ended(console).await? {
+            let has_shown_all = self.show_ended(console).await?;
+            if !has_shown_all {
                 return Ok(false);
             }
         } else if !self.log.is_run && status.jobs.iter().any(is_unknown) {
@@ -224,6 +225,7 @@ impl Follower<'_> {
         Ok(())
     }
 
+    /// Opens the output stream of a try, unless it is followed already or too many streams are open.
     async fn follow(&mut self, job: &JobStatus) -> Result<(), Failure> {
         let key = (job.job_id.clone(), job.try_no);
         if self.tries.contains_key(&key) || self.streams.len() >= STREAMS_MAX {
@@ -272,7 +274,8 @@ impl Follower<'_> {
     ) -> Result<(), Failure> {
         let FollowedTry { key, name, kind } = followed;
         let (job_id, try_no) = key;
-        if self.seen.get_mut(key).is_some_and(|seen| !seen.is_new(&line)) {
+        let is_repeated = self.seen.get_mut(key).is_some_and(|seen| !seen.is_new(&line));
+        if is_repeated {
             return Ok(());
         }
         self.is_whole &= !line.is_note;
@@ -329,9 +332,10 @@ impl Follower<'_> {
                 }
                 (_, None) => {
                     let seen = self.seen.entry(key.clone()).or_default();
-                    self.is_whole &=
+                    let is_try_whole =
                         log::show(self.log, self.client, &self.steps, (entry, seen), self.output, console)
                             .await?;
+                    self.is_whole &= is_try_whole;
                 }
                 (Output::Table, Some(Progress::Read)) if self.log.is_run => {
                     self.steps.show(entry, &entries, console)?;
@@ -340,7 +344,8 @@ impl Follower<'_> {
                     if output == Output::Table && !self.log.raw {
                         log::show_result(&self.steps, entry, console)?;
                     }
-                    self.is_whole &= !log::note_loss(self.log, entry, console)?;
+                    let is_lost = log::note_loss(self.log, entry, console)?;
+                    self.is_whole &= !is_lost;
                 }
             }
             self.tries.insert(key, Progress::Shown);

@@ -1,6 +1,6 @@
 //! `capstan request log ID`: the output of the jobs of a request.
 
-use std::{mem, time::Duration};
+use std::time::Duration;
 
 use capstan_client::{
     Client, ReadOptions,
@@ -73,7 +73,7 @@ impl Log {
         self.raw || self.grep.is_some()
     }
 
-    /// The result of the command.
+    /// Fails if the output has a gap, and the caller relies on all of it.
     pub(super) fn verdict(&self, is_whole: bool) -> Result<(), Failure> {
         if is_whole || !self.needs_all() {
             return Ok(());
@@ -104,7 +104,7 @@ pub(super) async fn run(log: Log, options: &CallOptions, console: &mut Console) 
     // The outline comes first, so that the log has each try that ends in between.
     let mut steps = Steps::default();
     let outline = steps.read(&client, &log.id).await?;
-    // This format has only ended tries.
+    // Without a search, JSON is a list of the ended tries only.
     let is_list = options.output == Output::Json && log.grep.is_none();
     let mut entries =
         client.request_log(&log.id, ReadOptions::default()).await.map_err(about_request(&log.id))?;
@@ -152,8 +152,9 @@ async fn show_running(
 ) -> Result<bool, Failure> {
     let mut is_whole = true;
     let try_no = u64::from(job.try_no);
-    let mut head = (format == Output::Table && !log.raw)
-        .then(|| head(steps, &job.name, &job.id, &job.called, try_no, console));
+    let needs_head = format == Output::Table && !log.raw;
+    let mut head =
+        if needs_head { Some(head(steps, &job.name, &job.id, &job.called, try_no, console)) } else { None };
     let show = |line: JobOutputLine| {
         is_whole &= !line.is_note;
         if let Some(head) = head.take() {
@@ -183,21 +184,25 @@ pub(super) async fn show(
 ) -> Result<bool, Failure> {
     let mut is_whole = true;
     let mut needs_head = format == Output::Table && !log.raw;
-    if log.grep.is_none() && mem::take(&mut needs_head) {
+    if log.grep.is_none() && needs_head {
+        needs_head = false;
         show_result(steps, entry, console)?;
     }
     let show = |line: JobOutputLine| {
         is_whole &= !line.is_note;
-        if mem::take(&mut needs_head) {
+        if needs_head {
+            needs_head = false;
             show_result(steps, entry, console)?;
         }
         show_in(format, log, (&entry.job_id, &entry.name, entry.try_no), line, console)
     };
     output::of_ended(log, client, entry, seen, show).await?;
-    Ok(!note_loss(log, entry, console)? && is_whole)
+    let is_lost = note_loss(log, entry, console)?;
+    Ok(is_whole && !is_lost)
 }
 
-/// Says if a try was lost with its node, and returns whether it did. No offset shows what such a try wrote last.
+/// Warns that lines may be missing if a try was lost with its node and the caller relies on all output. Returns
+/// whether it has warned. No offset shows what such a try wrote last.
 pub(super) fn note_loss(log: &Log, entry: &JobLogEntry, console: &mut Console) -> Result<bool, Failure> {
     let was_lost =
         entry.cause.map_or_else(|| legacy::is_lost_try(&entry.error), |cause| cause == TryCause::NodeLost);

@@ -94,8 +94,8 @@ pub(super) async fn kept(client: &Client, retry: &RequestDetail) -> Result<(usiz
     let Some(steps) = steps(client, &retry.id).await? else { return Ok((kept.len(), retry.total_jobs)) };
     let has_children = retry.jobs.iter().any(|job| is_child(&job.kind));
     let mut count = 0;
-    let mut left = Vec::from_iter(&steps.items);
-    while let Some(item) = left.pop() {
+    let mut unvisited = Vec::from_iter(&steps.items);
+    while let Some(item) = unvisited.pop() {
         // `retry` lacks the jobs of child requests. Only a kept job is complete without a try.
         let is_kept_inside =
             has_children && item.state == State::Complete.name() && item.try_no == 0 && !item.skipped;
@@ -103,7 +103,7 @@ pub(super) async fn kept(client: &Client, retry: &RequestDetail) -> Result<(usiz
         if item.kind == OutlineKind::Job && is_kept {
             count += 1;
         }
-        left.extend(&item.items);
+        unvisited.extend(&item.items);
     }
     Ok((count, total(&steps.counts)))
 }
@@ -127,10 +127,10 @@ impl Outline {
         now: UtcTime,
         all: bool,
     ) -> (Table, u32) {
-        let head = ["JOB", "STEP", "TYPE", "STATE", "TRY", "FOR", "STATUS", "NODE"];
+        let head = ["JOB", "STEP", "TYPE", "STATE", "TRY", "FOR", "STATUS"];
         let has_nodes = self.has_nodes();
         let mut rows = Rows {
-            table: Table::new(&head[..head.len() - usize::from(!has_nodes)]),
+            table: Table::with(&head, &["NODE"], has_nodes),
             has_nodes,
             hidden: 0,
             is_small: all || total(&self.steps.counts) <= OPEN_JOBS_MAX,
@@ -218,7 +218,9 @@ impl Rows<'_> {
             [(State::Fail, "failed"), (State::Stopped, "stopped"), (State::Running, "running")]
         {
             let count = of_state(counts, state);
-            parts.extend((count > 0).then(|| format!("{count} {word}")));
+            if count > 0 {
+                parts.push(format!("{count} {word}"));
+            }
         }
         self.row(
             None,
@@ -247,8 +249,8 @@ impl Rows<'_> {
         if !rest.is_empty() {
             let mut counts = Counts::new();
             for (_, item) in &rest {
-                let own = Counts::from([(item.state.clone(), 1)]);
-                let inside = if item.kind == OutlineKind::Job { &own } else { &item.counts };
+                let single_job = Counts::from([(item.state.clone(), 1)]);
+                let inside = if item.kind == OutlineKind::Job { &single_job } else { &item.counts };
                 for (state, count) in inside {
                     *counts.entry(state.clone()).or_default() += count;
                 }

@@ -22,6 +22,7 @@ pub(super) struct SeenLines {
 }
 
 impl SeenLines {
+    /// Counts a line of the current stream, and returns whether it has not been shown yet.
     pub(super) fn is_new(&mut self, line: &JobOutputLine) -> bool {
         let stream = usize::from(line.stream == OutputStream::Stderr);
         let shown = &mut self.shown[stream];
@@ -76,7 +77,8 @@ pub(super) async fn of_ended(
     so_far(log, client, (&entry.job_id, entry.try_no), seen, show).await
 }
 
-/// The same from a stream, for a try that may still run.
+/// Streams the lines that a try has written so far to `show`, except those that were `seen`. Reconnects if the
+/// stream breaks.
 pub(super) async fn so_far(
     log: &Log,
     client: &Client,
@@ -105,14 +107,15 @@ pub(super) async fn so_far(
     }
 }
 
+/// Whether the output must come from a stream, because the text in the log entry is not enough.
 fn needs_stream(log: &Log, entry: &JobLogEntry) -> bool {
     let is_empty = entry.stdout.is_empty() && entry.stderr.is_empty();
     // A try that was lost with its node has reported no output, but the machine may be back.
     let may_be_lost = is_empty && entry.state != State::Complete;
-    let has_order = !entry.stdout.is_empty() && !entry.stderr.is_empty();
+    let needs_interleaving = !entry.stdout.is_empty() && !entry.stderr.is_empty();
     let wants_lost_output = may_be_lost && (log.raw || log.only().is_some());
     let needs_search = log.grep.is_some() && (may_be_lost || !is_empty);
-    entry.truncated || has_order || wants_lost_output || needs_search
+    entry.truncated || needs_interleaving || wants_lost_output || needs_search
 }
 
 #[cfg(test)]

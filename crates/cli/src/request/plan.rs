@@ -29,14 +29,15 @@ pub(super) fn print(plan: &RequestPlan, options: &CallOptions, console: &mut Con
     for job in jobs.iter().filter(|job| !job.kept && !job.skipped) {
         *types.entry(&job.kind).or_default() += 1;
     }
-    let all = jobs.len();
-    let run = types.values().sum::<usize>();
+    let total = jobs.len();
+    let to_run = types.values().sum::<usize>();
     let types: Vec<String> = types.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
     let kept = jobs.iter().filter(|job| job.kept).count();
-    let skipped = if all > kept + run { format!("{} skipped, ", all - kept - run) } else { String::new() };
+    let skipped =
+        if total > kept + to_run { format!("{} skipped, ", total - kept - to_run) } else { String::new() };
     let kept = if plan.retry_of.is_some() { format!("{kept} kept, ") } else { String::new() };
     console.line(escape::line(&format!(
-        "{}: {all} jobs, {kept}{skipped}{run} to run: {}",
+        "{}: {total} jobs, {kept}{skipped}{to_run} to run: {}",
         plan.kind,
         types.join(", ")
     )))?;

@@ -44,8 +44,10 @@ pub(super) async fn run(retry: Retry, options: &CallOptions, console: &mut Conso
     let counts = outline::kept(&client, &request).await.ok();
     // A group that runs again finds its kept steps only when it starts. `finally` keeps none.
     let is_known = request.jobs.iter().all(|job| job.kept || !is_child(&job.kind) || job.name == FINALLY);
-    let counts = counts.filter(|_| is_known);
-    let counts = counts.map(|(kept, all)| format!(": {kept} of {all} jobs kept")).unwrap_or_default();
+    let counts = match counts {
+        Some((kept, total)) if is_known => format!(": {kept} of {total} jobs kept"),
+        _ => String::new(),
+    };
     let summary = format!("{} retries {}{counts}", request.id, retry.id);
     if retry.wait {
         console.note(&summary)?;

@@ -54,7 +54,7 @@ pub(super) async fn run(show: Show, options: &CallOptions, console: &mut Console
     } else {
         client.running(Some(&show.id), ReadOptions::default()).await?.jobs
     };
-    // Only the outline has the machines of placed jobs.
+    // `--all` lists the chain instead, unless jobs are placed: only the outline has their machines.
     let outline = outline::read(&client, &show.id).await?.filter(|outline| !show.all || outline.has_nodes());
     let now = (console.now)();
     let progress = match &outline {
@@ -62,7 +62,8 @@ pub(super) async fn run(show: Show, options: &CallOptions, console: &mut Console
         None => (capstan.finished_jobs, capstan.total_jobs),
     };
     console.line(facts(&request, &capstan, progress, now, console))?;
-    let kept = if capstan.retry_of.is_some() { outline::kept(&client, &capstan).await?.0 } else { 0 };
+    let (kept, _total) =
+        if capstan.retry_of.is_some() { outline::kept(&client, &capstan).await? } else { (0, 0) };
     for line in detail::lines(&capstan, kept, now) {
         console.line(line)?;
     }
@@ -86,7 +87,7 @@ pub(super) async fn run(show: Show, options: &CallOptions, console: &mut Console
     Ok(())
 }
 
-/// `complete` and `total` count the jobs.
+/// Formats the basic facts of a request, one a line. `complete` and `total` count the jobs.
 fn facts(
     request: &Request,
     detail: &RequestDetail,

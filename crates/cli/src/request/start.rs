@@ -48,7 +48,8 @@ pub(super) async fn run(start: Start, options: &CallOptions, console: &mut Conso
         let request = client.schedule_request(&ScheduleRequest { kind: start.name, args, at }).await?;
         return super::started(&client, &request, start.wait, options, console).await;
     }
-    let create = CreateRequest { kind: start.name, args: (!args.is_empty()).then_some(args) };
+    let args = if args.is_empty() { None } else { Some(args) };
+    let create = CreateRequest { kind: start.name, args };
     if start.dry_run {
         let plan = client.dry_run(&create).await?;
         return plan::print(&plan, options, console);
@@ -68,6 +69,7 @@ fn parse_time(text: &str) -> Result<jiff::ZonedDateTime, String> {
         Some(wait) => humantime::parse_duration(wait)
             .ok()
             .and_then(|wait| jiff::Timestamp::now().checked_add(wait).ok()),
+        // A time without an offset is in the zone of this machine.
         None => text.parse().ok().or_else(|| zone.to_timestamp(text.parse().ok()?).ok()),
     };
     let moment = moment.ok_or("expected '2026-12-20 02:00', 2026-12-20T02:00:00+01:00 or +2h")?;

@@ -43,7 +43,8 @@ impl Steps {
         Ok(outline)
     }
 
-    /// `outer` are the items around the steps.
+    /// Records the steps of an outline, and those inside them. `outer` are the items around the steps, such as
+    /// `[eu]`.
     pub(super) fn learn(&mut self, outline: &[OutlineItem], outer: &str) {
         for step in outline {
             let item = step.element.get("item").and_then(|item| item.as_str());
@@ -70,10 +71,10 @@ impl Steps {
             return Ok(console.line(format!("{name} SKIPPED"))?);
         }
         let is_quoted = |inner: &JobLogEntry| !is_child(&inner.kind) && legacy::quotes_try(entry, inner);
-        let repeats_inner = entry.cause.map_or_else(
-            || is_child(&entry.kind) && all.iter().any(is_quoted),
-            |cause| cause == TryCause::InnerStep,
-        );
+        let repeats_inner = match entry.cause {
+            Some(cause) => cause == TryCause::InnerStep,
+            None => is_child(&entry.kind) && all.iter().any(is_quoted),
+        };
         if entry.state == State::Complete || repeats_inner {
             return Ok(());
         }
@@ -114,7 +115,7 @@ fn hidden_by_services<'a>(stdout: &'a str, stderr: &'a str) -> Vec<&'a str> {
     lines
 }
 
-/// Escapes the line only for a terminal.
+/// Prints a line after the name of its step. Escapes it only for a terminal.
 pub(super) fn show_line(name: &str, line: &str, console: &mut Console) -> Result<(), Failure> {
     let line = if console.terminal.out { escape::lines(line) } else { line.to_owned() };
     let name = console.painted(Shade::Dim, &format!("{name} |"));
@@ -124,11 +125,13 @@ pub(super) fn show_line(name: &str, line: &str, console: &mut Console) -> Result
 /// Why no machine can run a step, for the first item of each step that waits for one.
 pub(super) fn unmatched(outline: &[OutlineItem], now: UtcTime) -> Vec<String> {
     let mut reasons = BTreeMap::new();
-    let mut left = Vec::from_iter(outline);
-    while let Some(step) = left.pop() {
-        left.extend(&step.items);
+    let mut unvisited = Vec::from_iter(outline);
+    while let Some(step) = unvisited.pop() {
+        unvisited.extend(&step.items);
         let wait = step.waits.as_ref().filter(|wait| wait.reason == WaitReason::Machine);
-        reasons.extend(wait.and_then(|wait| wait.turn(now)).map(|reason| (&step.name, reason)));
+        if let Some(reason) = wait.and_then(|wait| wait.turn(now)) {
+            reasons.insert(&step.name, reason);
+        }
     }
     reasons.into_iter().map(|(name, reason)| escape::line(&format!("{name} {reason}"))).collect()
 }

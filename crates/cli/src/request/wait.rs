@@ -89,16 +89,16 @@ async fn follow(
     console: &mut Console,
 ) -> Result<Request, Failure> {
     let mut pause = REPOLL_MIN;
-    let mut seen = false;
+    let mut has_responded = false;
     let mut counted = None;
     loop {
         match poll(client, id, &mut counted).await {
-            Ok(seen_now) if seen_now.request.state.is_final() => return Ok(seen_now.request),
-            Ok(seen_now) => {
-                seen = true;
-                progress.show(&seen_now, console)?;
+            Ok(polled) if polled.request.state.is_final() => return Ok(polled.request),
+            Ok(polled) => {
+                has_responded = true;
+                progress.show(&polled, console)?;
             }
-            Err(failure) if seen && failure.is_unavailable() => progress.show_silence(console)?,
+            Err(failure) if has_responded && failure.is_unavailable() => progress.show_silence(console)?,
             Err(failure) => return Err(failure),
         }
         tokio::time::sleep(pause).await;
@@ -113,8 +113,9 @@ struct PolledRequest {
     waits_for: Option<&'static str>,
 }
 
-/// Reads the request without its chain while it runs: the chain may have ten thousand jobs.
-/// `counted` has the complete jobs of the chain at the last poll, and the counts of the outline for them.
+/// Reads the request, without its chain while it runs: the chain may have ten thousand jobs. `counted` caches the
+/// outline's counts `(complete, total)` under the chain's number of complete jobs, so that the outline is read
+/// again only when that number changes.
 async fn poll(
     client: &Client,
     id: &str,
@@ -122,14 +123,14 @@ async fn poll(
 ) -> Result<PolledRequest, Failure> {
     let mut running = client.running(Some(id), ReadOptions::default()).await?;
     if let Some(mut request) = running.requests.remove(id) {
-        let of_chain = request.finished_jobs;
+        let finished_in_chain = request.finished_jobs;
         match *counted {
-            Some((before, counts)) if before == of_chain => {
+            Some((before, counts)) if before == finished_in_chain => {
                 (request.finished_jobs, request.total_jobs) = counts;
             }
             _ => outline::recount(client, &mut request).await?,
         }
-        *counted = Some((of_chain, (request.finished_jobs, request.total_jobs)));
+        *counted = Some((finished_in_chain, (request.finished_jobs, request.total_jobs)));
         let is_shown = |status: &&str| running.jobs.iter().any(|job| job.status == **status);
         return Ok(PolledRequest { request, waits_for: WAITS_FOR_PERSON.into_iter().find(is_shown) });
     }
@@ -169,10 +170,11 @@ impl Progress {
             bar.set_message(state.into_owned());
             return Ok(());
         }
-        let now = (request.state, request.finished_jobs, *waits_for);
-        if self.shown.replace(now) == Some(now) {
+        let current = Some((request.state, request.finished_jobs, *waits_for));
+        if self.shown == current {
             return Ok(());
         }
+        self.shown = current;
         let elapsed = duration(self.started.elapsed());
         let line = format!("{state}, {} of {} jobs, {elapsed}", request.finished_jobs, request.total_jobs);
         Ok(console.note(&line)?)
@@ -183,7 +185,8 @@ impl Progress {
             bar.set_message("no response");
             return Ok(());
         }
-        if !std::mem::replace(&mut self.silent, true) {
+        if !self.silent {
+            self.silent = true;
             console.note("no node responds; still waiting")?;
         }
         Ok(())
@@ -202,8 +205,8 @@ pub(super) fn summary(request: &Request, console: &Console) -> String {
     let state = console.painted(shade_of(request.state), request.state.name());
     let id = escape::line(&request.id);
     let done = request.finished_jobs;
-    let all = request.total_jobs;
-    format!("{id} {state}, {done} of {all} jobs, {took}")
+    let total = request.total_jobs;
+    format!("{id} {state}, {done} of {total} jobs, {took}")
 }
 
 /// A line for each job whose last try failed, with the reason, and the end of its standard error.

@@ -21,7 +21,8 @@ pub(super) async fn run(
     let types = client.request_list().await?;
     let is_known = types.iter().any(|entry| entry.name == request_type)
         || !client.requests(&runs, ReadOptions::default()).await?.is_empty();
-    let variable = cache_variable(&request_type).filter(|_| is_known).ok_or_else(|| {
+    let variable = if is_known { cache_variable(&request_type) } else { None };
+    let variable = variable.ok_or_else(|| {
         let hint = did_you_mean(&request_type, types.iter().map(|entry| entry.name.as_str()));
         Failure::new(
             Exit::NotFound,

@@ -44,7 +44,8 @@ pub(super) fn about_version(error: CallError) -> Failure {
     about_read(error).suggesting_if(unknown, "capstan spec ls")
 }
 
-/// Suggests the flag after a denial. With it, an earlier check has found that the caller may read.
+/// Suggests `--project` after a denial. If the caller gave that flag, an earlier check has shown that they may
+/// read.
 pub(super) fn about_read(error: CallError) -> Failure {
     let is_denied = error.status() == Some(403);
     let next = "add --project NAME for the specs of a project, or use a token with a role that allows this";
@@ -68,7 +69,8 @@ pub(super) fn changes<'a>(from: &'a Files, to: &'a Files) -> BTreeMap<&'a str, &
     let change = |path: &'a String| match (from.get(path), to.get(path)) {
         (None, _) => Some((path.as_str(), "added")),
         (_, None) => Some((path.as_str(), "removed")),
-        (Some(from), Some(to)) => (from != to).then_some((path.as_str(), "changed")),
+        (Some(from), Some(to)) if from != to => Some((path.as_str(), "changed")),
+        (Some(_), Some(_)) => None,
     };
     paths.into_iter().filter_map(change).collect()
 }

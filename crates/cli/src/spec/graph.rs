@@ -131,15 +131,15 @@ fn in_order(chain: &ValidChain) -> Vec<JobView<'_>> {
         }
     }
     let mut steps: BTreeMap<JobPlace, usize> = BTreeMap::new();
-    let mut waiting: BTreeMap<JobPlace, u32> =
+    let mut unvisited_parents: BTreeMap<JobPlace, u32> =
         chain.places().map(|place| (place, chain.parents(place))).collect();
     let mut ready = vec![chain.source()];
     while let Some(place) = ready.pop() {
         let step = *steps.entry(place).or_insert(0);
         for successor in &chain.job(place).successors {
-            let known = steps.entry(*successor).or_insert(0);
-            *known = (*known).max(step + 1);
-            let left = waiting.get_mut(successor).expect("every place has a count");
+            let successor_step = steps.entry(*successor).or_insert(0);
+            *successor_step = (*successor_step).max(step + 1);
+            let left = unvisited_parents.get_mut(successor).expect("every place has a count");
             *left -= 1;
             if *left == 0 {
                 ready.push(*successor);

@@ -64,8 +64,9 @@ pub(super) async fn run(
     let verdict = Verdict::of(&linted.findings, options, &only);
     match output {
         Output::Json => {
-            let found: Vec<_> = verdict.shown.iter().map(|finding| as_json(finding)).collect();
-            console.json(&json!({ "ok": verdict.is_ok, "findings": found, "passed_over": passed_over }))?;
+            let findings: Vec<_> = verdict.shown.iter().map(|finding| as_json(finding)).collect();
+            console
+                .json(&json!({ "ok": verdict.is_ok, "findings": findings, "passed_over": passed_over }))?;
         }
         Output::Table => show(&verdict.shown, console)?,
     }
@@ -79,9 +80,8 @@ pub(super) async fn run(
 fn note_schedules(linted: &LintReport, console: &mut Console) -> Result<(), Failure> {
     let now = Timestamp(u64::try_from((console.now)().unix_nanos()).unwrap_or_default());
     let triggers = linted.built().flat_map(|sequence| &sequence.options.triggers);
-    for (name, schedule) in
-        triggers.filter_map(|trigger| Some((&trigger.name, trigger.when.schedule()?))).take(20)
-    {
+    let schedules = triggers.filter_map(|trigger| Some((&trigger.name, trigger.when.schedule()?)));
+    for (name, schedule) in schedules.take(20) {
         let times = std::iter::successors(schedule.after(now), |at| schedule.after(*at)).take(5);
         let times: Vec<String> = times.map(|at| schedule.show(at)).collect();
         console.note(&escape::line(&format!("{name} starts at: {}", times.join(", "))))?;
@@ -131,7 +131,7 @@ struct Verdict<'a> {
 
 impl<'a> Verdict<'a> {
     fn of(findings: &'a [Finding], options: &Lint, only: &Option<Vec<Arc<str>>>) -> Self {
-        let counts = |finding: &&Finding| options.strict || finding.is_error();
+        let invalidates = |finding: &&Finding| options.strict || finding.is_error();
         // A finding without a sequence may be the reason why a wanted sequence is missing.
         let is_shown = |finding: &&Finding| match (only, &finding.sequence) {
             (Some(only), Some(sequence)) => only.contains(sequence),
@@ -140,10 +140,10 @@ impl<'a> Verdict<'a> {
         let shown: Vec<_> = findings.iter().filter(is_shown).collect();
         let errors = shown.iter().filter(|finding| finding.is_error()).count();
         Self {
-            is_ok: !findings.iter().any(|finding| counts(&finding)),
+            is_ok: !findings.iter().any(|finding| invalidates(&finding)),
             errors,
             warnings: shown.len() - errors,
-            hidden: findings.iter().filter(|finding| !is_shown(finding)).filter(counts).count(),
+            hidden: findings.iter().filter(|finding| !is_shown(finding)).filter(invalidates).count(),
             shown,
         }
     }
@@ -151,12 +151,9 @@ impl<'a> Verdict<'a> {
     fn summary(&self, linted: &LintReport, options: &Lint) -> String {
         let counted =
             format!("{}, {}", count(self.errors as u64, "error"), count(self.warnings as u64, "warning"));
-        let sequences =
-            if linted.built().filter(|built| built.frame.is_some()).count() == linted.sequences.len() {
-                count(linted.sequences.len() as u64, "request type")
-            } else {
-                count(linted.sequences.len() as u64, "sequence")
-            };
+        let in_steps_format = linted.built().filter(|built| built.frame.is_some()).count();
+        let noun = if in_steps_format == linted.sequences.len() { "request type" } else { "sequence" };
+        let sequences = count(linted.sequences.len() as u64, noun);
         if self.hidden > 0 {
             let elsewhere = count(self.hidden as u64, "finding");
             return format!(

@@ -37,15 +37,15 @@ impl InProject {
         }
         let projects = ownership::projects(client).await?;
         for (step, target) in targets {
-            let project = match target
-                .render(&Default::default())
-                .ok()
-                .and_then(|name| serde_json::from_str::<String>(name.as_str()).ok())
-            {
+            // The name is unknown here if it depends on args.
+            let rendered = target.render(&Default::default()).ok();
+            let stack = rendered.and_then(|json| serde_json::from_str::<String>(json.as_str()).ok());
+            let project = match stack {
                 Some(name) => projects
                     .owner(&ObjectKind::Domain.named(&name))
                     .map(|owner| format!("the project {owner}")),
-                None => (!projects.is_empty()).then(|| "any project".to_owned()),
+                None if projects.is_empty() => None,
+                None => Some("any project".to_owned()),
             };
             if let Some(project) = project {
                 console.note(&escape::line(&format!(
@@ -57,6 +57,8 @@ impl InProject {
         Ok(())
     }
 
+    /// Returns a client whose calls concern the project, if one is given. Fails if the caller does not see that
+    /// project.
     pub(crate) async fn client(&self, options: &CallOptions) -> Result<Client, Failure> {
         let Some(project) = &self.project else { return options.client() };
         let client = options.client()?;

@@ -54,7 +54,7 @@ pub(super) async fn run(
     )
     .in_project(push.scope.project.as_deref());
     let removes_all = read.is_empty() && passed_over.is_empty();
-    // A failed checkout in a CI job looks the same. For a project, scripts of 0.4.0 rely on this without the flag.
+    // An empty directory may be a failed checkout in a CI job. A project needs no flag: scripts of 0.4.0 rely on that.
     if removes_all && !push.allow_empty && push.scope.project.is_none() {
         return Err(Failure::new(
             Exit::Refused,
@@ -82,7 +82,9 @@ pub(super) async fn run(
     let current = cluster::current(&client).await?;
     let expected = current.as_ref().map(|current| current.version.version.clone());
     let before = current.map(|current| cluster::files(current.files)).unwrap_or_default();
-    if let Some(version) = expected.clone().filter(|_| before == files) {
+    if before == files
+        && let Some(version) = expected.clone()
+    {
         return cluster::show_pushed(&SpecsPushed { version, changed: false }, options.output, console);
     }
     if options.output == Output::Table {

@@ -46,7 +46,10 @@ fn service_of<'a>(guid: &str, stacks: &'a [ComposeProject]) -> Option<(&'a Compo
 
 /// A stack that a release has left half deployed.
 pub(super) fn mixed(stack: &ComposeProject, now: UtcTime) -> Option<Item> {
-    let release = stack.record.releases.last().filter(|_| stack.mixed && stack.running_release.is_none())?;
+    if !stack.mixed || stack.running_release.is_some() {
+        return None;
+    }
+    let release = stack.record.releases.last()?;
     let name = &stack.name;
     let when = release.at.map(|at| format!(", begun {},", ago(at, now))).unwrap_or_default();
     let cause =
@@ -64,7 +67,9 @@ pub(super) fn mixed(stack: &ComposeProject, now: UtcTime) -> Option<Item> {
 
 pub(super) fn update(open: &OpenUpdate, stacks: &[ComposeProject], now: UtcTime) -> Item {
     let OpenUpdate { process_guid: guid, update } = open;
-    if let Some(((stack, service), failed)) = service_of(guid, stacks).zip(update.failed.as_ref()) {
+    if let Some((stack, service)) = service_of(guid, stacks)
+        && let Some(failed) = &update.failed
+    {
         let release = stack
             .record
             .release_at(failed.at)

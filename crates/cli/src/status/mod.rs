@@ -47,5 +47,5 @@ fn further_command(report: &Report) -> Option<&'static str> {
         return Some("capstan cluster doctor shows the evidence, and capstan cluster status each server");
     }
     let is_of_cluster = report.attention.iter().any(|item| item.part == Part::Cluster);
-    is_of_cluster.then_some("capstan cluster doctor shows the evidence")
+    if is_of_cluster { Some("capstan cluster doctor shows the evidence") } else { None }
 }

@@ -109,7 +109,7 @@ impl Report {
         let cluster = report.called(Part::Cluster, cluster);
         let approvals = report.called(Part::Approvals, approvals).unwrap_or_default();
         let updates = report.called(Part::Updates, updates);
-        // One part has both, and is unchecked only once.
+        // Updates and stacks share a part, which must be listed as unchecked only once.
         let stacks = if updates.is_some() { report.called(Part::Updates, stacks) } else { stacks.ok() };
         let stacks = stacks.unwrap_or_default();
         let updates = updates.unwrap_or_default();
@@ -131,16 +131,16 @@ impl Report {
 
         report.waits = cluster.as_ref().map(DoctorReport::waits).unwrap_or_default();
         let findings = cluster.map(|cluster| cluster.findings).unwrap_or_default();
-        let found = Attention::of(findings, updates.updates, processes.unwrap_or_default(), triggers);
-        report.attention.extend(found.findings.iter().map(finding));
+        let attention = Attention::of(findings, updates.updates, processes.unwrap_or_default(), triggers);
+        report.attention.extend(attention.findings.iter().map(finding));
         report.attention.extend(approvals.approvals.iter().map(|awaited| approval(awaited, now)));
         report.attention.extend(stacks.iter().filter_map(|stack| mixed(stack, now)));
-        report.attention.extend(found.updates.iter().map(|(open, _)| update(open, &stacks, now)));
-        report.attention.extend(found.processes.iter().map(|lrp| process(lrp, &stacks)));
+        report.attention.extend(attention.updates.iter().map(|(open, _)| update(open, &stacks, now)));
+        report.attention.extend(attention.processes.iter().map(|lrp| process(lrp, &stacks)));
         let failed = failures.iter().flat_map(|failures| &failures.requests);
         report.attention.extend(failed.map(|request| failure(request, now)));
         let stalled =
-            found.triggers.iter().filter_map(|entry| paused(entry, now).or_else(|| missed(entry, now)));
+            attention.triggers.iter().filter_map(|entry| paused(entry, now).or_else(|| missed(entry, now)));
         report.attention.extend(stalled);
         Ok(report)
     }
@@ -153,7 +153,10 @@ impl Report {
 
     /// The response of a part. Without one, the part is listed as unchecked.
     fn called<T>(&mut self, part: Part, response: Result<T, CallError>) -> Option<T> {
-        response.inspect_err(|error| self.unchecked.push(UncheckedPart::of(part, error))).ok()
+        if let Err(error) = &response {
+            self.unchecked.push(UncheckedPart::of(part, error));
+        }
+        response.ok()
     }
 }
 

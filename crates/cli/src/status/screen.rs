@@ -44,6 +44,7 @@ impl List<'_> {
         self.is_truncated || self.shown < self.items.len()
     }
 
+    /// Counts its lines on the screen: two for each item, one for its consequences, and one that names the rest.
     fn lines(&self) -> usize {
         let consequences =
             self.items[..self.shown].iter().filter(|item| !item.consequences.is_empty()).count();
@@ -137,7 +138,9 @@ fn counts(report: &Report, console: &Console) -> String {
         let waiting =
             if requests.waiting == 0 { String::new() } else { format!(", {} waiting", requests.waiting) };
         let mut types: Vec<&str> = requests.types.iter().take(TYPES_MAX).map(String::as_str).collect();
-        types.extend((requests.types.len() > TYPES_MAX).then_some("…"));
+        if requests.types.len() > TYPES_MAX {
+            types.push("…");
+        }
         let types = if types.is_empty() { String::new() } else { format!(" ({})", types.join(", ")) };
         sentence(&format!("{at_least}{} running{types}{waiting}", requests.running), console)
     });
@@ -145,12 +148,13 @@ fn counts(report: &Report, console: &Console) -> String {
     facts(counts.map(|(name, count)| (name, count.unwrap_or_else(|| "not checked".to_owned()))))
 }
 
-/// Parts with the same reason share an entry.
+/// Returns the lines about the parts that could not be checked. Parts with the same reason share an entry.
 fn unchecked(parts: &[UncheckedPart], console: &Console) -> Vec<String> {
     let mark = console.painted(Shade::Bad, "!");
     let mut lines = Vec::new();
     for (place, UncheckedPart { reason, next, .. }) in parts.iter().enumerate() {
-        if parts[..place].iter().all(|earlier| earlier.reason != *reason) {
+        let is_new_reason = parts[..place].iter().all(|earlier| earlier.reason != *reason);
+        if is_new_reason {
             let alike = parts.iter().filter(|other| other.reason == *reason);
             let names: Vec<&str> = alike.map(|other| name(other.part)).collect();
             lines.extend(entry(

@@ -20,7 +20,7 @@ pub(super) async fn run(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let client = options.client()?;
-    // Afterwards the token has no owner, and it may have been that of this call.
+    // This read comes first: a revoked token has no owner, and it may be the token of this command.
     let pending = pending_of_owner(&client, &revoke.id).await;
     client.revoke_token(&revoke.id).await.map_err(|error| {
         let next = match error.status() {
@@ -32,7 +32,8 @@ pub(super) async fn run(
         };
         Failure::from(error).suggesting(next)
     })?;
-    let ids = pending.as_ref().ok().map(|all| all.iter().map(|request| &request.id).collect::<Vec<_>>());
+    let ids =
+        pending.as_ref().ok().map(|requests| requests.iter().map(|request| &request.id).collect::<Vec<_>>());
     let json = json!({ "id": revoke.id, "revoked": true, "pending_requests": ids });
     options.output.print(&json, format!("revoked {}", revoke.id), console)?;
     match pending {

@@ -75,6 +75,8 @@ pub(crate) async fn run(ui: &Ui, options: &CallOptions, console: &mut Console) -
 }
 
 impl BrowserRoute {
+    /// Finds a node that a browser can use directly, or else opens a local port for forwarding.
+    ///
     /// # Errors
     /// The options are wrong, or this machine has no free port.
     async fn find(options: &CallOptions, client: &Client) -> Result<Self, Failure> {
@@ -115,7 +117,7 @@ async fn code(client: &Client, is_required: bool) -> Result<Option<SessionCode>,
     if is_required { Ok(Some(client.session_code().await?)) } else { Ok(None) }
 }
 
-/// Browsers do not send the part behind `#` to a server, so no log has the code.
+/// Appends the code as the fragment of the address. Browsers do not send that to a server, so no log has the code.
 fn with_code(address: &str, code: Option<&SessionCode>) -> String {
     code.map_or_else(|| address.to_owned(), |code| format!("{address}#code={}", code.code))
 }

@@ -75,10 +75,11 @@ pub struct Move {
 
 pub(super) async fn export(export: Export, client: &Client, console: &mut Console) -> Result<(), Failure> {
     let Export { name, file: path, live } = export;
+    // Only a regular file is written as a draft, which replaces it at the end.
     let mut draft = None;
     let file = if is_standard(&path, console.terminal.out)? {
         io::stdout().as_fd().try_clone_to_owned()?.into()
-    } else if path.symlink_metadata().is_ok_and(|found| !found.is_file()) {
+    } else if path.symlink_metadata().is_ok_and(|metadata| !metadata.is_file()) {
         File::create(&path).map_err(at(&path))?
     } else {
         let new = DraftFile::create(path.with_added_extension("partial"), 0o600, b"").map_err(at(&path))?;
@@ -182,18 +183,19 @@ pub(super) async fn relocate(
     Ok(())
 }
 
-/// The own volumes of the instances that have to follow these volumes, and would otherwise leave their data behind.
+/// Lists the per-instance volumes of the LRPs that mount these volumes. Those instances have to follow the move,
+/// and would otherwise leave their data behind.
 async fn companions(client: &Client, names: &[String]) -> Result<Vec<String>, Failure> {
-    let all = client.volumes().await?;
-    let named = all.iter().filter(|it| names.contains(&it.name) && instance::owner(&it.name).is_none());
-    let mut found = BTreeSet::new();
+    let volumes = client.volumes().await?;
+    let named = volumes.iter().filter(|it| names.contains(&it.name) && instance::owner(&it.name).is_none());
+    let mut companions = BTreeSet::new();
     for guid in named.flat_map(|volume| &volume.lrps) {
         let lrp = client.desired_lrp(guid).await?;
-        found.extend(
-            own_volumes(&lrp.manifest, &lrp.extras, &all).into_iter().map(|volume| volume.name.clone()),
+        companions.extend(
+            own_volumes(&lrp.manifest, &lrp.extras, &volumes).into_iter().map(|volume| volume.name.clone()),
         );
     }
-    Ok(found.into_iter().filter(|name| !names.contains(name)).collect())
+    Ok(companions.into_iter().filter(|name| !names.contains(name)).collect())
 }
 
 /// Names the LRPs that cannot follow a volume, because their manifests name a cell.

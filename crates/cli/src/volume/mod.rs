@@ -124,7 +124,7 @@ fn users(volume: &VolumeEntry) -> Option<String> {
     let tasks = volume.tasks.iter().map(|guid| format!("task {guid}"));
     let requests = volume.requests.iter().map(|id| format!("request {id}"));
     let users: Vec<String> = volume.lrps.iter().cloned().chain(tasks).chain(requests).collect();
-    (!users.is_empty()).then(|| users.join(", "))
+    if users.is_empty() { None } else { Some(users.join(", ")) }
 }
 
 /// Suggests the next step after a refused API call about a volume.

@@ -52,7 +52,7 @@ struct Transfer<'a> {
     started: VolumeTransferStarted,
 }
 
-/// Returns the volume afterwards.
+/// Runs a transfer to its end, and returns the volume as it is afterwards.
 pub(super) async fn run(
     client: &Client,
     name: &str,
@@ -81,7 +81,8 @@ pub(super) async fn run(
         write!(console.err, "\r\x1b[K")?;
     }
     transfer.send_to_all(&ExecInput { close: true, ..ExecInput::default() }).await;
-    // The next command must not find the volume held.
+    // Waits for the end of the transfer, so that the next command does not find the volume held. `after` is
+    // `None` if this wait fails, and `Some(None)` if the volume is gone.
     let wait = if may_be_stored || copied.is_ok() { CELL_WAIT } else { CLOSE_WAIT };
     let after = tokio::select! {
         volume = transfer.until(|volume| !transfer.is_active(volume)) => volume.ok(),
@@ -134,7 +135,7 @@ impl Transfer<'_> {
         volume.filter(|it| self.is_stored(it) || self.is_active(it)).ok_or_else(|| failed(ENDED))
     }
 
-    /// A cell opens its session when it learns of the transfer.
+    /// Waits until the sessions accept input. A cell opens its session only when it learns of the transfer.
     async fn await_sessions(&self) -> Result<(), Failure> {
         for session in self.sessions() {
             while self.client.write_exec(session, &ExecInput::default()).await.is_err() {
@@ -178,6 +179,8 @@ impl Transfer<'_> {
         }
     }
 
+    /// Writes the pieces to `output`, or else uploads them, and shows the progress. Sets `may_be_stored` before it
+    /// sends the end of an upload, because the receiver may store the data from then on.
     async fn deliver(
         &self,
         mut pieces: Pieces,
@@ -236,7 +239,8 @@ impl Transfer<'_> {
             .await;
     }
 
-    /// `None` if the volume is gone, as after a failed import that was to create it.
+    /// Polls the volume until `is_done`. Returns `None` if it is gone, as after a failed import that was to create
+    /// it.
     async fn until(&self, is_done: impl Fn(&VolumeEntry) -> bool) -> Result<Option<VolumeEntry>, Failure> {
         loop {
             match find(self.client, self.name).await {
@@ -273,13 +277,18 @@ fn lost(error: CallError) -> Failure {
     }
 }
 
-/// A pipe may block for ever, so the thread does not belong to the runtime.
+/// Sends the input in pieces from a thread. A pipe may block for ever, so the thread does not belong to the
+/// runtime.
 fn read_in_background(mut input: Box<dyn Read + Send>, to: mpsc::Sender<io::Result<Vec<u8>>>) {
     thread::spawn(move || {
         loop {
             let mut piece = Vec::new();
             let read = input.by_ref().take(EXEC_BYTES_MAX as u64).read_to_end(&mut piece);
-            if matches!(read, Ok(0)) || to.blocking_send(read.map(|_| piece)).is_err() {
+            if matches!(read, Ok(0)) {
+                return;
+            }
+            let sent = to.blocking_send(read.map(|_| piece));
+            if sent.is_err() {
                 return;
             }
         }

@@ -57,7 +57,10 @@ pub(super) async fn run(
     if follow {
         return Ok(console.note(&format!("{} was removed", escape::line(guid)))?);
     }
-    missing.map_or(Ok(()), Err)
+    match missing {
+        Some(failure) => Err(failure),
+        None => Ok(()),
+    }
 }
 
 /// Prints a line behind the name of its instance.

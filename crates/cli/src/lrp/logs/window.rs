@@ -16,12 +16,15 @@ pub(crate) struct LineWindow<T> {
 
 impl<T> LineWindow<T> {
     pub(crate) fn new(until: Option<UtcTime>, tail: Option<u64>) -> Self {
-        Self { until, tail: until.and(tail), kept: BTreeMap::new(), lines: 0 }
+        let tail = if until.is_some() { tail } else { None };
+        Self { until, tail, kept: BTreeMap::new(), lines: 0 }
     }
 
     /// Returns the line if it is to be shown at once.
     pub(crate) fn offer(&mut self, index: u32, at: Option<UtcTime>, line: T) -> Option<T> {
-        if self.until.zip(at).is_some_and(|(until, at)| at >= until) {
+        if let (Some(until), Some(at)) = (self.until, at)
+            && at >= until
+        {
             return None;
         }
         let Some(tail) = self.tail else { return Some(line) };
@@ -36,9 +39,9 @@ impl<T> LineWindow<T> {
 
     /// Takes the lines that it has held back, in their order.
     pub(crate) fn finish(&mut self) -> Vec<T> {
-        let mut all = Vec::from_iter(std::mem::take(&mut self.kept).into_values().flatten());
-        all.sort_by_key(|(place, _)| *place);
-        all.into_iter().map(|(_, line)| line).collect()
+        let mut held_back = Vec::from_iter(std::mem::take(&mut self.kept).into_values().flatten());
+        held_back.sort_by_key(|(place, _)| *place);
+        held_back.into_iter().map(|(_, line)| line).collect()
     }
 }
 
