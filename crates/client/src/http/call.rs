@@ -121,7 +121,7 @@ impl HttpRequest {
         self
     }
 
-    /// With a revision or version, the status is 412 if the object has another one.
+    /// Adds `If-Match`, if a revision or version is given. The status is then 412 if the object has another one.
     pub(super) fn only_if(mut self, revision: Option<impl Into<u64>>) -> Self {
         if let Some(revision) = revision {
             let revision: u64 = revision.into();
@@ -253,15 +253,15 @@ impl Client {
         }
     }
 
-    /// Asks the node in the middle of each attempt timeout whether it is ready. Returns at the end of the first one
-    /// without a yes.
+    /// Returns once the node is not ready. Calls `/ready` in the middle of each attempt timeout, and decides at its
+    /// end.
     async fn await_unready(&self, node: Node<'_>) {
-        let question = HttpRequest::read("/ready".to_owned(), ReadOptions::default());
+        let ready_check = HttpRequest::read("/ready".to_owned(), ReadOptions::default());
         let half = self.options.attempt_timeout / 2;
         loop {
             tokio::time::sleep(half).await;
-            let (answer, ()) = tokio::join!(self.send(&question, node, half), tokio::time::sleep(half));
-            if !answer.is_ok_and(|answer| answer.status.is_success()) {
+            let (response, ()) = tokio::join!(self.send(&ready_check, node, half), tokio::time::sleep(half));
+            if !response.is_ok_and(|response| response.status.is_success()) {
                 return;
             }
         }
@@ -287,7 +287,7 @@ impl Client {
         let mut url = node.url.clone();
         url.set_path(&call.path);
         let mut headers = call.headers.clone();
-        let credentials = self.credentials.as_ref().filter(|_| call.path.starts_with("/v1/"));
+        let credentials = if call.path.starts_with("/v1/") { self.credentials.as_ref() } else { None };
         if let Some(credentials) = credentials.or(self.token.as_ref()) {
             headers.insert(header::AUTHORIZATION, credentials.clone());
         }

@@ -68,7 +68,9 @@ impl Client {
         let mut after = None::<String>;
         loop {
             let mut call = HttpRequest::read("/cluster/v1/lrps".to_owned(), ReadOptions::default());
-            call.query.extend(only_problems.then(|| ("problem", "true".to_owned())));
+            if only_problems {
+                call.query.push(("problem", "true".to_owned()));
+            }
             call.query.extend(after.map(|after| ("after", after)));
             let response = self.call(&call).await?;
             summaries.extend(response.json::<Vec<LrpSummary>>()?);
@@ -101,6 +103,7 @@ impl Client {
         let mut call = HttpRequest::new(Method::GET, "/ready".to_owned(), Repeat::Harmless);
         call.target = Target::Node;
         let response = self.call(&call).await?;
-        Ok(Ready { ready: response.status.is_success(), detail: response.message().0 })
+        let (detail, _code) = response.message();
+        Ok(Ready { ready: response.status.is_success(), detail })
     }
 }

@@ -55,7 +55,8 @@ pub(super) fn stack_path(name: &str) -> Result<String, CallError> {
     Ok(format!("{COMPOSE}/{}", segment(name)?))
 }
 
-/// Callers decide about data, so the setting `read_consistency` must not apply.
+/// Returns the options of a linearizable read. Callers decide about data, so the setting `read_consistency` must
+/// not apply.
 pub(super) fn newest() -> ReadOptions {
     ReadOptions { consistency: Consistency::Linearizable, ..ReadOptions::default() }
 }

@@ -59,9 +59,9 @@ impl Client {
             return;
         }
         for node in nodes {
-            let asked = self.http.get(format!("{}ready", node.url)).timeout(READY_WAIT).send().await;
+            let sent = self.http.get(format!("{}ready", node.url)).timeout(READY_WAIT).send().await;
             // Reading the body keeps the connection for the next check.
-            if let Ok(response) = asked.and_then(reqwest::Response::error_for_status)
+            if let Ok(response) = sent.and_then(reqwest::Response::error_for_status)
                 && response.bytes().await.is_ok()
             {
                 return self.nodes.prefer(node);
@@ -99,11 +99,13 @@ impl Client {
 pub async fn presented_certificate(stream: TcpStream, host: &str) -> io::Result<String> {
     let seen = Arc::new(OnceLock::new());
     let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-    let refused =
-        TlsConnector::from(Arc::new(tls::recording(Arc::clone(&seen)))).connect(name, stream).await.err();
-    seen.get()
-        .map(|[leaf, _]| leaf.clone())
-        .ok_or_else(|| refused.unwrap_or(io::ErrorKind::InvalidData.into()))
+    let connector = TlsConnector::from(Arc::new(tls::recording(Arc::clone(&seen))));
+    // This configuration records the certificate, and then fails the handshake.
+    let error = connector.connect(name, stream).await.err();
+    match seen.get() {
+        Some([leaf, _authority]) => Ok(leaf.clone()),
+        None => Err(error.unwrap_or(io::ErrorKind::InvalidData.into())),
+    }
 }
 
 async fn connect_to(url: &Url, tls: Arc<ClientConfig>) -> io::Result<Box<dyn Connection>> {

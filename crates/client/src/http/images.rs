@@ -64,6 +64,7 @@ impl Client {
         let mut entry: ImageEntry = self.call(&call.with_json(&push)).await?.json()?;
         let mut blobs = Vec::new();
         for digest in std::mem::take(&mut entry.missing) {
+            // The digest in the reference of the image is that of its manifest, which has a fixed file name.
             let hex = Image::hex_of(&digest).filter(|hex| !entry.image.ends_with(hex));
             let file = dir.join(hex.unwrap_or(ImagePush::MANIFEST_FILE));
             let path = format!("{IMAGES}/{}/blobs/{}", segment(&entry.image)?, segment(&digest)?);
@@ -76,14 +77,14 @@ impl Client {
         let mut sent = 0;
         let total = blobs.iter().map(|(bytes, ..)| bytes).sum();
         for (bytes, file, path) in blobs {
-            let mut next = BlobUpload::default();
-            while !next.stored {
+            let mut upload = BlobUpload::default();
+            while !upload.stored {
                 let mut call = HttpRequest::new(Method::PUT, path.clone(), Repeat::Harmless);
-                call.query.push(("offset", next.offset.to_string()));
-                call.body = at(&file, |file| read_chunk(file, next))?.into();
+                call.query.push(("offset", upload.offset.to_string()));
+                call.body = at(&file, |file| read_chunk(file, upload))?.into();
                 call.extra_time = CHUNK_TIME;
-                next = patient.call(&call).await?.json()?;
-                let sent_of_blob = if next.bytes == 0 { bytes } else { next.offset };
+                upload = patient.call(&call).await?.json()?;
+                let sent_of_blob = if upload.bytes == 0 { bytes } else { upload.offset };
                 progress(sent + sent_of_blob, total);
             }
             sent += bytes;

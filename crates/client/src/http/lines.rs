@@ -54,7 +54,8 @@ impl Lines {
 
     /// Takes the text after the last line feed of a response that has ended.
     pub(super) fn take_rest(&mut self) -> Option<Vec<u8>> {
-        Some(std::mem::take(&mut self.part)).filter(|rest| !rest.is_empty())
+        let rest = std::mem::take(&mut self.part);
+        if rest.is_empty() { None } else { Some(rest) }
     }
 
     /// Ends the response with an error.

@@ -60,6 +60,8 @@ impl Client {
         Ok(LrpOutputStream { client, path, query, connection, cursor: None, ready, held, failed_resumes: 0 })
     }
 
+    /// Opens the stream, after `cursor` if it resumes. Returns its lines, and the index of the node that sends
+    /// them.
     async fn connect_to_output(
         &self,
         path: &str,
@@ -73,7 +75,9 @@ impl Client {
         call.query.extend(query.tail.map(|tail| ("tail", tail.to_string())));
         call.query.extend(query.stream.map(|stream| ("stream", stream.name().to_owned())));
         call.query.extend(query.grep.clone().map(|grep| ("grep", grep)));
-        call.query.extend(query.follow.then(|| ("follow", "true".to_owned())));
+        if query.follow {
+            call.query.push(("follow", "true".to_owned()));
+        }
         call.query.extend(cursor.map(|cursor| ("cursor", cursor)));
         let opened = self.open(&call, last_node).await?;
         let opened = if query.follow { opened.with_pings() } else { opened };
@@ -104,9 +108,11 @@ impl LrpOutputStream {
                     self.held.clear();
                     self.failed_resumes += 1;
                     let cursor = self.cursor.clone();
-                    let last_node = Some(self.connection.1);
-                    self.connection =
-                        self.client.connect_to_output(&self.path, &self.query, cursor, last_node).await?;
+                    let (_, last_node) = self.connection;
+                    self.connection = self
+                        .client
+                        .connect_to_output(&self.path, &self.query, cursor, Some(last_node))
+                        .await?;
                 }
                 read => return read,
             }
@@ -114,7 +120,7 @@ impl LrpOutputStream {
     }
 
     async fn read(&mut self) -> Result<Option<LrpOutputRecord>, CallError> {
-        let lines = &mut self.connection.0;
+        let (lines, _) = &mut self.connection;
         while let Some(line) = lines.next().await? {
             // Empty lines are heartbeats.
             if !line.is_empty() {

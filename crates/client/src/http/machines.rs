@@ -23,7 +23,9 @@ pub struct MachineQuery {
 impl MachineQuery {
     fn page(&self, after: Option<String>, limit: usize) -> Vec<(&'static str, String)> {
         let mut query = vec![("limit", limit.to_string())];
-        query.extend((!self.selector.0.is_empty()).then(|| ("where", self.selector.to_string())));
+        if !self.selector.0.is_empty() {
+            query.push(("where", self.selector.to_string()));
+        }
         query.extend(self.states.iter().map(|state| ("state", state.clone())));
         query.extend(self.nodes.iter().map(|node| ("node", node.to_string())));
         query.extend(after.map(|after| ("after", after)));

@@ -62,7 +62,9 @@ impl Client {
     pub async fn revoke_worker(&self, node: u64, lose_volumes: bool) -> Result<NodeRemoval, CallError> {
         let mut call = self.removal(node, false, None);
         call.query.push(("now", "true".to_owned()));
-        call.query.extend(lose_volumes.then(|| ("lose_volumes", "true".to_owned())));
+        if lose_volumes {
+            call.query.push(("lose_volumes", "true".to_owned()));
+        }
         self.call(&call).await?.json()
     }
 
@@ -74,7 +76,9 @@ impl Client {
 
     fn removal(&self, node: u64, lost: bool, seen: Option<u64>) -> HttpRequest {
         let mut call = self.keyed(Method::DELETE, format!("/cluster/v1/nodes/{node}"));
-        call.query.extend(lost.then(|| ("lost", "true".to_owned())));
+        if lost {
+            call.query.push(("lost", "true".to_owned()));
+        }
         call.only_if(seen)
     }
 

@@ -213,7 +213,10 @@ impl Client {
     /// [`InvalidToken`] if the id or the secret is missing, or has characters that are not legal in a header.
     pub fn with_token(mut self, token: &str) -> Result<Self, InvalidToken> {
         let has_both = token.split_once('.').is_some_and(|(id, secret)| !id.is_empty() && !secret.is_empty());
-        let header = sensitive(format!("Bearer {token}")).filter(|_| has_both);
+        if !has_both {
+            return Err(InvalidToken);
+        }
+        let header = sensitive(format!("Bearer {token}"));
         self.token = Some(header.ok_or(InvalidToken)?);
         Ok(self)
     }

@@ -87,9 +87,10 @@ impl Client {
         let mut pause = PAUSE_MIN;
         loop {
             let mut nodes: Vec<_> = self.nodes.in_order().collect();
-            if let Some(first) = after.and_then(|after| nodes.iter().position(|node| node.place == after)) {
+            if let Some(last_used) = after.and_then(|after| nodes.iter().position(|node| node.place == after))
+            {
                 let count = nodes.len();
-                nodes.rotate_left((first + 1) % count);
+                nodes.rotate_left((last_used + 1) % count);
             }
             for node in nodes {
                 let left = self.options.timeout.saturating_sub(started.elapsed());
@@ -111,10 +112,10 @@ impl Client {
                     let silence_max = DOWNLOAD_SILENCE_MAX;
                     return Ok(OpenResponse { response, place: node.place, address, silence_max });
                 }
-                let answer = refusal(response, address, patience).await;
-                match verdict(answer.status) {
-                    Verdict::Final => return Err(answer.refusal()),
-                    verdict => attempts.note_refused(answer, verdict),
+                let refused = refusal(response, address, patience).await;
+                match verdict(refused.status) {
+                    Verdict::Final => return Err(refused.refusal()),
+                    verdict => attempts.note_refused(refused, verdict),
                 }
             }
             // A stream that was open can resume after the next election, so it waits longer than a first call

@@ -87,7 +87,9 @@ impl Client {
 
     async fn send_secret(&self, name: &str, value: Bytes, if_changed: bool) -> Result<SecretPut, CallError> {
         let mut call = self.keyed(Method::PUT, secret_path(name)?);
-        call.query.extend(if_changed.then(|| ("if_changed", "true".to_owned())));
+        if if_changed {
+            call.query.push(("if_changed", "true".to_owned()));
+        }
         call.body = value;
         call.headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
         self.call(&call).await?.json()

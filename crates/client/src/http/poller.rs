@@ -38,14 +38,15 @@ impl Poller {
         is_first || !self.time_left().is_zero()
     }
 
-    /// Returns `None` if no node can respond now, or none does before the deadline.
+    /// Awaits one call. Returns `None` if no node can respond now, or none does before the deadline.
     pub async fn read<T>(
         &self,
         call: impl Future<Output = Result<T, CallError>>,
     ) -> Result<Option<T>, CallError> {
         match timeout(self.time_left().max(LONGEST_PAUSE), call).await {
+            Ok(Ok(response)) => Ok(Some(response)),
             Ok(Err(error)) if !error.is_unavailable() => Err(error),
-            read => Ok(read.ok().and_then(Result::ok)),
+            Ok(Err(_)) | Err(_) => Ok(None),
         }
     }
 
@@ -64,7 +65,8 @@ impl Client {
     ) -> Option<String> {
         let (mut text, index) = deployment.describe_failure(guid, version)?;
         if let Some(index) = index {
-            let version = matches!(deployment.failure, Some(DeploymentFailure::Update(_))).then_some(version);
+            let has_update_failed = matches!(deployment.failure, Some(DeploymentFailure::Update(_)));
+            let version = if has_update_failed { Some(version) } else { None };
             last_lines::append(&mut text, self.instance_logs(guid, index, last_lines::query(version))).await;
         }
         Some(text)
@@ -75,8 +77,9 @@ impl Client {
         if lrp.everywhere.is_none() {
             return Ok(None);
         }
-        let desired = self.explain_lrp(&lrp.process_guid).await?.desired;
-        Ok(desired.and_then(|it| Some(words::runs_nowhere(&lrp.process_guid, &it.lack_of_machines()?))))
+        let Some(desired) = self.explain_lrp(&lrp.process_guid).await?.desired else { return Ok(None) };
+        let reason = desired.lack_of_machines();
+        Ok(reason.map(|reason| words::runs_nowhere(&lrp.process_guid, &reason)))
     }
 
     /// Judges the deployment of a version. The status is 404 if the LRP was removed.
@@ -87,7 +90,7 @@ impl Client {
             || Some(UtcTime::from_unix_nanos(UNIX_EPOCH.elapsed().ok()?.as_nanos().try_into().ok()?));
         explained.now = explained.now.or_else(own_time);
         if explained.update.is_none() {
-            // This call has the reason as its error.
+            // If the LRP has no versions, this call fails with the reason.
             explained.update = Some(self.lrp_versions(guid, Some(1)).await?.update);
         }
         Ok(Deployment::of(explained, version).expect("it has an update"))

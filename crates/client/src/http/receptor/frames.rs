@@ -78,6 +78,7 @@ impl Frames {
         Ok(())
     }
 
+    /// Parses one line. An empty line ends the frame, and returns its event if it has data.
     fn take_line(&mut self, line: &str) -> Option<Notice> {
         if line.is_empty() {
             self.bytes = 0;
@@ -86,8 +87,11 @@ impl Frames {
             }
             let name = std::mem::take(&mut self.name);
             let mut data = std::mem::take(&mut self.data);
-            // The last line feed belongs to no line.
-            data.pop()?;
+            if data.is_empty() {
+                return None;
+            }
+            // Removes the line feed after the last data line.
+            data.pop();
             return Some(Notice { id: self.last_id.clone(), name, data });
         }
         let (field, value) = line.split_once(':').unwrap_or((line, ""));
