@@ -28,7 +28,8 @@ pub(crate) async fn save(api: &Context, head: &RequestHead<'_>) -> Result<Respon
     Ok(at_index(response::in_pieces(response::OCTETS, pieces), header.index))
 }
 
-/// The setting `read_consistency` does not apply: a backup has every write unless its caller gives that up.
+/// Reads the parameter `stale`. The setting `read_consistency` does not apply: a backup has every write
+/// unless its caller gives that up.
 fn consistency(query: &str) -> Result<Consistency, InputError> {
     Ok(if query::bare_flag(query, "stale")? { Consistency::Stale } else { Consistency::Linearizable })
 }

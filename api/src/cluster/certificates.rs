@@ -115,18 +115,19 @@ pub(super) async fn check_own(
     name: &SecretName,
     pem: &[u8],
 ) -> Result<(), InputError> {
-    let Some(host) = state.certificates.config().and(name.as_str().strip_prefix(OWN_PREFIX)) else {
+    if state.certificates.config().is_none() {
         return Ok(());
-    };
+    }
+    let Some(host) = name.as_str().strip_prefix(OWN_PREFIX) else { return Ok(()) };
     let replaced = api.parts.secret_keys.decrypt(state, name).await.unwrap_or_default();
     let checked = api.parts.authorities.check_own(name, host, [pem, &replaced], api.parts.clock.wall());
     checked.map_err(|error| InputError::Body { reason: error.to_string() })
 }
 
 fn check_ui_host(state: &State, host: &str) -> Result<(), InputError> {
-    let reason = match routes::all(&state.lrps)
-        .find(|(_, route)| route.as_ref().is_ok_and(|it| *it.site.host == *host))
-    {
+    let conflict =
+        routes::all(&state.lrps).find(|(_, route)| route.as_ref().is_ok_and(|it| *it.site.host == *host));
+    let reason = match conflict {
         Some((lrp, _)) => format!("ui_host: {host} leads to the LRP {}: choose another host", lrp.guid),
         None if !host.is_empty() && !state.auth.policy().required => {
             "ui_host needs a cluster that requires tokens: run capstan auth require first".to_owned()

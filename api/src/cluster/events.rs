@@ -23,7 +23,8 @@ pub(crate) async fn get(api: &Context, head: &RequestHead<'_>) -> Result<Respons
     }
 }
 
-/// The header `Accept` decides. If it names neither form, as with `*/*`, the parameters of a page do.
+/// Whether the caller wants a page of past events instead of a stream. The header `Accept` decides. If it
+/// names both forms or neither, as with `*/*`, any parameter of a page selects the page.
 fn wants_page(headers: &HeaderMap, query: &str) -> Result<bool, InputError> {
     let accepted = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let types = accepted.flat_map(|value| value.split(',')).map(|range| {
@@ -31,10 +32,10 @@ fn wants_page(headers: &HeaderMap, query: &str) -> Result<bool, InputError> {
         media_type.trim().to_ascii_lowercase()
     });
     let types: Vec<String> = types.collect();
-    let has = |name: &str| types.iter().any(|media_type| media_type == name);
+    let accepts = |name: &str| types.iter().any(|media_type| media_type == name);
     let is_given = |name: &&str| query::non_empty(query, name).is_some();
-    let of_page = ["limit", "before", "at", "after", "since"].into_iter().find(is_given);
-    match (has("application/json"), has("text/event-stream"), of_page) {
+    let page_parameter = ["limit", "before", "at", "after", "since"].into_iter().find(is_given);
+    match (accepts("application/json"), accepts("text/event-stream"), page_parameter) {
         (false, true, Some(name @ ("limit" | "before" | "at"))) => Err(InputError::Query {
             reason: format!("parameter {name} is only for past events: send Accept: application/json"),
         }),
@@ -45,8 +46,12 @@ fn wants_page(headers: &HeaderMap, query: &str) -> Result<bool, InputError> {
 
 async fn stream(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let filter = EventFilter::of(api.parts.cluster.view().state(), head.query)?;
-    events::stream(api, head, move |recorded| filter.matches(&recorded.event).then(|| to_wire(recorded))?)
-        .await
+    events::stream(
+        api,
+        head,
+        move |recorded| if filter.matches(&recorded.event) { to_wire(recorded) } else { None },
+    )
+    .await
 }
 
 #[cfg(test)]

@@ -30,8 +30,8 @@ use crate::{
     },
 };
 
-/// Nothing runs before the caller has the id, and it gets the id only after the audit log has the command. So a
-/// repeat after a lost response is harmless.
+/// Creates an exec session, and responds with its id. Nothing runs before the caller has the id, and it gets
+/// the id only after the audit log has the command. So a repeat after a lost response is harmless.
 pub(crate) async fn start(
     api: &Context,
     head: &RequestHead<'_>,
@@ -106,7 +106,8 @@ fn choose(state: &State, name: &str, index: Option<u32>) -> Result<(ActualKey, I
     let groups = state.lrps.groups_of(&guid).filter(|(key, _)| index.is_none_or(|index| index == key.index));
     let placed = groups.filter_map(|(key, group)| {
         let (_, actual) = group.resolved(None)?;
-        Some((!actual.is_running() || actual.stopping().is_some(), key, actual.instance()?))
+        let is_unhealthy = !actual.is_running() || actual.stopping().is_some();
+        Some((is_unhealthy, key, actual.instance()?))
     });
     match (placed.min_by_key(|(is_unhealthy, ..)| *is_unhealthy), index) {
         (Some((_, key, instance)), _) => Ok((key.clone(), instance)),
@@ -120,7 +121,8 @@ pub(super) fn session_id(node: NodeId, number: u128) -> String {
     format!("{node}-{number:032x}")
 }
 
-/// A malformed id is an unknown one.
+/// Parses the id of a session into its node and its key. A malformed id counts as unknown, and so does the
+/// transfer of a volume that the caller may not see.
 fn find(api: &Context, head: &RequestHead<'_>, id: &str) -> Result<(NodeId, SessionKey), ExecError> {
     let parse = |(node, number): (&str, &str)| {
         Some((NodeId(node.parse().ok()?), u128::from_str_radix(number, 16).ok()?))

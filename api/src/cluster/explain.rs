@@ -16,14 +16,14 @@ use crate::{
 
 pub(crate) async fn explain(api: &Context, head: &RequestHead<'_>, guid: &str) -> Result<Response, ApiError> {
     let guid = decode_segment(guid)?;
-    let only = query::index(head.query)?;
+    let wanted_index = query::index(head.query)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let found = guid.parse().ok().and_then(|guid| explained(view.state(), &guid));
     let no_such_lrp = || InputError::from(LrpRefusal::NoSuchLrp { guid: guid.into_owned() });
     let mut explanation = found.ok_or_else(no_such_lrp)?;
     let index = view.index();
     drop(view);
-    explanation.records.retain(|record| only.is_none_or(|only| record.index == only));
+    explanation.records.retain(|record| wanted_index.is_none_or(|wanted| record.index == wanted));
     add_reports(api, &mut explanation, 0..u32::MAX).await;
     Ok(at_index(response::json(StatusCode::OK, &explanation), index))
 }

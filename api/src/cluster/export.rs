@@ -39,7 +39,8 @@ pub(crate) async fn export(api: &Context, head: &RequestHead<'_>) -> Result<Resp
     let open = api.open_stream(head)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let index = view.index();
-    let next = filter.is_some().then_some(page);
+    // Without a filter, no request can match.
+    let next = if filter.is_some() { Some(page) } else { None };
     let filter = VisibleObjects::requests(&view, head).narrow(filter.unwrap_or_default());
     let reader =
         Reader { open, view, filter, with_logs, memory: api.memory.clone(), account: head.account() };
@@ -63,7 +64,9 @@ impl Reader {
         mut part: Option<Page>,
     ) -> Result<Option<(Bytes, (Self, Option<Page>))>, StreamError> {
         let mut lines = Vec::new();
-        while let Some(page) = part.filter(|_| lines.len() < PIECE_BYTES) {
+        while lines.len() < PIECE_BYTES
+            && let Some(page) = part
+        {
             let permit = self.memory.wait(self.account.clone(), Work::Response, LOGS_BYTES).await;
             self.open.may_finish(Operation::ReadRequests)?;
             let view = self.view.clone();
@@ -73,11 +76,15 @@ impl Reader {
             let (stepped, _permit) = busy::run_blocking(read).await?;
             (lines, part) = stepped.map_err(ArchiveError::from)?;
         }
-        Ok((!lines.is_empty()).then(|| (lines.into(), (self, part))))
+        if lines.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some((lines.into(), (self, part))))
     }
 }
 
-/// Adds lines until a piece is full, and returns the rest of the list.
+/// Adds the lines of one batch of requests, until the piece is full. Returns the lines, and the rest of the
+/// list if there may be one.
 fn step(
     view: &View,
     filter: &Filter,
@@ -85,8 +92,9 @@ fn step(
     with_logs: bool,
     mut lines: Vec<u8>,
 ) -> Result<(Vec<u8>, Option<Page>), LoadError> {
-    let listed = Page { limit: Some(part.limit.map_or(LOOK_UP_MAX, |limit| limit.min(LOOK_UP_MAX))), ..part };
-    let found = model::find(view.state(), view, filter, listed, model::FIND_ROWS_MAX)?;
+    let batch_size = part.limit.map_or(LOOK_UP_MAX, |limit| limit.min(LOOK_UP_MAX));
+    let batch = Page { limit: Some(batch_size), ..part };
+    let found = model::find(view.state(), view, filter, batch, model::FIND_ROWS_MAX)?;
     let mut rest = part;
     for summary in &found.requests {
         push(&mut lines, view, summary.place(), with_logs)?;
@@ -96,10 +104,11 @@ fn step(
             return Ok((lines, Some(rest)));
         }
     }
-    let is_full = listed.limit == Some(found.requests.len());
+    let is_full = found.requests.len() == batch_size;
     let rest = match found.rest {
         Some(next) => Some(Page { limit: rest.limit, ..next }),
-        None => Some(rest).filter(|rest| is_full && rest.limit != Some(0)),
+        None if is_full && rest.limit != Some(0) => Some(rest),
+        None => None,
     };
     Ok((lines, rest))
 }

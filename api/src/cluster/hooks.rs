@@ -75,7 +75,8 @@ pub(crate) async fn call(
             let headers = head.headers.clone();
             let body = body.clone();
             let checked = runtime::spawn_blocking(move || check_proof(&headers, &body, &value));
-            checked.await.map_err(ArchiveError::Task)?.err().map(|flaw| format!("{flaw} secret {secret}"))
+            let proof = checked.await.map_err(ArchiveError::Task)?;
+            proof.err().map(|flaw| format!("{flaw} secret {secret}"))
         }
         Err(error @ SecretError::NoKey(_)) => return Err(error.into()),
         Err(error) => Some(error.to_string()),
@@ -118,10 +119,9 @@ async fn accept(
     let spec = spec.ok_or_else(|| Rejection::NoSuchTrigger { name: trigger.clone() })?;
     let event =
         EVENT_HEADERS.iter().find_map(|name| header(head.headers, name)).unwrap_or_default().to_owned();
-    let scope = match runtime::spawn_blocking(move || read(&spec, &body, &event))
-        .await
-        .map_err(ArchiveError::Task)??
-    {
+    let parsed =
+        runtime::spawn_blocking(move || read(&spec, &body, &event)).await.map_err(ArchiveError::Task)?;
+    let scope = match parsed? {
         Ok(scope) => scope,
         Err(reason) => return Ok(DeliveryOutcome::Ignored(reason)),
     };
@@ -179,10 +179,12 @@ async fn note(api: &Context, trigger: &Arc<str>, status: StatusCode, reason: &st
     }
 }
 
+/// Records a call without a valid proof, unless one was recorded within [`UNPROVED_PERIOD`] or is being
+/// recorded now.
 async fn note_unproved(api: &Context, name: &Arc<str>, trigger: &Trigger, flaw: &str) {
     let last = trigger.deliveries.iter().find(|delivery| delivery.is_unproved());
     let is_due = last.is_none_or(|last| api.parts.clock.wall().since(last.at) >= UNPROVED_PERIOD);
-    if let (true, Ok(_alone)) = (is_due, api.unproved_hook.try_lock()) {
+    if is_due && let Ok(_guard) = api.unproved_hook.try_lock() {
         note(api, name, StatusCode::UNAUTHORIZED, flaw).await;
     }
 }
@@ -233,7 +235,7 @@ fn json(body: &[u8]) -> Result<JsonText, InputError> {
 }
 
 fn payload(form: &str) -> Option<Cow<'_, str>> {
-    form.starts_with("payload=").then(|| query::first(form, "payload")).flatten()
+    if form.starts_with("payload=") { query::first(form, "payload") } else { None }
 }
 
 fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {

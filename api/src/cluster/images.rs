@@ -76,15 +76,15 @@ pub(crate) async fn upload(
     let sha256 =
         blobs::parse_digest(&decode_segment(digest)?).ok_or(Rejection::Blobs(BlobError::NotInImage))?;
     let offset: u64 = query::parsed(head.query, "offset", "is not a number of bytes")?.unwrap_or(0);
-    let mut next = BlobUpload::default();
+    let mut progress = BlobUpload::default();
     match api.parts.blobs.put_chunk(image, sha256, offset, chunk).await.map_err(Rejection::from)? {
-        Some(wanted) => {
-            next.offset = wanted.start;
-            next.bytes = wanted.end - wanted.start;
+        Some(next_range) => {
+            progress.offset = next_range.start;
+            progress.bytes = next_range.end - next_range.start;
         }
-        None => next.stored = true,
+        None => progress.stored = true,
     }
-    Ok(response::json(StatusCode::OK, &next))
+    Ok(response::json(StatusCode::OK, &progress))
 }
 
 pub(crate) async fn remove(api: &Context, head: &RequestHead<'_>, image: &str) -> Result<Response, ApiError> {

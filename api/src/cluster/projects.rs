@@ -85,7 +85,7 @@ fn network_change(update: &ProjectUpdate) -> Result<Option<Box<NetworkChange>>, 
         mapped_ports: update.mapped_ports.as_deref().map(str::parse).transpose().map_err(invalid)?,
         tcp_ports: update.tcp_ports.clone(),
     };
-    Ok((change != NetworkChange::default()).then(|| change.into()))
+    if change == NetworkChange::default() { Ok(None) } else { Ok(Some(change.into())) }
 }
 
 pub(crate) async fn remove(api: &Context, head: &RequestHead<'_>, name: &str) -> Result<Response, ApiError> {
@@ -122,7 +122,8 @@ async fn change(
     Ok(at_index(response::json(status, &effect.unwrap_or_default()), index))
 }
 
-/// A request type stays with the project that pushed it, and could not start under the name of another.
+/// Refuses a new project that would own the name of another project's request type. A type stays with the
+/// project that pushed it, and could not start under the name of another.
 fn check_specs(specs: &Specs, after: &Projects, name: &str) -> Result<(), Rejection> {
     for sequence in specs.sequences() {
         let object = ObjectKind::RequestType.named(&*sequence.name);

@@ -43,7 +43,7 @@ pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Respon
     Ok(at_index(response::json(StatusCode::OK, &list), view.index()))
 }
 
-/// The body is the value.
+/// Encrypts the body, and stores it as the value of a secret.
 pub(crate) async fn put(
     api: &Context,
     head: &RequestHead<'_>,
@@ -107,14 +107,15 @@ pub(crate) async fn rotate(api: &Context, head: &RequestHead<'_>) -> Result<Resp
     let started = Instant::now();
     let view = api.parts.cluster.read(Consistency::Linearizable).await?;
     let state = view.state();
-    let behind = |current: KeyId| state.secrets.iter().filter(move |(_, secret)| secret.key != current);
-    let key = match state.secrets.current_key().filter(|current| behind(*current).next().is_some()) {
+    let with_other_key =
+        |current: KeyId| state.secrets.iter().filter(move |(_, secret)| secret.key != current);
+    let key = match state.secrets.current_key().filter(|current| with_other_key(*current).next().is_some()) {
         Some(current) => api.parts.secret_keys.get(current).await.map_err(SecretError::from)?,
         None => use_new_key(api, head, state).await?,
     };
-    let all = behind(key.id()).collect::<Vec<_>>();
+    let outdated = with_other_key(key.id()).collect::<Vec<_>>();
     let mut resealed = 0;
-    for batch in all.chunks(RESEALED_AT_ONCE) {
+    for batch in outdated.chunks(RESEALED_AT_ONCE) {
         let key = &key;
         try_join_all(batch.iter().map(|(name, secret)| async move {
             let sealed =
@@ -134,7 +135,7 @@ pub(crate) async fn rotate(api: &Context, head: &RequestHead<'_>) -> Result<Resp
     let rotated = SecretsRotated {
         key: key.id().to_string(),
         resealed: count(resealed),
-        left: count(all.len() - resealed),
+        left: count(outdated.len() - resealed),
     };
     Ok(at_index(response::json(StatusCode::OK, &rotated), index))
 }

@@ -36,13 +36,15 @@ use crate::{
 /// [`InputError::NoSessionNeeded`] if the cluster requires no tokens.
 pub(crate) async fn create_code(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let is_required = api.parts.cluster.view().state().auth.policy().required;
-    let Some(by) = head.token().filter(|_| is_required) else {
+    if !is_required {
         return Err(InputError::NoSessionNeeded.into());
-    };
-    let drawn = GeneratedToken::generate(&*api.parts.entropy);
-    let create = CreateCode { id: drawn.id, by, hash: drawn.hash() };
-    let (expires_at, index) = create_token(api, AuthCommand::CreateCode(Box::new(create)), drawn.id).await?;
-    let code = SessionCode { code: drawn.text(), expires_at };
+    }
+    let by = head.token().ok_or(InputError::NoSessionNeeded)?;
+    let generated = GeneratedToken::generate(&*api.parts.entropy);
+    let create = CreateCode { id: generated.id, by, hash: generated.hash() };
+    let (expires_at, index) =
+        create_token(api, AuthCommand::CreateCode(Box::new(create)), generated.id).await?;
+    let code = SessionCode { code: generated.text(), expires_at };
     Ok(at_index(response::json(StatusCode::CREATED, &code), index))
 }
 
@@ -60,15 +62,15 @@ pub(crate) async fn open(api: &Context, body: &[u8]) -> Result<Response, ApiErro
         None => known(cluster.read(Consistency::Linearizable).await?.state(), &code)
             .ok_or(InputError::NoSuchCode)?,
     };
-    let drawn = GeneratedToken::generate(&*api.parts.entropy);
-    let open = OpenSession { code, id: drawn.id, hash: drawn.hash() };
-    let opened = create_token(api, AuthCommand::OpenSession(Box::new(open)), drawn.id).await;
+    let generated = GeneratedToken::generate(&*api.parts.entropy);
+    let open = OpenSession { code, id: generated.id, hash: generated.hash() };
+    let opened = create_token(api, AuthCommand::OpenSession(Box::new(open)), generated.id).await;
     let (expires_at, index) = opened.map_err(|error| match error {
         // Another call has used the code, or it has expired.
         ApiError::Refused(Rejection::NotAuthenticated(_)) => InputError::NoSuchCode.into(),
         other => other,
     })?;
-    let session = SessionCreated { token: drawn.text(), expires_at };
+    let session = SessionCreated { token: generated.text(), expires_at };
     Ok(at_index(response::json(StatusCode::CREATED, &session), index))
 }
 

@@ -145,24 +145,25 @@ async fn replace(
     check_needs(api, specs).await?;
     push.by = head.caller().name;
     push.project = head.project().map(Arc::from);
-    let mut rechecks = 0..RECHECKS;
+    let mut rechecks = 0;
     loop {
         let view = api.parts.cluster.view();
         if push.project.is_some() || push.checked.is_some() || view.state().specs.has_projects() {
             check_beside(api, view.state(), specs, head.project()).await?;
             push.checked = Some(view.state().specs.newest());
         }
-        let command = match whole.filter(|_| push.checked.is_none()) {
-            Some(to) => {
+        let command = match whole {
+            Some(to) if push.checked.is_none() => {
                 Command::RevertSpecs(RevertSpecs { to, expected: push.expected, by: push.by.clone() })
             }
-            None => Command::PushSpecs(Arc::new(push.clone())),
+            _ => Command::PushSpecs(Arc::new(push.clone())),
         };
         let committed = api.parts.cluster.propose(command, options.clone()).await?;
-        if !matches!(committed.reply, Err(Rejection::BuiltFromOtherSpecs { .. })) || rechecks.next().is_none()
-        {
+        let is_outdated = matches!(committed.reply, Err(Rejection::BuiltFromOtherSpecs { .. }));
+        if !is_outdated || rechecks == RECHECKS {
             return respond(api, committed, trigger_count(specs) > 0).await;
         }
+        rechecks += 1;
     }
 }
 
@@ -202,7 +203,8 @@ async fn check(
         let _leased = body;
         let texts = files.iter().map(|file| (&file.path, Ok(&file.text)));
         let linted = lint(texts, &JobTypes::default()).in_project(project.as_deref());
-        if linted.sequences.is_empty() && !(may_be_empty && files.is_empty()) {
+        let is_empty_on_purpose = may_be_empty && files.is_empty();
+        if linted.sequences.is_empty() && !is_empty_on_purpose {
             Err(linted.findings)
         } else {
             linted.into_specs().map(|specs| (files, specs))

@@ -21,7 +21,7 @@ pub(crate) fn status(api: &Context, head: &RequestHead<'_>) -> Response {
     if !visible.is_all() {
         let is_visible = backups::visible_subjects(view.state(), &head.caller(), Operation::Read);
         status.alarms.clear();
-        status.diagnosis = status.diagnosis.map(|all| Diagnosis {
+        status.diagnosis = status.diagnosis.map(|full| Diagnosis {
             redacted: true,
             outages: problems::sites_down(
                 view.state(),
@@ -29,12 +29,12 @@ pub(crate) fn status(api: &Context, head: &RequestHead<'_>) -> Response {
                 api.parts.clock.wall(),
             ),
             repository: backups::health(api, view.state(), is_visible),
-            led: all.led,
-            auth_required: all.auth_required,
-            held: all.held,
-            one_voter_is_enough: all.one_voter_is_enough,
-            certificate: all.certificate,
-            platform: all.platform,
+            led: full.led,
+            auth_required: full.auth_required,
+            held: full.held,
+            one_voter_is_enough: full.one_voter_is_enough,
+            certificate: full.certificate,
+            platform: full.platform,
             ..Diagnosis::default()
         });
     }

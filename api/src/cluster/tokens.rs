@@ -41,12 +41,12 @@ pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
             &roles,
         )?;
     }
-    let drawn = GeneratedToken::generate(&*api.parts.entropy);
+    let generated = GeneratedToken::generate(&*api.parts.entropy);
     let create = CreateToken {
-        id: drawn.id,
+        id: generated.id,
         caller: name.into(),
         roles: roles.into_iter().map(Arc::from).collect(),
-        hash: drawn.hash(),
+        hash: generated.hash(),
         created_by: head.caller().name,
         lifetime_secs: expires_in_seconds,
     };
@@ -54,16 +54,18 @@ pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
     let options = auth::options(head, body)?;
     let CommittedReply { reply, index } = api.parts.cluster.propose(command, options).await?;
     let CommandOutput::TokenCreated { id } = reply? else { unreachable!("a creation is answered as one") };
-    if id != drawn.id {
+    // A repeat with the same idempotency key gets the id of the first call.
+    if id != generated.id {
         return Err(InputError::SecretShown { id }.into());
     }
     let view = api.parts.cluster.read(Consistency::AtLeast(index)).await?;
     let expires_at = view.state().auth.token(id).and_then(|token| token.expires_at).map(utc);
-    let token = drawn.text();
-    let created = TokenCreated { id: id.to_string(), token, secret: drawn.secret, expires_at };
+    let token = generated.text();
+    let created = TokenCreated { id: id.to_string(), token, secret: generated.secret, expires_at };
     Ok(at_index(response::json(StatusCode::CREATED, &created), index))
 }
 
+/// Refuses a role whose project looks like a misspelling of an existing one.
 fn check_spelling(policy: &AuthPolicy, roles: &[String]) -> Result<(), Rejection> {
     let Some((role, project)) = roles.iter().find_map(|role| Some((role, misspelt_project(policy, role)?)))
     else {

@@ -14,9 +14,9 @@ pub(crate) async fn read<T: Send + 'static>(
     view: View,
     reading: impl FnOnce(&View) -> Result<T, LoadError> + Send + 'static,
 ) -> Result<T, ArchiveError> {
-    // The threads of simulations must not wait for each other.
-    let turn = if runtime::current() == 0 { READS.acquire().await.ok() } else { None };
-    // The turn lasts until the work has ended, and the caller has its result.
-    let (result, _turn) = busy::run_blocking(move || (reading(&view), turn)).await?;
+    // The current node is 0 in production. Simulations skip the limit: their threads must not wait for each other.
+    let permit = if runtime::current() == 0 { READS.acquire().await.ok() } else { None };
+    // The permit lasts until the work has ended, and the caller has its result.
+    let (result, _permit) = busy::run_blocking(move || (reading(&view), permit)).await?;
     Ok(result?)
 }

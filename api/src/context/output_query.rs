@@ -66,9 +66,11 @@ pub(crate) fn flag(query: &str, name: &str) -> Result<bool, InputError> {
 
 /// Reads a number without a sign.
 pub(crate) fn number(name: &str, text: &str, expected: &str) -> Result<u64, InputError> {
-    let digits = text.bytes().all(|b| b.is_ascii_digit());
-    let count = text.parse().ok().filter(|_| digits);
-    count.ok_or_else(|| refused(name, text, expected))
+    let has_only_digits = text.bytes().all(|b| b.is_ascii_digit());
+    match text.parse() {
+        Ok(number) if has_only_digits => Ok(number),
+        _ => Err(refused(name, text, expected)),
+    }
 }
 
 pub(crate) fn refused(name: &str, given: &str, expected: &str) -> InputError {

@@ -54,7 +54,8 @@ pub(crate) enum ProviderError {
 }
 
 impl Context {
-    /// `lacks_key` says that the cached keys did not verify a token.
+    /// Returns the endpoints and keys of an issuer, from the cache or freshly fetched. `lacks_key` says that
+    /// the cached keys did not verify a token.
     ///
     /// # Errors
     /// [`InputError::IssuerUnreachable`].
@@ -66,9 +67,9 @@ impl Context {
         let current: Vec<_> =
             self.parts.cluster.view().state().auth.policy().issuers.iter().map(Issuer::trust).collect();
         let entry = {
-            let mut all = self.providers.0.lock().await;
-            all.retain(|trust, _| current.contains(trust));
-            Arc::clone(all.entry(issuer.trust()).or_default())
+            let mut entries = self.providers.0.lock().await;
+            entries.retain(|trust, _| current.contains(trust));
+            Arc::clone(entries.entry(issuer.trust()).or_default())
         };
         let mut cached = entry.lock_owned().await;
         let refetches = lacks_key && cached.refetched_at.is_none_or(|at| at.elapsed() >= REFETCH_PAUSE);
@@ -85,10 +86,10 @@ impl Context {
             cached.refetched_at = Some(Instant::now());
         }
         let calls = Arc::clone(&self.parts.providers);
-        let own = issuer.clone();
+        let owned_issuer = issuer.clone();
         // The task keeps the lock and the result, even if the caller hangs up.
         let fetching = tokio::spawn(async move {
-            let fetched = fetch(&*calls, &own).await.map(Arc::new);
+            let fetched = fetch(&*calls, &owned_issuer).await.map(Arc::new);
             match &fetched {
                 Ok(provider) => cached.fetched = Some((Instant::now(), Arc::clone(provider))),
                 Err(reason) => cached.failed = Some((Instant::now(), reason.clone())),
@@ -108,20 +109,20 @@ fn unreachable(issuer: &Issuer, reason: &str) -> InputError {
 
 async fn fetch(calls: &dyn ProviderCalls, issuer: &Issuer) -> Result<Provider, String> {
     let url = format!("{}/.well-known/openid-configuration", issuer.url.trim_end_matches('/'));
-    let found = get(calls, issuer, &url, None).await.map_err(|error| error.to_string())?;
-    if found["issuer"] != issuer.url {
-        return Err(format!("{url} names the issuer {}, not {}", found["issuer"], issuer.url));
+    let metadata = get(calls, issuer, &url, None).await.map_err(|error| error.to_string())?;
+    if metadata["issuer"] != issuer.url {
+        return Err(format!("{url} names the issuer {}, not {}", metadata["issuer"], issuer.url));
     }
     // A provider on another machine must not direct a server to its own plain ports.
     let is_issuer_plain = issuer.url.starts_with("http:");
     let is_allowed = |url: &&str| is_secure_url(url) && (url.starts_with("https:") || is_issuer_plain);
     let [keys_url, authorization_endpoint, token_endpoint, userinfo_endpoint] =
         ["jwks_uri", "authorization_endpoint", "token_endpoint", "userinfo_endpoint"]
-            .map(|name| found[name].as_str().filter(is_allowed).map(str::to_owned));
+            .map(|name| metadata[name].as_str().filter(is_allowed).map(str::to_owned));
     let keys_url = keys_url.ok_or_else(|| format!("{url} has no jwks_uri with HTTPS"))?;
     let key_set = get(calls, issuer, &keys_url, None).await.map_err(|error| error.to_string())?;
     let keys = key_set["keys"].as_array().cloned().ok_or_else(|| format!("{keys_url} has no keys"))?;
-    let methods = found["token_endpoint_auth_methods_supported"].as_array();
+    let methods = metadata["token_endpoint_auth_methods_supported"].as_array();
     let needs_posted_secret = methods.is_some_and(|methods| !methods.contains(&"client_secret_basic".into()));
     Ok(Provider { keys, authorization_endpoint, token_endpoint, userinfo_endpoint, needs_posted_secret })
 }

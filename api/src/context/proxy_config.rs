@@ -37,7 +37,8 @@ impl ProxyConfig {
         Self { inputs, json, reservation: Arc::default() }
     }
 
-    /// All responses share these bytes, so they need no room.
+    /// Returns the JSON for a response. All responses share these bytes, so they need no reservation of their
+    /// own.
     pub(crate) fn body(&self) -> Bytes {
         memory::guarded(self.json.clone(), Arc::clone(&self.reservation))
     }

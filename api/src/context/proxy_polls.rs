@@ -24,7 +24,8 @@ impl ProxyPolls {
     }
 
     pub(crate) fn is_stale(&self, index: u32) -> bool {
-        self.last.lock().expect("no holder panics").get(&index).unwrap_or(&self.started).elapsed()
-            > STALE_AFTER
+        let last = self.last.lock().expect("no holder panics");
+        let polled_at = last.get(&index).unwrap_or(&self.started);
+        polled_at.elapsed() > STALE_AFTER
     }
 }

@@ -39,9 +39,13 @@ impl SpecsInUse {
     /// # Errors
     /// [`InputError::SpecsUnusable`] when this release finds errors that the node which accepted them did
     /// not.
-    pub(crate) async fn of(&self, state: &State, own: &dyn Workflows) -> Result<VersionedSpecs, ApiError> {
+    pub(crate) async fn of(
+        &self,
+        state: &State,
+        node_workflows: &dyn Workflows,
+    ) -> Result<VersionedSpecs, ApiError> {
         let Some(current) = state.specs.current() else {
-            return Ok(VersionedSpecs { specs: own.specs(), version: None });
+            return Ok(VersionedSpecs { specs: node_workflows.specs(), version: None });
         };
         match self.load(state, current).await {
             Ok(specs) => Ok(VersionedSpecs { specs, version: Some(current.id) }),

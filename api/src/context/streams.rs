@@ -83,13 +83,13 @@ struct StreamSlot(Places, Holder);
 impl Places {
     fn take(&self, holder: Holder) -> Result<StreamSlot, InputError> {
         let mut taken = self.lock();
-        let own = taken.by_holder.get(&holder).copied().unwrap_or_default();
-        let streams_max = if own < RESERVED_STREAMS_MAX { STREAMS_MAX } else { SHARED_STREAMS_MAX };
+        let held = taken.by_holder.get(&holder).copied().unwrap_or_default();
+        let streams_max = if held < RESERVED_STREAMS_MAX { STREAMS_MAX } else { SHARED_STREAMS_MAX };
         if taken.all >= streams_max {
             return Err(InputError::TooManyStreams { streams_max });
         }
         taken.all += 1;
-        taken.by_holder.insert(holder, own + 1);
+        taken.by_holder.insert(holder, held + 1);
         Ok(StreamSlot(self.clone(), holder))
     }
 
@@ -100,10 +100,12 @@ impl Places {
 
 impl Drop for StreamSlot {
     fn drop(&mut self) {
-        let mut taken = self.0.lock();
+        let Self(places, holder) = &*self;
+        let mut taken = places.lock();
         taken.all -= 1;
-        if let Some(own @ 2..) = taken.by_holder.remove(&self.1) {
-            taken.by_holder.insert(self.1, own - 1);
+        let held = taken.by_holder.remove(holder).unwrap_or(0);
+        if held > 1 {
+            taken.by_holder.insert(*holder, held - 1);
         }
     }
 }

@@ -93,7 +93,7 @@ impl<'a> BodyLease<'a> {
     }
 }
 
-/// An alias of YAML begins with `*`, which JSON may escape.
+/// Whether the YAML inside this JSON may have an alias. An alias begins with `*`, which JSON may escape.
 fn may_have_aliases(json: &[u8]) -> bool {
     json.contains(&b'*') || json.windows(6).any(|escape| escape.eq_ignore_ascii_case(br"\u002a"))
 }

@@ -151,7 +151,7 @@ fn without_port(host: &str) -> &str {
     }
 }
 
-/// Names differ neither by case nor by the dot that ends a complete one.
+/// Normalises a host name: lower case, and without a trailing dot.
 fn comparable(name: &str) -> String {
     name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase()
 }

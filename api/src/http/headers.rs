@@ -144,8 +144,8 @@ pub(crate) fn idempotency(head: &RequestHead<'_>, body: &[u8]) -> Result<Option<
         key: key.into(),
     };
     capstan_model::mutant!("key-scope-without-path", scope.path = "".into());
-    let of_project = head.project().map_or(0, |project| xxh3_128(project.as_bytes()));
-    Ok(Some(Idempotency { scope, body_hash: xxh3_128(body) ^ of_project }))
+    let project_hash = head.project().map_or(0, |project| xxh3_128(project.as_bytes()));
+    Ok(Some(Idempotency { scope, body_hash: xxh3_128(body) ^ project_hash }))
 }
 
 /// The project to which the caller narrows its roles.

@@ -140,9 +140,10 @@ impl InFlight {
     /// # Errors
     /// [`InputError::TooManyCalls`] at the bound.
     pub(crate) fn admit(&self) -> Result<AdmissionGuard<'_>, InputError> {
-        let place = AdmissionGuard(&self.count);
+        // On a refusal, dropping the guard undoes the increment.
+        let guard = AdmissionGuard(&self.count);
         if self.count.fetch_add(1, Ordering::Relaxed) < self.count_max {
-            return Ok(place);
+            return Ok(guard);
         }
         Err(InputError::TooManyCalls { calls_max: self.count_max })
     }

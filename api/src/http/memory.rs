@@ -195,14 +195,16 @@ impl Account {
             Self::Open => true,
             Self::Caller(_) => own == 0,
         };
-        total < if may_use_reserve { 2 * MEMORY_BYTES_MAX } else { MEMORY_BYTES_MAX }
+        let total_max = if may_use_reserve { 2 * MEMORY_BYTES_MAX } else { MEMORY_BYTES_MAX };
+        total < total_max
     }
 }
 
 impl Ledger {
+    /// Charges a claim if there is room, or if no work of its kind runs. Returns whether it did.
     fn try_start(&mut self, Claim { account, work, bytes }: &Claim) -> bool {
-        let own = self.buffers.of(account) + self.work.of(account);
-        let has_room = account.has_room(own, self.buffers.total + self.work.total);
+        let account_bytes = self.buffers.of(account) + self.work.of(account);
+        let has_room = account.has_room(account_bytes, self.buffers.total + self.work.total);
         let running = self.running.entry(*work).or_default();
         if *running > 0 && !has_room {
             return false;
@@ -222,7 +224,7 @@ impl Usage {
         self.total = self.total - old + new;
         match self.of(account) - old + new {
             0 => self.by_account.remove(account),
-            own => self.by_account.insert(account.clone(), own),
+            remaining => self.by_account.insert(account.clone(), remaining),
         };
     }
 }
@@ -235,8 +237,8 @@ impl Reservation {
         }
         let mut ledger = self.memory.lock();
         let grows = bytes > self.bytes;
-        let own = ledger.buffers.of(&self.account) - self.bytes;
-        if grows && !self.account.has_room(own, ledger.buffers.total - self.bytes) {
+        let other_buffers = ledger.buffers.of(&self.account) - self.bytes;
+        if grows && !self.account.has_room(other_buffers, ledger.buffers.total - self.bytes) {
             return Err(MemoryFull);
         }
         ledger.buffers.replace(&self.account, self.bytes, bytes);

@@ -132,11 +132,9 @@ impl ApiFamily {
 /// UTF-8.
 pub(crate) fn decode_segment(segment: &str) -> Result<Cow<'_, str>, InputError> {
     let refused = |reason| InputError::Path { segment: segment.chars().take(300).collect(), reason };
-    if segment
-        .split('%')
-        .skip(1)
-        .any(|rest| rest.len() < 2 || !rest.as_bytes()[..2].iter().all(u8::is_ascii_hexdigit))
-    {
+    let starts_with_two_hex_digits =
+        |text: &str| text.len() >= 2 && text.as_bytes()[..2].iter().all(u8::is_ascii_hexdigit);
+    if !segment.split('%').skip(1).all(starts_with_two_hex_digits) {
         return Err(refused("a % must be followed by two hexadecimal digits"));
     }
     percent_decode_str(segment).decode_utf8().map_err(|_| refused("it is not UTF-8 once decoded"))

@@ -49,7 +49,10 @@ impl HttpRequestId {
     pub fn parse(id: &[u8]) -> Option<Self> {
         let is_safe = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.".contains(byte);
         let is_valid = (1..=SENT_BYTES_MAX).contains(&id.len()) && id.iter().all(is_safe);
-        is_valid.then(|| HeaderValue::from_bytes(id).ok().map(Self))?
+        if !is_valid {
+            return None;
+        }
+        HeaderValue::from_bytes(id).ok().map(Self)
     }
 
     /// The id of the HTTP request whose handler runs on this task.
@@ -88,6 +91,7 @@ impl RequestIds {
     pub(crate) fn of(&self, headers: &HeaderMap) -> HttpRequestId {
         headers.get(HEADER).and_then(|sent| HttpRequestId::parse(sent.as_bytes())).unwrap_or_else(|| {
             let number = self.0.fetch_add(1, Ordering::Relaxed);
+            // The number as 16 hexadecimal digits, the most significant one first.
             let digits: [u8; 16] =
                 std::array::from_fn(|at| b"0123456789abcdef"[(number >> (60 - 4 * at)) as usize & 15]);
             HttpRequestId(HeaderValue::from_bytes(&digits).expect("digits are legal in a header"))

@@ -31,7 +31,9 @@ fn the_reference_of_manifests_is_current() {
     let mut shared = Vec::new();
     task["properties"].as_object_mut().unwrap().retain(|name, field| {
         let is_shared = lrp["properties"].get(name) == Some(&*field);
-        shared.extend(is_shared.then(|| format!("`{name}`")));
+        if is_shared {
+            shared.push(format!("`{name}`"));
+        }
         !is_shared
     });
     let shared = format!("These fields are as in an [LRP](#lrp): {}.", shared.join(", "));
@@ -70,11 +72,11 @@ fn type_of(schema: &Value) -> String {
         Some("object") => format!("map of {}", type_of(&schema["additionalProperties"])),
         name => name.unwrap_or("any JSON").to_owned(),
     };
-    let (mut types, or): (Vec<String>, _) = match (&schema["anyOf"], &schema["type"]) {
+    let (mut types, separator): (Vec<String>, _) = match (&schema["anyOf"], &schema["type"]) {
         (Value::Array(schemas), _) => (schemas.iter().map(type_of).collect(), ", or "),
         (_, Value::Array(names)) => (names.iter().map(named).collect(), "/"),
         (_, name) => (vec![named(name)], ""),
     };
     types.retain(|name| !name.is_empty() && name != "null");
-    types.join(or)
+    types.join(separator)
 }

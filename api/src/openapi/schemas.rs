@@ -75,20 +75,25 @@ impl Schemas {
     pub(super) fn complete(mut self, document: &mut Value) {
         let mut schemas = self.answered.take_definitions(true);
         let shared_names: Vec<String> = schemas.keys().cloned().collect();
-        let name = |name: &str| {
+        let input_name = |name: &str| {
             if shared_names.iter().any(|shared| shared == name) {
                 format!("{name}Input")
             } else {
                 name.to_owned()
             }
         };
-        schemas.extend(self.sent.take_definitions(true).into_iter().map(|(of, schema)| (name(&of), schema)));
+        schemas.extend(
+            self.sent
+                .take_definitions(true)
+                .into_iter()
+                .map(|(type_name, schema)| (input_name(&type_name), schema)),
+        );
         document["components"]["schemas"] = Value::Object(schemas);
         each_object(document, &|object| {
             if let Some(Value::String(reference)) = object.get_mut("$ref")
-                && let Some(of) = reference.strip_prefix(&format!("#{SENT}/"))
+                && let Some(type_name) = reference.strip_prefix(&format!("#{SENT}/"))
             {
-                *reference = format!("#{ANSWERED}/{}", name(of));
+                *reference = format!("#{ANSWERED}/{}", input_name(type_name));
             }
             list_words(object);
             widen_numbers(object);
@@ -109,10 +114,12 @@ fn shown(schemas: &mut SchemaGenerator, content: Content) -> Option<Value> {
     };
     let (media_type, schema) = match content {
         Content::Empty => return None,
-        Content::Json(of) => ("application/json", json!(of(schemas))),
-        Content::Lines(of) => ("application/x-ndjson", text_of(of(schemas), "A JSON object on each line")),
-        Content::Events(of) => {
-            ("text/event-stream", text_of(of(schemas), "Server-sent events with this data"))
+        Content::Json(schema_of) => ("application/json", json!(schema_of(schemas))),
+        Content::Lines(schema_of) => {
+            ("application/x-ndjson", text_of(schema_of(schemas), "A JSON object on each line"))
+        }
+        Content::Events(schema_of) => {
+            ("text/event-stream", text_of(schema_of(schemas), "Server-sent events with this data"))
         }
         Content::EventsOrJson(events, page) => {
             let mut both = shown(schemas, Content::Events(events))?;
@@ -142,8 +149,8 @@ fn each_object(value: &mut Value, change: &impl Fn(&mut Map<String, Value>)) {
     }
 }
 
-/// Makes one list of the words of an enum, which generators of clients understand. Where words are
-/// documented, `schemars` makes a schema of each.
+/// Turns a `oneOf` of constants into an `enum`, which generators of clients understand. `schemars` writes the
+/// former if the variants have doc comments.
 fn list_words(schema: &mut Map<String, Value>) {
     let Some(Value::Array(variants)) = schema.get("oneOf") else { return };
     let words: Option<Vec<Value>> = variants.iter().map(|variant| variant.get("const").cloned()).collect();

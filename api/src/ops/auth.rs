@@ -29,7 +29,8 @@ pub(crate) fn page(auth: &Auth, after: Option<TokenId>, limit: usize) -> TokenLi
     let is_code = |token: &&Token| auth.origin(token.id).is_some_and(SessionOrigin::is_code);
     let mut rest = auth.tokens_after(after).filter(|token| !is_code(token)).peekable();
     let tokens: Vec<_> = rest.by_ref().take(limit).map(|token| entry(auth, token)).collect();
-    let next = rest.peek().and_then(|_| tokens.last()).map(|token: &TokenEntry| token.id.clone());
+    let has_more = rest.peek().is_some();
+    let next = if has_more { tokens.last().map(|token: &TokenEntry| token.id.clone()) } else { None };
     TokenList { tokens, next }
 }
 

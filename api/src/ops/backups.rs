@@ -9,7 +9,8 @@ use capstan_types::cluster::{BackupHealth, BackupSubject};
 
 use crate::context::{Context, VisibleObjects};
 
-/// Only an unscoped role sees the backups of the cluster itself.
+/// Returns a predicate for the subjects on which the caller may do `operation`. Only an unscoped role sees
+/// the backups of the cluster itself.
 pub(crate) fn visible_subjects(
     state: &State,
     caller: &Caller,
@@ -27,9 +28,10 @@ pub(crate) fn health(
     state: &State,
     is_visible: impl Fn(&BackupSubject) -> bool,
 ) -> Option<BackupHealth> {
-    state.allows(versions::V7).then(|| {
-        let mut health = view::health(state, is_visible, api.parts.clock.wall());
-        health.has_restic = api.parts.repositories.is_installed();
-        health
-    })
+    if !state.allows(versions::V7) {
+        return None;
+    }
+    let mut health = view::health(state, is_visible, api.parts.clock.wall());
+    health.has_restic = api.parts.repositories.is_installed();
+    Some(health)
 }

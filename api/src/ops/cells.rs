@@ -86,12 +86,12 @@ fn restarted(state: &State, cell: &Cell) -> Option<CellRestart> {
     }
 }
 
-pub(crate) fn isolation(of: &Isolation) -> CellIsolation {
-    let unlimited = of.unlimited.iter().map(|unlimited| Unlimited {
+pub(crate) fn isolation(cell_isolation: &Isolation) -> CellIsolation {
+    let unlimited = cell_isolation.unlimited.iter().map(|unlimited| Unlimited {
         limit: unlimited.limit.name().to_owned(),
         reason: unlimited.reason.to_string(),
     });
-    CellIsolation { own_network: of.own_network, unlimited: unlimited.collect() }
+    CellIsolation { own_network: cell_isolation.own_network, unlimited: unlimited.collect() }
 }
 
 fn taken(used: UsedResources) -> CellCapacity {
@@ -106,7 +106,7 @@ pub(crate) fn to_wire(
     actual: &ActualRecord,
 ) -> HostedInstance {
     let evacuating = presence == Presence::Evacuating;
-    let group = state.lrps.group(key).filter(|_| evacuating);
+    let group = if evacuating { state.lrps.group(key) } else { None };
     let replacement = group.and_then(|group| group.get(Presence::Ordinary));
     HostedInstance {
         process_guid: key.guid.to_string(),

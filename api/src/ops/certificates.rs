@@ -46,7 +46,7 @@ pub(crate) struct ServedCertificates {
 }
 
 impl ServedCertificates {
-    /// Needs no quorum.
+    /// Decrypts the issued certificates, and chooses those of each host. Needs no quorum.
     pub(crate) async fn read(api: &Context, state: &State) -> Result<Self, SecretError> {
         let hosts = plan::hosts(state);
         let mut all = Vec::new();
@@ -61,7 +61,8 @@ impl ServedCertificates {
             let Some((chain, key)) = pem.rsplit_once(END_OF_CERTIFICATE) else { continue };
             let chain = format!("{chain}{END_OF_CERTIFICATE}");
             let is_own = source.is_own();
-            let names = is_own.then(|| names_in(&chain)).flatten().unwrap_or_else(|| [host.clone()].into());
+            let listed_names = if is_own { names_in(&chain) } else { None };
+            let names = listed_names.unwrap_or_else(|| [host.clone()].into());
             candidates.push(Candidate { host: host.clone(), names, expires_at, is_own });
             all.push(ProxyCertificate { host: host.clone(), expires_at, chain, key: key.to_owned() });
         }
@@ -79,8 +80,8 @@ impl ServedCertificates {
         let served = self.by_host.get(&status.host).into_iter().flatten().map(|index| &self.all[*index]);
         let served = Vec::from_iter(served);
         let Some(first) = served.first() else { return };
-        let own = self.all.binary_search_by_key(&&status.host, |it| &it.host).ok();
-        let is_other = own.is_none_or(|own| self.all[own].chain != first.chain);
+        let own_index = self.all.binary_search_by_key(&&status.host, |it| &it.host).ok();
+        let is_other = own_index.is_none_or(|own_index| self.all[own_index].chain != first.chain);
         status.expires_at = Some(utc(first.expires_at));
         status.shared_with = is_other.then(|| first.host.clone());
         status.fingerprints = served.iter().filter_map(|it| fingerprint(&it.chain)).collect();
@@ -99,7 +100,7 @@ fn fingerprint(chain: &str) -> Option<String> {
 
 /// `None` while the ingress is disabled.
 pub(crate) fn status(state: &State, host: &str) -> Option<HostCertificate> {
-    let all = &state.certificates;
+    let certificates = &state.certificates;
     let source = plan::source(state, host)?;
     let mut status = HostCertificate::default();
     status.host = host.to_owned();
@@ -108,11 +109,11 @@ pub(crate) fn status(state: &State, host: &str) -> Option<HostCertificate> {
         CertificateOrigin::Internal => CertificateIssuer::Internal,
         CertificateOrigin::Own { .. } => CertificateIssuer::Own,
     };
-    status.expires_at = all.issued(host).map(|issued| utc(issued.expires_at));
+    status.expires_at = certificates.issued(host).map(|issued| utc(issued.expires_at));
     status.next_attempt_at =
         plan::next_attempt(state, host, &source).filter(|at| *at > Timestamp::ZERO).map(utc);
-    status.error = if all.has_room_for(host) {
-        all.attempts(host, &source).and_then(|attempts| attempts.error.clone())
+    status.error = if certificates.has_room_for(host) {
+        certificates.attempts(host, &source).and_then(|attempts| attempts.error.clone())
     } else {
         Some(format!("there may be at most {CERTIFICATES_MAX} certificates: remove other hosts"))
     };

@@ -44,17 +44,19 @@ struct Candidate {
     blocking_node: Option<NodeId>,
 }
 
-/// Asks all servers. Only the leader gets a complete list.
+/// Lists the present problems by the name of their incident. Asks all servers. Only the leader gets a
+/// complete list.
 pub(crate) async fn all(api: &Context) -> Problems {
     let views = nodes::views(api).await;
     let view = api.parts.cluster.view();
     let state = view.state();
     let wall = api.parts.clock.wall();
-    let is_held = |node: NodeId| state.triggers.alerts_held_until(node, state.log_time().max(wall)).is_some();
+    let has_alerts_held =
+        |node: NodeId| state.triggers.alerts_held_until(node, state.log_time().max(wall)).is_some();
 
     let mut candidates = of_lrps(state, wall);
-    candidates.extend(of_cluster(state, &views, wall, is_held));
-    let mut found = Problems::new();
+    candidates.extend(of_cluster(state, &views, wall, has_alerts_held));
+    let mut problems = Problems::new();
     let known = state.records().map(|record| record.incarnation.node).filter(|node| state.is_known(*node));
     for node in known.filter(|node| is_away(state, *node)) {
         let name: Arc<str> = format!("node/{}", state.name(node)).into();
@@ -63,39 +65,39 @@ pub(crate) async fn all(api: &Context) -> Problems {
         for consequence in &mut consequences {
             consequence.reason.cause = Some(name.clone());
         }
-        if !is_held(node) || is_open(state, &name) {
-            found.insert(name, of_node(state, node, &consequences));
+        if !has_alerts_held(node) || is_open(state, &name) {
+            problems.insert(name, of_node(state, node, &consequences));
         }
     }
     for Candidate { name, mut reason, blocking_node, .. } in candidates {
-        if blocking_node.is_some_and(is_held) && !is_open(state, &name) {
+        if blocking_node.is_some_and(has_alerts_held) && !is_open(state, &name) {
             continue;
         }
         if reason.cause.is_none() {
             reason.add_fact(HAS_NO_CAUSE);
         }
-        found.insert(name, reason);
+        problems.insert(name, reason);
     }
 
     if may_hide_problems(state, &views, wall) {
         for (name, reason) in state.triggers.incidents().filter(|(name, _)| name.starts_with("cluster/")) {
-            let present = found.entry(name.clone()).or_insert_with(|| reason.clone());
+            let present = problems.entry(name.clone()).or_insert_with(|| reason.clone());
             present.facts.extend(&reason.facts);
         }
     }
     if !state.allows(versions::V7) {
-        for reason in found.values_mut() {
+        for reason in problems.values_mut() {
             *reason = IncidentReason::new(&reason.summary, &reason.description);
         }
     }
-    found
+    problems
 }
 
 fn is_open(state: &State, name: &str) -> bool {
     state.triggers.incidents().any(|(open, _)| **open == *name)
 }
 
-/// A machine that does not respond may still have its problem.
+/// Whether a machine that has recently stopped responding may still have a problem that it cannot report.
 fn may_hide_problems(state: &State, views: &[NodeView], wall: Timestamp) -> bool {
     let is_recent = |record: &NodeRecord| record.lost_at.is_none_or(|at| wall.since(at) < SILENCE_MAX);
     let mut silent =
@@ -164,18 +166,18 @@ fn of_cluster(
         !finding.nodes.is_empty() && finding.nodes.iter().all(|name| state.named(name).is_some_and(&is_held))
     };
     let candidates = CLUSTER_PROBLEMS.into_iter().filter_map(|(name, codes)| {
-        let mut own: Vec<&Finding> = match name {
+        let mut relevant: Vec<&Finding> = match name {
             LOGS_PROBLEM => log_outage.iter().collect(),
             LOST_LOGS_PROBLEM => log_losses.iter().collect(),
             _ => findings.iter().filter(|it| codes.contains(&it.code)).collect(),
         };
-        own.retain(|finding| is_open(state, name) || !is_all_held(finding));
-        of_findings(state, name, &own)
+        relevant.retain(|finding| is_open(state, name) || !is_all_held(finding));
+        of_findings(state, name, &relevant)
     });
     candidates.collect()
 }
 
-/// `None` without findings.
+/// Merges findings into one problem; `None` without findings.
 fn of_findings(state: &State, name: &str, findings: &[&Finding]) -> Option<Candidate> {
     let first_cause = &findings.first()?.caused_by;
     let has_one_cause = findings.iter().all(|finding| finding.caused_by == *first_cause);

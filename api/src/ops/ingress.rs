@@ -21,7 +21,8 @@ use capstan_types::{Image, cluster::IngressRoute};
 
 use crate::context::Context;
 
-/// Without the ingress, Diego's routes are for another router.
+/// Lists the HTTP and TCP routes of an LRP. Without the ingress, Diego's routes are for another router, and
+/// are left out.
 pub(crate) fn routes_of(state: &State, desired: &DesiredRecord) -> Vec<IngressRoute> {
     let has_sites = state.certificates.config().is_some() || desired.changeable.routes.contains_key(HOSTS);
     let sites =
@@ -104,12 +105,16 @@ pub(crate) fn are_proxies_relayed(state: &State) -> bool {
     })
 }
 
-/// The addresses of the machines that should run a proxy, but are down or cannot start it.
+/// Maps the name of each machine that should run a proxy, but is down or cannot start it, to its address.
 pub(crate) fn dead_proxies(state: &State) -> BTreeMap<String, String> {
     let proxy = state.lrps.desired(PROXY).filter(|proxy| is_proxy(state, &proxy.guid) && !state.is_held());
     let Some(proxy) = proxy else { return BTreeMap::new() };
     let if_dead = |node: NodeId| {
-        let record = state.record(node).filter(|_| state.is_known(node))?;
+        if !state.is_known(node) {
+            return None;
+        }
+        let record = state.record(node)?;
+        // The index of a proxy is the id of its node.
         let group = state.lrps.group(&ActualKey::new(&proxy.guid, u32::try_from(node.0).ok()?));
         let is_stuck =
             group.and_then(|group| group.instance.as_ref()).is_none_or(|actual| match &actual.phase {
@@ -127,7 +132,8 @@ pub(crate) fn dead_proxies(state: &State) -> BTreeMap<String, String> {
 
 /// The machines whose running proxies this node has not served lately.
 pub(crate) fn unheard_proxies(api: &Context, state: &State) -> Vec<String> {
-    let groups = state.lrps.desired(PROXY).into_iter().flat_map(|proxy| state.lrps.groups_of(&proxy.guid));
+    let Some(proxy) = state.lrps.desired(PROXY) else { return Vec::new() };
+    let groups = state.lrps.groups_of(&proxy.guid);
     let running = groups.filter(|(_, group)| group.records().any(|(_, actual)| actual.is_running()));
     let unheard = running.filter(|(key, _)| api.proxy_polls.is_stale(key.index));
     unheard.map(|(key, _)| state.name(NodeId(key.index.into())).to_string()).collect()

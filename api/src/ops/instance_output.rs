@@ -64,7 +64,8 @@ pub(crate) async fn last_lines(
     version: Option<u32>,
     lines_max: usize,
 ) -> Result<Vec<wire::OutputLine>, ApiError> {
-    Ok(last_matches(api, view, key, version, lines_max, None).await?.1)
+    let (_node, lines) = last_matches(api, view, key, version, lines_max, None).await?;
+    Ok(lines)
 }
 
 /// As [`last_lines`], of the lines that match `grep`, and with their node.
@@ -114,10 +115,10 @@ async fn of_servers(
     selection: &ReadOutput,
 ) -> Result<(NodeId, OutputPage), ApiError> {
     let me = api.parts.cluster.node_id();
-    let mut nothing = api.parts.output.read(me, selection.clone()).await?;
+    let mut local_page = api.parts.output.read(me, selection.clone()).await?;
     let others = view.state().nodes.iter().filter(|(id, record)| **id != me && !record.lost);
     for (node, _) in others {
-        if nothing.is_known {
+        if local_page.is_known {
             break;
         }
         match api.parts.output.read(*node, selection.clone()).await {
@@ -127,8 +128,10 @@ async fn of_servers(
             Err(error) => tracing::debug!(%node, %error, "a node did not report whether it has output"),
         }
     }
-    nothing.is_last |= !nothing.is_known;
-    Ok((me, nothing))
+    if !local_page.is_known {
+        local_page.is_last = true;
+    }
+    Ok((me, local_page))
 }
 
 /// The cell in the newest event about the index or the task.

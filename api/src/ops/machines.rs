@@ -98,9 +98,12 @@ impl MachineFilter {
 
     /// Why the selector matches no machine at all; `None` if it matches one.
     fn unmatched(&self, state: &State) -> Option<String> {
+        if self.selector.is_empty() {
+            return None;
+        }
         let by_labels = Self { selector: self.selector.clone(), ..Self::default() };
-        let is_unmatched = !self.selector.is_empty() && by_labels.page(state, 1, |_| true).0.is_empty();
-        is_unmatched.then(|| state.why_unmatched(&self.selector))
+        let (matching, _) = by_labels.page(state, 1, |_| true);
+        if matching.is_empty() { Some(state.why_unmatched(&self.selector)) } else { None }
     }
 }
 
@@ -139,7 +142,8 @@ pub(crate) fn to_wire(state: &State, node: NodeId) -> Option<Machine> {
     })
 }
 
-/// A workspace between two of its steps counts as a job, so that nobody takes the machine for idle.
+/// Counts the jobs on a host. A workspace between two of its steps counts as a job, so that nobody takes the
+/// machine for idle.
 pub(crate) fn jobs(state: &State, host: Incarnation) -> u64 {
     state.placed_under(host).count().max(state.workspaces_of(host).count()) as u64
 }

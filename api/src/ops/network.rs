@@ -56,7 +56,8 @@ pub(crate) fn health(state: &State) -> NetworkHealth {
     let those_without = |is_wanted: fn(Protection) -> bool| {
         counted(lacking.iter().filter_map(|(guid, lacking)| {
             let (protection, indexes) = lacking.iter().find(|(protection, _)| is_wanted(*protection))?;
-            Some((guid, Exposure::Lacks(*protection, indexes.clone()).describe().1))
+            let (_, meaning) = Exposure::Lacks(*protection, indexes.clone()).describe();
+            Some((guid, meaning))
         }))
     };
     health.in_clear = those_without(|protection| protection != Protection::Filter);
@@ -69,7 +70,8 @@ pub(crate) fn health(state: &State) -> NetworkHealth {
     health
 }
 
-/// The fields that only the setting keeps from their effect.
+/// Returns the guid of an LRP and its Diego fields that have no effect because the setting is off, or that
+/// were dropped. `None` if there are none.
 fn ignored_fields<'a>(state: &State, desired: &'a DesiredRecord) -> Option<(&'a str, String)> {
     let guid = desired.guid.as_str();
     let mut fields =
@@ -79,7 +81,8 @@ fn ignored_fields<'a>(state: &State, desired: &'a DesiredRecord) -> Option<(&'a 
     (!names.is_empty()).then(|| (guid, names.join(", ")))
 }
 
-/// An outgoing call has the address of its node.
+/// Lists each restricted site whose allow list covers a node with containers, with the reason. A container's
+/// outgoing call has the address of its node.
 fn sites_open_to_nodes(state: &State) -> impl Iterator<Item = (String, String)> {
     let with_containers = || state.lrps.cells().filter(|(_, cell)| cell.rootfs.runs_images());
     let addresses = move || {

@@ -32,13 +32,16 @@ pub(crate) fn time_ahead(api: &Context) -> Option<Duration> {
     let view = api.parts.cluster.view();
     // Without entries, log time continues almost at the real speed.
     let now = view.state().log_time().after(view.age() / 100 * 98);
-    Some(now.since(api.parts.clock.wall())).filter(|ahead| ahead.as_secs() >= 60)
+    let ahead = now.since(api.parts.clock.wall());
+    if ahead.as_secs() >= 60 { Some(ahead) } else { None }
 }
 
 /// The first LRPs that visitors cannot reach: those with a host name or a fixed port, and the ingress itself.
 pub(crate) fn sites_down(state: &State, is_visible: impl Fn(&str) -> bool, wall: Timestamp) -> Vec<Outage> {
-    let down = suspects(state).take_while(|_| !state.is_held());
-    let down = down.filter(|lrp| is_visible(lrp.guid.as_str()) || is_proxy(state, &lrp.guid));
+    if state.is_held() {
+        return Vec::new();
+    }
+    let down = suspects(state).filter(|lrp| is_visible(lrp.guid.as_str()) || is_proxy(state, &lrp.guid));
     let sites = down.filter_map(|lrp| {
         let outage = outage(state, lrp, &is_visible, wall)?;
         let has_port = !lrp.definition.publish.is_empty() && !is_proxy(state, &lrp.guid);
@@ -47,7 +50,8 @@ pub(crate) fn sites_down(state: &State, is_visible: impl Fn(&str) -> bool, wall:
     sites.take(SITES_NAMED).collect()
 }
 
-/// The proxy, which lacks no instance once its machines are gone, and the other LRPs that lack one.
+/// Lists the LRPs that may be down: those that lack an instance, and idle sites. The proxy is always listed,
+/// because it lacks no instance once its machines are gone.
 pub(super) fn suspects(state: &State) -> impl Iterator<Item = &Arc<DesiredRecord>> {
     let proxy = state.lrps.desired(PROXY).filter(|lrp| is_proxy(state, &lrp.guid));
     let others = state.lrps.down_after(None).chain(state.lrps.idle_sites());
@@ -56,18 +60,19 @@ pub(super) fn suspects(state: &State) -> impl Iterator<Item = &Arc<DesiredRecord
 
 /// The sites that need an LRP. All of them need the proxy.
 fn hosts(state: &State, desired: &DesiredRecord, is_visible: impl Fn(&str) -> bool) -> BTreeSet<String> {
-    let of = |desired| routes::of(&state.lrps, desired).flatten().map(|route| route.site.to_string());
+    let sites_of = |desired| routes::of(&state.lrps, desired).flatten().map(|route| route.site.to_string());
     if state.certificates.config().is_none() {
         BTreeSet::new()
     } else if is_proxy(state, &desired.guid) {
         let visible = state.lrps.desired_after(None).filter(|lrp| is_visible(lrp.guid.as_str()));
-        visible.flat_map(|lrp| of(lrp)).collect()
+        visible.flat_map(|lrp| sites_of(lrp)).collect()
     } else {
-        of(desired).collect()
+        sites_of(desired).collect()
     }
 }
 
-/// An LRP that has never been healthy gets its time to start, but only once.
+/// Describes the outage of an LRP; `None` if it runs, or is scaled to zero. An LRP that has never been
+/// healthy and only starts is not down either, unless its incident is already open.
 pub(crate) fn outage(
     state: &State,
     desired: &DesiredRecord,

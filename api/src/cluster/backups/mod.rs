@@ -59,9 +59,9 @@ pub(crate) async fn catalog(api: &Context, head: &RequestHead<'_>) -> Result<Res
 
 pub(crate) async fn delete(api: &Context, head: &RequestHead<'_>, id: &str) -> Result<Response, ApiError> {
     let view = api.parts.cluster.read(Consistency::Linearizable).await?;
-    let found =
+    let record =
         view.state().backups.find(&decode_segment(id)?, &BackupSubject::Cluster).map_err(Rejection::from)?;
-    commit(api, head, b"", BackupsCommand::Delete { backup: found.id }).await
+    commit(api, head, b"", BackupsCommand::Delete { backup: record.id }).await
 }
 
 pub(crate) async fn start(api: &Context, head: &RequestHead<'_>, body: &[u8]) -> Result<Response, ApiError> {
@@ -102,6 +102,7 @@ pub(crate) async fn cancel(
     number: &str,
 ) -> Result<Response, ApiError> {
     let job = job_number(number)?;
+    // Only checks that the job exists, and that the caller may see it.
     show_job(api.parts.cluster.read(Consistency::Linearizable).await?.state(), head, job, StatusCode::OK)?;
     commit(api, head, b"", BackupsCommand::Cancel { job, by: apply::author(api, head)? }).await
 }
@@ -157,7 +158,7 @@ async fn propose(
     Ok(api.parts.cluster.propose(command, options).await?)
 }
 
-/// Whoever may start a job may follow it.
+/// Responds with a job, if the caller may see its subject. Whoever may start a job may follow it.
 fn show_job(
     state: &State,
     head: &RequestHead<'_>,
@@ -168,7 +169,7 @@ fn show_job(
     let may_see = |subject| {
         [Operation::Read, Operation::WriteLrps]
             .iter()
-            .any(|it| visible_subjects(state, &caller, *it)(subject))
+            .any(|operation| visible_subjects(state, &caller, *operation)(subject))
     };
     let job = state.backups.job(number).filter(|job| may_see(&job.subject));
     let job = job.ok_or(Rejection::from(BackupRefusal::NoSuchJob(number)))?;

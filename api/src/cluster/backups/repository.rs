@@ -33,11 +33,11 @@ pub(crate) async fn enable(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
         }
         .into());
     }
-    let known = state.backups.repository();
+    let current = state.backups.repository();
     let every_secs =
-        setup.every_seconds.or(known.map(|it| it.every_secs)).unwrap_or(INTERVAL_DEFAULT.as_secs());
+        setup.every_seconds.or(current.map(|it| it.every_secs)).unwrap_or(INTERVAL_DEFAULT.as_secs());
     check_interval(every_secs).map_err(Rejection::from)?;
-    let allows_pauses = setup.allow_pauses.or(known.map(|it| it.allows_pauses)).unwrap_or_default();
+    let allows_pauses = setup.allow_pauses.or(current.map(|it| it.allows_pauses)).unwrap_or_default();
     let access = access_of(api, &state, &setup).await?;
     let (id, created) = open(api, &access, setup.repository.is_some()).await.map_err(refusal)?;
 
@@ -62,9 +62,9 @@ pub(crate) async fn enable(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
             committed => committed?,
         };
         let view = api.parts.cluster.read(Consistency::AtLeast(index)).await?;
-        let mut shown = view.state().backups.repository().map(view::repository).unwrap_or_default();
-        shown.created = created;
-        return Ok(at_index(response::json(StatusCode::OK, &shown), index));
+        let mut repository = view.state().backups.repository().map(view::repository).unwrap_or_default();
+        repository.created = created;
+        return Ok(at_index(response::json(StatusCode::OK, &repository), index));
     }
     Err(Rejection::SecretsChanged.into())
 }
@@ -73,7 +73,8 @@ pub(crate) async fn disable(api: &Context, head: &RequestHead<'_>) -> Result<Res
     super::commit(api, head, b"", BackupsCommand::Disable).await
 }
 
-/// The stored secrets never go to another address.
+/// Merges the setup with the stored address and credentials. The stored credentials are kept only if the
+/// address stays the same.
 async fn access_of(api: &Context, state: &State, setup: &BackupSetup) -> Result<RepositoryAccess, Rejection> {
     let stored = api.parts.secret_keys.decrypt(state, &RepositoryAccess::secret_name()).await.ok();
     let stored = stored.and_then(|json| serde_json::from_slice::<RepositoryAccess>(&json).ok());

@@ -31,6 +31,7 @@ use crate::{
 /// Each starts a process on the node of its volume.
 const SURVEYS_AT_ONCE: usize = 8;
 
+/// Responds with the backup method of each visible volume, including those that have no backup.
 pub(crate) async fn coverage(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let wanted = super::subject_in(head)?;
     let state = &read::view(&api.parts.cluster, head).await?.state().clone();
@@ -38,23 +39,25 @@ pub(crate) async fn coverage(api: &Context, head: &RequestHead<'_>) -> Result<Re
     let is_shown = |subject: &BackupSubject| {
         is_visible(subject) && wanted.as_ref().is_none_or(|wanted| wanted == subject)
     };
-    let mut all = subjects::all(state);
+    let mut volumes_by_subject = subjects::all(state);
     let mut without_backup = Vec::new();
     for (name, volume) in state.volumes.iter() {
         let is_off =
             state.backups.policy(name.as_str()).is_some_and(|it| it.method == Some(BackupMethod::Off));
         let is_in_use = volume.is_attached && volume.was_used;
         if is_in_use && let Some(guid) = instance::owner(name.as_str()).map(|key| key.guid) {
-            without_backup.extend(
-                of_instance(state, name, &guid)
-                    .filter(|it| is_shown(&it.subject) && all.contains_key(&it.subject)),
-            );
-        } else if is_off && !all.values().flatten().any(|listed| listed == name) {
-            all.insert(BackupSubject::Volume(name.to_string()), vec![name.clone()]);
+            if let Some(coverage) = of_instance(state, name, &guid)
+                && is_shown(&coverage.subject)
+                && volumes_by_subject.contains_key(&coverage.subject)
+            {
+                without_backup.push(coverage);
+            }
+        } else if is_off && !volumes_by_subject.values().flatten().any(|listed| listed == name) {
+            volumes_by_subject.insert(BackupSubject::Volume(name.to_string()), vec![name.clone()]);
         }
     }
     let mut surveys = Vec::new();
-    for (subject, names) in all.iter().filter(|(subject, _)| is_shown(subject)) {
+    for (subject, names) in volumes_by_subject.iter().filter(|(subject, _)| is_shown(subject)) {
         surveys.extend(names.iter().map(|name| of_volume(api, state, subject, name)));
     }
     let mut list = VolumeCoverageList::default();
@@ -72,21 +75,21 @@ async fn of_volume(
 ) -> VolumeCoverage {
     // Before `enable`, the list shows the pauses that it would ask about.
     let allows_pauses = state.backups.repository().is_none_or(|repository| repository.allows_pauses);
-    let method = match (method::chosen(state, name), state.volumes.get(name.as_str())) {
-        (Some(method), _) => Ok(method),
-        (None, volume) => facts(api, state, name, volume)
-            .await
-            .map(|facts| method::by_facts(state, name, facts, allows_pauses)),
-    };
+    // The outer error means that the survey has failed, the inner one that no method is safe.
+    let method: Result<Result<Method, Unsafe>, String> =
+        match (method::chosen(state, name), state.volumes.get(name.as_str())) {
+            (Some(method), _) => Ok(method),
+            (None, volume) => facts(api, state, name, volume)
+                .await
+                .map(|facts| method::by_facts(state, name, facts, allows_pauses)),
+        };
     let mut shown = VolumeCoverage::default();
     shown.volume = name.to_string();
     shown.subject = subject.clone();
-    shown.method = method.as_ref().ok().and_then(|method| method.as_ref().ok()).map(Method::kind);
-    shown.detail = match method {
-        Ok(method) => {
-            method.as_ref().map(Method::detail).unwrap_or_else(|reason: &Unsafe| reason.reason().to_owned())
-        }
-        Err(reason) => reason,
+    (shown.method, shown.detail) = match method {
+        Ok(Ok(method)) => (Some(method.kind()), method.detail()),
+        Ok(Err(reason)) => (None, reason.reason().to_owned()),
+        Err(reason) => (None, reason),
     };
     shown.every_seconds = subjects::interval_of(state, name).as_secs();
     shown.policy = state.backups.policy(name.as_str()).cloned().unwrap_or_default();
@@ -109,6 +112,7 @@ async fn facts(
     Ok(facts.first().copied().unwrap_or_default())
 }
 
+/// Describes a volume that belongs to one instance, and so has no backup. Returns `None` if its LRP is gone.
 fn of_instance(state: &State, name: &VolumeName, guid: &ProcessGuid) -> Option<VolumeCoverage> {
     let definition = &state.lrps.desired(guid.as_str())?.definition;
     let mut shown = VolumeCoverage::default();

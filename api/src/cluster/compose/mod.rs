@@ -34,13 +34,14 @@ use crate::{
 const ONE_STACK_BYTES: usize = 8 * 1024 * 1024;
 
 pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
-    let has_all = query::flag(head.query, "all")?;
+    let includes_removed = query::flag(head.query, "all")?;
     let view = read::view(&api.parts.cluster, head).await?;
     let visible = VisibleObjects::objects(&view, head);
     let listed = api.build(head, bytes_to_show(view.state(), StatePart::Other), move || {
         let mut list = ComposeList::default();
         let all = projects(view.state(), |name| visible.has(ObjectKind::Domain, name));
-        list.projects = all.iter().filter(|it| has_all || !it.is_removed()).map(Project::summary).collect();
+        list.projects =
+            all.iter().filter(|it| includes_removed || !it.is_removed()).map(Project::summary).collect();
         at_index(response::json(StatusCode::OK, &list), view.index())
     });
     listed.await
@@ -74,8 +75,8 @@ pub(crate) async fn put(
     Ok(at_index(response::empty(StatusCode::NO_CONTENT), index))
 }
 
-/// For the CLI of 0.5.0. Each LRP gets commands of its own. If the node fails between them, the release stays unfinished, and the same
-/// rollback completes it.
+/// Rolls a stack back directly, for the CLI of 0.5.0. Each LRP gets commands of its own. If the node fails
+/// between them, the release stays unfinished, and the same rollback completes it.
 pub(crate) async fn rollback(
     api: &Context,
     head: &RequestHead<'_>,
@@ -92,9 +93,9 @@ pub(crate) async fn rollback(
     for command in &commands {
         auth::commands::check(api, head, command, None).await?;
     }
-    let mut last = view.index();
+    let mut last_index = view.index();
     for command in commands {
-        last = api.commit(command, auth::options_for(head, None, None)).await?;
+        last_index = api.commit(command, auth::options_for(head, None, None)).await?;
     }
-    Ok(at_index(response::empty(StatusCode::ACCEPTED), last))
+    Ok(at_index(response::empty(StatusCode::ACCEPTED), last_index))
 }

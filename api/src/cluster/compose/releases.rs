@@ -77,9 +77,9 @@ pub(crate) async fn manifest(api: &Context, call: HttpRequest<'_>) -> Result<Res
     let name = decode_segment(call.params[0])?;
     let id = decode_segment(call.params[1])?;
     let view = read::view(&api.parts.cluster, call.head).await?;
-    let found = view.state().compose.get(&name).and_then(|stack| stack.manifest(&id));
-    let found = found.ok_or_else(|| Rejection::from(ComposeRefusal::NoSuchManifest(id.into())))?;
-    Ok(at_index(response::json(StatusCode::OK, &found.to_wire()), view.index()))
+    let stored = view.state().compose.get(&name).and_then(|stack| stack.manifest(&id));
+    let stored = stored.ok_or_else(|| Rejection::from(ComposeRefusal::NoSuchManifest(id.into())))?;
+    Ok(at_index(response::json(StatusCode::OK, &stored.to_wire()), view.index()))
 }
 
 pub(crate) async fn submit(api: &Context, call: HttpRequest<'_>) -> Result<Response, ApiError> {
@@ -152,7 +152,7 @@ fn lock_command(
     Ok(Lock { ticket, operation, supersedes, by, superseded })
 }
 
-/// Without a description and a plan.
+/// Builds the command that begins a release. The caller adds the description and the plan.
 fn begin_command(api: &Context, head: &RequestHead<'_>, ticket: Arc<str>) -> Result<Begin, InputError> {
     let mut entry = ComposeRelease::default();
     entry.by = apply::author(api, head)?.to_string();
@@ -180,7 +180,8 @@ async fn begin(api: &Context, call: &HttpRequest<'_>, begin: Begin) -> Result<Re
     show(view.state(), call, release.entry().number, 0, StatusCode::ACCEPTED)
 }
 
-/// The ticket makes each of these commands safe to repeat, so none needs an idempotency key.
+/// Commits an action on the stack in the path, and returns the log index. The ticket makes each action safe
+/// to repeat, so none needs an idempotency key.
 async fn commit(api: &Context, call: &HttpRequest<'_>, action: StackAction) -> Result<u64, ApiError> {
     // `stop` and `down` must work on a full disk.
     let frees_space = !matches!(action, StackAction::Upload { .. } | StackAction::Begin(_));
@@ -210,9 +211,10 @@ fn ticket(call: &HttpRequest<'_>) -> Result<Arc<str>, InputError> {
     let ticket = call.params[1];
     let is_valid =
         (1..=TICKET_BYTES_MAX).contains(&ticket.len()) && ticket.bytes().all(|it| it.is_ascii_alphanumeric());
-    is_valid
-        .then(|| ticket.into())
-        .ok_or_else(|| refused_segment(ticket, "a ticket has 1 to 64 letters and digits"))
+    if !is_valid {
+        return Err(refused_segment(ticket, "a ticket has 1 to 64 letters and digits"));
+    }
+    Ok(ticket.into())
 }
 
 fn number(call: &HttpRequest<'_>) -> Result<u32, InputError> {

@@ -13,9 +13,10 @@ pub const TRAEFIK_NAME_BYTES_MAX: usize = 500;
 /// each instance.
 pub(super) fn traefik(table: &EndpointTable, lists: &[(&str, &List)]) -> Value {
     let service = |(name, list): &(&str, &List)| {
-        let first = table.endpoints(list).filter(|endpoint| endpoint.is_first);
-        let url = first.map(|endpoint| json!({ "url": format!("http://{}", to_wire(endpoint).authority()) }));
-        let servers: Vec<Value> = url.collect();
+        let first_ports = table.endpoints(list).filter(|endpoint| endpoint.is_first);
+        let urls =
+            first_ports.map(|endpoint| json!({ "url": format!("http://{}", to_wire(endpoint).authority()) }));
+        let servers: Vec<Value> = urls.collect();
         ((*name).to_owned(), json!({ "loadBalancer": { "servers": servers } }))
     };
     let services: Map<String, Value> =
@@ -24,8 +25,8 @@ pub(super) fn traefik(table: &EndpointTable, lists: &[(&str, &List)]) -> Value {
     if services.is_empty() { json!({}) } else { json!({ "http": { "services": services } }) }
 }
 
-/// Traefik reads the JSON as YAML, and rejects all of it for one key that has a line break or an unprintable
-/// character, or more than 1,024 characters with its escapes.
+/// Whether a name is safe as a key of YAML. Traefik reads the JSON as YAML, and rejects all of it for one key
+/// that has a line break or an unprintable character, or more than 1,024 characters with its escapes.
 fn is_yaml_key(name: &str) -> bool {
     let is_odd = |c: char| c.is_control() || matches!(c, '\u{2028}' | '\u{2029}' | '\u{fffe}' | '\u{ffff}');
     name.len() <= TRAEFIK_NAME_BYTES_MAX && !name.contains(is_odd)

@@ -133,7 +133,8 @@ impl Version<'_> {
             Some(name) => table.list(name).map(List::index),
             None => Some(table.index()),
         };
-        self.after.zip(index).is_none_or(|(after, index)| index > after)
+        let (Some(after), Some(index)) = (self.after, index) else { return true };
+        index > after
     }
 }
 
@@ -147,7 +148,7 @@ fn age(api: &Context, wanted: &EndpointsQuery) -> Result<Option<u64>, InputError
     if wanted.max_stale.is_some_and(|max| silence > max) {
         return Err(InputError::TooStale { silence });
     }
-    Ok((!cluster.is_acknowledged()).then_some(silence.as_secs()))
+    if cluster.is_acknowledged() { Ok(None) } else { Ok(Some(silence.as_secs())) }
 }
 
 fn endpoints(table: &EndpointTable, list: &List) -> Vec<cluster::Endpoint> {

@@ -37,8 +37,9 @@ impl Services {
             (None, false) => format!("http://{}", backend.address),
         };
         if groups.values().flatten().all(|backend| backend.tls.is_none()) {
-            let urls =
-                groups.iter().flat_map(|(&(_, is_http2), all)| all.iter().map(move |it| url(it, is_http2)));
+            let urls = groups.iter().flat_map(|(&(_, is_http2), backends)| {
+                backends.iter().map(move |backend| url(backend, is_http2))
+            });
             let service = balancer(&urls.collect(), PLAIN_TRANSPORT, is_managed);
             return Self { services: vec![(name.to_owned(), service)], transports: Vec::new() };
         }
@@ -67,30 +68,33 @@ impl Services {
         })
     }
 
-    /// A transport names one port of the containers, so each group needs a service and a transport of its own.
+    /// Builds a service and a transport for each group of backends, because a transport names one port of the
+    /// containers. With several groups, it adds a weighted service over them. `describe` returns the service
+    /// and the transport for a name, a port, whether to use HTTP/2, and the backends.
     fn weighted(
         name: &str,
         groups: &BackendGroups,
         describe: impl Fn(&str, (Option<u16>, bool), &[Backend]) -> (Value, Value),
     ) -> Self {
-        let mut all = Self::default();
+        let mut entries = Self::default();
         let mut parts = Vec::new();
         let first = groups.iter().next();
         let mut groups = Vec::from_iter(groups.iter().filter(|(_, backends)| !backends.is_empty()));
+        // Without any backends, one empty group still defines the service.
         if groups.is_empty() {
             groups.extend(first);
         }
-        for (number, (way, backends)) in groups.iter().enumerate() {
+        for (number, (port_and_protocol, backends)) in groups.iter().enumerate() {
             let part = if groups.len() == 1 { name.to_owned() } else { format!("part{number}-{name}") };
-            let (service, transport) = describe(&part, **way, backends);
+            let (service, transport) = describe(&part, **port_and_protocol, backends);
             parts.push(json!({ "name": part, "weight": backends.len() }));
-            all.services.push((part.clone(), service));
-            all.transports.push((part, transport));
+            entries.services.push((part.clone(), service));
+            entries.transports.push((part, transport));
         }
         if parts.len() > 1 {
-            all.services.push((name.to_owned(), json!({ "weighted": { "services": parts } })));
+            entries.services.push((name.to_owned(), json!({ "weighted": { "services": parts } })));
         }
-        all
+        entries
     }
 }
 
@@ -110,6 +114,8 @@ fn pem(label: &str, der: &[u8]) -> String {
     format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", BASE64_STANDARD.encode(der))
 }
 
+/// Builds the load balancer for these URLs.
+///
 /// A managed proxy avoids a backend that fails twice in a row, also while it gets no new configuration.
 ///
 /// A status of 500 is such a failure, so one broken page could take all backends out. Each therefore has a second entry

@@ -33,7 +33,8 @@ const HAS_ROUTES: &str = "x-capstan-has-routes";
 /// A proxy waits two seconds for a response.
 const MAJORITY_WAIT: Duration = Duration::from_secs(1);
 
-/// Traefik keeps its configuration after an error, so an error is better than an old or partial one.
+/// Responds with Traefik's dynamic configuration. Traefik keeps its configuration after an error, so an error
+/// is better than an old or partial one.
 pub(crate) async fn configuration(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let cluster = &api.parts.cluster;
     let index = query::index(head.query)?;
@@ -52,7 +53,8 @@ pub(crate) async fn configuration(api: &Context, head: &RequestHead<'_>) -> Resu
     let served = ServedCertificates::read(api, view.state()).await?;
     let (body, shown_index) = shared_configuration(api, view.index(), &served, is_managed).await?;
     let lrps = &view.state().lrps;
-    if let Some((index, proxy)) = index.zip(lrps.desired(PROXY))
+    if let Some(index) = index
+        && let Some(proxy) = lrps.desired(PROXY)
         && lrps.group(&ActualKey::new(&proxy.guid, index)).is_some()
     {
         api.proxy_polls.note(index);
@@ -86,7 +88,7 @@ async fn shared_configuration(
             return Ok((last.body(), last.inputs.index));
         }
     }
-    // Also the other one, which would keep old LRPs in memory if nobody polls it again.
+    // Drops the outdated configuration of the other slot too. It would keep old LRPs in memory if nobody polls it.
     for stored in configs.iter_mut() {
         if let Some(outdated) = stored.as_ref().filter(|last| !last.inputs.is_same(&inputs)) {
             outdated.retire(&api.memory)?;
@@ -116,7 +118,7 @@ pub(crate) async fn list_routes(api: &Context, head: &RequestHead<'_>) -> Result
     let response = api.build(head, bytes_to_show(view.state(), StatePart::Lrps), move || {
         let state = view.state();
         let sites = Sites::of(view.state());
-        let all = routes::all(&state.lrps)
+        let http_routes = routes::all(&state.lrps)
             .filter(|(desired, _)| visible.has(ObjectKind::Lrp, desired.guid.as_str()))
             .map(|(desired, route)| {
                 let is_restricted = route.as_ref().is_ok_and(|route| sites.is_restricted(&route.site));
@@ -126,8 +128,8 @@ pub(crate) async fn list_routes(api: &Context, head: &RequestHead<'_>) -> Result
             });
         let ports =
             tcp::all(state).filter(|(desired, _)| visible.has(ObjectKind::Lrp, desired.guid.as_str()));
-        let mut all =
-            Vec::from_iter(all.chain(ports.map(|(it, route)| ingress::tcp_to_wire(state, it, route))));
+        let tcp_routes = ports.map(|(desired, route)| ingress::tcp_to_wire(state, desired, route));
+        let mut all = Vec::from_iter(http_routes.chain(tcp_routes));
         all.sort_by(|one, other| one.process_guid.cmp(&other.process_guid));
         at_index(response::json(StatusCode::OK, &all), view.index())
     });

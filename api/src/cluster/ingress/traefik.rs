@@ -190,7 +190,8 @@ fn http<'a>(inputs: &'a ProxyInputs, sites: &'a Sites, is_managed: bool) -> Http
     http
 }
 
-/// `None` without TCP ports. One without instances closes each connection, where Traefik would wait for HTTP.
+/// Builds the section `tcp`; `None` without TCP ports. A port without instances keeps its router, which
+/// closes each connection. Otherwise Traefik would wait for HTTP there.
 fn tcp(state: &State) -> Option<Tcp<'static>> {
     let mut tcp = Tcp::default();
     for (port, groups) in tcp_targets(state) {
@@ -200,7 +201,7 @@ fn tcp(state: &State) -> Option<Tcp<'static>> {
         tcp.servers_transports.extend(transports);
         tcp.routers.set(&name, json!({ "entryPoints": [name], "rule": "HostSNI(`*`)", "service": name }));
     }
-    (!tcp.routers.0.is_empty()).then_some(tcp)
+    if tcp.routers.0.is_empty() { None } else { Some(tcp) }
 }
 
 impl Entries<'_> {
@@ -227,14 +228,15 @@ impl io::Write for ByteCounter {
     }
 }
 
-/// An application may decode `/admin%2Fusers`, which the rule for `/admin` does not match.
+/// Builds the middleware that refuses encoded slashes in paths. An application may decode `/admin%2Fusers`,
+/// which the rule for `/admin` does not match.
 fn plain_slashes() -> Value {
     json!({ "encodedCharacters": {
         "allowEncodedSemicolon": true, "allowEncodedPercent": true, "allowEncodedQuestionMark": true, "allowEncodedHash": true,
     } })
 }
 
-/// The longest rule wins, and so the longest prefix.
+/// Builds the rule that matches a site. The longest rule wins, and so the longest prefix.
 fn rule(Site { host, path }: &Site) -> String {
     match path.as_str() {
         "" => format!("Host(`{host}`)"),
@@ -243,42 +245,50 @@ fn rule(Site { host, path }: &Site) -> String {
 }
 
 impl<'a> Router<'a> {
-    /// Traefik removes the `X-Forwarded` headers of all callers but the trusted proxies, before it matches a rule.
+    /// Adds a router for each entry point and kind of caller, with the middlewares of its allow lists.
+    /// Traefik removes the `X-Forwarded` headers of all callers but the trusted proxies, before it matches a
+    /// rule.
     fn add(&self, http: &mut Http<'a>, config: &'a Config) {
         let is_behind_proxy = !config.trusted_proxies.is_empty();
         let was_https =
             if config.tls_offload { "" } else { " && HeaderRegexp(`X-Forwarded-Proto`, `^(https|wss)$`)" };
-        let entries =
-            [Some(("websecure", "", "")), is_behind_proxy.then_some(("web", "offloaded-", was_https))];
-        let has_two_callers = is_behind_proxy && !self.allow.is_empty();
-        let callers = [
-            Some(("", "")),
-            has_two_callers.then_some(("forwarded-", " && HeaderRegexp(`X-Forwarded-For`, `.`)")),
-        ];
-        for (caller, is_forwarded) in callers.into_iter().flatten() {
+        // Each has the entry point, a prefix for the router's name, and a condition for its rule.
+        let mut entries = vec![("websecure", "", "")];
+        if is_behind_proxy {
+            entries.push(("web", "offloaded-", was_https));
+        }
+        // Each has a prefix, which is empty for direct callers, and a condition.
+        let mut callers = vec![("", "")];
+        if is_behind_proxy && !self.allow.is_empty() {
+            callers.push(("forwarded-", " && HeaderRegexp(`X-Forwarded-For`, `.`)"));
+        }
+        for (caller, caller_condition) in callers {
+            let is_forwarded = !caller.is_empty();
             let mut middlewares = Vec::new();
             for (number, &networks) in self.allow.iter().enumerate() {
                 let name = http.allow_lists.entry((networks, caller)).or_insert_with(|| {
                     let name = format!("allow{number}-{caller}{}", self.name);
                     let ip_strategy =
-                        (!caller.is_empty()).then_some(IpStrategy { excluded_ips: &config.trusted_proxies });
+                        is_forwarded.then_some(IpStrategy { excluded_ips: &config.trusted_proxies });
                     let list = AllowList { ip_strategy, source_range: networks };
                     http.middlewares.0.insert(name.clone(), Entry::AllowList { list });
                     name
                 });
                 middlewares.push(name.clone());
             }
-            middlewares.extend(config.tls_offload.then(|| "as-https".to_owned()));
+            if config.tls_offload {
+                middlewares.push("as-https".to_owned());
+            }
             middlewares.extend(self.middlewares.iter().cloned());
-            for (entry, prefix, was_https) in entries.into_iter().flatten() {
-                let rule = format!("{}{was_https}{is_forwarded}", self.rule);
+            for &(entry, prefix, entry_condition) in &entries {
+                let rule = format!("{}{entry_condition}{caller_condition}", self.rule);
                 let mut router = json!({ "entryPoints": [entry], "rule": rule, "middlewares": middlewares, "service": self.service });
                 if entry == "websecure" {
                     router["tls"] = json!({});
                 }
                 // A condition makes a rule longer, but must not put it before a longer prefix.
                 if is_behind_proxy || self.rank > SITE_PART_BYTES_MAX {
-                    router["priority"] = json!(2 + 2 * self.rank + usize::from(!caller.is_empty()));
+                    router["priority"] = json!(2 + 2 * self.rank + usize::from(is_forwarded));
                 }
                 http.routers.set(format!("{prefix}{caller}{}", self.name), router);
             }

@@ -58,9 +58,8 @@ pub(crate) async fn apply(
         images::add_digest(api, &mut apply).await?;
         manifest.lrp.rootfs = apply.definition.rootfs.to_string();
         let image = images::add_volumes(api, &mut manifest, is_plan).await?;
-        if hosts::add_defaults(api, &mut manifest, image.as_ref(), is_plan).await?
-            || manifest.extras.like_docker
-        {
+        let may_have_changed = hosts::add_defaults(api, &mut manifest, image.as_ref(), is_plan).await?;
+        if may_have_changed || manifest.extras.like_docker {
             apply = apply::command(api, head, &manifest, if_version)?;
         }
         Ok::<_, InputError>(image)
@@ -84,8 +83,9 @@ pub(crate) async fn apply(
 
 /// Continues an update after its canaries.
 pub(crate) async fn promote(api: &Context, head: &RequestHead<'_>, guid: &str) -> Result<Response, ApiError> {
-    let of = of_version(api, head, guid)?;
-    propose(api, head, &of.guid.clone(), headers::idempotency(head, b"")?, LrpCommand::Promote(of)).await
+    let target = of_version(api, head, guid)?;
+    propose(api, head, &target.guid.clone(), headers::idempotency(head, b"")?, LrpCommand::Promote(target))
+        .await
 }
 
 /// Returns to an earlier version.
@@ -101,10 +101,11 @@ pub(crate) async fn revert(
         .await
 }
 
-/// Replaces all instances by a new version that is equal to the present one.
+/// Does a rolling restart, through a new version that is equal to the present one.
 pub(crate) async fn restart(api: &Context, head: &RequestHead<'_>, guid: &str) -> Result<Response, ApiError> {
-    let of = of_version(api, head, guid)?;
-    propose(api, head, &of.guid.clone(), headers::idempotency(head, b"")?, LrpCommand::RestartAll(of)).await
+    let target = of_version(api, head, guid)?;
+    propose(api, head, &target.guid.clone(), headers::idempotency(head, b"")?, LrpCommand::RestartAll(target))
+        .await
 }
 
 fn of_version(api: &Context, head: &RequestHead<'_>, guid: &str) -> Result<OfVersion, InputError> {
@@ -116,7 +117,7 @@ fn of_version(api: &Context, head: &RequestHead<'_>, guid: &str) -> Result<OfVer
     })
 }
 
-/// Proposes a change, and responds with the version that the LRP leads to.
+/// Proposes a change, and responds with the target version of the LRP.
 async fn propose(
     api: &Context,
     head: &RequestHead<'_>,

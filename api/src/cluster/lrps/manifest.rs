@@ -65,10 +65,12 @@ pub(crate) fn read_unnamed(body: &[u8]) -> Result<Extended<LrpManifest>, InputEr
     Ok(Extended::new(manifest, json_body::read(body)?))
 }
 
-fn check(of: &str, members: &Members, known: &[&str]) -> Result<(), InputError> {
+fn check(object_name: &str, members: &Members, known: &[&str]) -> Result<(), InputError> {
     let Some(unknown) = members.keys().find(|name| !known.contains(&name.as_str())) else { return Ok(()) };
-    let near = suggestion(unknown, known);
-    Err(InputError::Body { reason: format!("{of} has no field {}{near}", quoted(&excerpt(unknown))) })
+    let hint = suggestion(unknown, known);
+    Err(InputError::Body {
+        reason: format!("{object_name} has no field {}{hint}", quoted(&excerpt(unknown))),
+    })
 }
 
 #[cfg(test)]

@@ -42,7 +42,7 @@ pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Respon
     let has_more = page.len() > limit;
     page.truncate(limit);
     let mut response = at_index(response::json(StatusCode::OK, &page), view.index());
-    if let Some(last) = page.last().filter(|_| has_more) {
+    if has_more && let Some(last) = page.last() {
         let next = HeaderValue::from_str(&last.process_guid).expect("guids are legal in a header");
         response.headers_mut().insert(headers::NEXT, next);
     }

@@ -110,7 +110,8 @@ impl MergedReader {
             if self.follow && has_news {
                 records.push(LrpOutputRecord::Cursor { cursor: cursor.to_string() });
             }
-            let is_first = self.cursor.replace(cursor).is_none();
+            let is_first = self.cursor.is_none();
+            self.cursor = Some(cursor);
             if !records.is_empty() {
                 return Ok(Some((response::json_lines(&records), self)));
             }

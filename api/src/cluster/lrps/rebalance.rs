@@ -34,17 +34,17 @@ pub(crate) async fn rebalance(
     let Rebalance { process_guid } = json_body::read_or_default(body)?;
     let options = auth::options(head, body)?;
     let view = read::view(&api.parts.cluster, head).await?;
-    let known = |guid: String| {
+    let find_guid = |guid: String| {
         view.state()
             .lrps
             .desired(&guid)
             .map(|desired| desired.guid.clone())
             .ok_or(LrpRefusal::NoSuchLrp { guid })
     };
-    let only = process_guid.map(known).transpose()?;
+    let only_guid = process_guid.map(find_guid).transpose()?;
     let index = view.index();
     // The plan compares every instance with the cells.
-    let planned = busy::run_blocking(move || auction::rebalance(view.state(), only.as_ref())).await?;
+    let planned = busy::run_blocking(move || auction::rebalance(view.state(), only_guid.as_ref())).await?;
     if planned.is_empty() {
         return Ok(at_index(response::json(StatusCode::ACCEPTED, &Rebalanced::default()), index));
     }

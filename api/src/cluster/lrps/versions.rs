@@ -23,7 +23,7 @@ pub(crate) async fn list(api: &Context, head: &RequestHead<'_>, guid: &str) -> R
     let view = read::view(&api.parts.cluster, head).await?;
     let state = view.state();
     let index = view.index();
-    let Some(found) = versions(state, &guid, limit) else {
+    let Some(history) = versions(state, &guid, limit) else {
         let guid = guid.to_string();
         let error = match state.lrps.desired(&guid) {
             Some(_) => InputError::NoLrpVersions { guid },
@@ -31,7 +31,7 @@ pub(crate) async fn list(api: &Context, head: &RequestHead<'_>, guid: &str) -> R
         };
         return Ok(refused(api, error, index));
     };
-    let mut response = response::json(StatusCode::OK, &found);
-    response.headers_mut().insert(ETAG, headers::etag(found.update.version.into()));
+    let mut response = response::json(StatusCode::OK, &history);
+    response.headers_mut().insert(ETAG, headers::etag(history.update.version.into()));
     Ok(at_index(response, index))
 }

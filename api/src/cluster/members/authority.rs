@@ -53,10 +53,14 @@ fn show(view: &View) -> Result<Response, ApiError> {
 /// The certificate of the authority, and that of the former one until clients have had time to change. Each
 /// follows a comment with its hash, which clients can use in place of the file.
 fn certificates(authority: &Authority, now: Timestamp) -> String {
-    let former = authority.former.as_ref().filter(|(_, end)| now < *end);
-    let former = former.map(|(certificate, _)| certificate);
+    let mut certificates = vec![&authority.certificate];
+    if let Some((former, end)) = &authority.former
+        && now < *end
+    {
+        certificates.push(former);
+    }
     let mut text = String::new();
-    for certificate in [&authority.certificate].into_iter().chain(former) {
+    for certificate in certificates {
         let hash = KeyHash(sha256::of(certificate));
         // Writing to a String cannot fail.
         let _ = writeln!(text, "# {hash}\n-----BEGIN CERTIFICATE-----");

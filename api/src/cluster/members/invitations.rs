@@ -41,6 +41,7 @@ pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
     let command = command(cluster.view().state(), create, &token)?;
     let CommittedReply { reply, index } = cluster.propose(command, auth::options(head, body)?).await?;
     let CommandOutput::Invited { id } = reply? else { unreachable!("an invitation is answered as one") };
+    // A repeat with the same idempotency key gets the id of the first call.
     if id != token.id {
         return Err(MemberRefusal::TokenShown { id }.into());
     }

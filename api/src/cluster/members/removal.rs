@@ -50,12 +50,13 @@ pub(crate) async fn remove(api: &Context, head: &RequestHead<'_>, id: &str) -> R
     if now {
         return Err(MemberRefusal::NotAWorker { node: state.names().node(node) }.into());
     }
-    // Apply responds to a repeated call, and one from a caller who has not seen the newest members.
+    // A repeated call, and one from a caller who has not seen the newest members, skip the check: apply decides.
     let is_repeated = match member {
         Member::Present(present) => present.role == Role::Leaving && !lost,
         Member::Removed(_) => true,
     };
-    if !is_repeated && seen.is_none_or(|seen| seen == state.members.revision()) {
+    let has_seen_newest = seen.is_none_or(|seen| seen == state.members.revision());
+    if !is_repeated && has_seen_newest {
         // During a change of voters, the new ones come last.
         let voters: Vec<NodeId> = cluster.raft_members().voters.pop().into_iter().flatten().collect();
         check(state, &voters, node, lost)?;

@@ -35,7 +35,7 @@ pub(crate) async fn decide(
     let Decide { comment, mut try_no } = json_body::read_or_default(sent)?;
     capstan_model::mutant!("named-try-ignored", try_no = None);
     let view = api.parts.cluster.read(Consistency::Linearizable).await?;
-    let Ok(named) = job.parse::<JobId>() else {
+    let Ok(job_id) = job.parse::<JobId>() else {
         if view.state().requests.get(&request).is_some() {
             return Err(not_awaiting(view.state(), request, job).into());
         }
@@ -44,11 +44,11 @@ pub(crate) async fn decide(
     // The command names a try, so apply refuses it if another try waits by then. A decision about a job that
     // does not wait is proposed too, because a repeat with the same idempotency key must get the first
     // response.
-    let holder = view.state().requests.holder(request, named);
-    let newest = holder.and_then(|live| live.job(named)).map_or(TryNo(0), |(_, job)| job.try_no);
+    let holder = view.state().requests.holder(request, job_id);
+    let newest = holder.and_then(|live| live.job(job_id)).map_or(TryNo(0), |(_, job)| job.try_no);
     let command = Command::DecideApproval(DecideApproval {
         request: holder.map_or(request, LiveRequest::id),
-        job: named,
+        job: job_id,
         try_no: try_no.map_or(newest, TryNo),
         approved,
         by: head.caller().name,

@@ -25,8 +25,10 @@ pub(crate) async fn download(
 ) -> Result<Response, ApiError> {
     let request = request_id(id)?;
     let view = read::view(&api.parts.cluster, head).await?;
-    let all = read_archive(view.clone(), move |view| archive::artifacts(view.state(), view, request)).await?;
-    let found = all.ok_or_else(|| no_such_request(id))?.into_iter().find(|artifact| artifact.name == name);
+    let artifacts =
+        read_archive(view.clone(), move |view| archive::artifacts(view.state(), view, request)).await?;
+    let artifacts = artifacts.ok_or_else(|| no_such_request(id))?;
+    let found = artifacts.into_iter().find(|artifact| artifact.name == name);
     let missing = || InputError::from(RequestRefusal::NoSuchArtifact { request, name: excerpt(name) });
     let blob = found.ok_or_else(missing)?.blob;
     let gone = |cause| InputError::from(RequestRefusal::ArtifactGone { name: excerpt(name), cause });

@@ -38,8 +38,10 @@ pub(crate) async fn get(
 ) -> Result<Response, ApiError> {
     let wanted = JobOutputQuery::of(head.query, api.memory.reservation(head.account()))?;
     let request = request_id(id)?;
-    let open = wanted.follow.then(|| open_stream(api, head)).transpose()?;
-    open.iter().try_for_each(OpenStream::may_begin)?;
+    let open = if wanted.follow { Some(open_stream(api, head)?) } else { None };
+    if let Some(open) = &open {
+        open.may_begin()?;
+    }
     let view = read::view(&api.parts.cluster, head).await?;
     let job = tries::find_job(&view, request, &percent_decode_str(job).decode_utf8_lossy()).await?;
     let try_no = tries::find(&view, request, job, wanted.try_no).await?;

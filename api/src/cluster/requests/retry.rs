@@ -49,7 +49,7 @@ pub(crate) async fn retry(
         return Err(RequestRefusal::Child { request, root: parent.root }.into());
     }
     let given = create::args_of(&args);
-    let mut drawn = None;
+    let mut new_id = None;
     let mut rebuilds = Rebuilds::default();
     let committed = loop {
         let (retry, acl) = plan_retry(api, head, &finished, &given, started).await?;
@@ -63,8 +63,8 @@ pub(crate) async fn retry(
         let retry = retry.for_cluster(api.parts.cluster.view().state());
         let deadline = CLIENT_DEADLINE.saturating_sub(started.elapsed()).max(Duration::from_millis(1));
         let options = ProposeOptions { deadline, ..auth::options_for(head, idempotency.clone(), acl) };
-        let id =
-            *drawn.get_or_insert_with(|| create::generate_request_id(&*api.parts.clock, &*api.parts.entropy));
+        let id = *new_id
+            .get_or_insert_with(|| create::generate_request_id(&*api.parts.clock, &*api.parts.entropy));
         let committed = create::propose(api, head, retry.into_command(id, head.caller().name), options).await;
         let committed = committed.map_err(|source| not_stored(source, request, id))?;
         if !rebuilds.is_due(&committed) {
@@ -101,8 +101,10 @@ async fn plan_retry(
 ) -> Result<(RequestRetry, Option<Acl>), ApiError> {
     let (planned, acl) = if finished.has_args(given) || finished.policy.frame.is_some() {
         let acl = auth::requests::may_change(api, head, Operation::Start, finished.detail.summary.id).await?;
-        let other_args = RetryRefusal::ArgsOfSteps(finished.detail.summary.id);
-        (if finished.has_args(given) { finished.retry() } else { Err(other_args) }, acl)
+        // A request in the steps format cannot be retried with other args.
+        let refusal = RetryRefusal::ArgsOfSteps(finished.detail.summary.id);
+        let planned = if finished.has_args(given) { finished.retry() } else { Err(refusal) };
+        (planned, acl)
     } else {
         let kind = &finished.detail.summary.request_type;
         let in_use = api.specs_in_use(api.parts.cluster.view().state()).await?;
@@ -116,11 +118,11 @@ async fn plan_retry(
 
 /// The error of a request that was not stored. A smaller body does not help, because the data of the finished
 /// request counts too.
-fn not_stored(source: ProposeError, finished: RequestId, drawn: RequestId) -> ApiError {
+fn not_stored(source: ProposeError, finished: RequestId, new_id: RequestId) -> ApiError {
     match source {
         ProposeError::TooLarge { reason } => {
             RequestRefusal::RetryTooLarge { request: finished, reason }.into()
         }
-        source => CreateError { source, location: location(drawn) }.into(),
+        source => CreateError { source, location: location(new_id) }.into(),
     }
 }

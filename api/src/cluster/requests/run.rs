@@ -51,11 +51,11 @@ pub(crate) async fn run(api: &Context, head: &RequestHead<'_>, body: Bytes) -> R
         .project()
         .map(Arc::from)
         .or_else(|| only_project(api.parts.cluster.view().state().auth.policy(), &head.caller()));
-    let own = match lint(spec, files, project.clone(), body.clone()).await? {
-        Ok(own) => Arc::new(own),
+    let own_specs = match lint(spec, files, project.clone(), body.clone()).await? {
+        Ok(specs) => Arc::new(specs),
         Err(findings) => return Ok(response::json(StatusCode::BAD_REQUEST, &invalid_specs(&findings))),
     };
-    let sequence = own.sequences().next().expect("a file without errors defines a request");
+    let sequence = own_specs.sequences().next().expect("a file without errors defines a request");
     auth::requests::decide(api, head, Operation::WriteLrps, None, (&sequence.name, project.as_deref()))?;
     sequence.check_rights(api.parts.cluster.view().state()).map_err(InputError::from)?;
     secrets::require(api, [sequence].into_iter()).await?;
@@ -63,7 +63,7 @@ pub(crate) async fn run(api: &Context, head: &RequestHead<'_>, body: Bytes) -> R
     let args = create::args_of(&args);
     let built = create::build_in_time(
         &api.parts,
-        VersionedSpecs { specs: own.clone(), version: None },
+        VersionedSpecs { specs: own_specs.clone(), version: None },
         (&sequence.name, &args),
         started,
     );
@@ -95,7 +95,8 @@ fn only_project(policy: &AuthPolicy, caller: &Caller) -> Option<Arc<str>> {
     projects.all(|project| project == Some(first)).then(|| first.into())
 }
 
-/// The work keeps `body`, which owns the lease of its memory.
+/// Lints the files on another thread, and returns their specs or the findings. That thread keeps `body`,
+/// which owns the lease of its memory.
 async fn lint(
     spec: String,
     files: Vec<SpecFile>,
@@ -122,9 +123,9 @@ async fn allow_children(
         return Ok(());
     };
     let in_use = api.specs_in_use(read::newest_or_local(&api.parts.cluster).await.state()).await?;
-    let own = (&*built.request_type, built.policy.project.as_deref());
+    let parent_type = (&*built.request_type, built.policy.project.as_deref());
     if let Some((step, request_type)) =
-        auth::requests::may_start_children(api, head, &in_use.specs, frame, own)?
+        auth::requests::may_start_children(api, head, &in_use.specs, frame, parent_type)?
     {
         let reason =
             format!("step {step}: the cluster has no request type {request_type}; push its spec first");

@@ -32,7 +32,9 @@ pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
         }
         .into());
     }
-    if let Some(ahead) = problems::time_ahead(api).filter(|_| start > api.parts.clock.wall()) {
+    if let Some(ahead) = problems::time_ahead(api)
+        && start > api.parts.clock.wall()
+    {
         let reason = format!(
             "at is {at}, but the request would start early: the time of the cluster is {} ahead; \
              see capstan cluster doctor",

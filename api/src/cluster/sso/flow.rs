@@ -80,7 +80,9 @@ pub(super) async fn redeem(
     let code = parameter("code").ok_or_else(|| refused("code", parameter))?;
     let provider = api.provider(issuer, false).await?;
     let endpoint = provider.token_endpoint.as_ref().ok_or_else(|| no_such_issuer(&flow.start))?;
-    api.rates.redemptions.admits("", Instant::now()).then_some(()).ok_or(InputError::TooManySignIns)?;
+    if !api.rates.redemptions.admits("", Instant::now()) {
+        return Err(InputError::TooManySignIns.into());
+    }
     let mut form = form(&[
         ("grant_type", "authorization_code"),
         ("client_id", issuer.audience.as_str()),
@@ -109,7 +111,8 @@ pub(super) async fn redeem(
         (status, _) => return Err(failed(format!("status {status}"))),
     };
     let field = |name: &'static str| body[name].as_str().map(str::to_owned);
-    Ok((field("id_token").ok_or_else(|| refused("ID token", field))?, field("access_token")))
+    let id_token = field("id_token").ok_or_else(|| refused("ID token", field))?;
+    Ok((id_token, field("access_token")))
 }
 
 async fn client_secret(api: &Context, issuer: &Issuer) -> Result<Option<String>, ApiError> {
@@ -133,6 +136,8 @@ pub(super) async fn user_info(
         .map(Some)
 }
 
+/// Builds the error for a response of the provider that lacks `missing`. `field` reads the fields with the
+/// provider's own reason.
 fn refused(missing: &str, field: impl Fn(&'static str) -> Option<String>) -> ApiError {
     let reasons = ["error", "error_description"].into_iter().filter_map(field);
     let reasons: Vec<_> = reasons.map(|reason| format!(": {}", quoted(&excerpt(&reason)))).collect();
@@ -150,7 +155,8 @@ fn no_such_issuer(start: &SsoStart) -> ApiError {
     InputError::NoSuchIssuer { name: excerpt(&start.issuer) }.into()
 }
 
-/// Without a purpose, this is the code challenge.
+/// Hashes the verifier of a flow behind the prefix `purpose`. With an empty purpose, the result is PKCE's
+/// code challenge.
 pub(super) fn derive(purpose: &str, flow: &SsoFlow) -> String {
     BASE64_URL_SAFE_NO_PAD.encode(sha256::of(format!("{purpose}{}", flow.verifier)))
 }

@@ -31,7 +31,7 @@ pub(crate) async fn get(api: &Context, head: &RequestHead<'_>) -> Result<Respons
     Ok(at_index(response::json(StatusCode::OK, &issuers), view.index()))
 }
 
-/// Responds with warnings about roles.
+/// Replaces all issuers, and responds with warnings about their roles.
 pub(crate) async fn set(api: &Context, head: &RequestHead<'_>, body: &[u8]) -> Result<Response, ApiError> {
     let issuers: Vec<Issuer> =
         json_body::read::<Issuers>(body)?.into_iter().map(from_wire).collect::<Result<_, _>>()?;
@@ -49,11 +49,12 @@ pub(crate) async fn set(api: &Context, head: &RequestHead<'_>, body: &[u8]) -> R
     Ok(at_index(response::json(StatusCode::OK, &warnings), index))
 }
 
-/// The error does not repeat the name, which may be the client secret itself.
+/// Refuses an issuer whose client secret is not stored. The error does not repeat the secret's name, which
+/// may be the client secret itself.
 async fn check_secrets(api: &Context, issuers: &[Issuer]) -> Result<(), ApiError> {
-    for (name, secret) in
-        issuers.iter().filter_map(|issuer| Some((&issuer.name, issuer.client_secret.as_ref()?)))
-    {
+    for issuer in issuers {
+        let Some(secret) = &issuer.client_secret else { continue };
+        let name = &issuer.name;
         let view = api.parts.cluster.read(Consistency::Linearizable).await?;
         if view.state().secrets.get(secret.as_str()).is_none() {
             let reason =

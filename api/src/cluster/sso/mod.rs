@@ -45,7 +45,8 @@ pub(crate) async fn exchange(api: &Context, body: &[u8]) -> Result<Response, Api
     outcome
 }
 
-/// `caller` gets the caller's name once the ID token has proved it.
+/// Verifies an ID token, and responds with a new token of the cluster. Sets `caller` once the ID token has
+/// proved the name, for the audit record of a later failure.
 async fn sign_in(api: &Context, sent: TokenExchange, caller: &mut Arc<str>) -> Result<Response, ApiError> {
     let ((text, access_token), issuers, nonce) = match (sent.id_token, sent.flow, sent.callback) {
         (Some(text), None, None) => ((text, None), current_issuers(api).await?, None),
@@ -63,13 +64,14 @@ async fn sign_in(api: &Context, sent: TokenExchange, caller: &mut Arc<str>) -> R
     let issuer = id_token.issuer(&issuers).map_err(|error| with_claims(&id_token, error))?;
     let now = api.parts.clock.wall();
     let mut claims = id_token.verify(&api.provider(issuer, false).await?.keys, nonce.as_deref(), now);
+    // The issuer may have a new key, so fetch its keys again.
     if claims == Err(IdTokenError::Signature) {
         claims = id_token.verify(&api.provider(issuer, true).await?.keys, nonce.as_deref(), now);
     }
     let mut claims = claims.map_err(|error| with_claims(&id_token, error))?;
     // An address from UserInfo must not rename a caller.
-    let own_name = id_token.caller(issuer);
-    let mut lacking = String::new();
+    let name_in_id_token = id_token.caller(issuer);
+    let mut user_info_failure = String::new();
     if let Some(token) = access_token
         && issuer.claims_read().any(|name| !claims.contains_key(name))
     {
@@ -80,16 +82,17 @@ async fn sign_in(api: &Context, sent: TokenExchange, caller: &mut Arc<str>) -> R
             Ok(completed) => claims = completed.unwrap_or(claims),
             Err(reason) => {
                 tracing::warn!(issuer = %issuer.name, reason, "a sign-in lacks the claims of UserInfo");
-                lacking = format!(", and UserInfo has failed: {reason}");
+                user_info_failure = format!(", and UserInfo has failed: {reason}");
             }
         }
     }
-    let with_claims = |reason: String| with_claims(&id_token, reason + &lacking);
-    *caller =
-        own_name.or_else(|_| id_token.caller(issuer)).map_err(|error| with_claims(error.to_string()))?;
+    let with_claims = |reason: String| with_claims(&id_token, reason + &user_info_failure);
+    *caller = name_in_id_token
+        .or_else(|_| id_token.caller(issuer))
+        .map_err(|error| with_claims(error.to_string()))?;
 
-    let drawn = GeneratedToken::generate(&*api.parts.entropy);
-    let exchange = Exchange::new(drawn.id, drawn.hash(), issuer, Arc::clone(caller), &claims);
+    let generated = GeneratedToken::generate(&*api.parts.entropy);
+    let exchange = Exchange::new(generated.id, generated.hash(), issuer, Arc::clone(caller), &claims);
     // Every customer of a hosted issuer gets this far, and must not cause a write.
     exchange
         .token(&api.parts.cluster.view().state().auth, now)
@@ -97,14 +100,14 @@ async fn sign_in(api: &Context, sent: TokenExchange, caller: &mut Arc<str>) -> R
     if !api.rates.sign_ins.admits(caller, Instant::now()) {
         return Err(InputError::TooManySignIns.into());
     }
-    let created = create_token(api, AuthCommand::Exchange(Box::new(exchange)), drawn.id).await;
+    let created = create_token(api, AuthCommand::Exchange(Box::new(exchange)), generated.id).await;
     let (expires_at, index) = created.map_err(|error| match error {
         ApiError::Refused(Rejection::InvalidAuth { reason, .. }) => with_claims(reason),
         other => other,
     })?;
-    let id = drawn.id.to_string();
-    let token = drawn.text();
-    let created = TokenCreated { id, token, secret: drawn.secret, expires_at: Some(expires_at) };
+    let id = generated.id.to_string();
+    let token = generated.text();
+    let created = TokenCreated { id, token, secret: generated.secret, expires_at: Some(expires_at) };
     Ok(at_index(response::json(StatusCode::CREATED, &created), index))
 }
 

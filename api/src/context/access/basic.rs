@@ -67,12 +67,12 @@ fn set_cookie(value: &[u8]) -> HeaderValue {
 
 /// The value of Diego's cookie, without quotes.
 pub(crate) fn cookie_of(headers: &HeaderMap) -> Option<Vec<u8>> {
-    let lines = headers.get_all(COOKIE).iter().flat_map(|line| line.as_bytes().split(|b| *b == b';'));
-    let value = lines.filter_map(|pair| {
+    let pairs = headers.get_all(COOKIE).iter().flat_map(|line| line.as_bytes().split(|b| *b == b';'));
+    let mut values = pairs.filter_map(|pair| {
         let value = pair.trim_ascii().strip_prefix(COOKIE_NAME.as_bytes())?.strip_prefix(b"=")?;
         Some(value.strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\"")).unwrap_or(value))
     });
-    value.into_iter().next().map(<[u8]>::to_vec)
+    values.next().map(<[u8]>::to_vec)
 }
 
 /// Compares two strings in a time that does not depend on where they differ.

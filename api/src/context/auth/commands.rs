@@ -14,7 +14,8 @@ use crate::{
     },
 };
 
-/// For a caller without scoped roles, the check of the route was enough.
+/// Checks that a caller with scoped roles may change the objects of a command. For other callers, the check
+/// of the route was enough.
 ///
 /// # Errors
 /// [`InputError::Denied`], or a failed read.
@@ -26,7 +27,7 @@ pub(crate) async fn check(
 ) -> Result<(), ApiError> {
     let cluster = &api.parts.cluster;
     let scoped = head.by.filter(|by| cluster.view().state().auth.policy().has_scoped_role(&by.caller));
-    let Some((by, operation)) = scoped.zip(Operation::of(command)) else { return Ok(()) };
+    let (Some(by), Some(operation)) = (scoped, Operation::of(command)) else { return Ok(()) };
     let decide = |view: View| authorise_command(view.state(), &by.caller, operation, acl, command);
     if decide(cluster.view()).is_err() {
         // This node may not have applied a change of the project yet.

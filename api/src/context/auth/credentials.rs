@@ -27,7 +27,7 @@ pub(super) enum Credentials {
 /// # Errors
 /// [`InputError::Credentials`] for another scheme, and for a header that is given twice.
 pub(super) fn read(headers: &HeaderMap, with_cookie: bool) -> Result<Credentials, InputError> {
-    let cookie = with_cookie.then(|| cookie_of(headers)).flatten();
+    let cookie = if with_cookie { cookie_of(headers) } else { None };
     let mut given = headers.get_all(AUTHORIZATION).iter();
     let value = match (cookie, given.next(), given.next()) {
         (Some(cookie), _, _) => Cow::Owned(cookie),

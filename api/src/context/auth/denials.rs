@@ -29,7 +29,10 @@ pub(crate) fn of_write(state: &State, head: &RequestHead<'_>, error: &ApiError) 
     let caller = state.auth.token(id).filter(|token| token.hash.is(&hash))?.caller();
     let is_scoped =
         state.auth.policy().has_scoped_role(&caller) || headers::project(head.headers).ok()?.is_some();
-    (is_scoped && !head.method.is_safe()).then(|| RecordDenial {
+    if !is_scoped || head.method.is_safe() {
+        return None;
+    }
+    Some(RecordDenial {
         caller: caller.name,
         token: Some(id),
         operation: denied.operation,
@@ -37,10 +40,11 @@ pub(crate) fn of_write(state: &State, head: &RequestHead<'_>, error: &ApiError) 
     })
 }
 
-/// The denial stands even if its record fails.
+/// Writes a denial to the audit log, within the rate limit. The denial stands even if that fails.
 pub(crate) async fn record(api: &Context, denial: RecordDenial) {
     // Callers without a token must not suppress the records of others.
-    if api.rates.denials.admits(if denial.token.is_some() { "write" } else { "sign-in" }, Instant::now()) {
+    let bucket = if denial.token.is_some() { "write" } else { "sign-in" };
+    if api.rates.denials.admits(bucket, Instant::now()) {
         let command = Command::Auth(AuthCommand::RecordDenial(Box::new(denial.shortened())));
         let options = ProposeOptions { author: None, ..ProposeOptions::client() };
         let _ = api.parts.cluster.propose(command, options).await;

@@ -67,6 +67,8 @@ pub(crate) fn identify(
     }
 }
 
+/// Builds the identity for a verified credential. If the call is narrowed to a project, that must exist, and
+/// the caller must be allowed to read its requests.
 fn known(
     state: &State,
     head: &RequestHead<'_>,

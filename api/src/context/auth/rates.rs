@@ -40,13 +40,14 @@ impl Default for Rates {
 }
 
 impl Rate {
+    /// Takes a token from the bucket of `key`. Returns false if the bucket is empty.
     pub(crate) fn admits(&self, key: &str, now: Instant) -> bool {
         let mut full_at = self.full_at.lock().expect("no holder panics");
         full_at.retain(|_, at| *at > now);
-        let next = *full_at.get(key).unwrap_or(&now) + self.interval;
-        let is_admitted = next <= now + self.interval * self.burst;
+        let next_full_at = *full_at.get(key).unwrap_or(&now) + self.interval;
+        let is_admitted = next_full_at <= now + self.interval * self.burst;
         if is_admitted {
-            full_at.insert(key.to_owned(), next);
+            full_at.insert(key.to_owned(), next_full_at);
         }
         is_admitted
     }

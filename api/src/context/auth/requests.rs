@@ -56,13 +56,13 @@ pub(crate) fn may_start_children<'a>(
     head: &RequestHead<'_>,
     specs: &Specs,
     frame: &'a Frame,
-    own: TypeInProject<'_>,
+    parent_type: TypeInProject<'_>,
 ) -> Result<Option<(&'a str, &'a str)>, InputError> {
     let mut unknown = None;
     for step in frame.all_steps() {
         if step.is_compose() {
             // It sets the secrets of its project with the token of a server.
-            decide(api, head, Operation::WriteSecrets, None, own)?;
+            decide(api, head, Operation::WriteSecrets, None, parent_type)?;
         }
         if let Action::Request { request_type, .. } = &step.action
             && may_start(api, head, specs, request_type)?.is_none()
@@ -100,16 +100,20 @@ pub(crate) async fn may_change(
     };
     let (request_type, request_policy) =
         request_type.ok_or_else(|| InputError::NoSuchRequest { id: request.to_string() })?;
-    let own = (&*request_type, request_policy.project.as_deref());
+    let type_in_project = (&*request_type, request_policy.project.as_deref());
     let ad_hoc = request_policy.frame.as_ref().filter(|frame| frame.is_ad_hoc);
     let acl = if ad_hoc.is_some() { Acl::of_ad_hoc(policy) } else { acl_of(&specs, &request_type, policy) };
-    let acl = decide(api, head, operation, acl, own)?;
-    if let Some(frame) = ad_hoc.filter(|_| operation == Operation::Start) {
-        may_start_children(api, head, &specs, frame, own)?;
+    let acl = decide(api, head, operation, acl, type_in_project)?;
+    if operation == Operation::Start
+        && let Some(frame) = ad_hoc
+    {
+        may_start_children(api, head, &specs, frame, type_in_project)?;
     }
     Ok(acl)
 }
 
+/// Checks that the caller may do an operation on a request type. Returns `acl`, so that apply can check it
+/// again.
 pub(crate) fn decide(
     api: &Context,
     head: &RequestHead<'_>,

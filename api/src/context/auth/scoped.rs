@@ -87,7 +87,8 @@ pub(crate) async fn check_object(
     if authorise(policy, caller, operation, None).is_ok() {
         return Ok(());
     }
-    let stored = match kind {
+    // Requests and triggers record their project, which may be none. For other objects, the name decides.
+    let recorded_project = match kind {
         ObjectKind::Request => {
             let id = request_id(name)?;
             let find = move |view: &View| {
@@ -103,6 +104,7 @@ pub(crate) async fn check_object(
         }
         _ => None,
     };
-    let project = stored.as_ref().map_or(policy.projects.owner(&object), |project| project.as_deref());
+    let project =
+        recorded_project.as_ref().map_or(policy.projects.owner(&object), |project| project.as_deref());
     Ok(authorise_in(policy, caller, operation, None, &object, project).map_err(InputError::from)?)
 }

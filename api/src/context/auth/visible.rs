@@ -32,11 +32,12 @@ struct ReadableProjects {
 impl VisibleObjects {
     pub(crate) fn new(state: &State, caller: &Caller, operation: Operation) -> Self {
         let policy = state.auth.policy();
-        Self(authorise(policy, caller, operation, None).is_err().then(|| {
-            let names = policy.projects.iter().map(|(name, _)| Arc::clone(name));
-            let names = names.filter(|name| is_granted(policy, caller, operation, None, name)).collect();
-            Arc::new(ReadableProjects { names, all: policy.projects.clone() })
-        }))
+        if authorise(policy, caller, operation, None).is_ok() {
+            return Self(None);
+        }
+        let names = policy.projects.iter().map(|(name, _)| Arc::clone(name));
+        let names = names.filter(|name| is_granted(policy, caller, operation, None, name)).collect();
+        Self(Some(Arc::new(ReadableProjects { names, all: policy.projects.clone() })))
     }
 
     /// For everything but requests, their types and triggers.
@@ -64,7 +65,8 @@ impl VisibleObjects {
         self.has_project(project_of_type(specs, request_type))
     }
 
-    /// Reads the archive. A request that it no longer has belongs to no project.
+    /// Whether a request is visible. Reads the archive: a request that it no longer has belongs to no
+    /// project.
     pub(crate) fn has_request(&self, view: &View, request: RequestId) -> bool {
         self.is_all()
             || archive::policy(view.state(), view, request)
@@ -76,7 +78,7 @@ impl VisibleObjects {
     }
 }
 
-/// The push decides it, not the name.
+/// Returns the project that has pushed a request type. The name of the type does not matter.
 pub(crate) fn project_of_type<'a>(specs: &'a Specs, request_type: &str) -> Option<&'a str> {
     specs.sequence(request_type)?.project.as_deref()
 }

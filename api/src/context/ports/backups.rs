@@ -52,7 +52,7 @@ pub trait Repository: Send + Sync + 'static {
 }
 
 impl dyn Repository {
-    /// Stops soon after `bytes_max`.
+    /// Reads a file of a snapshot into memory. A longer file is cut after the piece that exceeds `bytes_max`.
     pub async fn read_whole(
         &self,
         snapshot: SnapshotId,
@@ -61,7 +61,9 @@ impl dyn Repository {
     ) -> Result<Vec<u8>, RepositoryError> {
         let mut pieces = self.read(snapshot, file);
         let mut bytes = Vec::new();
-        while let Some(piece) = pieces.try_next().await?.filter(|_| bytes.len() <= bytes_max) {
+        while let Some(piece) = pieces.try_next().await?
+            && bytes.len() <= bytes_max
+        {
             bytes.extend_from_slice(&piece);
         }
         Ok(bytes)

@@ -73,9 +73,13 @@ impl OutputPattern {
         built.map(Self::Regex).map_err(PatternError::Invalid)
     }
 
-    /// Also tries the line without its colours, as a reader sees it.
+    /// Whether a line matches, either as it is or without its colour codes.
     pub fn is_match(&self, line: &str) -> bool {
-        self.is_in(line) || line.contains('\x1b') && self.is_in(&plain(line))
+        if self.is_in(line) {
+            return true;
+        }
+        let has_escapes = line.contains('\x1b');
+        has_escapes && self.is_in(&plain(line))
     }
 
     fn is_in(&self, line: &str) -> bool {

@@ -62,26 +62,26 @@ impl Trends {
     /// Fills the gaps from the trends of another server.
     pub fn merge(&mut self, other: Self) {
         for (site, minutes) in other.sites {
-            let own = self.sites.entry(site).or_default();
+            let merged = self.sites.entry(site).or_default();
             for (minute, measured) in minutes {
                 // A server that was down for a part of the minute has counted fewer.
-                let known = own.entry(minute).or_insert(measured);
+                let known = merged.entry(minute).or_insert(measured);
                 if measured.requests > known.requests {
                     *known = measured;
                 }
             }
         }
         for (guid, minutes) in other.services {
-            let own = self.services.entry(guid).or_default();
+            let merged = self.services.entry(guid).or_default();
             for (minute, measured) in minutes {
-                own.entry(minute).or_insert(measured);
+                merged.entry(minute).or_insert(measured);
             }
         }
         for (guid, troubles) in other.troubles {
-            let own = self.troubles.entry(guid).or_default();
-            own.extend(troubles);
-            own.sort_by_key(|trouble| trouble.first);
-            own.dedup_by(|later, earlier| earlier.absorb(later));
+            let merged = self.troubles.entry(guid).or_default();
+            merged.extend(troubles);
+            merged.sort_by_key(|trouble| trouble.first);
+            merged.dedup_by(|later, earlier| earlier.absorb(later));
         }
     }
 }
@@ -93,7 +93,8 @@ impl ServiceTrouble {
             return false;
         }
         // The first reason is usually the cause of the others.
-        if later.is_outage && !self.is_outage || self.reason.is_empty() {
+        let becomes_outage = later.is_outage && !self.is_outage;
+        if becomes_outage || self.reason.is_empty() {
             self.reason.clone_from(&later.reason);
         }
         self.is_outage |= later.is_outage;

@@ -83,7 +83,8 @@ where
         }
     }
 
-    /// A view with new events. `None` if there are none, because a view keeps its whole state in memory.
+    /// Returns the current view if it has new events. Otherwise it drops the view, which would keep its whole
+    /// state in memory during the wait. Fails if the stream must end.
     fn news(&self) -> Result<Option<View>, StreamError> {
         let view = self.open.cluster().view();
         let allowed = self.open.may_continue(&view);
@@ -114,7 +115,9 @@ where
                 if recorded.number != next || piece.len() >= PIECE_BYTES {
                     break;
                 }
-                if let Some(frame) = show(&recorded).filter(|_| is_visible(view, &visible, &recorded.event)) {
+                if let Some(frame) = show(&recorded)
+                    && is_visible(view, &visible, &recorded.event)
+                {
                     frame.write(recorded.id, &mut piece);
                 }
                 next += 1;

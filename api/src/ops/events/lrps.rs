@@ -12,7 +12,7 @@ use crate::{
     ops::{events::EventFrame, lrps::shapes},
 };
 
-/// `at` is `Some` only under `/cluster/v1`.
+/// Encodes an event; `None` for those that Diego does not have. `at` is `Some` only under `/cluster/v1`.
 pub(crate) fn to_wire(event: &LrpEvent, at: Option<UtcTime>) -> Option<EventFrame> {
     Some(match event {
         LrpEvent::DesiredCreated(desired) => {

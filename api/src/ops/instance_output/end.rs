@@ -46,8 +46,9 @@ pub(crate) async fn end_of(
     if first.is_last {
         return Ok(OutputEnd::At(first.next));
     }
-    let now = ReadOutput { from: OutputFrom::Lines { since: None, tail: Some(0) }, ..selection.clone() };
-    Ok(OutputEnd::At(output.read(node, now).await?.next))
+    // A tail of no lines returns the present end of the output.
+    let probe = ReadOutput { from: OutputFrom::Lines { since: None, tail: Some(0) }, ..selection.clone() };
+    Ok(OutputEnd::At(output.read(node, probe).await?.next))
 }
 
 #[cfg(test)]

@@ -159,13 +159,15 @@ impl Merge {
         self.sources.retain(|_, source| source.poll(now));
     }
 
+    /// Returns the sources in the state and in the new events. Beyond [`INSTANCES_MAX`] indices, it narrows
+    /// the query and adds a notice.
     async fn find(&mut self, view: &View) -> Result<BTreeMap<SourceId, Placement>, ArchiveError> {
         let state = view.state();
         let indices = self.query.indices.clone();
         self.names = state.names();
-        let all = state.lrps.groups_of(&self.query.guid).map(|(key, _)| key.index);
-        let left_out = all.filter(|index| indices.contains(index)).nth(INSTANCES_MAX);
-        if let Some(next_index) = left_out {
+        let existing = state.lrps.groups_of(&self.query.guid).map(|(key, _)| key.index);
+        let first_left_out = existing.filter(|index| indices.contains(index)).nth(INSTANCES_MAX);
+        if let Some(next_index) = first_left_out {
             self.query.indices.end = next_index;
             self.notices.push(LrpOutputRecord::Truncated { next_index });
         }
@@ -174,6 +176,7 @@ impl Merge {
         Ok(found)
     }
 
+    /// Adds new sources and prolongs known ones. Above [`SOURCES_MAX`], it drops those that end first.
     /// `start` gives the first line of a new source.
     fn add(&mut self, found: BTreeMap<SourceId, Placement>, start: impl Fn(&Placement) -> OutputFrom) {
         for (id, placement) in found {
@@ -187,7 +190,8 @@ impl Merge {
             let mut ids: Vec<_> = self.sources.iter().map(|(id, source)| (source.until, *id)).collect();
             ids.sort_unstable();
             for (_, id) in &ids[..ids.len() - SOURCES_MAX] {
-                if self.sources.remove(id).is_some_and(|source| !source.is_caught_up()) {
+                let removed = self.sources.remove(id);
+                if removed.is_some_and(|source| !source.is_caught_up()) {
                     let (index, node) = *id;
                     let message = format!(
                         "its lines on node {} are left out, because the instances have moved too often",
@@ -208,7 +212,9 @@ impl Merge {
     async fn share_tails(&mut self) {
         let Some(tail) = self.query.tail.filter(|tail| *tail > 0) else { return };
         let ids: Vec<SourceId> = self.sources.keys().copied().collect();
-        let moved = ids.chunk_by(|one, next| one.0 == next.0).filter(|of_index| of_index.len() > 1);
+        let moved = ids
+            .chunk_by(|(index, _), (next_index, _)| index == next_index)
+            .filter(|of_index| of_index.len() > 1);
         let moved: Vec<Vec<SourceId>> = moved.map(<[SourceId]>::to_vec).collect();
         let from = OutputFrom::Lines { since: self.query.since, tail: Some(tail) };
         for of_index in moved {
@@ -222,7 +228,7 @@ impl Merge {
             newest.truncate(usize::try_from(tail).unwrap_or(usize::MAX));
             // A source that has failed keeps the whole tail, and the first round reports it.
             for (id, _) in of_index.iter().zip(&times).filter(|(_, times)| times.is_ok()) {
-                let share = newest.iter().filter(|(_, of)| of == id).count() as u64;
+                let share = newest.iter().filter(|(_, source_id)| source_id == id).count() as u64;
                 if let Some(source) = self.sources.get_mut(id) {
                     let from = OutputFrom::Lines { since: self.query.since, tail: Some(share) };
                     *source = MergeSource::new(from, source.until);
@@ -231,7 +237,8 @@ impl Merge {
         }
     }
 
-    /// One round. It may return nothing although the merge has not caught up.
+    /// Runs one round of the merge, and returns its notices and lines. It may return nothing although the
+    /// merge has not caught up.
     pub(crate) async fn next(&mut self) -> Vec<LrpOutputRecord> {
         let mut ids = Vec::new();
         let mut reads = Vec::new();
@@ -249,6 +256,7 @@ impl Merge {
             let Some(source) = self.sources.get_mut(&id) else { continue };
             records.extend(source.take(id, read, self.now, &self.names));
         }
+        // `None` sorts first, so one source without a horizon holds back all lines.
         let horizon = self.sources.values().map(MergeSource::horizon).min().flatten();
         let mut lines = Vec::new();
         for ((index, node), source) in &mut self.sources {

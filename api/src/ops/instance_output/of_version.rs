@@ -51,13 +51,16 @@ pub(crate) fn holder(state: &State, key: &ActualKey, version: u32) -> Option<Nod
     records.find_map(|(_, actual)| Some(actual.instance()?.cell.node))
 }
 
-/// `None` if the version never ran there, or so long ago that its events were deleted.
+/// Finds the last run of a version at an index, from the newest event backwards. `None` if the version never
+/// ran there, or so long ago that its events were deleted.
 pub(crate) fn find(view: &View, key: &ActualKey, version: u32) -> Result<Option<Run>, LoadError> {
     let state = view.state();
     let mut range = state.history.range();
     let created = state.lrps.versions_of(&key.guid).find(|(number, _)| *number == version);
     // The first version may be older than its row.
-    if let Some((_, created)) = created.filter(|_| version > version::FIRST) {
+    if version > version::FIRST
+        && let Some((_, created)) = created
+    {
         range.start = history::first_since(view, &range, created.at)?;
     }
     let mut run = holder(state, key, version).map(|node| Run { node, from: None, end: None });
@@ -84,7 +87,7 @@ pub(crate) fn find(view: &View, key: &ActualKey, version: u32) -> Result<Option<
 }
 
 /// The node of the instance that an event is about, if that instance has this version.
-fn host(event: &PublicEvent, of: &ActualKey, version: u32) -> Option<NodeId> {
+fn host(event: &PublicEvent, wanted_key: &ActualKey, version: u32) -> Option<NodeId> {
     let PublicEvent::Lrp(event) = event else { return None };
     let (key, records) = match event {
         LrpEvent::ActualCreated { key, actual, .. } | LrpEvent::ActualRemoved { key, actual, .. } => {
@@ -93,7 +96,7 @@ fn host(event: &PublicEvent, of: &ActualKey, version: u32) -> Option<NodeId> {
         LrpEvent::ActualChanged { key, before, after, .. } => (key, [after, before]),
         _ => return None,
     };
-    let mut records = records.into_iter().filter(|actual| key == of && actual.version == version);
+    let mut records = records.into_iter().filter(|actual| key == wanted_key && actual.version == version);
     records.find_map(|actual| Some(actual.instance()?.cell.node))
 }
 
@@ -101,9 +104,12 @@ fn host(event: &PublicEvent, of: &ActualKey, version: u32) -> Option<NodeId> {
 /// that event.
 fn lasts(state: &State, key: &ActualKey, event: &PublicEvent) -> Duration {
     let is_replaced = matches!(event, PublicEvent::Lrp(LrpEvent::ActualRemoved { .. }));
-    let rules = state.lrps.rollout(key.guid.as_str()).filter(|_| is_replaced).map(|rollout| rollout.rules);
-    let stops = rules.map_or(0, |rules| rules.stop_after_ms + rules.stop_within_ms);
-    Duration::from_millis(stops) + CLOCKS_DIFFER
+    if !is_replaced {
+        return CLOCKS_DIFFER;
+    }
+    let rules = state.lrps.rollout(key.guid.as_str()).map(|rollout| rollout.rules);
+    let stop_ms = rules.map_or(0, |rules| rules.stop_after_ms + rules.stop_within_ms);
+    Duration::from_millis(stop_ms) + CLOCKS_DIFFER
 }
 
 impl Run {

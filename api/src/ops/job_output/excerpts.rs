@@ -34,7 +34,9 @@ impl Excerpts {
             self.restart();
             to.push(line);
         } else if is_match {
-            if mem::take(&mut self.has_skipped) && self.after.is_some() {
+            let has_skipped = mem::take(&mut self.has_skipped);
+            let follows_a_match = self.after.is_some();
+            if has_skipped && follows_a_match {
                 let separator = JobOutputLine::new(line.stream, "--".to_owned());
                 to.push(JobOutputLine { context: Some(SearchContext::Separator), ..separator });
             }

@@ -76,6 +76,8 @@ impl LineFilter {
         self.spent.is_none()
     }
 
+    /// Returns the lines of a page that pass the filter. A search that runs out of time adds a note, and
+    /// returns no lines from then on.
     pub(crate) async fn apply(
         &mut self,
         mut lines: Vec<JobOutputLine>,
@@ -83,7 +85,10 @@ impl LineFilter {
         if let Some(stream) = self.stream {
             lines.retain(|line| line.stream == stream || line.text == APPEARS_LATER);
         }
-        let Some(pattern) = self.pattern.clone().filter(|_| !lines.is_empty()) else { return Ok(lines) };
+        if lines.is_empty() {
+            return Ok(lines);
+        }
+        let Some(pattern) = self.pattern.clone() else { return Ok(lines) };
         let Some(spent) = self.spent else { return Ok(Vec::new()) };
         let allowed = SEARCH_TIME_MAX + self.begun.elapsed() / 10;
         let permit = SEARCHES.acquire().await;

@@ -154,7 +154,7 @@ impl StreamLines {
     }
 }
 
-/// Programs that draw their progress end its lines with carriage returns.
+/// Whether a byte ends a line. Programs that draw their progress end its lines with carriage returns.
 fn ends_line(byte: &u8) -> bool {
     matches!(byte, b'\n' | b'\r')
 }

@@ -1,6 +1,6 @@
 //! Reads the output of one try. It fetches the tail first, and fills the gap before it from the log, page by page.
 
-use std::{mem, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use capstan_model::{
     ids::{JobId, NodeId, RequestId, TryNo},
@@ -161,7 +161,8 @@ impl TryReader {
         to: &mut Vec<JobOutputLine>,
     ) -> Result<PollOutcome, OutputError> {
         if node != self.cluster.node_id() && !view.state().allows(versions::MEMBERS) {
-            if !mem::replace(&mut self.has_noted, true) {
+            if !self.has_noted {
+                self.has_noted = true;
                 let text = APPEARS_LATER.to_owned();
                 to.push(JobOutputLine::note(OutputStream::Stdout, text));
             }
@@ -194,7 +195,8 @@ impl TryReader {
     ) -> PollOutcome {
         let has_logs = |node| node == self.cluster.node_id() || view.state().allows_on(node, versions::V5);
         let origin = tail.origin.filter(|(node, _)| self.reach != ReadRange::Tail && has_logs(*node));
-        if let Some(count) = self.take_line_limit()
+        let line_limit = self.take_line_limit();
+        if let Some(count) = line_limit
             && origin.is_some()
         {
             self.lines.skip_to_last(count, tail.start);
@@ -227,7 +229,8 @@ impl TryReader {
         if tail.has_ended() { PollOutcome::Ended } else { PollOutcome::Open }
     }
 
-    /// A limit applies only to the lines that exist at the first poll.
+    /// Returns the count of [`ReadRange::LastLines`] once: it applies only to the lines that exist at the
+    /// first poll.
     fn take_line_limit(&mut self) -> Option<usize> {
         let ReadRange::LastLines(count) = self.reach else { return None };
         self.reach = ReadRange::Whole;

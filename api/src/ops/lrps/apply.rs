@@ -39,6 +39,8 @@ pub(crate) fn command(
     let ValidManifest { process_guid: guid, definition, health, changeable, rules, label } = valid;
     let by = author(api, head)?;
     let draw = generate(&*api.parts.entropy);
+    let request = request_of(head)?;
+    let can_store_request = api.parts.cluster.view().state().allows(versions::V6);
     Ok(Apply {
         guid,
         definition: Arc::new(definition),
@@ -49,7 +51,7 @@ pub(crate) fn command(
         by,
         draw,
         label,
-        request: request_of(head)?.filter(|_| api.parts.cluster.view().state().allows(versions::V6)),
+        request: if can_store_request { request } else { None },
     })
 }
 
@@ -74,13 +76,16 @@ pub(crate) async fn key_of_job(
     api: &Context,
     head: &RequestHead<'_>,
 ) -> Result<Option<Idempotency>, ApiError> {
-    let Some((request, id)) = request_of(head)?.zip(query::first(head.query, "job")) else { return Ok(None) };
+    let Some(request) = request_of(head)? else { return Ok(None) };
+    let Some(id) = query::first(head.query, "job") else { return Ok(None) };
     let job: JobId = id.parse().map_err(|_| query::refused("job", &id, "is not a job id"))?;
     let view = api.parts.cluster.read(Consistency::Linearizable).await?;
-    let live = view.state().requests.get(&request).filter(|_| view.state().allows(versions::V5));
-    let Some(retries) = live.and_then(|live| Some(live.retries_used(live.chain().place(job)?))) else {
+    if !view.state().allows(versions::V5) {
         return Ok(None);
-    };
+    }
+    let Some(live) = view.state().requests.get(&request) else { return Ok(None) };
+    let Some(place) = live.chain().place(job) else { return Ok(None) };
+    let retries = live.retries_used(place);
     // The key of a header has no spaces, so it never equals this one.
     let key = retries.fold(format!("{request} {job}"), |key, used| format!("{key} {used}"));
     // Another node has another token, and may render `request.url` differently. So caller and body do not count.

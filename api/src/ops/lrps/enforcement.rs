@@ -17,7 +17,7 @@ use crate::http::response::Response;
 /// Lists these fields, so that callers do not rely on them.
 const NOT_ENFORCED: HeaderName = HeaderName::from_static("x-capstan-not-enforced");
 
-/// Those of an LRP or a task, with the ones that were `dropped` at its creation.
+/// Lists the unenforced fields of an LRP or a task, with the ones that were `dropped` at its creation.
 pub(crate) fn unenforced(
     state: &State,
     guid: &str,
@@ -27,7 +27,7 @@ pub(crate) fn unenforced(
     fields.into().unenforced(state, guid, dropped).into_iter().map(to_wire).collect()
 }
 
-/// Those of a manifest that is not applied yet.
+/// Lists the unenforced fields of a manifest that is not applied yet.
 pub(crate) fn of_manifest(state: &State, apply: &Apply) -> Vec<UnenforcedField> {
     let guid = apply.guid.as_str();
     let mut fields = unenforced(state, guid, &*apply.definition, &[]);

@@ -159,10 +159,12 @@ fn one_more(state: &State, desired: &DesiredRecord) -> OneMore {
     let outcome = auction::plan(&mut auction, vec![work]).pop().expect("one piece of work, one outcome");
     let more_cells = verdicts.len().saturating_sub(VERDICTS_MAX) as u64;
     if more_cells > 0 {
-        verdicts.sort_by_key(|of| (outcome.result.as_ref().ok() != Some(&of.incarnation), rank(of)));
+        // The winner sorts first, so that it is never cut off.
+        verdicts
+            .sort_by_key(|rating| (outcome.result.as_ref().ok() != Some(&rating.incarnation), rank(rating)));
         verdicts.truncate(VERDICTS_MAX);
     }
-    let cells = verdicts.into_iter().map(|of| verdict(state, of)).collect();
+    let cells = verdicts.into_iter().map(|rating| verdict(state, rating)).collect();
     let (winner, error) = match outcome.result {
         Ok(cell) => (Some(cell_id(cell.node)), String::new()),
         Err(error) => (None, error.to_string()),
@@ -171,17 +173,17 @@ fn one_more(state: &State, desired: &DesiredRecord) -> OneMore {
 }
 
 /// Orders cells as the auction prefers them, then those that only lack room, then the others.
-fn rank(of: &auction::CellRating) -> (u8, u32, u64) {
-    match of.reason {
-        Reason::Fits { score } => (0, of.in_zone, score),
+fn rank(rating: &auction::CellRating) -> (u8, u32, u64) {
+    match rating.reason {
+        Reason::Fits { score } => (0, rating.in_zone, score),
         Reason::Lacks(_) | Reason::Port(_) => (1, 0, 0),
         Reason::Silent | Reason::Evacuating => (2, 0, 0),
         _ => (3, 0, 0),
     }
 }
 
-fn verdict(state: &State, of: auction::CellRating) -> CellVerdict {
-    let (verdict, score, lacks) = match of.reason {
+fn verdict(state: &State, rating: auction::CellRating) -> CellVerdict {
+    let (verdict, score, lacks) = match rating.reason {
         Reason::Fits { score } => (Verdict::Fits, Some(score), Vec::new()),
         Reason::Silent => (Verdict::Silent, None, Vec::new()),
         Reason::Evacuating => (Verdict::Evacuating, None, Vec::new()),
@@ -195,13 +197,14 @@ fn verdict(state: &State, of: auction::CellRating) -> CellVerdict {
             (Verdict::Full, None, names.collect())
         }
     };
-    let cell = state.lrps.cell_of(of.incarnation).expect("the cells of an auction are those of its state");
+    let cell =
+        state.lrps.cell_of(rating.incarnation).expect("the cells of an auction are those of its state");
     CellVerdict {
-        cell_id: cell_id(of.incarnation.node),
-        cell_name: machines::name(state, of.incarnation.node),
-        zone: of.zone.to_string(),
-        zone_instances: of.in_zone,
-        instances: of.mates,
+        cell_id: cell_id(rating.incarnation.node),
+        cell_name: machines::name(state, rating.incarnation.node),
+        zone: rating.zone.to_string(),
+        zone_instances: rating.in_zone,
+        instances: rating.mates,
         verdict,
         score,
         lacks,

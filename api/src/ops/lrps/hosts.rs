@@ -6,7 +6,8 @@ use capstan_types::{Extended, Image, LrpManifest, cluster::ImageDefaults};
 use super::images;
 use crate::{context::Context, http::error::InputError};
 
-/// `known` is the configuration of the image, if it has been read. Returns whether the manifest may have changed.
+/// Adds the defaults that a manifest with hosts takes from its image. `known` is the configuration of the
+/// image, if it has been read. Returns whether the manifest may have changed.
 pub(crate) async fn add_defaults(
     api: &Context,
     manifest: &mut Extended<LrpManifest>,
@@ -29,14 +30,19 @@ pub(crate) async fn add_defaults(
         },
         _ => Ok(known.cloned().unwrap_or_default()),
     };
-    let (exposed, has_check) = image.map(|image| (image.ports, image.has_healthcheck)).or_else(|error| {
-        // An unchanged image needs no registry.
-        let desired = state.lrps.desired(&lrp.process_guid).filter(|it| *it.definition.rootfs == *lrp.rootfs);
-        let stored = desired.zip(state.lrps.rollout(&lrp.process_guid));
-        let stored =
-            stored.and_then(|(desired, update)| rollout::manifest(state, &desired.guid, update.wanted));
-        stored.map(|stored| (stored.lrp.ports.clone(), stored.own.health.is_none())).ok_or(error)
-    })?;
+    let (exposed, has_check) = match image {
+        Ok(image) => (image.ports, image.has_healthcheck),
+        Err(error) => {
+            // An unchanged image needs no registry.
+            let desired =
+                state.lrps.desired(&lrp.process_guid).filter(|it| *it.definition.rootfs == *lrp.rootfs);
+            let stored = desired.zip(state.lrps.rollout(&lrp.process_guid));
+            let stored =
+                stored.and_then(|(desired, update)| rollout::manifest(state, &desired.guid, update.wanted));
+            let stored = stored.ok_or(error)?;
+            (stored.lrp.ports.clone(), stored.own.health.is_none())
+        }
+    };
     let has_check = has_check || manifest.extras.check_definition.is_some();
     defaults::add(&mut manifest.base, exposed, has_check).map_err(InputError::AmbiguousPort)?;
     Ok(true)

@@ -37,8 +37,11 @@ fn starting(state: &State, guid: &ProcessGuid) -> Vec<(u32, NodeId, String)> {
     let starting = state.lrps.groups_of(guid).filter_map(|(key, group)| {
         let actual = group.instance.as_ref()?;
         let InstancePhase::Claimed { instance, .. } = &actual.phase else { return None };
-        state.lrps.cell_of(instance.cell).filter(|cell| !cell.silent)?;
-        let image = Image::from_rootfs(&state.lrps.program(guid, actual.version)?.definition.rootfs)?.ok()?;
+        if state.lrps.cell_of(instance.cell)?.silent {
+            return None;
+        }
+        let program = state.lrps.program(guid, actual.version)?;
+        let image = Image::from_rootfs(&program.definition.rootfs)?.ok()?;
         Some((key.index, instance.cell.node, image.to_string()))
     });
     starting.collect()

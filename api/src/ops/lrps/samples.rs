@@ -46,7 +46,7 @@ pub struct InstanceSample {
     pub usage: Option<InstanceUse>,
 }
 
-/// Waits for the nodes for about a second at most.
+/// Samples the LRPs and measures their instances. Waits for the nodes for about a second at most.
 pub(crate) async fn take(api: &Context) -> Vec<LrpSample> {
     let view = api.parts.cluster.view();
     let state = view.state();
@@ -57,8 +57,9 @@ pub(crate) async fn take(api: &Context) -> Vec<LrpSample> {
     let mut samples = Vec::new();
     for lrp in of_stacks.chain(others).take(SAMPLED_LRPS_MAX) {
         let mut sample = without_instances(api, state, lrp);
-        if let Some(left) = room.checked_sub(lrp.instances() as usize) {
-            room = left;
+        let count = lrp.instances() as usize;
+        if count <= room {
+            room -= count;
             sample.instances = instances(state, lrp);
         }
         samples.push(sample);

@@ -49,7 +49,8 @@ fn to_wire(state: &State, guid: &str, rollout: &Rollout) -> Option<LrpUpdate> {
     versions::update(state, state.lrps.desired(guid)?)
 }
 
-/// Checks only the update itself, because thousands may be under way, each with many instances.
+/// Whether an update waits for a promotion, has halted, or has failed after `failed_since`. It does not look
+/// at instances, because thousands of updates may be under way.
 fn needs_a_person(rollout: &Rollout, failed_since: Timestamp) -> bool {
     match rollout.stage {
         RolloutStage::Canaries => rollout.waits_since.is_some(),

@@ -18,7 +18,10 @@ pub(crate) async fn uses(api: &Context, guid: &str, nodes: &BTreeSet<NodeId>) ->
     let Ok(guid) = guid.parse::<ProcessGuid>() else { return BTreeMap::new() };
     let view = api.parts.cluster.view();
     let groups = view.state().lrps.groups_of(&guid);
-    let instances = groups.filter_map(|(key, group)| Some((key.index, group.resolved(None)?.1.instance()?)));
+    let instances = groups.filter_map(|(key, group)| {
+        let (_, actual) = group.resolved(None)?;
+        Some((key.index, actual.instance()?))
+    });
     let instances: Vec<(u32, InstanceKey)> =
         instances.filter(|(_, instance)| nodes.contains(&instance.cell.node)).collect();
     let asked = instances.iter().map(|(_, instance)| *instance).collect();
@@ -42,8 +45,8 @@ pub(crate) async fn measure(
         // Before version 2, other nodes may run a program that cannot measure instances for this node.
         let is_asked = cell.node == me || state.allows(MEMBERS);
         // A node that restarts does not respond, although its guardian keeps the instances.
-        let responses = state.lrps.cell_of(cell).is_some_and(|cell| !cell.silent);
-        if is_asked && responses {
+        let responds = state.lrps.cell_of(cell).is_some_and(|cell| !cell.silent);
+        if is_asked && responds {
             by_node.entry(cell.node).or_default().push(instance_guid);
         }
     }

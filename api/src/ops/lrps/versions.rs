@@ -65,8 +65,8 @@ pub(crate) fn label(stored: &str) -> Option<String> {
     (!stored.is_empty()).then(|| stored.to_owned())
 }
 
-fn stage(of: RolloutStage, waits_for_promotion: bool, has_failed: bool) -> UpdateStage {
-    match of {
+fn stage(rollout_stage: RolloutStage, waits_for_promotion: bool, has_failed: bool) -> UpdateStage {
+    match rollout_stage {
         RolloutStage::Canaries if waits_for_promotion => UpdateStage::Waiting,
         RolloutStage::Canaries => UpdateStage::Canaries,
         // An update that a caller begins clears the last failure.

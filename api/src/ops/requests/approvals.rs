@@ -23,7 +23,8 @@ pub(crate) fn pending(
         .filter(|(_, live, _)| visible.has_project(live.policy.project.as_deref()))
         .peekable();
     let page: Vec<_> = rest.by_ref().take(limit).collect();
-    let next = rest.peek().and(page.last()).map(|(place, ..)| place.to_string());
+    let has_more = rest.peek().is_some();
+    let next = if has_more { page.last().map(|(place, ..)| place.to_string()) } else { None };
     let approvals = page
         .iter()
         .map(|(_, live, awaited)| to_wire(state.requests.get(&live.root()).unwrap_or(live), awaited))

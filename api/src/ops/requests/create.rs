@@ -82,7 +82,7 @@ pub(crate) async fn build_and_store(
 ) -> Result<(RequestId, CommittedReply), ApiError> {
     let started = Instant::now();
     let mut rebuilds = Rebuilds::default();
-    let mut drawn = None;
+    let mut new_id = None;
     loop {
         let in_use = api.specs_in_use(api.parts.cluster.view().state()).await?;
         let version = in_use.version;
@@ -97,7 +97,7 @@ pub(crate) async fn build_and_store(
         built.policy.not_before = not_before;
         let deadline = CLIENT_DEADLINE.saturating_sub(started.elapsed());
         let options = ProposeOptions { deadline, ..auth::options_for(head, idempotency.clone(), acl) };
-        let id = *drawn.get_or_insert_with(|| generate_request_id(&*api.parts.clock, &*api.parts.entropy));
+        let id = *new_id.get_or_insert_with(|| generate_request_id(&*api.parts.clock, &*api.parts.entropy));
         let committed = propose(api, head, built.into_command(id, head.caller().name), options).await;
         let committed = committed.map_err(|source| CreateError { source, location: location(id) })?;
         if !rebuilds.is_due(&committed) {
@@ -115,7 +115,9 @@ pub(crate) async fn propose(
 ) -> Result<CommittedReply, ProposeError> {
     let cluster = &api.parts.cluster;
     let parent = head.headers.get("traceparent").and_then(|sent| TraceParent::parse(sent.to_str().ok()?));
-    if let Some(parent) = parent.filter(|_| cluster.view().state().allows(versions::V4)) {
+    if let Some(parent) = parent
+        && cluster.view().state().allows(versions::V4)
+    {
         match cluster.propose(parent.adopt(command.clone()), options.clone()).await {
             // With an added field, the whole command has the larger encoding. A trace must not cost a
             // request.
@@ -143,8 +145,11 @@ impl Rebuilds {
     /// Whether this node has refused a request by specs that a push had already replaced.
     async fn is_due_after_refusal(&mut self, api: &Context, used: Option<SpecsId>) -> bool {
         self.0 += 1;
-        self.0 <= REBUILDS_MAX
-            && read::newest_or_local(&api.parts.cluster).await.state().specs.current_id() != used
+        if self.0 > REBUILDS_MAX {
+            return false;
+        }
+        let newest = read::newest_or_local(&api.parts.cluster).await;
+        newest.state().specs.current_id() != used
     }
 }
 
@@ -186,7 +191,7 @@ pub async fn build(
         spec.check_version(state)?;
         spec.check_rights(state)?;
     }
-    // Each step of their builder evaluates expressions. The other builder takes many small steps.
+    // Building the steps format evaluates expressions, so it goes through `compute`. Other specs take many small steps.
     let has_steps = specs.sequence(kind).is_some_and(|spec| spec.frame.is_some());
     let entropy = Arc::clone(entropy);
     let kind = kind.to_owned();

@@ -25,7 +25,7 @@ pub(crate) fn detail(
     let summary = &detail.summary;
     let requests = &state.requests;
     let live = requests.get(&summary.id);
-    let turn = |live: &LiveRequest| match live.starts_at() {
+    let wait_of = |live: &LiveRequest| match live.starts_at() {
         Some(at) => Some(Waits::Start(at)),
         None => live.awaited_limit().map(|limit| Waits::Limit(limit.name.clone())),
     };
@@ -60,7 +60,7 @@ pub(crate) fn detail(
             .collect(),
         trigger: extras.policy.origin.as_ref().and_then(|origin| Some(origin.triggers.last()?.to_string())),
         priority: extras.policy.priority,
-        waits: live.and_then(turn).map(|wait| super::outline::of_wait(wait, None, requests)),
+        waits: live.and_then(wait_of).map(|wait| super::outline::of_wait(wait, None, requests)),
         closing: live.is_some_and(|live| live.control.is_closing),
         decisions: extras.decisions.iter().map(decision).collect(),
         jobs: detail.created.chain.in_order().into_iter().map(|place| job(detail, extras, place)).collect(),

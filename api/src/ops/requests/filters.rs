@@ -60,7 +60,10 @@ pub(crate) fn of_model(wanted: RequestFilter) -> Option<Filter> {
     states.sort_by_key(|state| state.number());
     states.dedup();
     let matches_nothing = states.is_empty() && !wanted.states.is_empty();
-    (!matches_nothing).then(|| Filter {
+    if matches_nothing {
+        return None;
+    }
+    Some(Filter {
         request_type: wanted.kind,
         user: wanted.user,
         states,
@@ -123,9 +126,10 @@ fn moment(name: &str, text: &str) -> Result<UtcTime, InputError> {
 }
 
 fn count(name: &str, text: &str) -> Result<u64, InputError> {
-    let digits = !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
-    let parsed = digits.then(|| text.parse().map_err(|_| "value out of range"));
-    parsed.unwrap_or(Err("invalid syntax")).map_err(|cause| {
+    let has_only_digits = !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
+    let parsed =
+        if has_only_digits { text.parse().map_err(|_| "value out of range") } else { Err("invalid syntax") };
+    parsed.map_err(|cause| {
         let text = quoted(text);
         refused(name, format!("{text} cannot be parsed to uint: strconv.ParseUint: parsing {text}: {cause}"))
     })

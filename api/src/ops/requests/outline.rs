@@ -89,9 +89,9 @@ fn to_wire(
     let mut inside = vec![RequestOutline::default(); outline.steps.len()];
     let mut whole = RequestOutline::default();
     for (at, step) in outline.steps.iter().enumerate().rev() {
-        let own = std::mem::take(&mut inside[at]);
+        let inner = std::mem::take(&mut inside[at]);
         let wait = waits[at].take();
-        let mut item = items.item(step, own, wait);
+        let mut item = items.item(step, inner, wait);
         if let Some(reason) = live.and_then(|live| state.why_detached(live, step.first)) {
             item.waits = Some(JobWait { detail: Some(reason), ..JobWait::new(WaitReason::Machine) });
         }
@@ -125,9 +125,9 @@ struct Items<'a> {
 }
 
 impl Items<'_> {
-    /// `own` has the steps of a group in reverse order.
-    fn item(&mut self, step: &Step, own: RequestOutline, wait: Option<Waits>) -> OutlineItem {
-        let RequestOutline { counts, mut items } = own;
+    /// Builds the item of a step. `inner` has the steps of a group in reverse order.
+    fn item(&mut self, step: &Step, inner: RequestOutline, wait: Option<Waits>) -> OutlineItem {
+        let RequestOutline { counts, mut items } = inner;
         items.reverse();
         let (kind, state, try_no) = match step.kind {
             StepKind::Job => {
@@ -146,12 +146,12 @@ impl Items<'_> {
             after: step.after.iter().map(|at| self.id(&self.outline.steps[*at])).collect(),
             state: state.to_owned(),
             try_no,
-            waits: wait.filter(|_| step.kind == StepKind::Job).map(|wait| self.wait(wait)),
+            waits: if step.kind == StepKind::Job { wait.map(|wait| self.wait(wait)) } else { None },
             node_name: (self.machine)(step.first).map(|name| name.to_string()),
             counts,
             parallel: step.parallel,
             skipped: self.job(step.first).mark == Some(Mark::Skipped),
-            continued: self.job(step.first).mark > Some(Mark::Skipped),
+            continued: matches!(self.job(step.first).mark, Some(Mark::Stopped | Mark::Failed)),
             items,
         }
     }
@@ -178,11 +178,12 @@ impl Items<'_> {
         // The last job of a group also fails if it would pass on too much data.
         let last = self.job(step.last).state;
         let has = |state: JobState| counts.contains_key(state.name());
+        let are_all_complete = counts.len() == 1 && has(JobState::Complete);
         let state = if last == JobState::Failed || has(JobState::Failed) {
             JobState::Failed
         } else if has(JobState::Stopped) {
             JobState::Stopped
-        } else if last == JobState::Complete || counts.len() == 1 && has(JobState::Complete) {
+        } else if last == JobState::Complete || are_all_complete {
             JobState::Complete
         } else if has(JobState::Running) || has(JobState::Complete) {
             JobState::Running

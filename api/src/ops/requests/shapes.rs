@@ -39,10 +39,12 @@ pub(crate) fn summary(summary: &RequestSummary, nodes: &Nodes) -> wire::Request 
     }
 }
 
-/// Steps that fail before `finally` count as complete, so that it runs. `spinc` must not show 100% for them.
+/// Counts the finished jobs, but never all of them for a failed or stopped request. Steps that fail before
+/// `finally` count as complete, so that it runs, and `spinc` must not show 100% for them.
 fn finished_jobs(summary: &RequestSummary) -> u64 {
     let is_incomplete = matches!(summary.state, RequestState::Failed | RequestState::Stopped);
-    summary.finished_jobs.min(summary.total_jobs.saturating_sub(is_incomplete.into())).into()
+    let finished_max = if is_incomplete { summary.total_jobs.saturating_sub(1) } else { summary.total_jobs };
+    summary.finished_jobs.min(finished_max).into()
 }
 
 /// A new request: with args, without chain and runner.
@@ -106,7 +108,7 @@ fn job(chain: &ValidChain, place: JobPlace, now: FinishedJob) -> wire::Job {
     let spec = chain.job(place);
     let sequence = chain.sequence(spec.sequence);
     let begins = sequence.begin == place;
-    let sequence_wait = sequence.retry_wait.as_ref().filter(|_| begins);
+    let sequence_wait = if begins { sequence.retry_wait.as_ref() } else { None };
     // Only Capstan uses the bytes of a `noop`.
     let bytes = if is_noop(&spec.job_type) { Vec::new() } else { spec.bytes.to_vec() };
     wire::Job {
@@ -130,7 +132,7 @@ fn job(chain: &ValidChain, place: JobPlace, now: FinishedJob) -> wire::Job {
 }
 
 pub(crate) fn arg(arg: &RequestArg) -> wire::RequestArg {
-    let default = arg.default.as_ref().filter(|_| arg.kind == ArgKind::Optional);
+    let default = if arg.kind == ArgKind::Optional { arg.default.as_ref() } else { None };
     wire::RequestArg {
         pos: arg.pos.into(),
         name: arg.name.to_string(),

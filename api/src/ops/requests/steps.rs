@@ -41,6 +41,7 @@ pub(super) fn of_plan(frame: &Frame, mut outline: RequestOutline) -> RequestOutl
     counted(unguarded(frame, outline.items))
 }
 
+/// Builds the items of a request, and replaces each job that has started a child by the items of that child.
 fn items(
     view: &View,
     request: RequestId,
@@ -97,7 +98,7 @@ fn describe(item: &mut OutlineItem, step: &Step, ends: &StepEnds) {
     if let Some(end) = ends.get(&step.name) {
         end.real_state().name().clone_into(&mut item.state);
         item.skipped = end.mark == Some(Mark::Skipped);
-        item.continued = end.mark > Some(Mark::Skipped);
+        item.continued = matches!(end.mark, Some(Mark::Stopped | Mark::Failed));
     }
     if step.inner().is_empty() || step.each.is_some() {
         return;
@@ -128,16 +129,21 @@ fn describe(item: &mut OutlineItem, step: &Step, ends: &StepEnds) {
 
 /// Shows the steps before `finally` as those of the request itself.
 fn unguarded(frame: &Frame, mut items: Vec<OutlineItem>) -> Vec<OutlineItem> {
-    let Some(mut last) = items.pop_if(|_| frame.shape == FrameShape::Guarded) else { return items };
+    if frame.shape != FrameShape::Guarded {
+        return items;
+    }
+    // Such a frame has two groups: the guarded steps, and `finally`.
+    let Some(mut finally_group) = items.pop() else { return items };
     let mut items = items.pop().map(|guarded| guarded.items).unwrap_or_default();
-    let is_last = |item: &&OutlineItem| items.iter().all(|other| !other.after.contains(&item.id));
-    last.after = items.iter().filter(is_last).map(|item| item.id.clone()).collect();
-    let names: Vec<String> = items.iter().filter(is_last).take(3).map(|item| item.name.clone()).collect();
-    let waits = last.items.iter_mut().filter_map(|item| item.waits.as_mut());
+    let has_no_successor = |item: &&OutlineItem| items.iter().all(|other| !other.after.contains(&item.id));
+    finally_group.after = items.iter().filter(has_no_successor).map(|item| item.id.clone()).collect();
+    let names: Vec<String> =
+        items.iter().filter(has_no_successor).take(3).map(|item| item.name.clone()).collect();
+    let waits = finally_group.items.iter_mut().filter_map(|item| item.waits.as_mut());
     for wait in waits.filter(|wait| wait.jobs == [capstan_model::requests::steps::GUARDED]) {
         wait.jobs.clone_from(&names);
     }
-    items.push(last);
+    items.push(finally_group);
     items
 }
 

@@ -21,7 +21,7 @@ impl LastLines {
         Self { count, lines: VecDeque::new(), bytes: 0, seen: 0 }
     }
 
-    /// Its memory now, or that of so many ordinary lines.
+    /// Estimates its memory when it is full: that of `count` ordinary lines, but at least what it holds now.
     pub(super) fn expected_bytes(&self) -> usize {
         self.count.saturating_mul(256).clamp(self.bytes, TAIL_BYTES_MAX)
     }
@@ -36,10 +36,12 @@ impl LastLines {
         }
     }
 
-    /// A note stands for the lines that did not fit.
+    /// Returns the lines. A note at the start stands for those that did not fit.
     pub(super) fn finish(mut self) -> Vec<JobOutputLine> {
         let missing = self.count.min(self.seen) - self.lines.len();
-        if let Some(stream) = self.lines.front().filter(|_| missing > 0).map(|first| first.stream) {
+        if missing > 0
+            && let Some(stream) = self.lines.front().map(|first| first.stream)
+        {
             let text = format!("[{missing} more lines do not fit a tail: read the output without tail]");
             self.lines.push_front(JobOutputLine::note(stream, text));
         }

@@ -69,11 +69,9 @@ impl JobOutputQuery {
         let mut lines = self.filter.apply(lines).await?;
         if let Some((tail, _)) = &mut self.tail {
             tail.extend(lines);
-            lines = self
-                .tail
-                .take_if(|_| has_caught_up || self.filter.is_exhausted())
-                .map(|(tail, _)| tail.finish())
-                .unwrap_or_default();
+            let is_complete = has_caught_up || self.filter.is_exhausted();
+            let complete_tail = if is_complete { self.tail.take() } else { None };
+            lines = complete_tail.map(|(tail, _)| tail.finish()).unwrap_or_default();
         }
         if self.download {
             let text: String = lines.iter().flat_map(|line| [line.text.as_str(), line.ending()]).collect();

@@ -49,17 +49,17 @@ pub(super) async fn find(
             seen.extend([actual.since, now].map(|at| ((key.index, instance.cell.node), at)));
         }
     }
-    let mut found = BTreeMap::new();
+    let mut placements = BTreeMap::new();
     // The output on a removed machine is gone.
     for (id, at) in seen.into_iter().filter(|((_, node), _)| state.is_known(*node)) {
         let until = at.after(linger);
-        let placement = found.entry(id).or_insert(Placement { from: at, until });
+        let placement = placements.entry(id).or_insert(Placement { from: at, until });
         *placement = Placement { from: placement.from.min(at), until: placement.until.max(until) };
     }
-    found.retain(|_, placement| {
+    placements.retain(|_, placement| {
         query.since.is_none_or(|since| since <= placement.until || placement.until >= now)
     });
-    Ok(found)
+    Ok(placements)
 }
 
 /// The time for which a source stays after the last sign of its instance. A replaced instance stops only after

@@ -110,7 +110,9 @@ impl MergeSource {
                 self.status = SourceStatus::Failed;
                 let notice =
                     LrpOutputRecord::Unreadable { index, node: node.0, message: error.message(names) };
-                return self.failed_at.replace(now).is_none().then_some(notice);
+                let was_failing = self.failed_at.is_some();
+                self.failed_at = Some(now);
+                return if was_failing { None } else { Some(notice) };
             }
         };
         let is_end = end.cut(&mut page.lines, page.next);
@@ -122,6 +124,7 @@ impl MergeSource {
             place => place,
         };
         self.next = OutputFrom::Place(page.next);
+        // Only a source that has failed before needs a notice.
         self.failed_at.take()?;
         Some(if std::mem::take(&mut self.has_lost_tail) {
             let message =

@@ -81,18 +81,18 @@ pub(crate) fn placement_error(phase: &InstancePhase) -> String {
     }
 }
 
-pub(crate) fn capacity(of: Capacity) -> wire::CellCapacity {
+pub(crate) fn capacity(total: Capacity) -> wire::CellCapacity {
     wire::CellCapacity {
-        memory_mb: of.memory_mb.into(),
-        disk_mb: of.disk_mb.into(),
-        containers: of.containers.into(),
+        memory_mb: total.memory_mb.into(),
+        disk_mb: total.disk_mb.into(),
+        containers: total.containers.into(),
     }
 }
 
 /// The names of each scheme. Only `preloaded` has any.
-pub(crate) fn rootfs_providers(of: &RootfsProviders) -> BTreeMap<String, Vec<String>> {
-    let preloaded = of.preloaded.iter().map(ToString::to_string).collect();
-    let schemes = of.schemes.iter().map(|scheme| (scheme.to_string(), Vec::new()));
+pub(crate) fn rootfs_providers(providers: &RootfsProviders) -> BTreeMap<String, Vec<String>> {
+    let preloaded = providers.preloaded.iter().map(ToString::to_string).collect();
+    let schemes = providers.schemes.iter().map(|scheme| (scheme.to_string(), Vec::new()));
     schemes.chain([("preloaded".to_owned(), preloaded)]).collect()
 }
 

@@ -9,7 +9,7 @@ pub(crate) fn task(task: &Task) -> wire::Task {
     let mut manifest = task.definition.manifest(&task.guid);
     let egress_rules = std::mem::take(&mut manifest.egress_rules);
     let outcome = task.completed().map(|completed| completed.outcome.clone()).unwrap_or_default();
-    let cell = task.cell().filter(|_| task.completed().is_none());
+    let cell = if task.completed().is_none() { task.cell() } else { None };
     wire::Task {
         manifest,
         extras: task.definition.sandbox.to_extras(),
