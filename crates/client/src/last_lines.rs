@@ -9,12 +9,13 @@ use crate::{CallError, LogQuery, LogStream, receptor::OutputLine};
 const LINES_MAX: u64 = 10;
 const WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// Selects these lines.
+/// Returns the query for the last lines of output, of one version if it is given.
 pub fn query(version: Option<u32>) -> LogQuery {
     LogQuery { tail: Some(LINES_MAX), version, ..LogQuery::default() }
 }
 
-/// Leaves out what it cannot read: the next step after the message is the command that shows all output.
+/// Appends the lines of `output` to `message`. It ignores read errors, because the next step after the message is the
+/// command that shows all output.
 pub async fn append(message: &mut String, output: impl Future<Output = Result<LogStream, CallError>>) {
     let read = async {
         let mut lines = output.await?;

@@ -103,7 +103,7 @@ impl Client {
     }
 }
 
-/// The ticket or the number in its path makes it safe to repeat.
+/// Builds a write request. The ticket or the release number in its path makes it safe to repeat.
 fn write(method: Method, path: String, request: Option<&str>) -> HttpRequest {
     let mut call = HttpRequest::new(method, path, Repeat::Harmless);
     call.query.extend(request.map(|id| ("request", id.to_owned())));

@@ -76,7 +76,7 @@ impl<'a> StopWait<'a> {
     pub async fn begin(client: &'a Client, subject: StopSubject<'a>, wait_max: Duration) -> Self {
         let poller = Poller::new(wait_max);
         let mut wait = Self { client, subject, poller, nodes: BTreeMap::new(), lacks_route: false };
-        // A lasting error returns in `finish`.
+        // If an error persists, `finish` returns it.
         drop(wait.poll().await);
         wait
     }
@@ -139,7 +139,8 @@ impl<'a> StopWait<'a> {
         outcome
     }
 
-    /// Returns `None` if no server responds.
+    /// Reads what each node is still stopping, and records which nodes have responded. Returns `None` if no server
+    /// responds.
     async fn poll(&mut self) -> Result<Option<Vec<StoppingWork>>, CallError> {
         let nodes = match self.poller.read(self.client.stopping(self.subject)).await {
             // Older servers, and callers that may use only Diego's API, have only the records.

@@ -71,10 +71,12 @@ pub(super) fn recording(seen: Arc<OnceLock<[String; 2]>>) -> ClientConfig {
 
 fn hash(text: &str) -> Result<[u8; 32], String> {
     let digits = text.trim().strip_prefix("sha256:");
-    let hash = digits.and_then(|digits| HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok()?.try_into().ok());
+    let bytes = digits.and_then(|digits| HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok());
+    let hash = bytes.and_then(|bytes| <[u8; 32]>::try_from(bytes).ok());
     hash.ok_or_else(|| format!("\"{text}\" is not sha256: and 64 hexadecimal digits"))
 }
 
+/// Builds a verifier that has these certificates as its only roots.
 fn trusting(
     certificates: &[CertificateDer<'_>],
     provider: &Arc<CryptoProvider>,

@@ -52,7 +52,7 @@ impl Client {
         self.transport.as_ref().map_or_else(rand::random, |transport| transport.random())
     }
 
-    /// From half of `pause` to all of it.
+    /// Returns a random duration between half of `pause` and all of it.
     pub(super) fn jittered(&self, pause: Duration) -> Duration {
         pause / 2 + pause / 2 * u32::from(self.random() as u8) / u32::from(u8::MAX)
     }
@@ -91,7 +91,7 @@ impl Incoming {
         }
     }
 
-    /// `None` at the end.
+    /// Reads the next chunk of the body. Returns `None` at its end.
     pub(super) async fn piece(&mut self) -> Result<Option<Bytes>, String> {
         match self {
             Self::Network(response) => response.chunk().await.map_err(|error| error.to_string()),

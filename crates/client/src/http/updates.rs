@@ -105,6 +105,7 @@ impl Client {
         self.read_json(path(guid, "/versions")?, query, ReadOptions::default()).await
     }
 
+    /// Builds the request that applies a manifest, with a longer timeout if the node may have to look up the image.
     fn put_manifest(&self, manifest: &Extended<LrpManifest>) -> Result<HttpRequest, CallError> {
         let mut call = self.keyed(Method::PUT, path(&manifest.lrp.process_guid, "")?).with_json(manifest);
         if matches!(Image::from_rootfs(&manifest.lrp.rootfs), Some(Ok(Image { digest: None, .. }))) {

@@ -90,7 +90,7 @@ impl Client {
         self.call(&call).await.map(drop)
     }
 
-    /// Diego returns null for an empty list.
+    /// Reads a list, filtered by `domain` if one is given. Null counts as an empty list, because Diego sends that.
     pub(super) async fn list<T: serde::de::DeserializeOwned>(
         &self,
         path: String,
