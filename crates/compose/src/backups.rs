@@ -19,7 +19,7 @@ pub(crate) fn check_version(project: &Project, version: u32) -> Result<(), Error
     Ok(())
 }
 
-/// A policy from `capstan backup set` stays, unless the file has one.
+/// Stores the backup policy of each volume. A policy from `capstan backup set` stays, unless the file declares one.
 pub(crate) async fn store_policies(project: &Project, client: &Client) -> Result<(), Error> {
     for (name, volume) in &project.volumes {
         let Some(wanted) = &volume.backup else { continue };
@@ -31,7 +31,8 @@ pub(crate) async fn store_policies(project: &Project, client: &Client) -> Result
     Ok(())
 }
 
-/// Says nothing while the cluster makes no backups. The stack runs, so no failure here fails the `up`.
+/// Reports the backup method of each volume, if the cluster makes backups. The stack already runs, so a failure here
+/// does not fail the `up`.
 pub(crate) async fn show_methods(stack: &str, client: &Client, observer: &mut dyn Observer) {
     let repository = client.backups().await.ok().and_then(|overview| overview.repository);
     if !repository.is_some_and(|repository| repository.enabled) {

@@ -191,19 +191,19 @@ impl BuildOptions {
     }
 }
 
-/// What `pull` or `build` has left for a service, or else what it runs, what others run, or its newest build.
+/// Finds the most recent image of a service: the one that `pull` or `build` has left for it, or else the one that it
+/// runs, one that other services run, or its newest build.
 fn last_image(service: &Service, survey: &Survey, stored: &[ImageEntry]) -> Option<Image> {
     let lrps = survey.lrp(service.guid()).into_iter().chain(&survey.lrps);
-    let deployed = lrps.flat_map(|it| {
-        it.marker
-            .pulled
-            .iter()
-            .chain([&it.lrp.rootfs])
-            .chain(it.marker.tasks.values().map(|task| &task.rootfs))
-    });
-    let deployed = deployed.filter_map(|rootfs| Image::from_rootfs(rootfs)?.ok());
-    let mut all = deployed.chain(stored.iter().filter_map(|entry| entry.image.parse().ok()));
-    all.find(|image| service.may_run(&image.rootfs()))
+    let mut known_rootfs: Vec<&String> = Vec::new();
+    for deployed in lrps {
+        known_rootfs.extend(&deployed.marker.pulled);
+        known_rootfs.push(&deployed.lrp.rootfs);
+        known_rootfs.extend(deployed.marker.tasks.values().map(|task| &task.rootfs));
+    }
+    let deployed_images = known_rootfs.into_iter().filter_map(|rootfs| Image::from_rootfs(rootfs)?.ok());
+    let stored_images = stored.iter().filter_map(|entry| entry.image.parse::<Image>().ok());
+    deployed_images.chain(stored_images).find(|image| service.may_run(&image.rootfs()))
 }
 
 /// As [`read_tag`], but `None` if only a build can give the image.
@@ -238,7 +238,7 @@ impl Uploads {
         Ok(())
     }
 
-    /// Returns the references by tag.
+    /// Builds each tag once, and adds the images to the uploads. Returns their references in the store, by tag.
     async fn build(
         &mut self,
         builds: &[Build],
@@ -252,23 +252,26 @@ impl Uploads {
             return Ok(built);
         }
         check(builds).report(observer)?;
-        let usual = image::platform(client).await?;
+        let cluster_platform = image::platform(client).await?;
         let builder = Builder::find(choice).await?;
-        for (at, Build { tag, name, platforms, recipe, .. }) in builds.iter().enumerate() {
+        for (index, Build { tag, name, platforms, recipe, .. }) in builds.iter().enumerate() {
             if built.contains_key(tag) {
                 continue;
             }
             // A second build could give another image, as with `no_cache` or a base image that has just changed.
             if let Some(same) =
-                builds[..at].iter().find(|it| it.recipe == *recipe && it.platforms == *platforms)
+                builds[..index].iter().find(|it| it.recipe == *recipe && it.platforms == *platforms)
             {
                 let packed = Rc::clone(&self.0[&built[&same.tag]]);
                 builder.tag(&local_name(&same.tag), &local_name(tag))?;
                 built.insert(tag.clone(), self.add(name, packed));
                 continue;
             }
-            let platform =
-                platforms.iter().find(|it| is_platform(it, &usual)).or(platforms.first()).unwrap_or(&usual);
+            let platform = platforms
+                .iter()
+                .find(|it| is_platform(it, &cluster_platform))
+                .or(platforms.first())
+                .unwrap_or(&cluster_platform);
             let id = builder.build(recipe, &local_name(tag), platform, observer).await?;
             let packed = match exported.get(&id) {
                 Some(same) => Rc::clone(same),
@@ -293,15 +296,17 @@ fn local_name(tag: &Image) -> String {
     with_tag(tag.without_digest()).to_string()
 }
 
-/// The cluster cannot read `VOLUME`, `EXPOSE` and `HEALTHCHECK` before the upload.
+/// Copies `VOLUME`, `EXPOSE` and `HEALTHCHECK` of a local image into the manifest, because the cluster cannot read them
+/// before the upload.
 fn add_defaults(manifest: &mut Extended<LrpManifest>, image: &PackedImage) -> Result<(), Error> {
-    let found = ImageDefaults::read(String::new(), image.config.to_string().as_bytes()).map_err(|error| {
-        let text =
-            format!("the image of {} has an invalid configuration: {error}", manifest.lrp.process_guid);
-        Error::refused(text, "correct its Dockerfile or its base image")
-    })?;
-    manifest.extras.image_volumes = Some(found.volumes);
-    defaults::add(&mut manifest.base, found.ports, found.has_healthcheck)
+    let image_defaults =
+        ImageDefaults::read(String::new(), image.config.to_string().as_bytes()).map_err(|error| {
+            let text =
+                format!("the image of {} has an invalid configuration: {error}", manifest.lrp.process_guid);
+            Error::refused(text, "correct its Dockerfile or its base image")
+        })?;
+    manifest.extras.image_volumes = Some(image_defaults.volumes);
+    defaults::add(&mut manifest.base, image_defaults.ports, image_defaults.has_healthcheck)
         .map_err(|error| Error::refused(error.to_string(), "add x-capstan.port to the service"))
 }
 

@@ -22,7 +22,7 @@ const RETRY_AWAITED: Duration = Duration::from_secs(30);
 /// Proxies poll each second, and then load a new certificate.
 const PROXIES_FOLLOW: Duration = Duration::from_secs(2);
 
-/// Waits for the hosts of these LRPs. They have none while the ingress is disabled.
+/// Waits until the hosts of these LRPs have certificates. They have no hosts while the ingress is disabled.
 pub async fn wait(
     guids: &[String],
     wait_max: Duration,
@@ -40,6 +40,7 @@ pub async fn wait(
     }
 }
 
+/// Polls until each host has a valid certificate. Fails at the timeout, or once all remaining orders are backing off.
 pub async fn until_issued(
     hosts: &BTreeSet<String>,
     wait_max: Duration,
@@ -48,12 +49,12 @@ pub async fn until_issued(
     observer: &mut dyn Observer,
 ) -> Result<(), Error> {
     let mut poller = Poller::new(wait_max);
-    let mut last = None;
+    let mut last_response = None;
     let mut delay = Duration::ZERO;
     while poller.tick().await {
-        last = poller.read(client.ingress_certificates()).await?;
+        last_response = poller.read(client.ingress_certificates()).await?;
         let now = clock();
-        let Some(lacking) = &mut last else {
+        let Some(lacking) = &mut last_response else {
             observer.event(Event::Unreachable);
             continue;
         };
@@ -64,12 +65,16 @@ pub async fn until_issued(
         } else if lacking.iter().all(|certificate| backs_off(certificate, now)) {
             break;
         }
-        for it in lacking {
-            observer.event(Event::Waiting(format!("{} waits for its certificate: {}", it.host, reason(it))));
+        for certificate in lacking {
+            observer.event(Event::Waiting(format!(
+                "{} waits for its certificate: {}",
+                certificate.host,
+                reason(certificate)
+            )));
         }
         delay = PROXIES_FOLLOW;
     }
-    let Some(lacking) = last else {
+    let Some(lacking) = last_response else {
         let text = "the services are deployed, but no node responds about their certificates";
         return Err(Error::timed_out(text, "capstan ingress ls"));
     };

@@ -30,6 +30,7 @@ pub(crate) fn keep_network(project: &mut Project, classic: &Project) -> bool {
     differs
 }
 
+/// Tells the user which services keep the form of 0.3.0, and whether all still share one network.
 pub(crate) fn explain(project: &Project, one_network: bool, observer: &mut dyn Observer) {
     let kept =
         project.services.iter().filter(|service| !service.is_task && service.manifest.extras.is_empty());
@@ -58,7 +59,7 @@ pub(crate) async fn confirm_loss(
     Ok(())
 }
 
-/// Returns whether there was a warning.
+/// Warns about each classic instance that may have data in a `VOLUME` of its image. Returns whether it has warned.
 pub(crate) async fn warn_of_loss(
     client: &Client,
     lrps: &[DeployedLrp],
@@ -96,8 +97,8 @@ pub(crate) async fn warn_of_loss(
     Ok(has_warned)
 }
 
-/// Before cluster version 5, or without the registry, only the output of the instance has the paths. `None` if
-/// its beginning is gone.
+/// Returns the `VOLUME` paths of an instance's image, from a plan of the cluster. Before cluster version 5, or without
+/// the registry, it reads them from the instance's output. Returns `None` if the beginning of that is gone.
 async fn image_volumes(client: &Client, deployed: &DeployedLrp, index: u32) -> Option<BTreeSet<String>> {
     let lrp = &deployed.lrp;
     let mut probe = Extended::from(LrpManifest { lrp: lrp.clone(), own: OwnMembers::default() });
@@ -119,6 +120,7 @@ async fn image_volumes(client: &Client, deployed: &DeployedLrp, index: u32) -> O
     paths
 }
 
+/// Runs a shell in an instance to find out whether the directory `path` is empty or missing.
 async fn is_empty(client: &Client, guid: &str, index: u32, path: &str) -> Result<bool, CallError> {
     let command = ["sh", "-c", IS_EMPTY, path].map(str::to_owned).to_vec();
     let start =

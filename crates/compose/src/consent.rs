@@ -58,7 +58,8 @@ pub(crate) struct Inspector<'a> {
 }
 
 impl ProjectPlan {
-    /// It needs the lock, because another comparison would withdraw the consent to replace data.
+    /// Asks for the user's consent wherever the plan puts data at risk. The caller must hold the stack's lock, because
+    /// another comparison would withdraw the consent to replace data.
     pub(crate) async fn approve(
         mut self,
         options: &UpOptions,
@@ -104,11 +105,11 @@ impl ProjectPlan {
 
     /// Names the volumes in which a service that was down had the data of its image's `VOLUME`.
     fn warn_of_detached(&self, observer: &mut dyn Observer) {
-        let new = self.actions().filter(|(it, _)| !it.is_task && self.survey.lrp(it.guid()).is_none());
-        for (service, _) in new {
-            let is_own =
+        let undeployed = self.actions().filter(|(it, _)| !it.is_task && self.survey.lrp(it.guid()).is_none());
+        for (service, _) in undeployed {
+            let is_instance_volume =
                 |volume: &ComposeVolume| volume.kind == VolumeKind::Instance && volume.source == service.name;
-            let recorded = self.survey.record.volumes.iter().filter(|(_, volume)| is_own(volume));
+            let recorded = self.survey.record.volumes.iter().filter(|(_, volume)| is_instance_volume(volume));
             let used =
                 recorded.map(|(name, _)| name.as_str()).filter(|name| self.survey.used(name).is_some());
             if let Some(newest) = used.max_by_key(|name| (name.len(), *name)) {
@@ -293,7 +294,8 @@ impl Observer for Asker<'_> {
 }
 
 impl Inspector<'_> {
-    /// Fails if there are conflicts, unless they may be replaced.
+    /// Returns the `copies` whose local files would overwrite data that a program has written. Fails if there are any,
+    /// unless `may_replace` is set.
     async fn conflicts(
         &self,
         copies: &[Risk],
@@ -302,18 +304,19 @@ impl Inspector<'_> {
     ) -> Result<Vec<Risk>, Error> {
         let mut conflicts = Vec::new();
         let mut lines = Vec::new();
-        for (risk, found) in self.compare_all(copies).await {
+        for (risk, comparison) in self.compare_all(copies).await {
             let guid = &risk.lrp.process_guid;
             let volume = &risk.part.mount.volume;
-            match found {
+            match comparison {
                 Err(error) if may_replace || !error.is_refusal() => return Err(error),
                 Err(error) => observer.warn(error.to_string()),
-                Ok(found) if !found.conflicts.is_empty() => {
-                    lines.push(format!("{guid}, in the volume {volume}: {}", found.conflicts.join(", ")));
+                Ok(comparison) if !comparison.conflicts.is_empty() => {
+                    lines
+                        .push(format!("{guid}, in the volume {volume}: {}", comparison.conflicts.join(", ")));
                     conflicts.push(risk.clone());
                 }
-                Ok(found) if !found.surplus.is_empty() => {
-                    let files = found.surplus.join(", ");
+                Ok(comparison) if !comparison.surplus.is_empty() => {
+                    let files = comparison.surplus.join(", ");
                     observer.warn(format!(
                         "{guid} keeps files that the local directory no longer has; \
                          capstan exec can remove them: {files}"
@@ -361,6 +364,8 @@ impl Inspector<'_> {
             .is_some_and(|volume| self.survey.runs_one_offs(&volume.cell))
     }
 
+    /// Runs a task on the volume's cell that compares its data with the local files. With `backup`, the name of a
+    /// volume for a copy, it also lets the next start overwrite the conflicts.
     pub(crate) async fn compare(&self, risk: &Risk, backup: Option<&str>) -> Result<VolumeComparison, Error> {
         let client = self.client;
         let mount = &risk.part.mount;
@@ -372,7 +377,7 @@ impl Inspector<'_> {
             return Err(failed(reason, "upgrade all machines, and run capstan cluster finalize"));
         }
         let mut task = risk.task(backup, client.random() as u32);
-        // The volume pins it, also where the labels no longer match. Only a reserved machine demands them.
+        // The volume pins the task, even if the labels no longer match. Only a reserved machine needs the selector.
         let machine = self.survey.used(&mount.volume).and_then(|volume| self.survey.machine(&volume.cell));
         if machine.is_some_and(|machine| machine.reserved) {
             task.selector.clone_from(&risk.lrp.selector);
@@ -399,6 +404,7 @@ impl Inspector<'_> {
 }
 
 impl Risk {
+    /// Builds the task that compares this part of a volume with its local files.
     fn task(&self, backup: Option<&str>, suffix: u32) -> Extended<TaskCreate> {
         let Self { lrp, part: VolumePart { mount, files, image, directories, covered } } = self;
         let mut extras = Extras::default();

@@ -46,14 +46,15 @@ impl Targets {
     }
 }
 
-/// Gives LRPs another time to stop while `work` runs. That rule belongs to no version, so it restarts nothing.
+/// Gives LRPs another stop timeout while `work` runs, and restores theirs afterwards. The timeout belongs to no
+/// version, so changing it restarts nothing.
 pub(crate) async fn with_timeout(
     timeout: Option<Duration>,
     lrps: &[DeployedLrp],
     client: &Client,
     work: impl Future<Output = Result<(), Error>>,
 ) -> Result<(), Error> {
-    let swap = async |guid: &str, within: Option<String>| {
+    let swap_timeout = async |guid: &str, within: Option<String>| {
         let LrpVersions { update, versions, .. } = client.lrp_versions(guid, None).await?;
         let Some(mut manifest) =
             versions.iter().find(|it| it.version == update.version).map(LrpVersion::extended)
@@ -69,7 +70,7 @@ pub(crate) async fn with_timeout(
         if let Some(timeout) = timeout {
             for DeployedLrp { lrp, .. } in lrps {
                 let within = format!("{}s", timeout.as_secs().max(1));
-                let before = swap(&lrp.process_guid, Some(within)).await?;
+                let before = swap_timeout(&lrp.process_guid, Some(within)).await?;
                 changed.push((&lrp.process_guid, before));
             }
         }
@@ -78,7 +79,7 @@ pub(crate) async fn with_timeout(
     let mut result = change_and_work.await;
     // After a failure too, each service must get its own timeout back.
     for (guid, within) in changed {
-        let restored = record::or_default(swap(guid, within).await);
+        let restored = record::or_default(swap_timeout(guid, within).await);
         result = result.and(restored.map(drop).map_err(Error::from));
     }
     result
@@ -170,10 +171,10 @@ async fn start_locked(
         }
     }
     let named = named.into_iter().map(|lrp| lrp.marker.service).collect();
-    let mut all = deployed::lrps(client, project).await?;
+    let mut unordered = deployed::lrps(client, project).await?;
     let mut lrps = Vec::new();
-    while !all.is_empty() {
-        lrps.extend(deployed::next_to_stop(&mut all));
+    while !unordered.is_empty() {
+        lrps.extend(deployed::next_to_stop(&mut unordered));
     }
     let wanted = if restarts { with_followers(named, &lrps) } else { with_dependencies(named, &lrps) };
     lrps.retain(|lrp| wanted.contains(&lrp.marker.service));
@@ -225,7 +226,7 @@ fn with_dependencies(mut services: Vec<String>, lrps: &[DeployedLrp]) -> Vec<Str
     services
 }
 
-/// `start` reads no file, so it cannot run a task that is due.
+/// Fails if a stopped service needs a task that is due or has failed. `start` reads no file, so it cannot run one.
 fn check_tasks(lrps: &[DeployedLrp], tasks: &[(String, Task)]) -> Result<(), Error> {
     for DeployedLrp { marker, .. } in lrps.iter().filter(|lrp| lrp.marker.stopped.is_some()) {
         for (name, done) in &marker.tasks {
@@ -252,7 +253,7 @@ pub async fn pull(
     let project = files::read_project(&selection, false, observer)?;
     services.iter().try_for_each(|name| project.service(name).map(drop))?;
     let mut digests = BTreeMap::new();
-    let mut found = BTreeMap::new();
+    let mut rootfs_by_service = BTreeMap::new();
     for service in
         project.services.iter().filter(|service| services.is_empty() || services.contains(&service.name))
     {
@@ -261,23 +262,23 @@ pub async fn pull(
             digests.insert(tag, read_unless_built(client, service).await?);
         }
         match &digests[tag] {
-            Some(rootfs) => drop(found.insert(service.name.clone(), rootfs.clone())),
+            Some(rootfs) => drop(rootfs_by_service.insert(service.name.clone(), rootfs.clone())),
             None => observer.note(format!("{} has no image to pull; up builds it", service.name)),
         }
     }
-    keep_for_up(&project, found, client).await
+    keep_for_up(&project, rootfs_by_service, client).await
 }
 
 /// Stores the next `rootfs` of some services in the markers, and returns it.
 pub(crate) async fn keep_for_up(
     project: &Project,
-    found: BTreeMap<String, String>,
+    rootfs_by_service: BTreeMap<String, String>,
     client: &Client,
 ) -> Result<BTreeMap<String, String>, Error> {
     let keep = |marker: &mut Marker, _: &mut i64| {
         for name in marker.tasks.keys().chain([&marker.service]) {
             if let Ok(service) = project.service(name)
-                && let Some(rootfs) = found.get(name)
+                && let Some(rootfs) = rootfs_by_service.get(name)
             {
                 marker.pulled.retain(|earlier| !service.may_run(earlier));
                 marker.pulled.insert(rootfs.clone());
@@ -287,5 +288,5 @@ pub(crate) async fn keep_for_up(
     for DeployedLrp { lrp, .. } in deployed::named(client, &project.name, &[]).await? {
         deployed::change(client, &lrp.process_guid, keep).await?;
     }
-    Ok(found)
+    Ok(rootfs_by_service)
 }

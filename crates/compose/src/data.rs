@@ -24,6 +24,7 @@ pub(crate) struct VolumePart {
 }
 
 impl VolumePart {
+    /// Creates a part without local files. `all` has all mounts of its service.
     fn bare(mount: ComposeMount, all: &[ComposeMount]) -> Self {
         let covered = all
             .iter()
@@ -77,17 +78,26 @@ fn subpath<'a>(extras: &'a Extras, path: &str) -> &'a str {
     extras.paths.get(path).map_or("", |options| &options.subpath)
 }
 
-/// All mounts of a manifest. Only the named volumes that it may write to have a name.
+/// Returns all mounts of a manifest, sorted by path. The volume name is empty except for writable named volumes.
 pub(crate) fn mounts(lrp: &DesiredLrpCreate, extras: &Extras) -> Vec<ComposeMount> {
     let tmpfs = lrp.container.iter().flat_map(|it| &it.tmpfs).filter_map(|tmpfs| tmpfs.split(':').next());
-    let files = extras
-        .paths
-        .iter()
-        .filter(|(_, it)| !it.mount.is_empty() || !it.secret.is_empty())
-        .map(|(path, _)| &**path);
-    let volumes = lrp.volumes.iter().map(|it| (&*it.path, if it.read_only { "" } else { &*it.name }));
-    let all = BTreeMap::from_iter(tmpfs.chain(files).map(|path| (path, "")).chain(volumes));
-    all.into_iter().map(|(path, volume)| ComposeMount::new(volume, subpath(extras, path), path)).collect()
+    let mut volume_by_path = BTreeMap::<&str, &str>::new();
+    for path in tmpfs {
+        volume_by_path.insert(path, "");
+    }
+    for (path, options) in &extras.paths {
+        if !options.mount.is_empty() || !options.secret.is_empty() {
+            volume_by_path.insert(path.as_str(), "");
+        }
+    }
+    for mount in &lrp.volumes {
+        let volume = if mount.read_only { "" } else { &*mount.name };
+        volume_by_path.insert(&*mount.path, volume);
+    }
+    volume_by_path
+        .into_iter()
+        .map(|(path, volume)| ComposeMount::new(volume, subpath(extras, path), path))
+        .collect()
 }
 
 /// The local files that each instance may write to, by path in the container.
@@ -107,17 +117,18 @@ pub(crate) fn own_mount(volume: &str, path: &str) -> ComposeMount {
     ComposeMount::new(volume, &instance::subpath(path), path)
 }
 
-/// The parts of volumes that a manifest mounts. Its instances have the own volumes that they have now.
+/// Returns the parts of volumes that a manifest mounts, with their local files. It assumes that the instances keep the
+/// instance volumes that they have now.
 pub(crate) fn parts(lrp: &DesiredLrpCreate, extras: &Extras, survey: &Survey) -> Vec<VolumePart> {
     let named = lrp.volumes.iter().filter(|mount| !mount.name.is_empty());
     let named = named.map(|mount| ComposeMount::new(&mount.name, subpath(extras, &mount.path), &mount.path));
-    let own = survey
+    let instance_mounts = survey
         .own_volumes(&lrp.process_guid)
         .into_iter()
         .flat_map(|it| own_paths(lrp, extras).map(|path| own_mount(&it.name, path)));
-    let all = mounts(lrp, extras);
+    let all_mounts = mounts(lrp, extras);
     let with_files = |mount| {
-        let part = VolumePart::bare(mount, &all);
+        let part = VolumePart::bare(mount, &all_mounts);
         let holds = |path: &str| Path::new(path).starts_with(&part.mount.path) && !part.is_covered(path);
         let directories = extras.paths.iter().filter(|(path, it)| it.directory && holds(path));
         VolumePart {
@@ -131,7 +142,7 @@ pub(crate) fn parts(lrp: &DesiredLrpCreate, extras: &Extras, survey: &Survey) ->
             ..part
         }
     };
-    named.chain(own).map(with_files).collect()
+    named.chain(instance_mounts).map(with_files).collect()
 }
 
 /// The parts of used volumes whose local files differ from those of the deployed service; with `all`, also the others.
@@ -240,7 +251,7 @@ fn earlier_parts(service: &Service, recorded: &[ComposeMount], survey: &Survey) 
     parts
 }
 
-/// What no service sees once this one is removed, or has another name.
+/// Returns the data that no service sees once `orphan` is removed or renamed: its anonymous and instance volumes.
 pub(crate) fn to_orphan(orphan: &DeployedLrp, survey: &Survey) -> Vec<VolumePart> {
     let all = mounts(&orphan.lrp, &orphan.extras);
     let is_anonymous =
@@ -251,9 +262,10 @@ pub(crate) fn to_orphan(orphan: &DeployedLrp, survey: &Survey) -> Vec<VolumePart
 
 /// The parts of the volumes of a service's instances. They are lost to it with its LRP.
 fn own_parts(DeployedLrp { lrp, extras, .. }: &DeployedLrp, survey: &Survey) -> Vec<VolumePart> {
-    let own = survey.own_volumes(&lrp.process_guid);
-    let all = mounts(lrp, extras);
-    let mounts =
-        own.iter().flat_map(|volume| own_paths(lrp, extras).map(|path| own_mount(&volume.name, path)));
-    mounts.map(|mount| VolumePart::bare(mount, &all)).collect()
+    let instance_volumes = survey.own_volumes(&lrp.process_guid);
+    let all_mounts = mounts(lrp, extras);
+    let mounts = instance_volumes
+        .iter()
+        .flat_map(|volume| own_paths(lrp, extras).map(|path| own_mount(&volume.name, path)));
+    mounts.map(|mount| VolumePart::bare(mount, &all_mounts)).collect()
 }

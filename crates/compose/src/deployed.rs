@@ -84,7 +84,7 @@ pub(crate) async fn change(
     change_with_routes(client, guid, |marker, count, _| edit(marker, count)).await
 }
 
-/// The same with an edit that may also remove routes.
+/// As [`change`], but the edit may also remove routes. It starts again if the LRP has changed since it was read.
 pub(crate) async fn change_with_routes(
     client: &Client,
     guid: &str,
@@ -97,8 +97,8 @@ pub(crate) async fn change_with_routes(
         let mut count = read.manifest.instances;
         let mut routes = read.manifest.routes.clone();
         edit(&mut marker, &mut count, &mut routes);
-        let routes = (routes.len() != read.manifest.routes.len()).then_some(routes);
-        let instances = (count != read.manifest.instances).then_some(count);
+        let routes = if routes.len() == read.manifest.routes.len() { None } else { Some(routes) };
+        let instances = if count == read.manifest.instances { None } else { Some(count) };
         if marker == before && instances.is_none() && routes.is_none() {
             return Ok(());
         }
@@ -185,7 +185,8 @@ impl Marker {
         }
     }
 
-    /// Takes what belongs to no release from the marker that the LRP has now. Without an LRP, all tasks are due.
+    /// Copies the fields that belong to no release from `present`, the LRP's current marker. Without an LRP, all tasks
+    /// become due.
     pub(crate) fn keep_state_of(&mut self, present: Option<&Self>) {
         let Some(present) = present else { return self.forget(|_| true) };
         self.tasks.clone_from(&present.tasks);
@@ -256,6 +257,7 @@ pub(crate) fn in_start_order(manifests: Vec<Extended<LrpManifest>>) -> Vec<(Mark
     ordered
 }
 
+/// Removes and returns the services that no other one depends on, or all of them if each is needed.
 fn take_unneeded<T>(services: &mut Vec<T>, marker: fn(&T) -> &Marker) -> Vec<T> {
     let needed: BTreeSet<String> = services.iter().flat_map(|it| marker(it).depends_on.clone()).collect();
     let is_free = |service: &T| !needed.contains(&marker(service).service);

@@ -83,25 +83,26 @@ pub async fn down(
     observer: &mut dyn Observer,
 ) -> Result<DownReport, Error> {
     let name = &files::project_name(selection, observer)?;
-    let first = DownPlan::make(name, options, selection, client, observer).await?;
-    for note in &first.notes {
+    let first_plan = DownPlan::make(name, options, selection, client, observer).await?;
+    for note in &first_plan.notes {
         observer.warn(note);
     }
     // The lock ends a running release, so the question comes first.
-    let mut ending = first.guids();
+    let mut ending = first_plan.guids();
     ending.extend(stopping(client, name).await?);
-    confirm(&first.deleted_volumes, &ending, client, observer).await?;
+    confirm(&first_plan.deleted_volumes, &ending, client, observer).await?;
 
     let request = options.request.as_deref();
     let lock =
         StackLock::acquire(client, name, StackOperation::Down, request, options.wait_max, observer).await?;
     let remove = async {
         if lock.ticket().is_none() {
-            return first.execute(name, options, client, observer).await;
+            return first_plan.execute(name, options, client, observer).await;
         }
         // That release may have added services and volumes. Nobody has agreed to delete those volumes.
         let mut plan = DownPlan::make(name, options, selection, client, &mut Silent).await?;
-        plan.deleted_volumes.retain(|volume| first.deleted_volumes.iter().any(|it| it.name == volume.name));
+        plan.deleted_volumes
+            .retain(|volume| first_plan.deleted_volumes.iter().any(|it| it.name == volume.name));
         plan.execute(name, options, client, observer).await
     };
     lock.hold(Box::pin(remove)).await
@@ -178,7 +179,7 @@ impl DownPlan {
         Ok(Self { lrps, tasks, existing, record, removed_lrps, deleted_volumes, notes })
     }
 
-    /// Those of the LRPs and tasks to remove.
+    /// Returns the guids of the LRPs and tasks to remove.
     fn guids(&self) -> BTreeSet<String> {
         let lrps = self.removed_lrps.iter().map(|deployed| &deployed.lrp.process_guid);
         lrps.chain(self.tasks.iter().map(|(_, task)| &task.manifest.task_guid)).cloned().collect()
@@ -191,7 +192,8 @@ impl DownPlan {
         client: &Client,
         observer: &mut dyn Observer,
     ) -> Result<DownReport, Error> {
-        // Afterwards no LRP says whose the volumes are. A full state must not keep anybody from making room.
+        // Record the volumes first, because after the removal no LRP names their owner. A full state is only a
+        // warning, because `down` must still be able to make room.
         let adopted = record::update(client, name, None, |it| {
             record::adopt(&mut it.record, &self.lrps, &self.existing);
         });
@@ -202,10 +204,11 @@ impl DownPlan {
             stored => drop(stored?),
         }
         remove_tasks(&self.tasks, options.wait_max, client, observer).await?;
-        let counted =
+        // With a timeout, services stop before they are removed. A global one cannot stop.
+        let stopped_first =
             self.removed_lrps.iter().filter(|it| options.timeout.is_some() && it.lrp.everywhere.is_none());
         let stop = async {
-            control::stop_all(counted.cloned().collect(), options.wait_max, client, observer).await?;
+            control::stop_all(stopped_first.cloned().collect(), options.wait_max, client, observer).await?;
             remove(client, name, self.removed_lrps.clone(), options.wait_max, observer).await
         };
         control::with_timeout(options.timeout, &self.removed_lrps, client, stop).await?;
@@ -217,19 +220,21 @@ impl DownPlan {
         let removed = self.guids();
         let mounted = self.lrps.iter().flat_map(|deployed| &deployed.lrp.volumes).map(|mount| &mount.name);
         let lists_recorded = options.volumes || options.services.is_empty();
-        let own = self.existing.volumes.iter().filter(|name| {
+        let stack_volumes = self.existing.volumes.iter().filter(|name| {
             let is_of_removed =
                 instance::owner(name).is_some_and(|owner| removed.contains(owner.guid.as_str()));
             let is_recorded = self.record.volumes.contains_key(*name);
             is_of_removed || (lists_recorded && is_recorded)
         });
-        let kept = mounted.chain(own).filter(|name| !name.is_empty() && !deleted_volumes.contains(*name));
+        let kept =
+            mounted.chain(stack_volumes).filter(|name| !name.is_empty() && !deleted_volumes.contains(*name));
         let kept_volumes = kept.cloned().collect();
         Ok(DownReport { project: name.to_owned(), removed, deleted_volumes, kept_volumes })
     }
 }
 
-/// Returns the stack, and whether it has errors. With `-p`, the record makes up for missing variables or files.
+/// Reads the compose file for `down --volumes`. Returns the stack, if there is a file, and whether it has errors. With
+/// `-p`, the record makes up for missing variables or files.
 fn read_file(
     options: &DownOptions,
     selection: &Selection,
@@ -237,11 +242,11 @@ fn read_file(
     existing: &ExistingData,
     observer: &mut dyn Observer,
 ) -> Result<(Option<Project>, bool), Error> {
-    let unknown = Vec::from_iter(
+    let unknown_volumes = Vec::from_iter(
         record.volumes.iter().filter(|(_, it)| it.kind == VolumeKind::Unknown).map(|(name, _)| &**name),
     );
     let has_record = record.revision > 0 || !record.services.is_empty();
-    let is_recorded = !record.releases.is_empty() || (has_record && unknown.is_empty());
+    let is_recorded = !record.releases.is_empty() || (has_record && unknown_volumes.is_empty());
     // `down` spares the volumes of other stacks, so they are not an error.
     let existing = ExistingData { claims: Default::default(), ..existing.clone() };
     let selection = &Selection { named: options.services.clone(), existing, ..selection.clone() };
@@ -263,26 +268,26 @@ fn read_file(
         );
         findings.report(observer)?;
     }
-    if (file.is_none() || is_doubtful) && !unknown.is_empty() {
+    if (file.is_none() || is_doubtful) && !unknown_volumes.is_empty() {
         observer.warn(format!(
             "these volumes stay, because only their file says whether they are external: {}",
-            unknown.join(", ")
+            unknown_volumes.join(", ")
         ));
     }
     Ok((file, is_doubtful))
 }
 
-/// Asks before anything is removed. `own` has the guids of the work that ends first.
+/// Asks whether to delete `volumes`, before anything is removed. Fails if an LRP or a task outside `ending` uses one.
 async fn confirm(
     volumes: &[VolumeEntry],
-    own: &BTreeSet<String>,
+    ending: &BTreeSet<String>,
     client: &Client,
     observer: &mut dyn Observer,
 ) -> Result<(), Error> {
     // The container of a `run` may have ended since the volumes were listed.
     let is_deleted = |name: &str| volumes.iter().any(|volume| volume.name == name);
     for volume in client.volumes().await?.iter().filter(|volume| is_deleted(&volume.name)) {
-        if let Some(other) = volume.lrps.iter().chain(&volume.tasks).find(|user| !own.contains(*user)) {
+        if let Some(other) = volume.lrps.iter().chain(&volume.tasks).find(|user| !ending.contains(*user)) {
             let text = format!("the volume {} is also used by {other}", volume.name);
             return Err(Error::refused(text, "keep the volumes, or declare the volume as external"));
         }
@@ -297,7 +302,8 @@ async fn confirm(
         .confirm(&format!("Delete the volumes {}, with all their data?", Vec::from_iter(listed).join(", ")))
 }
 
-/// The cluster would refuse too, but only after the services are gone.
+/// Fails if the caller may not delete one of the volumes. The cluster would refuse too, but only after the services are
+/// gone.
 async fn check_permission(client: &Client, volumes: impl Iterator<Item = &str>) -> Result<(), Error> {
     let auth = client.auth().await?;
     let projects = ownership::projects(client).await?;
@@ -324,6 +330,8 @@ async fn check_permission(client: &Client, volumes: impl Iterator<Item = &str>) 
     Ok(())
 }
 
+/// Deletes `volumes`, and drops what no longer exists from the record. If no service remains (`is_last`), it also
+/// deletes the stack's unused secrets.
 async fn clean_up(
     project: &str,
     volumes: &BTreeSet<String>,
@@ -387,7 +395,8 @@ async fn remove(
     let mut wave = BTreeSet::new();
     loop {
         // An LRP without records may still have processes.
-        for guid in &wave | &stopping(client, project).await? {
+        let awaited = &wave | &stopping(client, project).await?;
+        for guid in awaited {
             until_gone(client, &guid, wait_max, observer).await?;
         }
         if lrps.is_empty() {

@@ -87,17 +87,17 @@ pub(crate) fn decide(
         // A task without `depends_on` may use any database.
         let may_use_any_volume = service.is_task && dependencies.is_empty();
         let mut is_fresh = renewed.is_some() || (may_use_any_volume && has_new_volumes);
-        if let Some(own) = facts.get(name)
-            && own.demand != Demand::Prepared
+        if let Some(own_facts) = facts.get(name)
+            && own_facts.demand != Demand::Prepared
         {
-            is_fresh |= own.has_new_volume;
-            let acts = |name| actions.get(name).is_some_and(|action| *action != ServiceAction::Keep);
-            let mut cause = dependencies.iter().find(|on| on.restarts && acts(&on.service));
-            if own.activity == Activity::Exited {
+            is_fresh |= own_facts.has_new_volume;
+            let has_action = |name| actions.get(name).is_some_and(|action| *action != ServiceAction::Keep);
+            let mut cause = dependencies.iter().find(|on| on.restarts && has_action(&on.service));
+            if own_facts.activity == Activity::Exited {
                 cause = cause.or(renewed);
             }
-            let is_due = is_fresh || due.contains(name) || own.demand != Demand::Included;
-            let action = choose_action(service, own, is_due, cause.map(|on| &*on.service), secrets);
+            let is_due = is_fresh || due.contains(name) || own_facts.demand != Demand::Included;
+            let action = choose_action(service, own_facts, is_due, cause.map(|on| &*on.service), secrets);
             if !service.is_task && action != ServiceAction::Keep {
                 is_fresh = true;
             }
@@ -112,7 +112,7 @@ pub(crate) fn decide(
     Decisions { actions, fresh }
 }
 
-/// `cause` is the dependency after which the service must restart, if any.
+/// Chooses what `up` does with one service. `cause` is the dependency after which it must restart, if any.
 fn choose_action(
     service: &Service,
     facts: &ServiceFacts,
@@ -146,7 +146,8 @@ fn choose_action(
     ServiceAction::Keep
 }
 
-/// The marker of each service, and the tasks that have not run for the new state of a dependant.
+/// Returns the new marker of each service, and the tasks that are due because they have not run for the new state of a
+/// dependant.
 fn mark(
     services: &mut [Service],
     facts: &BTreeMap<String, ServiceFacts>,
@@ -167,10 +168,10 @@ fn mark(
         let inherited = service.dependencies.iter().filter_map(|on| passed_on.get(&on.service));
         let healthy =
             inherited.flat_map(|it| &it.healthy).chain(service.awaited_healthy()).cloned().collect();
-        let mut own_part = Marker { depends_on: [name.clone()].into(), ..Marker::default() };
+        let mut for_dependants = Marker { depends_on: [name.clone()].into(), ..Marker::default() };
         if service.is_task {
             // Nothing records which tasks have run for another task.
-            if facts.get(&name).is_some_and(|own| own.demand != Demand::Included) {
+            if facts.get(&name).is_some_and(|own_facts| own_facts.demand != Demand::Included) {
                 due.extend(marker.tasks.keys().cloned());
             }
             service.manifest.lrp.annotation = marker.annotation();
@@ -179,11 +180,11 @@ fn mark(
             marker
                 .tasks
                 .insert(name.clone(), TaskVersion { rootfs: service.manifest.lrp.rootfs.clone(), sha256 });
-            own_part = Marker { healthy, ..marker.clone() };
-        } else if let Some(own) = facts.get(&name) {
-            let stays = !own.changes && !has_old_secrets(service, secrets);
+            for_dependants = Marker { healthy, ..marker.clone() };
+        } else if let Some(own_facts) = facts.get(&name) {
+            let stays = !own_facts.changes && !has_old_secrets(service, secrets);
             for (task, version) in &mut marker.tasks {
-                let done = if stays { own.marker.tasks.get(task) } else { None };
+                let done = if stays { own_facts.marker.tasks.get(task) } else { None };
                 if !facts.contains_key(task) {
                     *version =
                         done.cloned().unwrap_or(TaskVersion { sha256: String::new(), ..version.clone() });
@@ -197,9 +198,9 @@ fn mark(
             marker.healthy_if_possible = optional.map(|on| on.service.clone()).collect();
             let followed = service.dependencies.iter().filter(|on| on.restarts);
             marker.follows = followed.map(|on| on.service.clone()).collect();
-            marker.one_network = own.marker.one_network;
+            marker.one_network = own_facts.marker.one_network;
         }
-        passed_on.insert(name, own_part);
+        passed_on.insert(name, for_dependants);
         markers.push(marker);
     }
     (markers, due)
@@ -210,6 +211,8 @@ fn has_old_secrets(service: &Service, secrets: &[SecretEntry]) -> bool {
     secrets.iter().flat_map(|secret| &secret.outdated).any(|old| old.process_guid == service.guid())
 }
 
+/// Lists the task's secrets that have ever changed in the variable [`REVISIONS`], so that a new value changes its
+/// manifest.
 fn set_revisions(task: &mut Service, secrets: &[SecretEntry]) {
     let lrp = &mut task.manifest.lrp;
     let changed: Vec<String> = secrets

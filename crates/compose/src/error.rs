@@ -66,7 +66,8 @@ impl Error {
         Self::Overtaken { service: service.to_owned(), change: change.to_owned() }
     }
 
-    /// The end of a caller's time. A service that keeps crashing has failed by then.
+    /// Returns the error for a caller whose wait has timed out. If the obstacle is more than slowness, such as a
+    /// service that keeps crashing, that failure is the error.
     pub(crate) fn of_timeout(wait_max: Duration, obstacle: &ReleaseFailure) -> Self {
         if obstacle.kind != ReleaseFailureKind::Slow {
             return Self::Release(obstacle.clone());
@@ -77,7 +78,7 @@ impl Error {
         )
     }
 
-    /// Makes a refusal the failure of a service.
+    /// Turns a refusal into a release failure of `service`. Other errors stay as they are.
     pub(crate) fn of_service(self, service: &str) -> Self {
         let mut failure = self.to_failure().of(service);
         match self {

@@ -151,6 +151,7 @@ impl dyn Observer + '_ {
         self.event(Event::Status(text.into()));
     }
 
+    /// Reports that `ready` of `steps` steps are done, and what holds up the others.
     pub(crate) fn obstacle(&mut self, ready: usize, steps: usize, obstacle: ReleaseFailure) {
         let mut status = ReleaseStatus::default();
         status.ready = ready.try_into().unwrap_or(u32::MAX);

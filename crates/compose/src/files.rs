@@ -17,6 +17,7 @@ use crate::{
     step,
 };
 
+/// Creates a loader for the files of a step, for files in memory, or else for this machine's disk and environment.
 pub(crate) fn local_loader<'a>(
     selection: &'a Selection,
     findings: &'a Findings,
@@ -59,7 +60,8 @@ pub(crate) fn read_project(
     Ok(project)
 }
 
-/// A running stack can be shown and removed although its files are gone or have errors.
+/// Returns the name of the stack. With `-p` it reads no file, so a running stack can be shown and removed although its
+/// files are gone or have errors.
 pub fn project_name(selection: &Selection, observer: &mut dyn Observer) -> Result<String, Error> {
     let findings = Findings::default();
     let name = match &selection.project_name {
@@ -107,7 +109,7 @@ pub fn convert_compose_files(files: &BTreeMap<PathBuf, Vec<u8>>) -> (Option<Stri
     (manifests, findings.into_lines())
 }
 
-/// Doubles each `$`, so that the result is a compose file again.
+/// Converts a node to JSON. It doubles each `$`, so that the result is a compose file again.
 fn merged_json(node: &Node) -> Value {
     match &node.value {
         load::Value::Null => Value::Null,

@@ -105,7 +105,7 @@ impl Finding {
         self.next.as_deref()
     }
 
-    /// Each begins with `note:`, `error:` or `next:`.
+    /// Returns its lines for a log. Each begins with `note:`, `error:` or `next:`.
     pub fn lines(&self) -> Vec<String> {
         match &self.next {
             None => vec![format!("note: {self}")],

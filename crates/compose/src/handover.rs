@@ -71,16 +71,17 @@ impl ProjectPlan {
         let writers = self.new_writers().chain(tasks.map(|(task, _)| task));
         later.extend(writers.map(|service| (&*service.name, written(&service.manifest.lrp))));
 
-        let gives = |deployed: &&DeployedLrp| {
+        let is_giver = |deployed: &&DeployedLrp| {
             let name = &deployed.marker.service;
-            let others = self.survey.other_versions.get(name).into_iter().flatten();
-            let reachable = others.chain([&deployed.lrp]).flat_map(written).collect();
+            let other_versions = self.survey.other_versions.get(name).into_iter().flatten();
+            let reachable = other_versions.chain([&deployed.lrp]).flat_map(written).collect();
             self.decisions.actions.contains_key(name) && gives_up_volume(name, &reachable, &now, &later)
         };
-        self.survey.lrps.iter().filter(gives).map(|deployed| &*deployed.marker.service).collect()
+        self.survey.lrps.iter().filter(is_giver).map(|deployed| &*deployed.marker.service).collect()
     }
 
-    /// Only services that the file does not give that volume count.
+    /// Finds the deployed services that the plan leaves alone, although a planned one would start to write to their
+    /// volume. A volume that the file still gives to the deployed service does not count.
     pub(crate) fn rivals(&self) -> Vec<Rival<'_>> {
         let is_left_alone = |it: &&DeployedLrp| {
             let name = &it.marker.service;
@@ -105,6 +106,7 @@ impl ProjectPlan {
         rivals
     }
 
+    /// Returns the conflict if `newcomer` would start to write to `volume`, which `deployed` has at `mount`.
     fn rival<'a>(
         &self,
         deployed: &'a DeployedLrp,

@@ -139,15 +139,15 @@ impl<'a> OneOffContainer<'a> {
             if deployed::has_ended(&task) {
                 output::until_complete(client, guid).await;
             }
-            let mut repeats = seen;
+            let mut lines_to_skip = seen;
             let read =
                 output::for_each(client.task_logs(guid, LogQuery { since, ..LogQuery::default() }), |line| {
-                    if since == Some(line.at) && repeats > 0 {
-                        repeats -= 1;
+                    if since == Some(line.at) && lines_to_skip > 0 {
+                        lines_to_skip -= 1;
                     } else {
                         seen = if since == Some(line.at) { seen + 1 } else { 1 };
                         since = Some(line.at);
-                        repeats = 0;
+                        lines_to_skip = 0;
                         observer.event(Event::TaskOutput { service: service.to_owned(), text: line.text });
                     }
                 });
@@ -176,7 +176,8 @@ impl<'a> OneOffContainer<'a> {
         let client = self.client;
         let guid = self.guid();
         let mut poller = Poller::new(self.wait_max);
-        let version = client.apply_extended_lrp(&self.manifest, None, None).await?.0.version;
+        let (applied, _) = client.apply_extended_lrp(&self.manifest, None, None).await?;
+        let version = applied.version;
         while poller.tick().await {
             let Some(deployment) = poller.read(client.deployment(guid, version)).await? else { continue };
             if let Some(text) = client.describe_failure(&deployment, guid, version).await {
@@ -198,7 +199,8 @@ impl<'a> OneOffContainer<'a> {
         Err(Error::timed_out(format!("{guid} has not started in time"), "capstan cell ls"))
     }
 
-    /// Fails if the command has written to a copy of a local file, which no service sees. That volume stays.
+    /// Removes the container with its secrets and instance volumes. Fails and keeps the volume if the command has
+    /// written to a copy of a local file, which no service sees.
     pub async fn remove(&mut self, observer: &mut dyn Observer) -> Result<(), Error> {
         let client = self.client;
         or_default(client.remove_lrp(self.guid()).await)?;
@@ -253,6 +255,7 @@ impl<'a> OneOffContainer<'a> {
         Ok(())
     }
 
+    /// Stores the secrets of this run, and deletes those that earlier runs have abandoned.
     async fn put_secrets(&self) -> Result<(), Error> {
         if self.secrets.is_empty() {
             return Ok(());
@@ -263,15 +266,17 @@ impl<'a> OneOffContainer<'a> {
         let mut unused = self.client.secrets(ReadOptions::default()).await?.secrets;
         let prefix = secret_prefix(&self.manifest.lrp.domain) + OWN_SECRETS;
         unused.retain(|secret| secret.name.starts_with(&prefix) && secret.used_by.is_empty());
-        let Some(now) = unused.iter().map(|secret| secret.changed_at).max() else { return Ok(()) };
-        for secret in unused.iter().filter(|secret| between(secret.changed_at, now) > Some(ABANDONED_AFTER)) {
+        let Some(newest) = unused.iter().map(|secret| secret.changed_at).max() else { return Ok(()) };
+        for secret in
+            unused.iter().filter(|secret| between(secret.changed_at, newest) > Some(ABANDONED_AFTER))
+        {
             or_default(self.client.delete_secret(&secret.name).await)?;
         }
         Ok(())
     }
 }
 
-/// The version that the service runs. During an update, that is still the old one.
+/// Returns the manifest of the version that the service runs. During an update, that is still the old one.
 async fn deployed_manifest(
     project: &str,
     service: &String,
@@ -352,6 +357,8 @@ pub(crate) fn share_data(
 }
 
 impl RunOptions {
+    /// Turns the manifest of a service into that of a one-off container: gives it a new guid, drops its routes and host
+    /// names, and applies the options.
     fn rename(&self, manifest: &mut Extended<LrpManifest>, suffix: &str) {
         manifest.own = OwnMembers::default();
         let lrp = &mut manifest.base.lrp;

@@ -42,8 +42,8 @@ pub(crate) async fn of_last_run(client: &Client, guid: &str) -> LogQuery {
     query
 }
 
-/// The last results of `pick` for the lines in the standard error of an instance. They only explain, so an error leaves
-/// them out.
+/// Returns the last results of `pick` for the lines in the standard error of an instance. It ignores read errors,
+/// because the results only serve as an explanation.
 pub(crate) async fn find_in_stderr(
     pick: fn(OutputLine) -> Option<String>,
     client: &Client,
@@ -85,8 +85,8 @@ pub(crate) async fn skipped_copy(client: &Client, guid: &str, version: u32) -> O
     let query = LogQuery { stream: Some(Stream::Err), version: Some(version), ..LogQuery::default() };
     let mut found = None;
     let search = client.search_instance_logs(guid, 0, query, VolumeComparison::NOT_COPIED);
-    let _ = timeout(READ_TIME, for_each(search, |line| found = Some(line.text.replacen("warning: ", "", 1))))
-        .await;
+    let read = for_each(search, |line| found = Some(line.text.replacen("warning: ", "", 1)));
+    let _ = timeout(READ_TIME, read).await;
     found
 }
 

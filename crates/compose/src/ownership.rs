@@ -41,14 +41,16 @@ pub(crate) async fn check(
     findings.report(observer)
 }
 
-/// The service `staging-db` of the stack `shop` would belong to the project `shop-staging`.
+/// Reports generated names that fall into another project. For example, the service `staging-db` of the stack `shop`
+/// would belong to the project `shop-staging`.
 pub(crate) fn check_generated(project: &Project, projects: &Projects, findings: &Findings) {
     let stack_owner = projects.owner(&ObjectKind::Domain.named(&project.name));
     let services =
         project.services.iter().map(|service| (ObjectKind::Lrp.named(service.guid()), &service.at));
     let volumes =
         project.volumes.iter().filter(|(_, it)| !matches!(it.kind, VolumeKind::Named | VolumeKind::External));
-    for (object, at) in services.chain(volumes.map(|(name, it)| (ObjectKind::Volume.named(name), &it.at))) {
+    let volumes = volumes.map(|(name, volume)| (ObjectKind::Volume.named(name), &volume.at));
+    for (object, at) in services.chain(volumes) {
         if let Some(other) = projects.owner(&object).filter(|owner| Some(*owner) != stack_owner) {
             let text = format!("gets the name {}, which belongs to project {other}", object.name);
             findings.add(at.error(text, "rename it"));

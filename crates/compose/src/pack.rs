@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::{convert::LocalEntry, image::PackedImage};
 
-/// The image has no times, so a new checkout of the same files has the same digest.
+/// Packs local files as an image. It has no timestamps, so a new checkout of the same files has the same digest.
 pub(crate) fn pack(entries: &[LocalEntry]) -> io::Result<PackedImage> {
     let mut image = PackedImage::new()?;
     let hex = image.add_tar(|to| {

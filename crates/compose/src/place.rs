@@ -58,8 +58,11 @@ impl Survey {
 
 impl Placement {
     pub(crate) fn cell_of<'a>(&'a self, service: &'a Service) -> Option<&'a String> {
-        let pinned = Some(&service.manifest.lrp.cell).filter(|cell| !cell.is_empty());
-        pinned.or_else(|| service.volumes().find_map(|name| self.volumes.get(name)))
+        let pinned = &service.manifest.lrp.cell;
+        if !pinned.is_empty() {
+            return Some(pinned);
+        }
+        service.volumes().find_map(|name| self.volumes.get(name))
     }
 
     /// Puts each new volume on the cell of a service that mounts it. That may decide the cell of further services.
@@ -252,6 +255,8 @@ fn overlap(path: &str, other: &str) -> bool {
     Path::new(path).starts_with(other) || Path::new(other).starts_with(path)
 }
 
+/// Starts a placement with the cells of the volumes that exist. Reports those that are lost, being deleted, or external
+/// and missing.
 fn existing_volumes(project: &Project, survey: &Survey, findings: &Findings) -> Placement {
     let mut placement = Placement::default();
     for (name, volume) in &project.volumes {

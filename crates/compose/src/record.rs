@@ -170,13 +170,13 @@ pub(crate) fn declare_service(record: &mut ComposeRecord, service: &Service, is_
 
 /// Whether these profiles select a service. Without any, all are selected.
 pub(crate) fn is_active(record: &ComposeRecord, service: &str, active: &[String]) -> bool {
-    let own = record.services.get(service).map_or(&[][..], |service| &service.profiles);
-    own.is_empty()
+    let profiles = record.services.get(service).map_or(&[][..], |service| &service.profiles);
+    profiles.is_empty()
         || active.is_empty()
-        || active.iter().any(|profile| profile == "*" || own.contains(profile))
+        || active.iter().any(|profile| profile == "*" || profiles.contains(profile))
 }
 
-/// An unknown stack is empty.
+/// Reads a stack with its record. An unknown stack is empty.
 pub async fn read(client: &Client, project: &str) -> Result<ComposeProject, CallError> {
     or_default(client.compose_project(project).await)
 }
@@ -211,7 +211,7 @@ pub(crate) async fn update<T>(
     }
 }
 
-/// What does not exist is empty, and need not be removed.
+/// Turns a 404 into the default value: what does not exist is empty, and need not be removed.
 pub(crate) fn or_default<T: Default>(called: Result<T, CallError>) -> Result<T, CallError> {
     called.or_else(|error| if error.is_not_found() { Ok(T::default()) } else { Err(error) })
 }

@@ -71,7 +71,8 @@ impl<'a> Inventory<'a> {
                 .iter()
                 .find(|lrp| mounts(lrp, volume))
                 .map(|lrp| format!("{} uses it", lrp.marker.service));
-            match self.other_owner(&volume.name).map(|other| format!("{other} has it")).or(user) {
+            let other_owner = self.other_owner(&volume.name).map(|other| format!("{other} has it"));
+            match other_owner.or(user) {
                 Some(reason) => {
                     removal.notes.push(format!("the volume {} stays, because {reason}", volume.name));
                 }

@@ -39,7 +39,7 @@ pub(crate) struct Survey {
 }
 
 impl Survey {
-    /// Without a stack.
+    /// Reads the parts that concern the whole cluster, and leaves those of a stack empty.
     pub(crate) async fn of_cluster(client: &Client) -> Result<Self, Error> {
         Ok(Self {
             version: client.cluster_status().await?.version.unwrap_or_default(),
@@ -85,7 +85,7 @@ impl Survey {
         escape::line(&words::machine(id, self.machine(id).map(|machine| &*machine.name)))
     }
 
-    /// A volume that may have data.
+    /// Returns the volume of this name if it has been used, and so may have data.
     pub(crate) fn used(&self, name: &str) -> Option<&VolumeEntry> {
         self.volumes.iter().find(|volume| volume.name == name && volume.state == VolumeState::Used)
     }
@@ -109,7 +109,7 @@ impl Survey {
     }
 }
 
-/// The instances of an LRP, and its other versions that count.
+/// Returns the instances of an LRP, and the versions beside its target that it still runs or may revert to.
 async fn read_instances(
     client: &Client,
     guid: &str,
@@ -122,7 +122,7 @@ async fn read_instances(
     if numbers.is_empty() {
         return Ok((explained.records, Vec::new()));
     }
-    let all = record::or_default(client.lrp_versions(guid, None).await.map(|it| it.versions))?;
-    let others = all.into_iter().filter(|it| numbers.contains(&it.version)).map(|it| it.manifest.lrp);
+    let versions = record::or_default(client.lrp_versions(guid, None).await.map(|it| it.versions))?;
+    let others = versions.into_iter().filter(|it| numbers.contains(&it.version)).map(|it| it.manifest.lrp);
     Ok((explained.records, others.collect()))
 }

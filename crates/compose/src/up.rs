@@ -31,7 +31,7 @@ pub async fn up(
     Box::pin(deploy(options, selection, client, observer)).await.map(|(report, _)| report)
 }
 
-/// Also returns the stack with its final manifests.
+/// Runs `up`, and also returns the stack with its final manifests.
 pub(crate) async fn deploy(
     options: &UpOptions,
     selection: &Selection,
@@ -84,7 +84,7 @@ pub(crate) async fn deploy(
     result
 }
 
-/// The upload of images needs no lock, and no consent: it changes no service.
+/// Loads and plans the stack, and uploads its images. That needs neither lock nor consent, as it changes no service.
 async fn plan_and_push(
     options: &UpOptions,
     selection: &Selection,

@@ -16,7 +16,7 @@ const METHODS: [BackupMethod; 4] =
     [BackupMethod::Pause, BackupMethod::Command, BackupMethod::Live, BackupMethod::Off];
 
 impl Converter<'_> {
-    /// An empty policy if the declaration of the volume lacks the key.
+    /// Reads `x-capstan.backup` from the declaration of a volume. Returns an empty policy if the key is missing.
     pub(super) fn backup_policy(&self, declared: &Node) -> KeyResult<BackupPolicy> {
         let mut policy = BackupPolicy::default();
         let Some(node) = declared.get("x-capstan").and_then(|own| own.get("backup")) else {
@@ -43,7 +43,8 @@ impl Converter<'_> {
             return Ok(None);
         }
         let service = node.required("service")?;
-        if self.root.get("services").and_then(|services| services.entry(service.text().ok()?)).is_none() {
+        let declaration = self.root.get("services").and_then(|services| services.entry(service.text().ok()?));
+        if declaration.is_none() {
             return Err(service.must_be("a service of this file"));
         }
         let mut command = BackupCommand::default();

@@ -47,7 +47,7 @@ impl Service {
 }
 
 impl Converter<'_> {
-    /// Needs the `image` of the service in its manifest.
+    /// Reads `keys`, the `build` key of the service `node`. The manifest must have the service's `image` already.
     pub(super) fn build(&self, node: &Node, keys: &Node, service: &mut Service) -> KeyResult {
         let is_optional = service.tag().is_some() && !forbids_pull(node);
         if self.is_classic {

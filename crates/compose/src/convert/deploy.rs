@@ -133,9 +133,9 @@ impl Converter<'_> {
         Ok(())
     }
 
-    /// `overlap` and `healthy_within` of `x-capstan`. Call it when the service has all its mounts and rules.
+    /// Reads `overlap` and `healthy_within` of `x-capstan`. Call it when the service has all its mounts and rules.
     pub(super) fn update_keys(&self, node: &Node, service: &mut Service) -> KeyResult {
-        let own = |key| node.get("x-capstan")?.get(key);
+        let extension_key = |key| node.get("x-capstan")?.get(key);
         let order = node.get("deploy").and_then(|deploy| deploy.get("update_config")?.get("order"));
         let starts_first = order.filter(|order| order.text() == Ok("start-first"));
         let has_volumes = service.volumes().next().is_some();
@@ -144,13 +144,13 @@ impl Converter<'_> {
             |field: &Node| field.at.note("has no effect, because the service runs as a task");
         if service.is_task {
             // 0.5.0 ignored this key of a task, so a wrong value is no error.
-            if let Some(field) = own("healthy_within") {
+            if let Some(field) = extension_key("healthy_within") {
                 set_deadline(field, manifest.own.update.get_or_insert_default())
                     .map_err(|_| no_effect_on_task(field))?;
             }
-            return own("overlap").map_or(Ok(()), |field| Err(no_effect_on_task(field)));
+            return extension_key("overlap").map_or(Ok(()), |field| Err(no_effect_on_task(field)));
         }
-        if let Some(field) = own("healthy_within") {
+        if let Some(field) = extension_key("healthy_within") {
             set_deadline(field, manifest.own.update.get_or_insert_default())?;
         } else if let Some(secs) = allowed_start_secs(node, manifest.own.health.as_ref()) {
             manifest.own.update.get_or_insert_default().within = Some(format!("{secs}s"));
@@ -159,7 +159,7 @@ impl Converter<'_> {
         let has_writable_mount = manifest.lrp.volumes.iter().any(|mount| !mount.read_only);
         let has_image_volumes = manifest.extras.image_volumes.as_ref().is_some_and(|paths| !paths.is_empty());
         let has_data = has_volumes || has_writable_mount || has_image_volumes;
-        match (own("overlap"), starts_first) {
+        match (extension_key("overlap"), starts_first) {
             (Some(field), _) if field.flag()? => {
                 if self.is_classic {
                     return Err(needs_version_5(field));
@@ -211,6 +211,7 @@ impl Converter<'_> {
     }
 }
 
+/// Reads `healthy_within` as the deadline of an update. It must be longer than the time to stay healthy.
 fn set_deadline(field: &Node, rules: &mut UpdateRules) -> KeyResult {
     let within = duration(field)?;
     let monitor =
@@ -231,9 +232,9 @@ fn allowed_start_secs(service: &Node, health: Option<&Health>) -> Option<u64> {
     let every = check.every.as_deref().and_then(millis).unwrap_or(version::Health::EVERY_MS);
     let timeout = check.timeout.as_deref().and_then(millis).unwrap_or(version::Health::TIMEOUT_MS);
     let retries = check.retries.unwrap_or(version::Health::RETRIES);
-    let checks = every.saturating_add(timeout).saturating_mul(retries.into());
-    let allowed = start_period.unwrap_or(0).saturating_add(checks).min(*Rules::WITHIN_MS.end());
-    (allowed > Rules::default().within_ms).then(|| allowed.div_ceil(1_000))
+    let checks_ms = every.saturating_add(timeout).saturating_mul(retries.into());
+    let allowed_ms = start_period.unwrap_or(0).saturating_add(checks_ms).min(*Rules::WITHIN_MS.end());
+    if allowed_ms > Rules::default().within_ms { Some(allowed_ms.div_ceil(1_000)) } else { None }
 }
 
 fn millis(text: &str) -> Option<u64> {

@@ -16,11 +16,12 @@ pub(super) fn hosts_of(service: &Node) -> Option<&Node> {
 }
 
 impl Converter<'_> {
-    /// Comes after `ports`. The main port becomes the first one, so that an update can change it without a gap.
+    /// Reads `x-capstan.hosts` into routes. Call it after `ports` is read. The main port becomes the first one, so that
+    /// an update can change it without a gap.
     pub(super) fn hosts(&self, node: &Node, earlier: &[Service], service: &mut Service) -> KeyResult {
-        let chosen = node.get("x-capstan").and_then(|own| own.get("port"));
+        let chosen_port = node.get("x-capstan").and_then(|own| own.get("port"));
         let Some(hosts) = hosts_of(node) else {
-            return chosen
+            return chosen_port
                 .map_or(Ok(()), |port| Err(port.at.error("needs hosts", "add hosts, or remove it")));
         };
         if self.is_classic {
@@ -29,7 +30,7 @@ impl Converter<'_> {
             return Err(hosts.at.error("a service that runs to completion has no hosts", "remove them"));
         }
         let mut entries = Vec::new();
-        let mut named = Vec::new();
+        let mut named_ports = Vec::new();
         let mut needs_main = false;
         for item in hosts.items()? {
             let (entry, route) = self.entry(item)?;
@@ -38,22 +39,21 @@ impl Converter<'_> {
                 let host = item.get("host").unwrap_or(item);
                 return Err(host.at.error(text, "give each service its own host or path"));
             }
-            named.extend(route.port);
+            named_ports.extend(route.port);
             needs_main |= route.port.is_none() && route.redirect.is_none();
             push_new(&mut entries, entry);
         }
-        if let Some(Err(error)) =
-            declared::read(HOSTS, &json!(entries).to_string()).iter().find(|it| it.is_err())
-        {
+        let routes = declared::read(HOSTS, &json!(entries).to_string());
+        if let Some(Err(error)) = routes.iter().find(|route| route.is_err()) {
             return Err(hosts.at.error(error.to_string(), "correct it"));
         }
-        let main = match chosen {
+        let main_port = match chosen_port {
             Some(port) => Some(read_port(port)?),
             None if !needs_main => None,
             None => match self.tcp_ports(node, service)?[..] {
                 [only] => Some(only),
                 // The cluster reads the image's `EXPOSE`.
-                [] if named.is_empty() && service.manifest.lrp.publish.is_empty() => None,
+                [] if named_ports.is_empty() && service.manifest.lrp.publish.is_empty() => None,
                 _ => {
                     return Err(hosts
                         .at
@@ -62,7 +62,7 @@ impl Converter<'_> {
             },
         };
         let lrp = &mut service.manifest.lrp;
-        for port in main.into_iter().chain(named).chain(std::mem::take(&mut lrp.ports)) {
+        for port in main_port.into_iter().chain(named_ports).chain(std::mem::take(&mut lrp.ports)) {
             push_new(&mut lrp.ports, port);
         }
         lrp.routes.insert(HOSTS.to_owned(), to_raw_value(&entries).expect("they are JSON"));
@@ -72,7 +72,7 @@ impl Converter<'_> {
         Err(hosts.at.note("needs no host port in ports; with one, each update stops the old instance first"))
     }
 
-    /// An item of `hosts`, as `routes.hosts` has it.
+    /// Reads an item of `hosts`. Returns its JSON for `routes.hosts`, and the route that this declares.
     fn entry(&self, item: &Node) -> KeyResult<(serde_json::Value, Route)> {
         let mut host = item;
         let mut fields = serde_json::Map::new();
@@ -108,7 +108,7 @@ impl Converter<'_> {
         Ok((entry, route.map_err(|error| invalid(item, error))?))
     }
 
-    /// Those in `ports` and `expose`. A range counts with both ends.
+    /// Returns the TCP ports in `ports` and `expose`, sorted. Of a range in `expose`, only the two ends count.
     fn tcp_ports(&self, node: &Node, service: &Service) -> KeyResult<Vec<u16>> {
         let lrp = &service.manifest.lrp;
         let fixed = super::fixed_ports(lrp).filter(|it| !it.is_udp);

@@ -125,21 +125,21 @@ pub(crate) fn secret_prefix(project: &str) -> String {
     format!("compose/{project}/")
 }
 
-/// The result is complete only if the findings have no error.
+/// Converts the merged files into a stack. The result is complete only if the findings have no error.
 pub(crate) fn project(loader: &Loader<'_>, document: &Document, is_classic: bool) -> Project {
     let Document { name, profiles, root } = document;
     let mut project = Project { name: name.clone(), ..Project::default() };
     let mut converter = Converter { loader, name, root, directories: Vec::new(), is_classic };
     converter.directories = converter.top_level(&mut project);
-    let all = converter.entries_of(root, "services");
-    if !(1..=SERVICES_MAX).contains(&all.len()) {
-        let text = format!("a stack has 1 to {SERVICES_MAX} services, but this has {}", all.len());
+    let service_nodes = converter.entries_of(root, "services");
+    if !(1..=SERVICES_MAX).contains(&service_nodes.len()) {
+        let text = format!("a stack has 1 to {SERVICES_MAX} services, but this has {}", service_nodes.len());
         converter
             .add(root.entry("services").unwrap_or(root).at.error(text, "list them under the key services"));
         return project;
     }
     let (active, inactive): (Vec<&Node>, Vec<&Node>) =
-        all.iter().partition(|node| converter.is_active(node, profiles));
+        service_nodes.iter().partition(|node| converter.is_active(node, profiles));
     project.inactive = inactive.iter().map(|node| node.name.clone()).collect();
     let services = converter.services(&active, &mut project);
     project.services = converter.in_order(services);
@@ -160,7 +160,7 @@ pub(crate) fn project(loader: &Loader<'_>, document: &Document, is_classic: bool
 }
 
 impl<'a> Converter<'a> {
-    /// Returns the paths of cells that services may mount.
+    /// Reads the top-level keys. Returns the paths of cells that services may mount.
     fn top_level(&self, project: &mut Project) -> Vec<String> {
         let mut directories = mounts::TIME_ZONE_PATHS.map(str::to_owned).to_vec();
         let read = self.fields(self.root, |key, field| match key {
@@ -197,9 +197,9 @@ impl<'a> Converter<'a> {
 
     fn services(&self, nodes: &[&'a Node], project: &mut Project) -> Vec<Service> {
         // The choice of profiles must not rename a network, as it did in 0.3.0.
-        let all = self.entries_of(self.root, "services").iter();
-        let is_alone = self
-            .has_one_network(all.filter(|node| !self.is_classic || !project.inactive.contains(&node.name)));
+        let all_services = self.entries_of(self.root, "services").iter();
+        let counted = all_services.filter(|node| !self.is_classic || !project.inactive.contains(&node.name));
+        let has_one_network = self.has_one_network(counted);
         let dependencies: Vec<_> = nodes.iter().map(|node| self.dependencies(node, nodes)).collect();
         let tasks: BTreeSet<_> = dependencies
             .iter()
@@ -211,18 +211,18 @@ impl<'a> Converter<'a> {
         let writable = self.writable_dirs(&mounts);
         let mut services: Vec<Service> = Vec::new();
         for ((node, dependencies), mounts) in nodes.iter().zip(dependencies).zip(&mounts) {
-            let errors = self.loader.findings.errors.get();
+            let errors_before = self.loader.findings.errors.get();
             let mut service = self.new_service(node, tasks.contains(&node.name), dependencies);
             self.loader.findings.keep(self.read_service(node, &mut service));
             for item in mounts {
                 self.loader.findings.keep(self.mount(item, &writable, &mut service, project));
             }
-            self.loader.findings.keep(self.networks(node, is_alone, &mut service));
-            let open = service.manifest.lrp.ports.clone();
+            self.loader.findings.keep(self.networks(node, has_one_network, &mut service));
+            let listed_ports = service.manifest.lrp.ports.clone();
             self.loader.findings.keep(self.hosts(node, &services, &mut service));
             self.loader.findings.keep(self.tcp_routes(node, &services, &mut service));
             self.loader.findings.keep(self.egress(node, &mut service));
-            service.mark_open(&open);
+            service.mark_open(&listed_ports);
             self.secrets(node, &mut service, project);
             self.configs(node, &mut service);
             // A file that is mounted into a mounted directory comes later, and replaces the one there.
@@ -241,7 +241,7 @@ impl<'a> Converter<'a> {
                 service.join(self.name, &[]);
             }
             self.loader.findings.keep(self.update_keys(node, &mut service));
-            service.has_errors = self.loader.findings.errors.get() > errors;
+            service.has_errors = self.loader.findings.errors.get() > errors_before;
             self.loader.findings.keep(service.check(&services));
             services.push(service);
         }
@@ -306,7 +306,7 @@ impl<'a> Converter<'a> {
         Ok(())
     }
 
-    /// Reports all keys but these.
+    /// Reports each key of `node` that is not in `keys` as unsupported.
     fn only(&self, node: &Node, keys: &[&str]) -> KeyResult {
         self.fields(node, |key, field| if keys.contains(&key) { Ok(()) } else { Err(unsupported(field)) })
     }
@@ -399,7 +399,7 @@ impl Service {
         self.check_manifest()
     }
 
-    /// A service with a volume has one instance, on the cell of that volume.
+    /// Fails if a service with a volume has replicas or constraints: it must be one instance on the volume's cell.
     fn check_volume_placement(&self) -> KeyResult {
         let Some(volume) = self.volumes().next() else { return Ok(()) };
         if !self.manifest.lrp.selector.is_empty() {
@@ -494,8 +494,8 @@ pub(crate) fn as_task(manifest: &Extended<LrpManifest>) -> Extended<TaskCreate> 
 
 /// The mounts of paths that differ from cell to cell.
 pub(crate) fn host_paths(lrp: &DesiredLrpCreate) -> impl Iterator<Item = &Mount> {
-    let all = lrp.volumes.iter().filter(|mount| !mount.host.is_empty());
-    all.filter(|mount| !mounts::TIME_ZONE_PATHS.iter().any(|path| mount.host.starts_with(path)))
+    let host_mounts = lrp.volumes.iter().filter(|mount| !mount.host.is_empty());
+    host_mounts.filter(|mount| !mounts::TIME_ZONE_PATHS.iter().any(|path| mount.host.starts_with(path)))
 }
 
 /// The fixed host ports that an LRP publishes.
@@ -511,12 +511,13 @@ fn needs_version_5(node: &Node) -> Finding {
     node.at.error("needs cluster version 5", "upgrade all servers, and run capstan cluster finalize")
 }
 
-/// For a key that 0.3.0 accepted with a note.
+/// Returns a note instead of an error, for a key that needs cluster version 5 but that 0.3.0 accepted.
 fn waits_for_version_5(node: &Node) -> Finding {
     node.at.note("has no effect before cluster version 5")
 }
 
-/// `cell` is the older spelling of `node`. Merged files can have both, and then neither may silently win.
+/// Fails if both `node` and `cell` are set. `cell` is the older spelling of `node`. Merged files can have both, and
+/// then neither may silently win.
 fn check_one_pin(extension: &Node) -> KeyResult {
     match (extension.get("node"), extension.get("cell")) {
         (Some(_), Some(cell)) => {

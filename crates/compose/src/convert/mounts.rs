@@ -49,7 +49,7 @@ enum MountSource {
 }
 
 impl<'a> Converter<'a> {
-    /// A later item replaces an earlier one with the same target.
+    /// Reads the `volumes` of a service. A later item replaces an earlier one with the same target.
     pub(super) fn mount_items(&self, service: &'a Node) -> Vec<MountItem<'a>> {
         let mut items = BTreeMap::new();
         self.each(self.items_of(service, "volumes"), |node| {
@@ -75,6 +75,7 @@ impl<'a> Converter<'a> {
         items.into_values().collect()
     }
 
+    /// Reads a mount in the short syntax, `[SOURCE:]PATH[:OPTIONS]`.
     fn short(&self, node: &'a Node, text: &str) -> KeyResult<MountItem<'a>> {
         let (source, target, options) = match text.split(':').collect::<Vec<_>>()[..] {
             [target] => (None, target, ""),
@@ -103,11 +104,12 @@ impl<'a> Converter<'a> {
         Ok(MountItem { node, source, target: target.to_owned(), read_only, options, hidden: Vec::new() })
     }
 
+    /// Reads a mount in the long syntax, which is a mapping.
     fn long(&self, node: &'a Node) -> KeyResult<MountItem<'a>> {
         let mut read_only = false;
         let mut may_be_missing = false;
-        let mut options = Vec::new();
-        let mut of_volume = PathOptions::default();
+        let mut tmpfs_options = Vec::new();
+        let mut volume_options = PathOptions::default();
         self.fields(node, |key, field| match key {
             "type" | "source" | "target" | "consistency" => Ok(()),
             "read_only" => field.flag().map(|flag| read_only = flag),
@@ -119,14 +121,14 @@ impl<'a> Converter<'a> {
                     ("bind", "propagation") if SLAVE_OPTIONS.contains(&value.text()?) => {
                         return Err(no_effect(value));
                     }
-                    ("volume", "nocopy") => of_volume.nocopy = value.flag()?,
+                    ("volume", "nocopy") => volume_options.nocopy = value.flag()?,
                     ("volume", "subpath") => value
                         .text()?
                         .trim_start_matches("./")
                         .trim_end_matches('/')
-                        .clone_into(&mut of_volume.subpath),
-                    ("tmpfs", "size") => options.push(format!("size={}m", values::mebibytes(value)?)),
-                    ("tmpfs", "mode") => options.push(format!("mode={:o}", values::mode(value)?)),
+                        .clone_into(&mut volume_options.subpath),
+                    ("tmpfs", "size") => tmpfs_options.push(format!("size={}m", values::mebibytes(value)?)),
+                    ("tmpfs", "mode") => tmpfs_options.push(format!("mode={:o}", values::mode(value)?)),
                     _ => return Err(unsupported(value)),
                 }
                 Ok(())
@@ -138,7 +140,7 @@ impl<'a> Converter<'a> {
             ("volume", None) => MountSource::Anonymous,
             ("volume", Some(name)) => MountSource::Named(name.string()?),
             ("bind", _) => self.bind(node.required("source")?.text()?, may_be_missing),
-            ("tmpfs", None) => MountSource::Tmpfs(options),
+            ("tmpfs", None) => MountSource::Tmpfs(tmpfs_options),
             _ => return Err(kind.must_be("volume, bind, or tmpfs without a source")),
         };
         Ok(MountItem {
@@ -146,12 +148,13 @@ impl<'a> Converter<'a> {
             source,
             target: node.required("target")?.string()?,
             read_only,
-            options: of_volume,
+            options: volume_options,
             hidden: Vec::new(),
         })
     }
 
-    /// An absolute path within the stack's directory, as from `${PWD}`, is local too.
+    /// Decides whether the source of a bind mount is a path of the cell or a local one. An absolute path within the
+    /// stack's directory, as from `${PWD}`, is local too.
     fn bind(&self, written: &str, may_be_missing: bool) -> MountSource {
         let path = self.loader.path(written);
         let dir = &self.loader.dir;
@@ -237,7 +240,8 @@ impl<'a> Converter<'a> {
         add_volume(Mount { name, ..mount }, &volume, node, lrp, project)
     }
 
-    /// `app-data` of the stack `my` has the same name as `data` of `my-app`.
+    /// Reports generated volume names that another stack has claimed. For example, `app-data` of the stack `my` has the
+    /// same name as `data` of `my-app`.
     pub(super) fn check_volume_names(&self, project: &Project) {
         for (name, claimants) in &self.loader.existing.claims {
             if let Some(volume) = project.volumes.get(name)
@@ -251,7 +255,7 @@ impl<'a> Converter<'a> {
         }
     }
 
-    /// Returns the name of the volume in the cluster.
+    /// Fills `volume` from the top-level declaration `key`. Returns the name of the volume in the cluster.
     fn named_volume(&self, key: &str, node: &Node, volume: &mut Volume) -> KeyResult<String> {
         let declared = self.declared("volumes", key, node)?;
         self.fields(declared, |key, field| match key {
@@ -270,7 +274,8 @@ impl<'a> Converter<'a> {
             Some(_) => VolumeKind::Named,
             None => VolumeKind::Declared,
         };
-        let backup = Some(self.backup_policy(declared)?).filter(|policy| policy.declared || !is_external);
+        let policy = self.backup_policy(declared)?;
+        let backup = if policy.declared || !is_external { Some(policy) } else { None };
         *volume = Volume { source: declared.at.key.to_string(), kind, at: declared.at.clone(), backup };
         Ok(name.unwrap_or_else(|| format!("{}-{key}", self.name)))
     }

@@ -30,7 +30,8 @@ impl Converter<'_> {
         }
     }
 
-    /// Comes after all keys that give the service a name.
+    /// Joins the service to its networks. Call it after all keys that give the service a name. `is_alone` says that the
+    /// stack has only one network.
     pub(super) fn networks(&self, node: &Node, is_alone: bool, service: &mut Service) -> KeyResult {
         let names = service.manifest.lrp.network.take().map(|network| network.names).unwrap_or_default();
         service.manifest.extras.internal = true;
@@ -123,7 +124,8 @@ impl Converter<'_> {
         Ok(aliases)
     }
 
-    /// An error if another value of the stack has the address, because connections to it would fail.
+    /// Returns the finding about a fixed IP address. It is an error if another value of the stack mentions the address,
+    /// because connections to it would fail, and otherwise a note.
     fn fixed_address(&self, field: &Node, address: &str) -> Finding {
         let mentions = |node: &Node| usize::from(node.text().is_ok_and(|text| has_address(text, address)));
         if !address.is_empty() && self.root.sum(&mentions) > 1 {
@@ -156,8 +158,9 @@ impl Service {
         if self.is_task {
             return;
         }
-        let mut all = self.manifest.base.lrp.network.iter_mut().chain(&mut self.manifest.extras.networks);
-        if let Some(joined) = all.find(|joined| joined.name == network) {
+        let mut networks =
+            self.manifest.base.lrp.network.iter_mut().chain(&mut self.manifest.extras.networks);
+        if let Some(joined) = networks.find(|joined| joined.name == network) {
             for name in names {
                 push_new(&mut joined.names, name.to_lowercase());
             }

@@ -37,7 +37,7 @@ impl Service {
 }
 
 impl Dependency {
-    /// Those that a marker has recorded.
+    /// Returns the dependencies that a marker has recorded.
     pub(super) fn all_of(marker: &Marker, at: &KeyLocation) -> Vec<Self> {
         let dependency = |(service, condition)| Self {
             restarts: marker.follows.contains(&service),
@@ -124,23 +124,28 @@ impl Converter<'_> {
         sorted
     }
 
-    /// Each of the services waits for another one of them, so any walk ends in a cycle.
+    /// Reports one dependency cycle. Each of the services waits for another one of them, so any walk ends in a cycle.
     fn report_cycle(&self, waiting: &[Service]) {
         let mut walk = Vec::new();
         let mut next = waiting.first();
         while let Some(service) = next {
             walk.push(service.name.as_str());
-            let find = |on: &Dependency| waiting.iter().find(|other| other.name == on.service);
-            let Some(on) = service.dependencies.iter().find(|on| find(on).is_some()) else { return };
-            if let Some(start) = walk.iter().position(|name| *name == on.service) {
+            let waiting_service =
+                |dependency: &Dependency| waiting.iter().find(|other| other.name == dependency.service);
+            let Some(dependency) =
+                service.dependencies.iter().find(|dependency| waiting_service(dependency).is_some())
+            else {
+                return;
+            };
+            if let Some(start) = walk.iter().position(|name| *name == dependency.service) {
                 let text = format!(
                     "the services wait for each other: {} → {}",
                     walk[start..].join(" → "),
-                    on.service
+                    dependency.service
                 );
-                return self.add(on.at.error(text, "remove one of these dependencies"));
+                return self.add(dependency.at.error(text, "remove one of these dependencies"));
             }
-            next = find(on);
+            next = waiting_service(dependency);
         }
     }
 }

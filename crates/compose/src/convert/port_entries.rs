@@ -10,7 +10,7 @@ use super::{Converter, Service, needs_version_5, service::push_new};
 use crate::{finding::KeyResult, load::Node};
 
 impl Converter<'_> {
-    /// Comes after `hosts`, whose main port stays the first.
+    /// Reads `x-capstan.tcp` into routes. Call it after `hosts`, whose main port must stay the first.
     pub(super) fn tcp_routes(&self, node: &Node, earlier: &[Service], service: &mut Service) -> KeyResult {
         let Some(routes) = node.get("x-capstan").and_then(|own| own.get("tcp")) else { return Ok(()) };
         if self.is_classic {
@@ -40,18 +40,19 @@ fn read_route(item: &Node) -> KeyResult<(u16, u16)> {
 }
 
 impl Service {
-    /// Marks those of `listed`, the dynamic ports in `ports`, that a route leads to.
+    /// Keeps each port in `listed` open that a route leads to. `listed` has the dynamic ports of the key `ports`.
     pub(super) fn mark_open(&mut self, listed: &[u16]) {
         let first = self.manifest.lrp.ports.first().copied();
         let sites = declared::read(HOSTS, &json!(self.entries()).to_string()).into_iter().flatten();
-        let of_sites = sites.filter(|site| site.redirect.is_none()).filter_map(|site| site.port.or(first));
-        let routed = Vec::from_iter(of_sites.chain(self.tcp_entries().map(|(_, port)| port)));
+        let site_ports = sites.filter(|site| site.redirect.is_none()).filter_map(|site| site.port.or(first));
+        let tcp_ports = self.tcp_entries().map(|(_, container_port)| container_port);
+        let routed = Vec::from_iter(site_ports.chain(tcp_ports));
         for &open in listed.iter().filter(|port| routed.contains(port)) {
             self.add_entry(PortEntry::Open { open });
         }
     }
 
-    /// For a cluster before version 7, which closes no port, and would refuse the marks.
+    /// Removes the marks of [`Self::mark_open`]. A cluster before version 7 closes no port, and would refuse them.
     pub(crate) fn remove_open_marks(&mut self) {
         let mut entries = self.entries();
         let count = entries.len();
@@ -65,6 +66,7 @@ impl Service {
         self.tcp_entries().any(|(tcp, _)| tcp == port)
     }
 
+    /// Returns the port of the proxies and the port of the container for each TCP route.
     fn tcp_entries(&self) -> impl Iterator<Item = (u16, u16)> {
         self.entries().into_iter().filter_map(|entry| match PortEntry::read(&entry)? {
             PortEntry::Tcp { tcp, port } => Some((tcp, port)),

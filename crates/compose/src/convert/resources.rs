@@ -28,7 +28,8 @@ impl<'a> Converter<'a> {
         let old_name = external.and_then(|external| external.get("name"));
         let is_external = old_name.is_some() || external.map_or(Ok(false), Node::flag)?;
         let name = declared.get("name").or(old_name).map(Node::string).transpose()?;
-        Ok((name.or_else(|| is_external.then(|| declared.name.clone())), is_external))
+        let default_name = if is_external { Some(declared.name.clone()) } else { None };
+        Ok((name.or(default_name), is_external))
     }
 
     pub(super) fn secrets(&self, node: &Node, service: &mut Service, project: &mut Project) {
@@ -69,9 +70,8 @@ impl<'a> Converter<'a> {
             let declared = self.declared("configs", key, item)?;
             self.only(declared, &["file", "environment", "content", "name"])?;
             let path = format!("/{}", target.unwrap_or(key).trim_start_matches('/'));
-            let local = declared
-                .get("file")
-                .and_then(|file| self.loader.disk.entry(&self.loader.path(file.text().ok()?)).ok());
+            let file_name = declared.get("file").and_then(|file| file.text().ok());
+            let local = file_name.and_then(|name| self.loader.disk.entry(&self.loader.path(name)).ok());
             let is_script =
                 !self.is_classic && matches!(local, Some(Entry::File { mode }) if mode & 0o100 != 0);
             let mode = match item.get("mode") {

@@ -104,7 +104,7 @@ impl Converter<'_> {
             service.add_name(&container.hostname);
         }
         service.manifest.lrp.container =
-            Some(container).filter(|container| *container != Container::default());
+            if container == Container::default() { None } else { Some(container) };
         service.manifest.lrp.env = self.environment(node);
         match node.get("build") {
             Some(keys) => self.build(node, keys, service),
@@ -246,7 +246,8 @@ impl Converter<'_> {
         Ok(Ulimit { soft: limit.required("soft")?.number()?, hard: limit.required("hard")?.number()? })
     }
 
-    /// `environment` overrides `env_file`. A name without a value takes that of the stack, or is unset.
+    /// Collects the variables of a service. `environment` overrides `env_file`. A name without a value takes that of
+    /// the stack, or is unset.
     fn environment(&self, service: &Node) -> Vec<EnvironmentVariable> {
         let mut variables = Variables::new();
         self.each(self.items_of(service, "env_file"), |item| {
@@ -285,7 +286,7 @@ impl Converter<'_> {
         variables.into_iter().map(|(name, value)| EnvironmentVariable { name, value }).collect()
     }
 
-    /// `None` leaves the check of the image.
+    /// Reads `healthcheck`. Returns `None` if the check of the image stays in effect.
     fn health(&self, node: &Node) -> KeyResult<Option<Health>> {
         // The default of compose files. Those of `timeout` and `retries` equal Capstan's.
         let mut health = Health { every: Some("30s".to_owned()), ..Health::default() };
@@ -310,7 +311,7 @@ impl Converter<'_> {
         if is_off || health.command.as_ref().is_some_and(Vec::is_empty) {
             return Ok(Some(Health { command: Some(Vec::new()), ..Health::default() }));
         }
-        Ok(Some(health).filter(|health| health.command.is_some()))
+        Ok(if health.command.is_some() { Some(health) } else { None })
     }
 }
 
@@ -320,7 +321,7 @@ fn image(node: &Node) -> KeyResult<Image> {
         .map_err(|reason| node.at.error(format!("\"{text}\": {reason}"), "name an image such as postgres:16"))
 }
 
-/// An empty command turns the check off.
+/// Reads the `test` of a health check. An empty command turns the check off.
 fn health_command(test: &Node) -> KeyResult<Vec<String>> {
     let shell = |script: &str| ["/bin/sh", "-c", script].map(str::to_owned).to_vec();
     if let Value::Text(script) = &test.value {
@@ -336,7 +337,7 @@ fn health_command(test: &Node) -> KeyResult<Vec<String>> {
     }
 }
 
-/// An override file may repeat an item.
+/// Appends an item unless the list has it already. An override file may repeat an item.
 pub(super) fn push_new<T: PartialEq>(list: &mut Vec<T>, item: T) {
     if !list.contains(&item) {
         list.push(item);

@@ -121,13 +121,15 @@ pub fn split_words(line: &str) -> Option<(Vec<String>, Option<char>)> {
         }
     }
     words.extend(word);
-    quote.is_none().then_some((words, operator))
+    if quote.is_some() { None } else { Some((words, operator)) }
 }
 
+/// Parses `PORT` or `FIRST-LAST`. Returns `None` for port 0, and for an empty or too long range.
 fn range(text: &str) -> Option<RangeInclusive<u16>> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let range: RangeInclusive<u16> = first.parse().ok()?..=last.parse().ok()?;
-    Some(range).filter(|range| *range.start() > 0 && (1..=FIXED_PORTS_MAX).contains(&range.len()))
+    let is_valid = *range.start() > 0 && (1..=FIXED_PORTS_MAX).contains(&range.len());
+    is_valid.then_some(range)
 }
 
 /// A size such as `512m` or `1.5gb`, rounded up.
@@ -149,7 +151,7 @@ pub(super) fn mebibytes(node: &Node) -> KeyResult<u32> {
     if size <= f64::from(i32::MAX) { Ok(size as u32) } else { Err(wrong()) }
 }
 
-/// Compose files and manifests both write durations as Go does.
+/// Validates a duration, and returns it unchanged: compose files and manifests both write durations as Go does.
 pub(super) fn duration(node: &Node) -> KeyResult<String> {
     let text = node.string()?;
     let is_valid = !text.starts_with('-') && Wait::try_from(Arc::<str>::from(&*text)).is_ok();

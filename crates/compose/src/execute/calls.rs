@@ -21,7 +21,8 @@ use crate::{
 };
 
 impl Execution<'_> {
-    /// Returns the target version of the LRP.
+    /// Applies, resumes or restarts the LRP of a step, unless an earlier attempt has done so. Returns its target
+    /// version.
     pub(super) async fn begin(&self, step: &ReleaseStep, progress: &mut Progress) -> Result<u32, Error> {
         let is_restart = |version| step.action == ReleaseAction::Restart && Some(version) == step.version;
         let (version, restarts) = match (progress.version(&step.service), self.manifest(step)) {
@@ -81,18 +82,17 @@ impl Execution<'_> {
         }
     }
 
-    /// Returns the target version of the LRP, if the plan has seen that, or the cluster has reverted to it, or it has
-    /// the same manifest.
+    /// Fails if another deployment has changed the LRP since the plan. It counts as unchanged if it has the planned
+    /// version, was reverted from that, or has this manifest already. Returns its target version, or `None` if there is
+    /// no LRP.
     async fn check_unchanged(
         &self,
         step: &ReleaseStep,
         manifest: &Extended<LrpManifest>,
     ) -> Result<Option<u32>, Error> {
-        let Some(update) =
-            or_default(self.client.lrp_versions(&step.guid, Some(1)).await.map(|it| Some(it.update)))?
-        else {
-            return Ok(None);
-        };
+        let update =
+            self.client.lrp_versions(&step.guid, Some(1)).await.map(|versions| Some(versions.update));
+        let Some(update) = or_default(update)? else { return Ok(None) };
         let failed = update.failed.map(|failed| failed.version);
         if step.version.is_some_and(|planned| planned == update.version || Some(planned) == failed) {
             return Ok(Some(update.version));
@@ -104,7 +104,8 @@ impl Execution<'_> {
         Err(Error::overtaken(&step.service, "it has another version now"))
     }
 
-    /// Gives a service that has left a volume its own rules, now that its new version is the good one.
+    /// Restores the update rules of a service that has given up a volume. [`Self::apply`] has turned its reverts off,
+    /// and they are safe again now that its new version is the good one.
     pub(super) async fn allow_reverts(&self, step: &ReleaseStep, version: u32) -> Result<(), Error> {
         let Some(manifest) = self.manifest(step) else { return Ok(()) };
         match self.put(manifest, Some(version)).await {

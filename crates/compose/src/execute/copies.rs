@@ -48,6 +48,7 @@ impl Execution<'_> {
         Err(Error::Release(Error::Conflicts(lines.collect()).to_failure().of(first)))
     }
 
+    /// Returns the reason why the cell of a step has not copied its local files, or `None` if it has.
     async fn why_skipped(
         &self,
         step: &ReleaseStep,
@@ -64,9 +65,13 @@ impl Execution<'_> {
             }
             conflicts.extend(inspector.compare(&risk, None).await?.conflicts);
         }
-        let reason =
-            format!("copied no local files, because a program has also changed {}", conflicts.join(", "));
-        Ok((!conflicts.is_empty()).then_some(reason))
+        if conflicts.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(format!(
+            "copied no local files, because a program has also changed {}",
+            conflicts.join(", ")
+        )))
     }
 
     fn risks(&self, service: &str, mounts: &[ComposeMount], survey: &Survey) -> Vec<Risk> {

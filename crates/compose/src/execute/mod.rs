@@ -61,6 +61,7 @@ impl Execution<'_> {
         Box::pin(self.finish(progress, observer)).await
     }
 
+    /// Updates the record, checks that no other command has interfered, and removes the services that leave.
     async fn finish(&self, progress: &mut Progress, observer: &mut dyn Observer) -> Result<(), Error> {
         let lrps = deployed::named(self.client, self.stack, &[]).await?;
         let existing = ExistingData::read(self.client).await?;
@@ -94,7 +95,8 @@ impl Execution<'_> {
         Ok(())
     }
 
-    /// A full state must not stop a rollback.
+    /// Edits the record of the stack, and returns `None` if it cannot be stored. A full state is only a warning,
+    /// because it must not stop a rollback.
     async fn edit_record<T>(
         &self,
         observer: &mut dyn Observer,
@@ -124,7 +126,8 @@ impl Execution<'_> {
     }
 }
 
-/// A step without its dependencies. A caller that waits for longer extends each deadline that no key has shortened.
+/// Builds the step of a service, without its dependencies. Its deadline is at least `wait_max`, unless `healthy_within`
+/// of an LRP is shorter than the default.
 pub(crate) fn step(
     service: &str,
     action: ReleaseAction,
@@ -132,11 +135,11 @@ pub(crate) fn step(
     wait_max: Duration,
 ) -> ReleaseStep {
     let within = manifest.own.update.as_ref().and_then(|rules| duration(rules.within.as_ref()?));
-    let usual = Rules::default().within();
+    let default_within = Rules::default().within();
     let deadline = match (action, within) {
         (ReleaseAction::Run, within) => within.unwrap_or(TASK_DEADLINE).max(wait_max),
-        (_, Some(within)) if within < usual => within,
-        (_, within) => within.unwrap_or(usual).max(wait_max),
+        (_, Some(within)) if within < default_within => within,
+        (_, within) => within.unwrap_or(default_within).max(wait_max),
     };
     let mut step = ReleaseStep::default();
     service.clone_into(&mut step.service);

@@ -24,6 +24,7 @@ use crate::{
 };
 
 impl Execution<'_> {
+    /// Marks stale tasks as due, stops the services that must end first, and creates or replaces the data of volumes.
     pub(super) async fn prepare(
         &self,
         progress: &mut Progress,
@@ -100,7 +101,8 @@ impl Execution<'_> {
         Ok([rules.after, rules.within].iter().flatten().filter_map(|text| duration(text)).sum())
     }
 
-    /// Unlike `compose stop`, this leaves nothing that `compose start` would start beside a new writer.
+    /// Scales an LRP to zero. Unlike `compose stop`, it keeps no instance count, so `compose start` cannot start the
+    /// LRP beside a new writer.
     async fn retire(&self, name: &str, guid: &str) -> Result<(), Error> {
         let leaves = self.plan.stops.contains(name);
         let retired = deployed::change_with_routes(self.client, guid, |marker, count, routes| {
@@ -134,12 +136,12 @@ impl Execution<'_> {
         if taken.is_empty() {
             return Ok(());
         }
-        let gives = |it: &&DeployedLrp| {
+        let gives_up_volume = |it: &&DeployedLrp| {
             taken
                 .iter()
                 .any(|(taker, volume)| **taker != it.marker.service && written(&it.lrp).contains(volume))
         };
-        let stopped = lrps.iter().filter(|it| it.is_stopped()).filter(gives);
+        let stopped = lrps.iter().filter(|it| it.is_stopped()).filter(gives_up_volume);
         let mut awaited =
             BTreeMap::from_iter(stopped.map(|it| (it.lrp.process_guid.clone(), it.marker.service.clone())));
         let removed = deployed::of_removed_lrps(self.client, self.stack).await?;
@@ -147,8 +149,9 @@ impl Execution<'_> {
             return Ok(());
         }
         let cells = self.cells_of_volumes().await?;
-        let near = removed.into_iter().filter(|instance| cells.contains(&instance.cell_id));
-        awaited.extend(near.map(|instance| (instance.process_guid.clone(), instance.process_guid)));
+        let on_volume_cells = removed.into_iter().filter(|instance| cells.contains(&instance.cell_id));
+        awaited
+            .extend(on_volume_cells.map(|instance| (instance.process_guid.clone(), instance.process_guid)));
         for (guid, name) in awaited {
             self.until_stopped(&name, &guid, Duration::ZERO, &cells, observer).await?;
         }
@@ -171,7 +174,8 @@ impl Execution<'_> {
             .collect())
     }
 
-    /// The nodes of `cells` must confirm the end of all processes. Another node that is unreachable does not count.
+    /// Waits until all processes of an LRP have ended. The nodes of `cells` must confirm that, while other unreachable
+    /// nodes are ignored.
     async fn until_stopped(
         &self,
         name: &str,
@@ -186,16 +190,13 @@ impl Execution<'_> {
         while poller.tick().await {
             let Some(instances) = poller.read(self.client.instances_of(guid)).await? else { continue };
             // Servers before cluster version 7 lack this route.
-            let Some(nodes) =
-                poller.read(async { or_default(self.client.stopping(StopSubject::Lrp(guid)).await) }).await?
-            else {
-                continue;
-            };
-            let is_silent = |node: &&StoppingWork| {
+            let read_nodes = async { or_default(self.client.stopping(StopSubject::Lrp(guid)).await) };
+            let Some(nodes) = poller.read(read_nodes).await? else { continue };
+            let is_unreachable = |node: &&StoppingWork| {
                 matches!(node.contact, NodeContact::Unreachable | NodeContact::Down)
                     && cells.contains(&cell_id(NodeId(node.node)))
             };
-            reason = match nodes.iter().find(is_silent) {
+            reason = match nodes.iter().find(is_unreachable) {
                 Some(node) => {
                     format!("the node {} is unreachable, so the process may still write", node.name)
                 }
@@ -217,7 +218,7 @@ impl Execution<'_> {
         Err(Error::Release(self.slow(name, text)))
     }
 
-    /// A wait for a service, or its end at a deadline.
+    /// Builds the failure that describes a wait for a service, or a missed deadline.
     pub(super) fn slow(&self, service: &str, text: String) -> ReleaseFailure {
         let next = format!("capstan compose -p {} logs {service}", self.stack);
         ReleaseFailure::new(ReleaseFailureKind::Slow, text, next).of(service)

@@ -41,22 +41,24 @@ impl Execution<'_> {
         let ended = tokio::time::timeout(self.wait_max, starter.start_all(observer)).await;
         let ended = ended.unwrap_or_else(|_| Err(Error::of_timeout(self.wait_max, &starter.obstacle)));
         observer.event(Event::Idle);
-        // The next attempt says all this.
+        // After a transient error, the next attempt reports what follows.
         if ended.as_ref().is_err_and(Error::is_transient) {
             return ended;
         }
-        let mut left = Vec::new();
+        let mut not_applied = Vec::new();
         for step in self.plan.steps.iter().filter(|step| step.action != ReleaseAction::Run) {
             let Some(manifest) = self.manifest(step) else { continue };
             match starter.watches.get(&*step.service) {
-                None => left.push(&*step.service),
+                None => not_applied.push(&*step.service),
                 Some(_) if step.action == ReleaseAction::Keep => {}
                 Some(watch) => self.review(step, manifest, watch, observer).await,
             }
         }
-        if !left.is_empty() {
-            observer
-                .status(format!("not applied yet: {}; this command has not deployed them", left.join(", ")));
+        if !not_applied.is_empty() {
+            observer.status(format!(
+                "not applied yet: {}; this command has not deployed them",
+                not_applied.join(", ")
+            ));
         }
         ended
     }
@@ -102,7 +104,7 @@ impl<'a> Starter<'a> {
         Ok(due)
     }
 
-    /// Each step takes a commit, so they begin at the same time.
+    /// Begins the due steps and starts to watch them. Each step takes a commit, so they begin concurrently.
     async fn begin_all(&mut self, due: &[&'a ReleaseStep]) -> Result<(), Error> {
         for group in due.chunks(CALLS_AT_ONCE) {
             let mut first_error = None;
@@ -157,6 +159,7 @@ impl<'a> Starter<'a> {
         self.steps.iter().find_map(|step| self.watches.get(&*step.service)?.crash.clone())
     }
 
+    /// Whether `dependant` must still wait for `other` to reach a start condition.
     fn holds_up(&self, other: &ReleaseStep, dependant: &ReleaseStep) -> bool {
         let Some(condition) = dependant.after.get(&other.service) else { return false };
         capstan_model::mutant!("dependencies-ignored", return false);
@@ -172,17 +175,17 @@ impl<'a> Starter<'a> {
         reached < Some(required)
     }
 
-    /// Fails if a dependency will never be healthy. An instance that has exited with 0 is done, but serves nobody.
+    /// Fails if a dependency must be healthy, but has exited with 0 and so never will be.
     fn check_dependencies(&self, step: &ReleaseStep) -> Result<(), Error> {
         let has_exited = |name: &str| self.watches.get(name).is_some_and(|watch| watch.has_exited);
-        let dead = step
+        let exited = step
             .after
             .iter()
             .find(|(name, condition)| **condition == StartCondition::Healthy && has_exited(name));
-        let Some((dead, _)) = dead else { return Ok(()) };
-        let text = format!("{dead} must be healthy for {}, but has exited with 0", step.service);
-        Err(Error::refused(text, format!("capstan compose -p {} logs {dead}", self.execution.stack))
-            .of_service(dead))
+        let Some((exited, _)) = exited else { return Ok(()) };
+        let text = format!("{exited} must be healthy for {}, but has exited with 0", step.service);
+        Err(Error::refused(text, format!("capstan compose -p {} logs {exited}", self.execution.stack))
+            .of_service(exited))
     }
 
     async fn poll(&mut self, step: &ReleaseStep, observer: &mut dyn Observer) -> Result<(), Error> {
@@ -195,7 +198,8 @@ impl<'a> Starter<'a> {
         let is_alone = self.steps.iter().all(|other| other.service == name || is_quiet(other));
         let is_slow = |watch: &Watch| watch.reached < Some(StartCondition::Healthy) && watch.crash.is_none();
         let mut independent = self.steps.iter().filter(|other| !other.after.contains_key(name));
-        let has_excuse = independent.any(|other| self.watches.get(&*other.service).is_some_and(is_slow));
+        let is_other_starting =
+            independent.any(|other| self.watches.get(&*other.service).is_some_and(is_slow));
 
         let Some(watch) = self.watches.get_mut(name) else { return Ok(()) };
         match step.action {
@@ -203,7 +207,7 @@ impl<'a> Starter<'a> {
             ReleaseAction::Run => self.execution.poll_task(step, watch, self.progress, observer).await?,
             _ => {
                 // Crashes do not count while a service that it may need is still starting.
-                if has_excuse {
+                if is_other_starting {
                     watch.crashes_since = None;
                 }
                 watch.poll(self.execution, step, is_alone).await?;
@@ -215,6 +219,7 @@ impl<'a> Starter<'a> {
         Ok(())
     }
 
+    /// Reports what each unfinished step waits for, and updates the main obstacle of the release.
     fn show(&mut self, observer: &mut dyn Observer) {
         let mut waits = Vec::new();
         for step in self.steps {

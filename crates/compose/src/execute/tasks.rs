@@ -14,6 +14,7 @@ use super::{Execution, watch::Watch};
 use crate::{Error, Event, Observer, convert::as_task, deployed, output, record::or_default};
 
 impl Execution<'_> {
+    /// Advances the step of a task: starts the task, checks whether it has ended, and records its result.
     pub(super) async fn poll_task(
         &self,
         step: &ReleaseStep,
@@ -57,6 +58,7 @@ impl Execution<'_> {
         Ok(())
     }
 
+    /// Notes why the step of a task is waiting, and fails if its deadline has passed.
     fn wait_for_task(&self, step: &ReleaseStep, watch: &mut Watch, progress: &Progress) -> Result<(), Error> {
         let has_started = progress.tasks.contains_key(&step.service);
         let reason = if has_started { "it runs as a task" } else { "its earlier run has not ended" };
@@ -70,7 +72,8 @@ impl Execution<'_> {
         Err(Error::Release(self.slow(&step.service, text)))
     }
 
-    /// Returns `false` while another task of this service runs. The same task of an earlier command counts as this one.
+    /// Starts the task of a step. Returns `false` while another task of this service runs. If an earlier command has
+    /// started the same task, that counts as started.
     async fn start_task(&self, step: &ReleaseStep) -> Result<bool, Error> {
         let ReleaseStep { service, guid, .. } = step;
         let manifest =
@@ -125,7 +128,8 @@ impl Execution<'_> {
         run
     }
 
-    /// A run without an image is one that the cluster has forgotten. An earlier attempt may have recorded more of it.
+    /// Stores the result of a task in the record. `run.rootfs` is empty if the cluster has forgotten the task. Then a
+    /// matching entry stays, because an earlier attempt may have recorded more details.
     async fn record_run(
         &self,
         step: &ReleaseStep,

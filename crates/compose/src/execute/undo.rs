@@ -75,6 +75,7 @@ impl FailedRelease<'_> {
         }
     }
 
+    /// Returns a watch if the undo must wait for this step: a started task, or a changed service that keeps data.
     fn watch_of(&self, step: &ReleaseStep) -> Option<Watch> {
         if self.deployed.tasks.get(&step.service) == Some(&TaskRun::Started) {
             return Some(Watch::new(step, 0));
@@ -87,6 +88,7 @@ impl FailedRelease<'_> {
         handover::keeps_data(&manifest.lrp, &manifest.extras).then(|| Watch::new(step, version))
     }
 
+    /// Polls a step, and returns whether its task is still running or its service is still starting.
     async fn is_busy(&self, step: &ReleaseStep, watch: &mut Watch) -> Result<bool, Error> {
         if step.action == ReleaseAction::Run {
             "it runs as a task".clone_into(&mut watch.reason);
@@ -100,7 +102,8 @@ impl FailedRelease<'_> {
         }
     }
 
-    /// A repeated attempt makes the same plan, because it knows its own changes from `progress`.
+    /// Builds the plan that restores the earlier manifests. A repeated attempt makes the same plan, because it knows
+    /// its own changes from `progress`.
     async fn plan(
         &self,
         progress: &Progress,
@@ -165,20 +168,23 @@ impl FailedRelease<'_> {
         Ok(())
     }
 
+    /// Sets `gives_up_volume` on each step whose service leaves a volume to another one in the undo.
     fn mark_givers(&self, plan: &mut ReleasePlan, restored: &Manifests) {
-        fn writers<'a>(all: impl Iterator<Item = (&'a String, &'a Extended<LrpManifest>)>) -> Writers<'a> {
+        fn writers<'a>(
+            manifests: impl Iterator<Item = (&'a String, &'a Extended<LrpManifest>)>,
+        ) -> Writers<'a> {
             let volumes = |it: &'a Extended<LrpManifest>| match it.own.instances {
                 Some(0) => BTreeSet::new(),
                 _ => written(&it.lrp),
             };
-            all.map(|(name, manifest)| (&**name, volumes(manifest))).collect()
+            manifests.map(|(name, manifest)| (&**name, volumes(manifest))).collect()
         }
         let earlier = || self.before.iter().map(|(name, it)| (name, &it.manifest));
         let applied =
             self.execution.manifests.iter().filter(|(name, _)| self.deployed.version(name).is_some());
-        let has_run_on =
+        let has_kept_running =
             |name: &String| self.deployed.changes.get(name).is_none_or(|it| it.instances != Some(0));
-        let now = writers(earlier().filter(|(name, _)| has_run_on(name)).chain(applied));
+        let now = writers(earlier().filter(|(name, _)| has_kept_running(name)).chain(applied));
         let later = writers(earlier().chain(restored));
         for step in &mut plan.steps {
             let reachable = now.get(&*step.service).cloned().unwrap_or_default();
@@ -194,12 +200,13 @@ fn is_own_work(
     present: Option<&LrpVersions>,
 ) -> bool {
     let Some(LrpVersions { update, .. }) = present else { return change.is_removed };
-    let Some(left) = change.version.or(before.map(|it| it.version)) else { return false };
-    let was_reverted = update.failed.as_ref().is_some_and(|failed| failed.version == left);
-    left == update.version || was_reverted
+    let Some(left_version) = change.version.or(before.map(|it| it.version)) else { return false };
+    let was_reverted = update.failed.as_ref().is_some_and(|failed| failed.version == left_version);
+    left_version == update.version || was_reverted
 }
 
-/// The earlier manifest with what is not the release's to undo; `None` if nothing differs.
+/// Returns the earlier manifest, but keeps the present state of the marker and any scaling by another command. Returns
+/// `None` if there is nothing to undo.
 fn restored_manifest(
     change: &ServiceChange,
     before: &EarlierService,

@@ -66,7 +66,8 @@ pub(crate) struct Watch {
 }
 
 impl Watch {
-    /// The deadline counts from now, so a new leader grants the whole time again, as it does for updates.
+    /// Starts to watch a step. The deadline counts from now, so a new leader grants the whole time again, as it does
+    /// for updates.
     pub(crate) fn new(step: &ReleaseStep, version: u32) -> Self {
         Self {
             version,
@@ -108,6 +109,8 @@ impl Watch {
         self.has_ended || self.reached == Some(StartCondition::Completed)
     }
 
+    /// Reads the deployment of the LRP, and updates the reached condition and the reason of the wait. Fails if the
+    /// deployment has failed, was overtaken or is overdue. `is_alone` says that no other step starts anything.
     pub(crate) async fn poll(
         &mut self,
         execution: &Execution<'_>,
@@ -161,17 +164,20 @@ impl Watch {
         Err(Error::Release(self.crash.take().unwrap_or_else(|| execution.slow(&step.service, text))))
     }
 
-    /// Whether the wait continues. Unlike a single LRP, a service may crash because another one is not ready yet.
+    /// Whether the release continues despite a failure. Unlike a single LRP, a service may crash for a while, because
+    /// another one is not ready yet.
     fn tolerate(&mut self, failure: &DeploymentFailure, records: &[ExplainedRecord], is_alone: bool) -> bool {
         let is_tolerated = |crashes| !is_alone || crashes < CRASHES_ALONE_MAX;
-        let has_crashed = matches!(failure, DeploymentFailure::Crashed(it) if is_tolerated(it.crash_count));
-        let may_recover =
-            has_crashed && self.crashes_since.get_or_insert_with(Instant::now).elapsed() <= CRASHES_FOR_MAX;
+        let is_tolerated_crash =
+            matches!(failure, DeploymentFailure::Crashed(it) if is_tolerated(it.crash_count));
+        let may_recover = is_tolerated_crash
+            && self.crashes_since.get_or_insert_with(Instant::now).elapsed() <= CRASHES_FOR_MAX;
         self.has_ended = records.iter().any(has_given_up);
         self.has_ended || may_recover
     }
 
-    /// The cluster itself ends an update that has a good version to return to. All other starts end here.
+    /// Notes any progress, and returns whether there has been none for too long. An active update with a good version
+    /// to revert to never misses it, because the cluster itself ends that update.
     fn misses_deadline(
         &mut self,
         update: &LrpUpdate,
@@ -201,6 +207,8 @@ impl Watch {
         !self.has_ended && self.progress_at.elapsed() > patience
     }
 
+    /// Returns the reason why the service is not ready. It also counts the service as started once its health check has
+    /// failed or is slow.
     async fn explain(
         &mut self,
         client: &Client,
@@ -208,27 +216,27 @@ impl Watch {
         update: &LrpUpdate,
         records: &[ExplainedRecord],
     ) -> String {
-        let Some(late) = records.iter().find(|record| record.state != ActualLrpState::Running) else {
+        let Some(pending) = records.iter().find(|record| record.state != ActualLrpState::Running) else {
             return match update.stage {
                 UpdateStage::Reverting => "it has failed, and returns to its earlier version".to_owned(),
                 _ if update.updated >= update.instances => "it runs, and must stay healthy".to_owned(),
                 _ => format!("{} of {} instances are new", update.updated, update.instances),
             };
         };
-        if !late.placement_error.is_empty() {
-            return format!("no node: {}", late.placement_error);
+        if !pending.placement_error.is_empty() {
+            return format!("no node: {}", pending.placement_error);
         }
-        if let Some(pull) = &late.pull {
+        if let Some(pull) = &pending.pull {
             self.starts_since = None;
-            return format!("{}/{} {}", step.service, late.index, words::pull_progress(pull));
+            return format!("{}/{} {}", step.service, pending.index, words::pull_progress(pull));
         }
-        if late.state == ActualLrpState::Claimed {
+        if pending.state == ActualLrpState::Claimed {
             let reason = |line: OutputLine| match line.event_or_inferred() {
                 Some(OutputEvent::CheckFailed { reason }) => Some(reason),
                 _ => None,
             };
             let failed =
-                find_in_stderr(reason, client, &step.guid, late.index, Some(self.version)).await.pop();
+                find_in_stderr(reason, client, &step.guid, pending.index, Some(self.version)).await.pop();
             let is_slow = self.starts_since.get_or_insert_with(Instant::now).elapsed() > START_MAX;
             if failed.is_some() || is_slow {
                 self.reached = Some(StartCondition::Started);
@@ -238,14 +246,15 @@ impl Watch {
                 return format!("its health check {output}{advice}");
             }
         }
-        match late.crash_reason.as_str() {
+        match pending.crash_reason.as_str() {
             "" => "it is starting".to_owned(),
             reason => format!("starts again after: {reason}"),
         }
     }
 }
 
-/// The error after another command has replaced the version of a step.
+/// Builds the error for a step whose version another command has replaced. `Err` means that the lookup of the author
+/// has failed.
 async fn replaced(client: &Client, step: &ReleaseStep, update: &LrpUpdate) -> Result<Error, Error> {
     let versions = client.lrp_versions(&step.guid, Some(1)).await?.versions;
     let winner = versions.iter().find(|it| it.version == update.version && !it.by.is_empty());

@@ -31,7 +31,8 @@ pub(super) fn read(input: impl Read + Seek) -> io::Result<PackedImage> {
         true => Ok(()),
         false => Err(io::Error::other(format!("{name} in it is damaged"))),
     };
-    check(&config_name, &config_name, hashed(&mut io::sink(), |to| to.write_all(&config))?)?;
+    let config_hash = hashed(&mut io::sink(), |to| to.write_all(&config))?;
+    check(&config_name, &config_name, config_hash)?;
     let parsed: Value = serde_json::from_slice(&config)?;
     let diff_ids = list(&parsed["rootfs"]["diff_ids"]);
     if diff_ids.len() != layers.len() {
@@ -86,14 +87,14 @@ impl<R: Read + Seek> ImageArchive<R> {
             return Ok((text(&image["Config"]), list(&image["Layers"]).iter().map(text).collect()));
         }
         let blob = |descriptor: &Value| format!("blobs/{}", text(&descriptor["digest"]).replace(':', "/"));
-        let mut found = self.json("index.json")?;
+        let mut manifest = self.json("index.json")?;
         // buildx puts a second index around an image and its attestation.
         for _ in 0..2 {
-            if let Some(manifests) = found.get("manifests") {
-                found = self.json(&blob(&only(manifests)?))?;
+            if let Some(manifests) = manifest.get("manifests") {
+                manifest = self.json(&blob(&only(manifests)?))?;
             }
         }
-        Ok((blob(&found["config"]), list(&found["layers"]).iter().map(blob).collect()))
+        Ok((blob(&manifest["config"]), list(&manifest["layers"]).iter().map(blob).collect()))
     }
 
     fn open(&mut self, name: &str) -> io::Result<io::Take<&mut R>> {
@@ -115,7 +116,7 @@ impl<R: Read + Seek> ImageArchive<R> {
     }
 }
 
-/// Attestations do not count.
+/// Returns the only image of a list, and fails if there are more or none. Attestations do not count.
 fn only(images: &Value) -> io::Result<Value> {
     match &Vec::from_iter(list(images).iter().filter(|image| image["platform"]["os"] != "unknown"))[..] {
         [image] => Ok((*image).clone()),

@@ -29,7 +29,7 @@ impl Builder {
     /// The chosen builder, or else the first that works.
     pub async fn find(choice: Option<Self>) -> Result<Builder, Error> {
         let mut lines = vec!["no builder works on this machine".to_owned()];
-        for builder in Self::ALL.iter().filter(|it| choice.is_none_or(|own| own == **it)) {
+        for builder in Self::ALL.iter().filter(|builder| choice.is_none_or(|chosen| chosen == **builder)) {
             match builder.probe(&["info"]).await {
                 Ok(()) => return Ok(*builder),
                 Err(reason) => lines.push(format!("{}: {reason}", builder.name())),
@@ -53,6 +53,7 @@ impl Builder {
         command
     }
 
+    /// Runs the builder with these arguments. The error says why it has not succeeded.
     async fn probe(self, args: &[&str]) -> Result<(), String> {
         let mut command = tokio::process::Command::from(self.command(args));
         match tokio::time::timeout(PROBE_TIME, command.kill_on_drop(true).output()).await {

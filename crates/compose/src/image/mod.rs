@@ -16,7 +16,8 @@ pub(crate) use self::recipe::Recipe;
 pub use self::{archive::is_image_archive, builder::Builder, packed::PackedImage};
 use crate::Error;
 
-/// The manifest comes last in an archive, so this needs a copy.
+/// Reads an image archive, which may be gzipped. It copies the stream to a temporary file, because the manifest comes
+/// last in an archive.
 pub fn read_stream(input: impl Read) -> io::Result<PackedImage> {
     let mut input = BufReader::new(input);
     let mut copy = tempfile::tempfile()?;
@@ -37,13 +38,14 @@ pub async fn platform(client: &Client) -> Result<String, Error> {
 
 /// Compares two platforms without their variants.
 pub fn is_platform(written: &str, other: &str) -> bool {
-    let usual = written.replace("x86_64", "amd64").replace("aarch64", "arm64");
-    usual.trim_start_matches("linux/").split('/').next() == other.strip_prefix("linux/")
+    let normalized = written.replace("x86_64", "amd64").replace("aarch64", "arm64");
+    normalized.trim_start_matches("linux/").split('/').next() == other.strip_prefix("linux/")
 }
 
 /// Adds the tag that a bare name stands for.
 pub fn with_tag(image: Image) -> Image {
-    Image { tag: image.tag.or_else(|| image.digest.is_none().then(|| "latest".to_owned())), ..image }
+    let is_bare = image.tag.is_none() && image.digest.is_none();
+    if is_bare { Image { tag: Some("latest".to_owned()), ..image } } else { image }
 }
 
 /// The nearest valid name in the store, without a digest.

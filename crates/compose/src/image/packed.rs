@@ -63,9 +63,11 @@ pub(super) fn hashed(
     Ok(hex(hashing.hash.finish()))
 }
 
+/// Creates a temporary directory that only this user can enter. It first deletes those that interrupted commands have
+/// left.
 pub(super) fn private_dir() -> io::Result<TempDir> {
-    let all = fs::read_dir(env::temp_dir()).into_iter().flatten().flatten();
-    for entry in all.filter(|entry| entry.file_name().to_string_lossy().starts_with(DIR_PREFIX)) {
+    let entries = fs::read_dir(env::temp_dir()).into_iter().flatten().flatten();
+    for entry in entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(DIR_PREFIX)) {
         let Ok(modified) = entry.metadata().and_then(|metadata| metadata.modified()) else { continue };
         if modified.elapsed().is_ok_and(|age| age > ABANDONED_AFTER) {
             // It may belong to another user.
@@ -105,6 +107,7 @@ impl PackedImage {
         Ok(hex)
     }
 
+    /// Stores what `write` writes as a blob. Returns its hash in hex, and its OCI descriptor.
     fn add_blob(
         &self,
         kind: &str,

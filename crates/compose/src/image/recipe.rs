@@ -35,13 +35,13 @@ impl Recipe {
             .find(|path| path.is_file())
     }
 
-    /// Empty if it cannot be read.
+    /// Returns the text of the Dockerfile, or an empty string if it cannot be read.
     fn dockerfile(&self) -> String {
         self.inline.clone().or_else(|| fs::read_to_string(self.path()?).ok()).unwrap_or_default()
     }
 
-    /// The cache of buildah 1.28 compares `ENV V=$V` without the value of the argument. So a label with a hash of the
-    /// value precedes each such instruction. `None` if the Dockerfile has none.
+    /// Returns the Dockerfile with a label before each instruction such as `ENV V=$V`, or `None` if it has none. The
+    /// label has a hash of the argument's value, which the cache of buildah 1.28 would ignore.
     pub(super) fn with_cache_keys(&self) -> Option<String> {
         let text = self.dockerfile();
         let given = |name: &str| {

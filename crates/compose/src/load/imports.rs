@@ -32,7 +32,8 @@ impl Loader<'_> {
         Ok(root)
     }
 
-    /// An included file has its own directory, and its own defaults for variables.
+    /// Loads the files of one item of `include`. An included file has its own directory, and its own defaults for
+    /// variables.
     fn included(&mut self, item: &Node, dir: &Path, depth: usize) -> KeyResult<Node> {
         check(item, &["path", "project_directory", "env_file"], depth)?;
         let paths_in = |node: Option<&Node>| -> KeyResult<Vec<PathBuf>> {
@@ -41,16 +42,19 @@ impl Loader<'_> {
         };
         let listed = if item.text().is_ok() { item } else { item.required("path")? };
         let paths = paths_in(Some(listed))?;
-        let of_first = paths.first().and_then(|path| path.parent()).ok_or_else(|| item.must_be("a path"))?;
-        let dir = paths_in(item.get("project_directory"))?.pop().unwrap_or_else(|| of_first.to_owned());
+        let first_dir = paths.first().and_then(|path| path.parent()).ok_or_else(|| item.must_be("a path"))?;
+        let dir = paths_in(item.get("project_directory"))?.pop().unwrap_or_else(|| first_dir.to_owned());
         let files = paths.iter().map(|path| self.import(path, &item.at)).collect::<KeyResult<_>>()?;
-        let outer = self.variables.clone();
+        let outer_variables = self.variables.clone();
         self.add_defaults(paths_in(item.get("env_file"))?, &dir)?;
         let mut root = self.merged(files, &dir, depth + 1)?;
-        let inner = mem::replace(&mut self.variables, outer);
+        let inner_variables = mem::replace(&mut self.variables, outer_variables);
         for path in &paths {
-            self.charge(inner.iter().map(|(name, value)| name.len() + value.len()).sum(), &item.at)?;
-            self.included.insert(self.shown(path), inner.clone());
+            self.charge(
+                inner_variables.iter().map(|(name, value)| name.len() + value.len()).sum(),
+                &item.at,
+            )?;
+            self.included.insert(self.shown(path), inner_variables.clone());
         }
         root.remove("name");
         for build in root.children_of("services").filter_map(|service| service.entry_mut("build")) {
@@ -62,6 +66,7 @@ impl Loader<'_> {
         Ok(root)
     }
 
+    /// Resolves the `extends` of a service: merges the service over its base, which may be in another file.
     fn extended(&mut self, mut service: Node, file: &Node, dir: &Path, depth: usize) -> KeyResult<Node> {
         let Some(extends) = service.remove("extends").filter(|node| !node.is_null()) else {
             return Ok(service);
@@ -95,6 +100,7 @@ impl Loader<'_> {
         self.charge(text.len() + file.bytes(), named).map(|()| file)
     }
 
+    /// Deducts `bytes` from the budget for `include` and `extends`, and fails if that is used up.
     fn charge(&mut self, bytes: usize, at: &KeyLocation) -> KeyResult {
         let too_large = || at.error("include and extends add more than 32 MiB", "split the stack");
         self.imports_left = self.imports_left.checked_sub(bytes).ok_or_else(too_large)?;
@@ -151,6 +157,7 @@ impl Loader<'_> {
     }
 }
 
+/// Fails if an `include` or `extends` is nested too deeply, or has other keys than `keys`.
 fn check(node: &Node, keys: &[&str], depth: usize) -> KeyResult {
     if depth >= DEPTH_MAX {
         let text = format!("leads back to itself, or through more than {DEPTH_MAX} others");

@@ -105,7 +105,7 @@ impl<'a> Loader<'a> {
         }
     }
 
-    /// Returns `None` after an error that leaves nothing to check.
+    /// Reads, interpolates and merges the selected files. Returns `None` after an error that leaves nothing to check.
     pub(crate) fn load(&mut self, selection: &Selection) -> Option<Document> {
         self.existing.clone_from(&selection.existing);
         self.is_step = selection.step.is_some();
@@ -127,8 +127,8 @@ impl<'a> Loader<'a> {
         {
             profiles.extend(listed.split(',').map(|profile| profile.trim().to_owned()));
         }
-        let of_named = |name: &String| root.get("services")?.get(name)?.get("profiles")?.strings().ok();
-        profiles.extend(selection.named.iter().filter_map(of_named).flatten());
+        let profiles_of = |name: &String| root.get("services")?.get(name)?.get("profiles")?.strings().ok();
+        profiles.extend(selection.named.iter().filter_map(profiles_of).flatten());
         Some(Document { name, profiles, root })
     }
 
@@ -165,24 +165,24 @@ impl<'a> Loader<'a> {
         is_hash.then_some(commit)
     }
 
-    /// Also sets the directory of the stack, and reads its variables.
+    /// Returns the paths of the compose files. Also sets the directory of the stack, and reads its variables.
     fn choose_files(&mut self, selection: &Selection) -> KeyResult<Vec<PathBuf>> {
         let working_dir = self.working_dir.clone();
-        let given = |path: &Path| joined(&working_dir, path);
-        let given_dir = selection.project_directory.as_deref().map(given);
-        let mut files: Vec<PathBuf> = selection.files.iter().map(|file| given(file)).collect();
+        let absolute = |path: &Path| joined(&working_dir, path);
+        let given_dir = selection.project_directory.as_deref().map(absolute);
+        let mut files: Vec<PathBuf> = selection.files.iter().map(|file| absolute(file)).collect();
         if files.is_empty() {
             files = self.default_files(given_dir.as_deref().unwrap_or(&working_dir));
         }
         let dir_of = |files: &[PathBuf]| {
-            let of_first = files.first().and_then(|first| first.parent());
-            given_dir.as_deref().or(of_first).unwrap_or(&working_dir).to_owned()
+            let first_dir = files.first().and_then(|first| first.parent());
+            given_dir.as_deref().or(first_dir).unwrap_or(&working_dir).to_owned()
         };
-        self.add_defaults(selection.env_files.iter().map(|file| given(file)).collect(), &dir_of(&files))?;
+        self.add_defaults(selection.env_files.iter().map(|file| absolute(file)).collect(), &dir_of(&files))?;
         if selection.files.is_empty()
             && let Some(listed) = self.variable("COMPOSE_FILE")
         {
-            files = listed.split(':').map(|file| given(Path::new(file))).collect();
+            files = listed.split(':').map(|file| absolute(Path::new(file))).collect();
         }
         self.dir = dir_of(&files);
         if files.is_empty() {
@@ -217,7 +217,10 @@ impl<'a> Loader<'a> {
         let mut candidates = start.ancestors().flat_map(|dir| FILE_NAMES.map(|name| dir.join(name)));
         let Some(file) = candidates.find(|path| self.is_file(path)) else { return Vec::new() };
         let overrides = FILE_NAMES.map(|name| file.with_file_name(name.replace('.', ".override.")));
-        [file].into_iter().chain(overrides.into_iter().find(|path| self.is_file(path))).collect()
+        match overrides.into_iter().find(|path| self.is_file(path)) {
+            Some(override_file) => vec![file, override_file],
+            None => vec![file],
+        }
     }
 
     fn project_name(&self, selection: &Selection, files: &[Node]) -> KeyResult<String> {
@@ -251,7 +254,7 @@ impl<'a> Loader<'a> {
         format!("set {name} in {place}")
     }
 
-    /// An empty variable counts as not set.
+    /// Returns the value of a variable. An empty one counts as not set.
     fn variable(&self, name: &str) -> Option<&str> {
         self.variables.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
@@ -262,7 +265,8 @@ impl<'a> Loader<'a> {
 
     /// The absolute form of a path in a compose file.
     pub(crate) fn path(&self, written: &str) -> PathBuf {
-        let home = self.variable("HOME").or(self.is_step.then_some("/~"));
+        let default_home = if self.is_step { Some("/~") } else { None };
+        let home = self.variable("HOME").or(default_home);
         if let Some(home) = home
             && let Ok(below) = Path::new(written).strip_prefix("~")
         {

@@ -194,15 +194,16 @@ impl Node {
         Self { name, value, ..self }
     }
 
+    /// Overrides this node with that of a later file: mappings merge, lists append, and other values replace.
     pub(crate) fn merge(&mut self, later: Self) {
         let Self { name, value, at, replaces } = later;
         match (&mut self.value, value) {
             (Value::Mapping(entries), Value::Mapping(later)) if !replaces => {
-                let known: BTreeMap<_, _> =
+                let index_by_name: BTreeMap<_, _> =
                     entries.iter().map(|entry| entry.name.clone()).zip(0_usize..).collect();
                 let mut removed = Vec::new();
                 for entry in later {
-                    let index = known.get(&entry.name).copied();
+                    let index = index_by_name.get(&entry.name).copied();
                     match index {
                         _ if entry.replaces && entry.is_null() => removed.extend(index),
                         Some(index) => entries[index].merge(entry),

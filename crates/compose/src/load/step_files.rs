@@ -29,9 +29,13 @@ impl StepFiles {
     pub(crate) fn select(&self, path: &Path) -> Option<bool> {
         let used = self.used();
         let path = self.top.join(path);
-        used.range(path.clone()..).next().is_some_and(|next| next.starts_with(&path)).then_some(true)
+        // The paths below it follow it directly in the sorted set.
+        let first_at_or_after = used.range(path.clone()..).next();
+        let is_used = first_at_or_after.is_some_and(|other| other.starts_with(&path));
+        is_used.then_some(true)
     }
 
+    /// Resolves the symlinks of a path, and notes it as used. Fails if it leads outside `top`.
     fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
         let outside = || io::Error::other("it is outside the files of the step");
         if !path.starts_with(&self.top) {
@@ -85,7 +89,8 @@ impl Disk for StepFiles {
     }
 }
 
-/// Steps run with the umask 027. Their checkouts must give the same manifests as those of people.
+/// Gives others the read and execute permissions of the group. Steps run with the umask 027, but their checkouts must
+/// give the same manifests as those of people.
 fn usual(mode: u32) -> u32 {
     mode | ((mode >> 3) & 0o5)
 }

@@ -80,6 +80,7 @@ impl Interpolation<'_> {
         }
     }
 
+    /// Copies a value, and deducts its length from the budget for expansions.
     fn charged(&self, value: &str) -> KeyResult<String> {
         let left = self.loader.expansion_left.get().checked_sub(value.len());
         let too_large = || self.at.error("the variables expand to more than 8 MiB", "use shorter values");
@@ -162,7 +163,8 @@ impl Loader<'_> {
 /// A name, and its value before interpolation. Without a value, the variable comes from the environment.
 type Assignment<'a> = (&'a str, Option<String>);
 
-/// Reads one line, or several if they are in quotes. Errors do not repeat the line, which may be a password.
+/// Reads one line, or several if they are in quotes. Returns the assignment (`None` for a blank line or a comment), and
+/// the remaining text. Errors do not repeat the line, which may be a password.
 fn next_assignment(text: &str, raw: bool) -> Result<(Option<Assignment<'_>>, &str), &'static str> {
     let (line, after_line) = text.split_once('\n').unwrap_or((text, ""));
     if line.trim().is_empty() || line.trim_start().starts_with('#') {

@@ -18,11 +18,11 @@ pub(super) fn resolve(root: &mut Node, findings: &Findings) {
     }
 }
 
-fn mounts_of(sources: &Node, all: &Node) -> KeyResult<Vec<Node>> {
+fn mounts_of(sources: &Node, services: &Node) -> KeyResult<Vec<Node>> {
     let mut mounts = Vec::new();
     for item in sources.items()? {
         let (name, mode) = item.text()?.split_once(':').unwrap_or((item.text()?, "rw"));
-        let other = match all.get(name) {
+        let other = match services.get(name) {
             Some(other) if matches!(mode, "ro" | "rw") => other,
             _ => return Err(item.must_be("SERVICE or SERVICE:ro")),
         };

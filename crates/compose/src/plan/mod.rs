@@ -181,7 +181,7 @@ impl<'a> LoadedStack<'a> {
 }
 
 impl ProjectPlan {
-    /// Without decisions.
+    /// Creates a plan that has no decisions yet. [`Self::decide`] makes them.
     fn new(
         project: Project,
         placement: Placement,
@@ -204,7 +204,8 @@ impl ProjectPlan {
         }
     }
 
-    /// Lets a deployed service stop. A global one cannot, so it is removed: first, if it has what others may need.
+    /// Plans the stop of a deployed service, and with `is_removed` its removal. A global service cannot stop, so it is
+    /// always removed. That happens first if it has ports or routes that others may need.
     fn add_leaver(&mut self, leaver: &DeployedLrp, is_removed: bool) {
         let lrp = &leaver.lrp;
         let is_global = lrp.everywhere.is_some();
@@ -216,7 +217,7 @@ impl ProjectPlan {
         }
     }
 
-    /// Decides for these revisions of the secrets.
+    /// Decides the action of each service, given the current revisions of the secrets.
     pub(crate) fn decide(&mut self, secrets: &[SecretEntry]) {
         self.decisions = due::decide(&mut self.project.services, &self.facts, secrets);
         // A new marker is not a change that the user asked for.
@@ -357,6 +358,7 @@ pub(crate) async fn stored_secrets(project: &Project, client: &Client) -> Result
     Ok(client.secrets(ReadOptions::default()).await?.secrets)
 }
 
+/// Returns the secrets of the stack that the cluster lacks, and reports the external ones among them.
 fn new_secrets(project: &Project, stored: &[SecretEntry], findings: &Findings) -> BTreeSet<String> {
     let mut missing: BTreeSet<String> = project.secrets.keys().cloned().collect();
     for existing in stored {

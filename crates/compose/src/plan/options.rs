@@ -62,13 +62,13 @@ impl UpOptions {
             return BTreeSet::new();
         }
         let is_deployed = |service: &Service| survey.lrp(service.guid()).is_some();
-        let mut left = BTreeSet::new();
+        let mut untouched = BTreeSet::new();
         // Dependants come first.
         for service in project.services.iter().rev() {
             let name = &service.name;
-            let left_services = project.services.iter().filter(|other| left.contains(&other.name));
+            let untouched_services = project.services.iter().filter(|other| untouched.contains(&other.name));
             let is_awaited =
-                left_services.flat_map(|other| &other.dependencies).any(|on| on.service == *name);
+                untouched_services.flat_map(|other| &other.dependencies).any(|on| on.service == *name);
             let has_succeeded = survey.record.tasks.get(name).is_some_and(|task| task.failure.is_none());
             let mut dependencies =
                 service.dependencies.iter().filter_map(|on| project.service(&on.service).ok());
@@ -76,11 +76,11 @@ impl UpOptions {
             let is_known = survey.lrps.iter().any(|lrp| lrp.marker.tasks.contains_key(name));
             let had_its_turn = service.is_task && (is_awaited || has_run || is_known);
             if is_deployed(service) || had_its_turn {
-                left.insert(name.clone());
+                untouched.insert(name.clone());
             }
         }
-        left.retain(|name| selected.contains(name) && self.demand(name) != Demand::Prepared);
-        left
+        untouched.retain(|name| selected.contains(name) && self.demand(name) != Demand::Prepared);
+        untouched
     }
 
     /// Sets the numbers of instances, and returns the names of the services to plan.

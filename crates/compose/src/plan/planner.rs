@@ -18,10 +18,13 @@ use crate::{
 
 /// The stored `rootfs` of each tag that the stack uses.
 pub(crate) fn digests(lrps: &[DeployedLrp]) -> BTreeMap<String, String> {
-    let of_tasks = lrps.iter().flat_map(|lrp| lrp.marker.tasks.values()).map(|task| &task.rootfs);
-    let all = of_tasks.chain(lrps.iter().map(|deployed| &deployed.lrp.rootfs));
-    let all = all.chain(lrps.iter().flat_map(|lrp| &lrp.marker.pulled));
-    all.filter(|rootfs| rootfs.contains('@'))
+    let task_images = lrps.iter().flat_map(|lrp| lrp.marker.tasks.values()).map(|task| &task.rootfs);
+    let lrp_images = lrps.iter().map(|deployed| &deployed.lrp.rootfs);
+    let pulled_images = lrps.iter().flat_map(|lrp| &lrp.marker.pulled);
+    // For each tag the last one wins, so a pulled image takes precedence.
+    let images = task_images.chain(lrp_images).chain(pulled_images);
+    images
+        .filter(|rootfs| rootfs.contains('@'))
         .filter_map(|rootfs| Some((without_digest(rootfs)?, rootfs.clone())))
         .collect()
 }
@@ -53,8 +56,8 @@ pub(crate) struct Planner<'a> {
 }
 
 impl Planner<'_> {
-    /// The service becomes its `classic` form if that is deployed, so that an upgrade restarts nothing. It also
-    /// does if only that form finds a cell, as on a worker of 0.3.0.
+    /// Completes a service, and returns the effect of its manifest. The service takes its `classic` form if that is
+    /// deployed, so that an upgrade restarts nothing, or if only that form finds a cell, as on a worker of 0.3.0.
     pub(crate) async fn add(
         &mut self,
         service: &mut Service,
@@ -83,6 +86,7 @@ impl Planner<'_> {
         self.with_room(service, effect)
     }
 
+    /// Returns `effect`, but fails if an instance that needs a cell finds none.
     fn with_room(&self, service: &Service, effect: LrpPlan) -> Result<LrpPlan, Error> {
         if let Some(index) = effect.unplaced
             && self.needs_room
@@ -96,6 +100,7 @@ impl Planner<'_> {
         Ok(effect)
     }
 
+    /// Resolves the image of a service to a digest, and returns the effect of its manifest.
     pub(crate) async fn complete(&mut self, service: &mut Service) -> Result<LrpPlan, Error> {
         let tag = service.manifest.lrp.rootfs.clone();
         if self.pull && !self.digests.contains_key(&tag) {
@@ -119,8 +124,8 @@ impl Planner<'_> {
         Ok(effect)
     }
 
-    /// The cluster refuses a manifest with a missing volume or secret, so it plans one without them. It plans a
-    /// task as an LRP too, for the digest.
+    /// Asks the cluster for the effect of a manifest. It leaves out new volumes and secrets, because the cluster
+    /// refuses missing ones. A task is planned as an LRP too, to get its digest.
     async fn ask_cluster(&self, service: &Service) -> Result<LrpPlan, Error> {
         let mut probe = service.manifest.clone();
         let real = &service.manifest.lrp;

@@ -28,7 +28,7 @@ pub struct PlannedService {
     pub action: ServiceAction,
 }
 
-/// Changes nothing, and so does not ask the cells what programs have written.
+/// Plans an `up` without changing anything. So it does not ask the cells what programs have written.
 pub async fn preview(
     options: &UpOptions,
     selection: &Selection,

@@ -24,7 +24,7 @@ use crate::{
 };
 
 impl ProjectPlan {
-    /// It runs no task, and keeps the present markers of tasks.
+    /// Plans the return to an earlier release. It runs no task, and keeps the present markers of tasks.
     pub(crate) async fn of_release(
         stack: &str,
         release: &ComposeRelease,
@@ -45,7 +45,8 @@ impl ProjectPlan {
         Self::of_stored(project, survey, client, observer).await
     }
 
-    /// It runs no task. The markers of the backup say which tasks its data has seen.
+    /// Plans the release of the manifests in a backup. It runs no task. The markers of the backup say which tasks its
+    /// data has seen.
     pub(crate) async fn of_backup(
         stack: &str,
         manifests: Vec<Extended<LrpManifest>>,

@@ -54,7 +54,7 @@ struct Scribe<'a> {
 }
 
 impl Attempt {
-    /// `None` if the attempt with this id may not execute any release.
+    /// Returns the attempt with this id, or `None` if it may not execute any release.
     pub fn of(state: &State, id: u128) -> Option<Self> {
         let (name, run) = state.compose.run_of(id)?;
         let stack = state.compose.get(name)?.clone();
@@ -73,7 +73,7 @@ impl Attempt {
     }
 
     pub fn journal(&self) -> Journal {
-        // An undo says much that the deployment has said too.
+        // An undo repeats many lines of the deployment, which must not be dropped as duplicates.
         let is_new_stage = self.run.stage == ReleaseStage::Undoing && !self.run.progress.has_begun;
         let recent = if is_new_stage { Vec::new() } else { self.release.lines().to_vec() };
         Journal(RefCell::new(News {
@@ -84,7 +84,7 @@ impl Attempt {
         }))
     }
 
-    /// Returns when the stage is over. `client` must have the identity of this attempt.
+    /// Executes the present stage of the release to its end. `client` must have the identity of this attempt.
     pub async fn execute(&self, client: &Client, journal: &Journal) -> Result<(), Error> {
         let observer = &mut Scribe { journal, may_hide: !self.run.accepted.is_empty() };
         let entry = self.release.entry();
@@ -152,9 +152,13 @@ impl Journal {
     pub fn take_news(&self, is_forced: bool) -> Option<(Vec<ReleaseLine>, ReleaseStatus)> {
         let news = &mut *self.0.borrow_mut();
         let has_news = mem::take(&mut news.has_new_status) || !news.lines.is_empty();
-        (has_news || is_forced).then(|| (mem::take(&mut news.lines), news.status.clone()))
+        if !has_news && !is_forced {
+            return None;
+        }
+        Some((mem::take(&mut news.lines), news.status.clone()))
     }
 
+    /// Appends a line, unless it repeats a recent one. Excerpts of output may repeat.
     fn write(&self, mut line: ReleaseLine) {
         let news = &mut *self.0.borrow_mut();
         line.text = line.text.chars().take(LINE_CHARS_MAX).collect();

@@ -85,7 +85,7 @@ impl<'a> Follower<'a> {
         Self { client, stack, progress, shows_task_output: false }
     }
 
-    /// For the command that has submitted the release. A signal cancels it. So does the end of the time, if it is atomic.
+    /// Follows a release that this command has submitted. A signal cancels it. So does a timeout, if it is atomic.
     pub(super) async fn follow_own(
         &mut self,
         is_atomic: bool,
@@ -205,6 +205,7 @@ impl<'a> Follower<'a> {
         Error::of_timeout(wait_max, self.progress.status.obstacle.as_ref().unwrap_or(&unknown))
     }
 
+    /// Turns the reason why following has stopped into the result of the command.
     fn end(&self, stop: &Stop, wait_max: Duration, observer: &mut dyn Observer) -> Result<(), Error> {
         let Self { stack, progress, .. } = self;
         let reason = match stop {
@@ -212,16 +213,16 @@ impl<'a> Follower<'a> {
             Stop::Interrupted => "the command was interrupted".to_owned(),
             Stop::TimedOut => self.timeout(wait_max).to_string(),
         };
-        let (work, ways) = match &progress.failure {
+        let (verb, next_step) = match &progress.failure {
             Some(_) => ("undoes", format!("capstan compose -p {stack} wait")),
             None => (
                 "continues",
                 format!("capstan compose -p {stack} wait, or capstan compose -p {stack} cancel"),
             ),
         };
-        let text = format!("{reason}\n  the cluster {work} release {}", progress.number);
+        let text = format!("{reason}\n  the cluster {verb} release {}", progress.number);
         let keeps_crashing = *stop == Stop::TimedOut && matches!(self.timeout(wait_max), Error::Release(_));
-        Err(if keeps_crashing { Error::refused(text, ways) } else { Error::timed_out(text, ways) })
+        Err(if keeps_crashing { Error::refused(text, next_step) } else { Error::timed_out(text, next_step) })
     }
 }
 
@@ -280,10 +281,10 @@ pub(super) fn conclude(
         }
         return Err(Error::Release(failure.clone()));
     };
-    if let Some(second) = &undo.failure {
+    if let Some(undo_failure) = &undo.failure {
         return Err(Error::refused(
-            format!("{}\nthe rollback has failed too: {}", failure.message, second.message),
-            &second.next,
+            format!("{}\nthe rollback has failed too: {}", failure.message, undo_failure.message),
+            &undo_failure.next,
         ));
     }
     observer.status(match undo.number.zip(undo.to) {

@@ -89,7 +89,7 @@ impl PreparedRelease {
 }
 
 impl<'a> Entry<'a> {
-    /// `None` before cluster version 6.
+    /// Adds a running release to the record. Returns `None` before cluster version 6, which has no record.
     async fn begin(
         execution: Execution<'a>,
         entry: ComposeRelease,
@@ -97,11 +97,11 @@ impl<'a> Entry<'a> {
     ) -> Result<Option<Self>, Error> {
         let begun = record::update(execution.client, execution.stack, execution.request, |shown| {
             if entry.rollback_to.is_none() && shown.has_unknown_release(is_atomic) {
-                let mut found = ComposeRelease::default();
-                found.describe(ComposeRelease::FOUND_RUNNING, "");
-                found.result = ReleaseResult::Succeeded;
-                found.services.clone_from(&shown.running);
-                shown.record.add_release(found);
+                let mut found_running = ComposeRelease::default();
+                found_running.describe(ComposeRelease::FOUND_RUNNING, "");
+                found_running.result = ReleaseResult::Succeeded;
+                found_running.services.clone_from(&shown.running);
+                shown.record.add_release(found_running);
             }
             let mut entry = entry.clone();
             entry.request = execution.request.map(str::to_owned);
@@ -112,18 +112,18 @@ impl<'a> Entry<'a> {
     }
 
     async fn read_manifests(&self) -> Result<BTreeMap<String, EarlierService>, Error> {
-        let mut all = BTreeMap::new();
+        let mut earlier_services = BTreeMap::new();
         for (name, service) in &self.before.running {
             let guid = service.process_guid.clone();
             let versions = self.execution.client.lrp_versions(&guid, None).await?.versions;
-            if let Some(found) = versions.iter().find(|it| it.version == service.version) {
-                all.insert(
+            if let Some(version) = versions.iter().find(|it| it.version == service.version) {
+                earlier_services.insert(
                     name.clone(),
-                    EarlierService { guid, version: service.version, manifest: found.extended() },
+                    EarlierService { guid, version: service.version, manifest: version.extended() },
                 );
             }
         }
-        Ok(all)
+        Ok(earlier_services)
     }
 
     /// Stores the result, and returns it as the cluster would.
@@ -157,7 +157,7 @@ impl<'a> Entry<'a> {
         Ok(progress)
     }
 
-    /// The history shows it as a rollback to the release that ran before.
+    /// Undoes a failed release. The history shows that as a rollback to the release that ran before.
     async fn undo(
         &self,
         failed: &FailedRelease<'_>,

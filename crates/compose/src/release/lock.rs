@@ -28,12 +28,13 @@ pub(crate) struct StackLock<'a> {
 }
 
 impl<'a> StackLock<'a> {
-    /// For a command that changes nothing that another one could disturb.
+    /// Returns a lock that holds nothing, for a command that changes nothing that another one could disturb.
     pub(crate) fn none(client: &'a Client, stack: &'a str) -> Self {
         Self { client, stack, operation: StackOperation::Up, ticket: None, has_waited: false }
     }
 
-    /// An urgent operation never waits, and ends a running release.
+    /// Takes the lock, and waits up to `wait_max` while another command has it. An urgent operation never waits, and
+    /// ends a running release.
     pub(crate) async fn acquire(
         client: &'a Client,
         stack: &'a str,
@@ -117,6 +118,7 @@ impl<'a> StackLock<'a> {
             .map_err(|error| explain(error, self.stack))
     }
 
+    /// Renews the lock periodically. It returns only with the error that another command has taken the stack.
     async fn keep(&self) -> Result<Infallible, Error> {
         // Two commands that both stop services do not disturb each other, so only a release ends such a command.
         let only_stops = matches!(self.operation, StackOperation::Stop | StackOperation::Down);
@@ -160,5 +162,6 @@ async fn abandoned_release(client: &Client, stack: &str) -> Result<Option<u32>, 
     let has_starting_writer = starting.any(|it| handover::keeps_data(&it.lrp, &it.extras));
     let has_running_task =
         deployed::tasks(client, stack).await?.iter().any(|(_, task)| !deployed::has_ended(task));
-    Ok((!has_starting_writer && !has_running_task).then_some(number))
+    let may_convert_data = has_starting_writer || has_running_task;
+    Ok(if may_convert_data { None } else { Some(number) })
 }

@@ -49,7 +49,7 @@ impl PreparedRelease {
         Ok(Submitted::Done)
     }
 
-    /// Returns the number of the release.
+    /// Uploads the manifests, and submits the release to the cluster. Returns its number.
     pub(crate) async fn upload(
         &self,
         ticket: &str,

@@ -37,7 +37,8 @@ pub(crate) struct PreparedRelease {
 }
 
 impl ApprovedPlan {
-    /// Also returns the stack with its final manifests.
+    /// Stores the record, the secrets and the backup policies, and builds the release. Also returns the stack with its
+    /// final manifests.
     pub(crate) async fn prepare(
         self,
         options: &UpOptions,
@@ -69,9 +70,9 @@ impl ApprovedPlan {
         release_plan.new_volumes.clone_from(&plan.placement.new_volumes);
         release_plan.steps = plan.steps(options)?;
         for step in &mut release_plan.steps {
-            let own =
+            let step_copies =
                 copies.iter().filter(|risk| risk.lrp.process_guid == step.guid && risk.part.has_files());
-            step.copies = own.map(|risk| risk.part.mount.clone()).collect();
+            step.copies = step_copies.map(|risk| risk.part.mount.clone()).collect();
         }
         release_plan.removals.clone_from(&plan.removals);
         release_plan.wait_secs = options.wait_max.as_secs().max(WAIT_SECS_MIN);
@@ -99,6 +100,7 @@ impl ApprovedPlan {
 }
 
 impl ProjectPlan {
+    /// Adds the volumes and services of the plan to the record, and drops the kept builds that it replaces.
     fn declare(&self, record: &mut ComposeRecord, existing: &ExistingData) {
         record::adopt(record, &self.survey.lrps, existing);
         for service in self.project.services.iter().filter(|service| self.effects.contains_key(&service.name))
@@ -117,7 +119,8 @@ impl ProjectPlan {
         }
     }
 
-    /// Makes the final decisions, because a new value restarts further services. Returns the changed secrets.
+    /// Stores the secrets of the stack, and decides the actions again, because a new value restarts further services.
+    /// Returns the names of the changed secrets.
     async fn set_secrets(
         &mut self,
         options: &UpOptions,
@@ -134,10 +137,10 @@ impl ProjectPlan {
         }
         let now = plan::stored_secrets(&self.project, client).await?;
         self.decide(&now);
-        let mut further = self.replaced();
+        let mut unconfirmed = self.replaced();
         let is_confirmed = |service: &str| confirmed.iter().any(|lrp| lrp.marker.service == service);
-        further.retain(|lrp| !is_confirmed(&lrp.marker.service));
-        classic::confirm_loss(client, &further, observer).await?;
+        unconfirmed.retain(|lrp| !is_confirmed(&lrp.marker.service));
+        classic::confirm_loss(client, &unconfirmed, observer).await?;
 
         let mut changed = BTreeSet::new();
         for old in stored {

@@ -40,7 +40,7 @@ pub async fn rollback(
 ) -> Result<(), Error> {
     let RollbackOptions { to, replace_data, wait_max, request } = options.clone();
     let options = &UpOptions { replace_data, wait_max, request, ..UpOptions::default() };
-    // Its error says that there is no such stack.
+    // This call fails if there is no such stack.
     client.compose_project(stack).await?;
     let planned = PlannedRollback::new(stack, to, client, observer).await?;
     planned.announce(client, observer).await?;
@@ -60,7 +60,8 @@ pub async fn rollback(
     submitted.finish(stack, options, &mut signals, client, observer).await
 }
 
-/// Does what the command does, for a rollback that was begun without a plan.
+/// Plans and submits a rollback on the leader, as [`rollback`] does in a client. It is for a rollback that was begun
+/// without a plan.
 pub(super) async fn plan_on_leader(
     stack: &str,
     entry: &ComposeRelease,
@@ -139,11 +140,11 @@ impl PlannedRollback {
             observer.warn(format!("{task} still runs, and the rollback does not wait for it"));
         }
         let unready = &self.plan.survey.shown.unready;
-        for it in self.plan.replaced().iter().filter(|it| unready.contains(&it.marker.service)) {
-            if handover::keeps_data(&it.lrp, &it.extras) {
+        for lrp in self.plan.replaced().iter().filter(|lrp| unready.contains(&lrp.marker.service)) {
+            if handover::keeps_data(&lrp.lrp, &lrp.extras) {
                 observer.warn(format!(
                     "{} is not ready, and may still be converting its data",
-                    it.marker.service
+                    lrp.marker.service
                 ));
             }
         }

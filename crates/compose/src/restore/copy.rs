@@ -16,6 +16,7 @@ pub fn volume_name(name: &str, source: &str, target: &str) -> String {
     renamed(name, source, target, '-')
 }
 
+/// Moves a name from the stack `source` to the stack `target`. `separator` is `-` for volumes and `_` for networks.
 fn renamed(name: &str, source: &str, target: &str, separator: char) -> String {
     if source == target {
         return name.to_owned();
@@ -90,6 +91,8 @@ fn rename(manifest: &mut Extended<LrpManifest>, source: &str, target: &str) {
     }
 }
 
+/// Cuts a copy off from the outside: removes its routes, fixed ports, pin, host paths and devices, and makes it
+/// internal.
 fn isolate(manifest: &mut Extended<LrpManifest>) {
     let Extended { base, extras, .. } = manifest;
     let lrp = &mut base.lrp;

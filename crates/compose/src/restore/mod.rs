@@ -50,13 +50,13 @@ pub fn start_order(manifests: Vec<Extended<LrpManifest>>) -> Vec<String> {
 pub async fn stop(guids: &[String], client: &Client, observer: &mut dyn Observer) -> Result<(), Error> {
     let mut services = Vec::new();
     for guid in guids {
-        let Some(found) = or_default(client.desired_lrp(guid).await.map(Some))? else { continue };
-        match Marker::of(&found.manifest.annotation) {
+        let Some(lrp) = or_default(client.desired_lrp(guid).await.map(Some))? else { continue };
+        match Marker::of(&lrp.manifest.annotation) {
             Some(marker) => services.push(DeployedLrp {
                 marker,
-                is_classic: found.extras.is_empty(),
-                lrp: found.manifest,
-                extras: found.extras,
+                is_classic: lrp.extras.is_empty(),
+                lrp: lrp.manifest,
+                extras: lrp.extras,
             }),
             None => {
                 scale(guid, 0, client).await?;
@@ -69,11 +69,11 @@ pub async fn stop(guids: &[String], client: &Client, observer: &mut dyn Observer
 
 /// Undoes [`stop`] for one LRP, unless somebody has given it instances meanwhile.
 pub async fn resume(guid: &str, count: u32, client: &Client) -> Result<(), Error> {
-    let Some(found) = or_default(client.desired_lrp(guid).await.map(Some))? else { return Ok(()) };
-    if found.manifest.instances > 0 {
+    let Some(lrp) = or_default(client.desired_lrp(guid).await.map(Some))? else { return Ok(()) };
+    if lrp.manifest.instances > 0 {
         return Ok(());
     }
-    if Marker::of(&found.manifest.annotation).is_none() {
+    if Marker::of(&lrp.manifest.annotation).is_none() {
         return scale(guid, count, client).await;
     }
     let started = deployed::change(client, guid, |marker, instances| {
@@ -129,8 +129,8 @@ impl StackBackup {
         claimed.await.map(drop).map_err(Error::from)
     }
 
-    /// The names and values that give the stack's own secrets what fits the data, and keep each `present` value under
-    /// another name. A secret from outside the stack is set only if it is missing.
+    /// Returns the names and values of the secrets to write. The stack's own secrets get the values of the backup, and
+    /// each `present` value is kept under another name. A secret from outside the stack is set only if it is missing.
     pub fn secret_writes(
         &self,
         stack: &str,

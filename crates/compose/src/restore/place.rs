@@ -13,8 +13,9 @@ use crate::{Error, Observer, survey::Survey};
 /// So many cells are tried for services that have no place yet.
 const CANDIDATES_MAX: usize = 8;
 
-/// Returns the cell of each volume in `wanted`, which has those that an earlier attempt has chosen. Nothing that exists
-/// moves. All else goes beside the volumes of its services, or to one cell: `chosen`, or the emptiest that can run it.
+/// Returns the cell of each volume in `wanted`, whose values are the cells that an earlier attempt has chosen. Existing
+/// volumes stay. A new one goes beside the other volumes of its service, or else to one home cell: `chosen`, or the
+/// emptiest that can run the services. It also moves the pins of manifests to these cells.
 pub async fn place(
     stack: Option<&mut StackBackup>,
     wanted: BTreeMap<String, Option<String>>,
@@ -44,11 +45,11 @@ pub async fn place(
         cells.insert(volume, cell);
     }
 
-    let is_tied = |manifest: &&Extended<LrpManifest>| {
+    let needs_fixed_cell = |manifest: &&Extended<LrpManifest>| {
         !manifest.lrp.cell.is_empty() || volumes_of(manifest).any(|it| wanted.contains_key(it))
     };
     let homeless =
-        Vec::from_iter(manifests.iter().filter(is_tied).filter(|it| cell_of(it, &cells).is_none()));
+        Vec::from_iter(manifests.iter().filter(needs_fixed_cell).filter(|it| cell_of(it, &cells).is_none()));
     let needs_home = !homeless.is_empty() || wanted.keys().any(|name| !cells.contains_key(name));
     let earlier = wanted.values().flatten().next().cloned();
     let home = match chosen.or(earlier) {
@@ -75,6 +76,7 @@ pub async fn place(
     Ok(cells)
 }
 
+/// Returns the emptiest open cell on which all `services` find room.
 async fn emptiest(
     survey: &Survey,
     services: &[&Extended<LrpManifest>],

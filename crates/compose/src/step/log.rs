@@ -46,7 +46,8 @@ impl Observer for StepLog<'_> {
         self.answer
     }
 
-    /// A node that hands its work over stops the step too. Then the release continues, and the next try waits for it.
+    /// Yields the first SIGTERM. A node that hands its work over sends one too. Then this exits the process instead, so
+    /// the release continues, and the next try waits for it.
     fn signals(&mut self) -> Signals {
         let (Some(client), Ok(mut terminations)) = (self.client.clone(), signal(SignalKind::terminate()))
         else {

@@ -168,9 +168,8 @@ impl ComposeStep {
                 certified = certificates::wait(&sites, options.wait_max, client, observer) => certified?,
                 _ = signals.next() => return Err(Error::refused("the step was stopped after its release", "capstan ingress ls")),
             }
-            let mut urls = BTreeMap::from_iter(
-                deployed::tasks(client, &self.project).await?.into_iter().map(|(name, _)| (name, Vec::new())),
-            );
+            let tasks = deployed::tasks(client, &self.project).await?;
+            let mut urls = BTreeMap::from_iter(tasks.into_iter().map(|(name, _)| (name, Vec::new())));
             for DeployedLrp { marker, lrp, .. } in deployed::named(client, &self.project, &[]).await? {
                 let routes = client.explain_lrp(&lrp.process_guid).await?.routes;
                 for problem in routes.iter().filter_map(|route| route.problem.as_ref()) {
@@ -290,7 +289,8 @@ pub(crate) fn replace_builds(
     }
 }
 
-/// An expression that gives null must not turn a rollback into a deployment.
+/// Deserializes a key that is present as `Some`, even if it is null. An expression that gives null must not turn a
+/// rollback into a deployment.
 fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<serde_json::Value>, D::Error> {
     serde_json::Value::deserialize(from).map(Some)
 }

@@ -38,8 +38,8 @@ pub(crate) struct LocalVolumes {
 }
 
 impl LocalVolumes {
-    /// Those that a mount may use. Only a single instance can share one of the others. A deployed copy stays a copy
-    /// if that volume is a leftover of an old release, which nothing uses.
+    /// Returns the volumes that the mount at `target` may use. Only a service with a single instance can share one of
+    /// `others`. A deployed copy stays a copy if that volume is a leftover of an old release, which nothing uses.
     pub(super) fn seen_by(&self, service: &Service, target: &str, loader: &Loader<'_>) -> DirVolumes {
         let is_copy = loader.existing.copies.contains(&(service.guid().to_owned(), target.to_owned()));
         let is_single =
@@ -54,7 +54,8 @@ impl LocalVolumes {
 }
 
 impl Converter<'_> {
-    /// A volume that exists stays. Any other writable directory is a part of the one above it.
+    /// Assigns volumes to the local directories. Existing volumes stay. Any other writable directory gets a new one,
+    /// unless it is inside a directory that has a volume.
     pub(super) fn local_volumes(
         &self,
         writable: &BTreeSet<PathBuf>,
@@ -67,8 +68,8 @@ impl Converter<'_> {
         let mut others = self.existing_volumes(mounted);
         for dir in writable {
             if !dir.ancestors().any(|outer| others.contains_key(outer)) {
-                let end = if others.keys().any(|inner| inner.starts_with(dir)) { REST } else { "" };
-                others.insert(dir.clone(), self.dir_volume(dir) + end);
+                let suffix = if others.keys().any(|inner| inner.starts_with(dir)) { REST } else { "" };
+                others.insert(dir.clone(), self.dir_volume(dir) + suffix);
             }
         }
         let written =
@@ -80,7 +81,7 @@ impl Converter<'_> {
     fn existing_volumes(&self, mounted: &BTreeSet<PathBuf>) -> DirVolumes {
         let Loader { existing, dir: top, .. } = self.loader;
         let is_mounted = |dir: &PathBuf| mounted.iter().any(|path| path.starts_with(dir));
-        let mut found = DirVolumes::new();
+        let mut volumes = DirVolumes::new();
         for (name, source) in existing.directories.get(self.name).into_iter().flatten() {
             // A file in another directory of the checkout has more or fewer `..` in the same path.
             let mut dir = joined(top, source.as_ref());
@@ -89,7 +90,7 @@ impl Converter<'_> {
                 let mut candidates = top.ancestors().map(|above| above.join(end));
                 dir = candidates.find(|moved| is_mounted(moved) && !top.starts_with(moved)).unwrap_or(dir);
             }
-            found.insert(dir, name.clone());
+            volumes.insert(dir, name.clone());
         }
         let ancestors = mounted.iter().flat_map(|path| path.ancestors());
         for dir in ancestors.filter(|dir| mounted.contains(*dir) || dir.starts_with(top)) {
@@ -97,11 +98,11 @@ impl Converter<'_> {
             if let Some(name) = names.into_iter().find(|name| existing.volumes.contains(name))
                 && !self.loader.is_file(dir)
             {
-                found.retain(|other, known| *known != name || is_mounted(other));
-                found.insert(dir.to_owned(), name);
+                volumes.retain(|other, known| *known != name || is_mounted(other));
+                volumes.insert(dir.to_owned(), name);
             }
         }
-        found
+        volumes
     }
 
     /// A local path relative to the stack's directory, which is the same in every checkout.
@@ -142,6 +143,7 @@ pub(super) struct LocalMount<'a> {
 }
 
 impl LocalMount<'_> {
+    /// Mounts a local path: as a part of a volume, as a copy of a file, or as a read-only copy of a directory.
     pub(super) fn add(&mut self, path: &Path, may_be_missing: bool) -> KeyResult {
         let loader = self.converter.loader;
         let writable = self.writable;
@@ -194,7 +196,8 @@ impl LocalMount<'_> {
         Ok(())
     }
 
-    /// 0.3.0 copied a writable file into the volume below it, which has the program's changes. Returns its name.
+    /// Returns the name of the volume into which 0.3.0 copied the writable file `target`, if it did. That volume has
+    /// the program's changes.
     fn volume_with_classic_copy(&self, target: &str) -> Option<&str> {
         let lrp = &self.service.manifest.lrp;
         let key = (lrp.process_guid.clone(), target.to_owned());
@@ -205,7 +208,7 @@ impl LocalMount<'_> {
         if below.name.is_empty() { None } else { Some(&below.name) }
     }
 
-    /// Whether the service can take the volume of a directory that it does not mount itself.
+    /// Whether the service can take the volume of a directory that it does not mount itself. If not, this adds a note.
     fn may_share(&self, dir: &Path) -> bool {
         let lrp = &self.service.manifest.lrp;
         let own = &self.service.manifest.own;
@@ -221,7 +224,7 @@ impl LocalMount<'_> {
     fn volume(&mut self, dir: &Path, path: &Path, target: &str) -> KeyResult<String> {
         let loader = self.converter.loader;
         let node = self.item.node;
-        // The name of its volume would have the absolute path, which each try has anew.
+        // The name of its volume would contain the absolute path, which differs for each try of the step.
         if loader.is_step && !dir.starts_with(&loader.dir) {
             return Err(node.at.error("is outside the stack's directory", "use a named volume, or add :ro"));
         }
@@ -304,9 +307,10 @@ impl LocalMount<'_> {
             if total > MANIFEST_BYTES_MAX {
                 return Ok(false);
             }
-            let classic = if mode & 0o100 == 0 { 0o644 } else { 0o755 };
-            let mode = if is_classic { classic } else { mode };
-            self.service.manifest.lrp.files.push(file(&target, bytes, (mode != 0o644).then_some(mode)));
+            let classic_mode = if mode & 0o100 == 0 { 0o644 } else { 0o755 };
+            let mode = if is_classic { classic_mode } else { mode };
+            let explicit_mode = if mode == 0o644 { None } else { Some(mode) };
+            self.service.manifest.lrp.files.push(file(&target, bytes, explicit_mode));
         }
         let manifest = &self.service.manifest;
         let bytes = serde_json::to_vec(manifest).map_or(0, |json| json.len()) + SPARE_BYTES;
