@@ -34,14 +34,15 @@ pub fn task(tree: &Tree) -> Result<Extended<TaskCreate>, ParseError> {
 }
 
 pub fn versioned_lrp(tree: &Tree) -> Result<Extended<LrpManifest>, ParseError> {
-    let of_own = member_names::<OwnMembers>();
-    let of_extras = member_names::<Extras>();
-    let lrp = expanded(tree, &[of_own, of_extras].concat(), ShortForms::expand_lrp)?;
+    let own_fields = member_names::<OwnMembers>();
+    let extra_fields = member_names::<Extras>();
+    let lrp = expanded(tree, &[own_fields, extra_fields].concat(), ShortForms::expand_lrp)?;
     let known = lrp_fields();
     let own = value::read(tree, &known)?;
     Ok(Extended::new(LrpManifest { lrp, own }, value::read(tree, &known)?))
 }
 
+/// Reads a manifest as `T`, and applies its short forms with `expand`. `others` are the fields that other types read.
 fn expanded<T: DeserializeOwned>(
     tree: &Tree,
     others: &[&str],
@@ -49,7 +50,7 @@ fn expanded<T: DeserializeOwned>(
 ) -> Result<T, ParseError> {
     let short: ShortForms = value::read(tree, &[member_names::<T>(), others].concat())?;
     let mut long = value::read(tree, &[member_names::<ShortForms>(), others].concat())?;
-    let place = |field: &str| {
+    let position_of = |field: &str| {
         let Value::Mapping(fields) = &tree.value else { return None };
         let (name, value) = fields.iter().find(|(name, _)| name.value == field)?;
         Some(if value.at == OUTSIDE { value.at } else { name.at })
@@ -58,7 +59,7 @@ fn expanded<T: DeserializeOwned>(
     for (field, is_null) in
         [("image", short.image.is_none()), ("run", short.run.is_none()), ("user", short.user.is_none())]
     {
-        if is_null && let Some(at) = place(field) {
+        if is_null && let Some(at) = position_of(field) {
             return Err(ParseError {
                 at: Some(at),
                 reason: format!("{field} has no value; give it one, or remove the field"),
@@ -66,7 +67,7 @@ fn expanded<T: DeserializeOwned>(
         }
     }
     expand(short, &mut long)
-        .map_err(|invalid| ParseError { at: place(invalid.field), reason: invalid.message })?;
+        .map_err(|invalid| ParseError { at: position_of(invalid.field), reason: invalid.message })?;
     Ok(long)
 }
 

@@ -40,7 +40,7 @@ pub(super) fn of(tree: &Tree) -> String {
     }
 }
 
-/// Unlike in specs, `010` is ten.
+/// Reads a scalar as a whole number. Unlike in specs, `010` is ten.
 pub(super) fn whole_number(tree: &Tree) -> Option<i128> {
     let decimal = tree.literal()?.parse().ok();
     match tree.value {
@@ -60,7 +60,8 @@ pub(crate) fn of_scalar(tree: &Tree, path: &Path<'_>) -> String {
     }
 }
 
-/// Only the wire types know the type of a field. So this reads a manifest that has nothing but this string.
+/// Whether the field at `path` accepts `text` as a string. Only the wire types know the type of a field, so this reads
+/// a manifest that has nothing but this string, and checks for an error at its position.
 fn wants_string(text: &str, mut path: &Path<'_>) -> bool {
     /// Longer than the name of any field. It bounds the work for each scalar.
     const KEY_CHARS: usize = 64;
@@ -87,6 +88,7 @@ pub(super) fn first_comment(text: &str) -> Option<Position> {
     let error = serde_json::from_str::<IgnoredAny>(text).err()?;
     let line = text.lines().nth(error.line().checked_sub(1)?)?;
     let (before, rest) = line.split_at_checked(error.column().checked_sub(1)?)?;
-    let is_comment = rest.starts_with("//") || rest.starts_with("/*") && text.contains("*/");
+    let is_block_comment = rest.starts_with("/*") && text.contains("*/");
+    let is_comment = rest.starts_with("//") || is_block_comment;
     is_comment.then(|| Position { line: error.line() as u64, column: before.chars().count() as u64 + 1 })
 }

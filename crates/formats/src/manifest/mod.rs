@@ -38,14 +38,17 @@ pub fn versioned_lrp_of_text(text: &str) -> Result<Extended<LrpManifest>, ParseE
     forms::versioned_lrp(&tree_of(text)?)
 }
 
-/// JSON is read as YAML, too, because that reader knows the places of values. It would take a comment for a
-/// part of the next key or value.
+/// Parses a manifest in YAML or JSON. JSON is read as YAML too, because that reader knows the positions of values.
+/// Comments in JSON are refused first, as it would take them for a part of the next key or value.
 pub fn tree_of(text: &str) -> Result<Tree, ParseError> {
     if let Some(at) = json::first_comment(text) {
         return Err(ParseError::new(at, "JSON has no comments; remove this one"));
     }
     let document = yaml::read(text)?;
-    document.tags.first().map(dropped_tag).map_or(Ok(document.tree), Err)
+    match document.tags.first() {
+        Some(tag) => Err(dropped_tag(tag)),
+        None => Ok(document.tree),
+    }
 }
 
 pub(crate) fn dropped_tag(tag: &CustomTag) -> ParseError {

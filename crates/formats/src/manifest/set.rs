@@ -50,10 +50,12 @@ impl FromStr for Assignment {
 /// Sets the field at a path such as `env.LOG_LEVEL` or `volumes.0.name`. Adds missing fields, but no elements of
 /// lists.
 pub fn set(manifest: &mut Tree, path: &str, value: Tree) -> Result<(), SetError> {
-    *path.split('.').try_fold(manifest, child)? = value;
+    let field = path.split('.').try_fold(manifest, child)?;
+    *field = value;
     Ok(())
 }
 
+/// Returns the field or list element `part` of `parent`. A missing field is added as null.
 fn child<'a>(parent: &'a mut Tree, part: &str) -> Result<&'a mut Tree, SetError> {
     if matches!(parent.value, Value::Null) {
         parent.value = Value::Mapping(Vec::new());

@@ -98,6 +98,7 @@ impl<'a> Node<'a> {
         })
     }
 
+    /// Returns the fields of a mapping. With `known`, it fails on a field that neither this type nor another one reads.
     fn members(self, known: Option<&[&str]>) -> Result<Members<'a>, ParseError> {
         let Value::Mapping(members) = &self.tree.value else {
             let wanted = match known {

@@ -82,7 +82,7 @@ fn build_rule(entry: &grammar::AclEntry) -> AclRule {
 fn build_node(name: &Text, node: &grammar::Node, places: &BTreeMap<&str, usize>) -> Node {
     let rename =
         |from: &Text, to: &Text| Rename { from: from.value.as_str().into(), to: to.value.as_str().into() };
-    let given = |arg: &grammar::NodeArg| {
+    let passed_arg = |arg: &grammar::NodeArg| {
         let expected = arg.expected.as_ref()?;
         Some(rename(arg.given.as_ref().unwrap_or(expected), expected))
     };
@@ -92,11 +92,12 @@ fn build_node(name: &Text, node: &grammar::Node, places: &BTreeMap<&str, usize>)
     };
     let retry = node.retry.as_ref().map_or(0, |retry| retry.value);
     let written_wait = node.retry_wait.as_ref().and_then(timing_checks::wait);
+    let default_wait = if retry > 0 { Some(Wait::zero()) } else { None };
     let deps: BTreeSet<usize> = deps(node).map(|(dep, _)| places[dep]).collect();
     Node {
         name: name.value.as_str().into(),
         work: build_work(node),
-        args: items(node.args.as_ref()).filter_map(given).collect(),
+        args: items(node.args.as_ref()).filter_map(passed_arg).collect(),
         sets: items(node.sets.as_ref()).filter_map(returned).collect(),
         each: each_checks::entries(node)
             .map(|entry| Rename { from: entry.list.into(), to: entry.element.into() })
@@ -106,7 +107,7 @@ fn build_node(name: &Text, node: &grammar::Node, places: &BTreeMap<&str, usize>)
         dependents: Vec::new(),
         setters: BTreeMap::new(),
         retry,
-        retry_wait: written_wait.or_else(|| (retry > 0).then(Wait::zero)),
+        retry_wait: written_wait.or(default_wait),
         backoff: build_backoff(node),
         timeout: node.timeout.as_ref().and_then(timing_checks::wait),
         lock: None,

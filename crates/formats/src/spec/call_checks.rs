@@ -17,7 +17,7 @@ use super::{
 };
 use crate::yaml::Text;
 
-/// N3, N14 and N28.
+/// Checks that the sequences that a node calls exist (N3), and that it passes the right args (N14, N28).
 pub(super) fn check(node: &Node, parsed: &ParsedSpecs, findings: &mut SequenceFindings<'_>) {
     let mut callees = Vec::new();
     match node.category() {
@@ -46,8 +46,10 @@ pub(super) fn check(node: &Node, parsed: &ParsedSpecs, findings: &mut SequenceFi
     check_extra(node, &callees, findings);
 }
 
+/// Reports that `field` names a sequence that does not exist, and suggests a similar name.
 fn unknown(field: &str, name: &Text, parsed: &ParsedSpecs, findings: &mut SequenceFindings<'_>) {
-    let known = parsed.sequences.keys().map(|name| &**name).chain((field == "eq").then_some(NOOP));
+    let built_in = if field == "eq" { Some(NOOP) } else { None };
+    let known = parsed.sequences.keys().map(|name| &**name).chain(built_in);
     let near = did_you_mean(&name.value, known);
     let message = invalid(field, &name.value, "the name of a sequence");
     findings.error(Rule::N3, name.at, message + &near);
@@ -125,8 +127,8 @@ impl<'a> Callee<'a> {
     /// The sequence, if all of it was read.
     fn defined(self) -> Option<&'a ParsedSequence> {
         match self {
-            Self::Defined(sequence) => Some(sequence).filter(|sequence| sequence.is_whole),
-            Self::Noop | Self::Lost | Self::Unknown => None,
+            Self::Defined(sequence) if sequence.is_whole => Some(sequence),
+            Self::Defined(_) | Self::Noop | Self::Lost | Self::Unknown => None,
         }
     }
 }

@@ -17,25 +17,26 @@ use crate::yaml::Text;
 /// unknown.
 pub(super) fn callees_first<'a>(parsed: &'a ParsedSpecs, findings: &mut Findings) -> Vec<&'a ParsedSequence> {
     let mut callers: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    let mut calls: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut unsorted_callees: BTreeMap<&str, usize> = BTreeMap::new();
     for (name, sequence) in parsed.sequences.iter().filter(|(_, sequence)| sequence.is_whole) {
         let called: BTreeSet<&str> = nodes(&sequence.body)
             .flat_map(|(_, node)| callees(node))
             .map(|called| called.value.as_str())
             .filter(|called| parsed.sequences.get(*called).is_some_and(|called| called.is_whole))
             .collect();
-        calls.insert(name, called.len());
+        unsorted_callees.insert(name, called.len());
         for callee in called {
             callers.entry(callee).or_default().push(name);
         }
     }
-    let mut ready: Vec<&str> = calls.iter().filter(|(_, left)| **left == 0).map(|(name, _)| *name).collect();
+    let mut ready: Vec<&str> =
+        unsorted_callees.iter().filter(|(_, left)| **left == 0).map(|(name, _)| *name).collect();
     let mut order = Vec::new();
     while let Some(name) = ready.pop() {
-        calls.remove(name);
+        unsorted_callees.remove(name);
         order.push(&parsed.sequences[name]);
         for caller in callers.get(name).into_iter().flatten() {
-            let left = calls.get_mut(caller).expect("a sequence comes after all that it calls");
+            let left = unsorted_callees.get_mut(caller).expect("a sequence comes after all that it calls");
             *left -= 1;
             if *left == 0 {
                 ready.push(caller);
@@ -43,8 +44,8 @@ pub(super) fn callees_first<'a>(parsed: &'a ParsedSpecs, findings: &mut Findings
         }
     }
     // Each of them gets this list, so all names would need quadratic memory.
-    let cycle = quote(&calls.keys().copied().collect::<Vec<_>>().join(", "));
-    for name in calls.keys() {
+    let cycle = quote(&unsorted_callees.keys().copied().collect::<Vec<_>>().join(", "));
+    for name in unsorted_callees.keys() {
         let sequence = &parsed.sequences[*name];
         let message = format!("part of cyclical dependency among sequences: {cycle}");
         findings.of(sequence).error(Rule::G5, sequence.at, message);

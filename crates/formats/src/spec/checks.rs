@@ -36,7 +36,7 @@ pub(super) fn check<'a>(parsed: &'a ParsedSpecs, findings: &mut Findings) -> BTr
     passed
 }
 
-/// S1 to S5, S9, S10.
+/// Checks that each declared arg has a unique name, and a default unless it is required (S1 to S5, S9, S10).
 fn check_args(args: Option<&Args>, findings: &mut SequenceFindings<'_>) {
     let Some(args) = args else { return };
     let mut names = BTreeSet::new();
@@ -96,7 +96,7 @@ fn check_arg(kind: &Kind<'_>, arg: &Arg, at: Position, findings: &mut SequenceFi
     }
 }
 
-/// S6 to S8, C9.
+/// Checks that each ACL entry names its own role, and has either `admin` or valid `ops` (S6 to S8, C9).
 fn check_acl(acl: &[MarkedValue<Option<AclEntry>>], findings: &mut SequenceFindings<'_>) {
     let mut roles = BTreeSet::new();
     for entry in acl {
@@ -104,9 +104,9 @@ fn check_acl(acl: &[MarkedValue<Option<AclEntry>>], findings: &mut SequenceFindi
             findings.error(Rule::S7, entry.at, null("acl", "a role and its operations"));
             continue;
         };
-        let admin = entry.admin == Some(true);
-        let ops = matches!(&entry.ops, Some(Ops::Listed(ops)) if !ops.is_empty());
-        if admin && ops {
+        let is_admin = entry.admin == Some(true);
+        let has_ops = matches!(&entry.ops, Some(Ops::Listed(ops)) if !ops.is_empty());
+        if is_admin && has_ops {
             let message = "'admin: true' and 'ops' exclude each other: an admin may do everything";
             findings.error(Rule::S6, *at, message);
         }
@@ -120,7 +120,7 @@ fn check_acl(acl: &[MarkedValue<Option<AclEntry>>], findings: &mut SequenceFindi
             }
             Some(_) => {}
         }
-        check_operations(entry, admin, *at, findings);
+        check_operations(entry, is_admin, *at, findings);
     }
 }
 
@@ -148,15 +148,15 @@ fn check_sets_unique<'a>(body: &'a Sequence, findings: &mut SequenceFindings<'a>
         declared(body).map(|arg| (arg, "declared by the sequence".to_owned())).collect();
     for (node, fields) in body.nodes.iter().flat_map(|nodes| &nodes.0) {
         findings.at_node(&node.value);
-        let mut own = BTreeSet::new();
+        let mut set_by_node = BTreeSet::new();
         for name in fields.iter().flat_map(|fields| items(fields.sets.as_ref())).filter_map(set_name) {
             if let Some(first) = setters.get(name.value.as_str()) {
                 let message = format!("arg '{}' is set here, and also {first}", name.value);
                 findings.warning(Rule::S12, name.at, message);
             }
-            own.insert(name.value.as_str());
+            set_by_node.insert(name.value.as_str());
         }
-        for name in own {
+        for name in set_by_node {
             setters.entry(name).or_insert_with(|| format!("set by node {}", node.value));
         }
     }

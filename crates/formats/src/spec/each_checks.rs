@@ -31,10 +31,11 @@ pub(super) fn entries(node: &Node) -> impl Iterator<Item = EachEntry<'_>> {
 /// Splits an entry at its only colon.
 fn split(text: &str, at: Position) -> Option<EachEntry<'_>> {
     let (list, element) = text.split_once(':')?;
-    (!element.contains(':')).then_some(EachEntry { list, element, at })
+    if element.contains(':') { None } else { Some(EachEntry { list, element, at }) }
 }
 
-/// N4, N9, N15, N17, N18, N24, N26.
+/// Checks `parallel`, and that the entries of `each` are well-formed and clash neither with each other nor with `args`
+/// (N4, N9, N15, N17, N18, N24, N26).
 pub(super) fn check(node: &Node, findings: &mut SequenceFindings<'_>) {
     check_parallel(node, findings);
     for entry in node.each.iter().flat_map(|each| &each.value) {
@@ -96,10 +97,10 @@ pub(super) fn find_lists(
     let mut lists = BTreeSet::new();
     for node in &built.nodes {
         let callees = node.work.callees().filter_map(|name| checked.get(name)?.as_ref());
-        let taken =
+        let callee_lists =
             callees.flat_map(|callee| &callee.args).filter(|arg| arg.is_list && arg.kind != ArgKind::Static);
-        let taken: BTreeSet<&str> = taken.map(|arg| &*arg.name).collect();
-        let expanded = node.args.iter().filter(|arg| taken.contains(&*arg.to)).chain(&node.each);
+        let callee_lists: BTreeSet<&str> = callee_lists.map(|arg| &*arg.name).collect();
+        let expanded = node.args.iter().filter(|arg| callee_lists.contains(&*arg.to)).chain(&node.each);
         lists.extend(expanded.map(|arg| &*arg.from).filter(|arg| !node.setters.contains_key(*arg)));
     }
     for arg in &mut built.args {
@@ -107,8 +108,8 @@ pub(super) fn find_lists(
     }
     let Some(args) = &body.args else { return };
     // All callers of a sequence that is not a request may pass its optional arg.
-    let optional = items(args.optional.as_ref()).filter(|_| built.is_request);
-    for arg in items(args.fixed.as_ref()).chain(optional) {
+    let optional = if built.is_request { args.optional.as_ref() } else { None };
+    for arg in items(args.fixed.as_ref()).chain(items(optional)) {
         if let (Some(name), Some(default)) = (&arg.name, &arg.default)
             && lists.contains(name.value.as_str())
         {

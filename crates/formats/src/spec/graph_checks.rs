@@ -34,8 +34,9 @@ pub(super) fn check(parsed: &ParsedSpecs, passed: &BTreeSet<&str>, findings: &mu
             continue;
         }
         let mut findings = findings.of(sequence);
-        let built = check_sequence(sequence, &checked, &mut findings).filter(|_| findings.is_clean());
-        checked.insert(sequence.name.clone(), built);
+        let built = check_sequence(sequence, &checked, &mut findings);
+        let valid = if findings.is_clean() { built } else { None };
+        checked.insert(sequence.name.clone(), valid);
     }
     checked
 }

@@ -89,7 +89,8 @@ fn check_node(node: &Node, jobs: &JobTypes, findings: &mut SequenceFindings<'_>)
         }
         None if jobs.others.include(&kind.value) => {}
         None => {
-            let usable = jobs.known.iter().filter(|(_, of)| !matches!(of, JobSignature::Unusable(_)));
+            let usable =
+                jobs.known.iter().filter(|(_, signature)| !matches!(signature, JobSignature::Unusable(_)));
             let near = did_you_mean(&kind.value, usable.map(|(name, _)| &**name));
             findings.error(Rule::J1, kind.at, invalid("type", &kind.value, "a job type") + &near);
         }

@@ -12,7 +12,7 @@ use super::{
     parse::{ParsedSpecs, SpecSource},
 };
 
-/// `built` has the sequences without errors.
+/// Checks the request types, job types and locks that each file mentions. `built` has the sequences without errors.
 pub(super) fn check(
     parsed: &ParsedSpecs,
     built: &BTreeMap<Arc<str>, Sequence>,
@@ -85,12 +85,13 @@ pub(super) fn check(
     }
 }
 
+/// Whether `to` is `from`, or can be reached from it through `calls`.
 fn leads_to(calls: &BTreeMap<&str, BTreeSet<&str>>, from: &str, to: &str) -> bool {
     let mut seen = BTreeSet::new();
-    let mut left = vec![from];
-    while let Some(name) = left.pop() {
+    let mut pending = vec![from];
+    while let Some(name) = pending.pop() {
         if seen.insert(name) {
-            left.extend(calls.get(name).into_iter().flatten());
+            pending.extend(calls.get(name).into_iter().flatten());
         }
     }
     seen.contains(to)

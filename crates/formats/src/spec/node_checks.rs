@@ -53,8 +53,8 @@ fn check_category(node: &Node, at: Position, findings: &mut SequenceFindings<'_>
     match &node.category {
         None => {
             findings.error(Rule::N1, at, missing("category", EXPECTED));
-            let conditional = node.condition.is_some() || node.branches.is_some();
-            (conditional && node.kind.is_none()).then_some(Category::Conditional)
+            let has_conditional_fields = node.condition.is_some() || node.branches.is_some();
+            if has_conditional_fields && node.kind.is_none() { Some(Category::Conditional) } else { None }
         }
         Some(written) => node.category().or_else(|| {
             let message = invalid("category", &written.value, EXPECTED);
@@ -65,7 +65,7 @@ fn check_category(node: &Node, at: Position, findings: &mut SequenceFindings<'_>
     }
 }
 
-/// N12, N21, N22.
+/// Checks that a job or sequence node has a `type`, and neither `if` nor `eq` (N12, N21, N22).
 fn check_nonconditional(node: &Node, at: Position, findings: &mut SequenceFindings<'_>) {
     if let Some(condition) = &node.condition {
         findings.error(Rule::N21, condition.at, "field 'if' is for conditionals only");
@@ -78,7 +78,7 @@ fn check_nonconditional(node: &Node, at: Position, findings: &mut SequenceFindin
     }
 }
 
-/// N10, N11, N20.
+/// Checks that a conditional has `if` and `eq`, and no `type` (N10, N11, N20).
 fn check_conditional(node: &Node, at: Position, findings: &mut SequenceFindings<'_>) {
     if let Some(kind) = &node.kind {
         let message = "field 'type' is not for conditionals: 'eq' names the sequences";
@@ -92,7 +92,7 @@ fn check_conditional(node: &Node, at: Position, findings: &mut SequenceFindings<
     }
 }
 
-/// N5, N6, N16, N25.
+/// Checks that each entry of `args` has a unique name, and that no arg is passed under two (N5, N6, N16, N25).
 fn check_args(node: &Node, findings: &mut SequenceFindings<'_>) {
     let mut seen = BTreeSet::new();
     let mut renamed = BTreeMap::<&str, &str>::new();
@@ -119,7 +119,7 @@ fn check_args(node: &Node, findings: &mut SequenceFindings<'_>) {
     }
 }
 
-/// N7, N8, N19, N27.
+/// Checks that each entry of `sets` has a unique name, and that no arg is returned under two (N7, N8, N19, N27).
 fn check_sets(node: &Node, findings: &mut SequenceFindings<'_>) {
     let mut seen = BTreeSet::new();
     let mut renamed = BTreeMap::<&str, &str>::new();
@@ -146,7 +146,7 @@ fn check_sets(node: &Node, findings: &mut SequenceFindings<'_>) {
     }
 }
 
-/// N13, N23.
+/// Checks that `retryWait` is a duration, and comes with `retry` (N13, N23).
 fn check_retry(node: &Node, findings: &mut SequenceFindings<'_>) {
     let Some(wait) = node.retry_wait.as_ref().filter(|wait| !wait.value.is_empty()) else { return };
     if timing_checks::wait(wait).is_none() {

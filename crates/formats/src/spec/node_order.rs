@@ -31,9 +31,9 @@ pub(super) fn order_nodes<'a>(
     findings.at_sequence();
     // Kahn's algorithm. Unknown names were reported, and are ignored here.
     let nodes: Vec<_> = nodes(body).collect();
-    let known =
+    let known_deps =
         |(_, node): &NamedNode<'_>| deps(node).filter_map(|(dep, _)| names.get(dep).copied()).collect();
-    let before: Vec<Vec<usize>> = nodes.iter().map(known).collect();
+    let before: Vec<Vec<usize>> = nodes.iter().map(known_deps).collect();
     let mut after = vec![Vec::new(); nodes.len()];
     for (place, deps) in before.iter().enumerate() {
         for dep in deps {
@@ -42,7 +42,10 @@ pub(super) fn order_nodes<'a>(
     }
     let order = sorted(&before, &after);
     if order.len() == nodes.len() {
-        return findings.is_clean().then(|| order.into_iter().map(|place| nodes[place]).collect());
+        if !findings.is_clean() {
+            return None;
+        }
+        return Some(order.into_iter().map(|place| nodes[place]).collect());
     }
     // Nodes in a cycle or between two cycles can be sorted from neither end.
     let outside: BTreeSet<usize> = order.into_iter().chain(sorted(&after, &before)).collect();
@@ -54,7 +57,8 @@ pub(super) fn order_nodes<'a>(
     None
 }
 
-/// The positions of the nodes that no cycle precedes, each after those `before` it, otherwise ascending.
+/// Sorts the positions of nodes topologically, and otherwise ascending. `before` and `after` have the direct
+/// predecessors and successors of each node. Nodes in or behind a cycle are left out.
 fn sorted(before: &[Vec<usize>], after: &[Vec<usize>]) -> Vec<usize> {
     let mut awaited: Vec<usize> = before.iter().map(Vec::len).collect();
     let mut ready: BTreeSet<usize> = (0..before.len()).filter(|place| awaited[*place] == 0).collect();

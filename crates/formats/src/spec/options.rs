@@ -29,7 +29,7 @@ const LIMIT_HABITS: [(&[&str], &str); 2] =
     [(&["cancel-in-progress", "interruptible"], "write supersede: running"), (&["group"], "write by: [ARG]")];
 
 impl SpecReader {
-    /// `get` finds a key of the request.
+    /// Reads `limit`, `priority` and the triggers of a request. `get` finds a key of the request.
     pub(super) fn request_options<'t>(
         &mut self,
         request_type: &Arc<str>,
@@ -66,7 +66,7 @@ impl SpecReader {
         }
     }
 
-    /// `names` has the values that `by` may name.
+    /// Reads the `lock` of a job. `names` has the values that `by` may name.
     pub(super) fn lock(&mut self, tree: &Tree, names: &[&str]) -> Option<LockRule> {
         let (name, fields) = match tree.value {
             Value::Mapping(_) => {
@@ -92,7 +92,7 @@ impl SpecReader {
     }
 
     fn lock_rule(&mut self, name: Arc<str>, fields: &Fields<'_>, names: &[&str]) -> Option<LockRule> {
-        let before = self.failures;
+        let failures_before = self.failures;
         let max = fields.get("max").map_or(Some(1), |max| self.count(max, "max", 1, u32::MAX));
         let by = fields.get("by").map(|by| self.texts(by, "by")).unwrap_or_default();
         for unknown in by.iter().filter(|arg| !names.contains(&&*arg.value)) {
@@ -101,7 +101,10 @@ impl SpecReader {
             self.fail(Rule::P4, unknown.at, message);
         }
         let by = by.into_iter().map(|arg| arg.value.into()).collect();
-        Some(LockRule { name, by, max: max.filter(|_| self.failures == before)? })
+        if self.failures != failures_before {
+            return None;
+        }
+        Some(LockRule { name, by, max: max? })
     }
 
     /// The value of `where` or `everywhere`. Values with expressions are checked when they are known.
@@ -110,14 +113,14 @@ impl SpecReader {
             self.unexpected(tree, field, "labels such as {role: db}, or {} for any machine");
             return Data::Mapping(Vec::new());
         }
-        let before = self.failures;
+        let failures_before = self.failures;
         let selector = self.data(tree, field, Some(check));
-        let known = selector.fields().iter().map(|(key, value)| {
-            let any = Data::Literal(JsonText::string(WORKER));
-            (key.clone(), if value.expressions().is_empty() { value.clone() } else { any })
+        let constant_labels = selector.fields().iter().map(|(key, value)| {
+            let placeholder = Data::Literal(JsonText::string(WORKER));
+            (key.clone(), if value.expressions().is_empty() { value.clone() } else { placeholder })
         });
-        if self.failures == before
-            && let Err(invalid) = Data::Mapping(known.collect()).render_selector(&Scope::default())
+        if self.failures == failures_before
+            && let Err(invalid) = Data::Mapping(constant_labels.collect()).render_selector(&Scope::default())
         {
             self.fail(Rule::P1, tree.at, format!("'{field}': {invalid}"));
         }

@@ -74,10 +74,13 @@ impl ParsedSpecs {
     }
 
     fn file_of(&self, name: &str) -> Option<&Arc<str>> {
-        self.sequences.get(name).map(|first| &first.file).or_else(|| Some(&self.steps.get(name)?.0))
+        if let Some(sequence) = self.sequences.get(name) {
+            return Some(&sequence.file);
+        }
+        self.steps.get(name).map(|(file, _)| file)
     }
 
-    /// Only a branch of a conditional may name the built-in sequence.
+    /// Resolves the name of a called sequence. Only a branch of a conditional may name the built-in sequence.
     pub(super) fn callee(&self, name: &str) -> Callee<'_> {
         match self.sequences.get(name) {
             Some(defined) => Callee::Defined(defined),
@@ -91,11 +94,11 @@ impl ParsedSpecs {
 /// Whether an unparsed file may define a sequence: it has a line that begins with this key.
 fn may_define(lost: Option<&str>, name: &str) -> bool {
     let Some(text) = lost else { return true };
-    let key = |line: &str| {
-        let rest = line.trim_start().trim_start_matches(['"', '\'']).strip_prefix(name)?;
-        Some(rest.trim_start_matches(['"', '\'']).trim_start().starts_with(':'))
+    let begins_with_key = |line: &str| {
+        let after_name = line.trim_start().trim_start_matches(['"', '\'']).strip_prefix(name);
+        after_name.is_some_and(|rest| rest.trim_start_matches(['"', '\'']).trim_start().starts_with(':'))
     };
-    text.lines().any(|line| key(line) == Some(true))
+    text.lines().any(begins_with_key)
 }
 
 /// Reads all files in Spin Cycle's order, directory by directory. If two sequences have the same name, the first is
@@ -118,15 +121,17 @@ pub(super) fn parse<P: AsRef<str>, T: AsRef<str>>(
         over_alias_limit(files.iter().map(|(path, _)| path.as_ref()), &texts)
     };
     let texts: Texts<'_> = texts.into_iter().filter(|(path, _)| !refused.contains_key(path)).collect();
-    let listed = texts
+    let spec_by_data_path = texts
         .iter()
         .flat_map(|(path, text)| steps::data_paths(path, text).into_iter().map(move |data| (data, *path)));
-    let listed: BTreeMap<String, &str> = listed.collect();
+    let spec_by_data_path: BTreeMap<String, &str> = spec_by_data_path.collect();
     let is_data = |path: &str| match source {
         SpecSource::AdHoc(spec) => path != spec,
         _ => {
             let directories = path.match_indices('/').map(|(slash, _)| &path[..slash]);
-            directories.chain([path]).any(|named| listed.get(named).is_some_and(|spec| *spec != path))
+            directories
+                .chain([path])
+                .any(|named| spec_by_data_path.get(named).is_some_and(|spec| *spec != path))
         }
     };
     for (path, text) in &files {
@@ -192,10 +197,12 @@ fn parse_file(
     let mut reader = SpecReader::new(parsed.strict_level);
     let is_steps = steps::is_steps(&tree) || matches!(from, SpecSource::AdHoc(_));
     let file = Arc::<str>::from(path);
-    let request = is_steps.then(|| steps::read(&mut reader, &tree, &tags, &file, texts));
-    if !is_steps {
+    let request = if is_steps {
+        Some(steps::read(&mut reader, &tree, &tags, &file, texts))
+    } else {
         read_sequences(&tree, &file, parsed, &mut reader);
-    }
+        None
+    };
     // The reader may have reported the same repeated key already.
     let is_reported = |at| reader.problems.iter().any(|problem| problem.at == at);
     match repeated.filter(|repeated| !is_reported(repeated.at)) {
@@ -259,12 +266,12 @@ fn read_sequences(tree: &Tree, file: &Arc<str>, parsed: &mut ParsedSpecs, reader
             continue;
         }
         reader.sequence = Some(name.clone());
-        let before = reader.errors;
+        let errors_before = reader.errors;
         let body = reader.optional(tree, "sequences").unwrap_or_default();
         if matches!(tree.value, Value::Null) {
             reader.note(Level::Error, at, format!("sequence '{name}' is empty"));
         }
-        let is_whole = reader.errors == before;
+        let is_whole = reader.errors == errors_before;
         let options = sequence_options::read(reader, &name, tree, &body);
         reader.sequence = None;
         parsed
@@ -273,7 +280,7 @@ fn read_sequences(tree: &Tree, file: &Arc<str>, parsed: &mut ParsedSpecs, reader
     }
 }
 
-/// By name.
+/// Returns the name and the tree of each sequence in a file, and warns about its other top-level keys.
 fn sequences<'t>(file: &'t Tree, reader: &mut SpecReader) -> Vec<(&'t yaml::Text, &'t Tree)> {
     const FIELD: &str = "sequences";
     let mut found = Vec::new();

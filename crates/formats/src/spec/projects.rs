@@ -13,7 +13,8 @@ pub fn load<P: AsRef<str>, T: AsRef<str>>(
 ) -> Result<Specs, Vec<Finding>> {
     let mut by_project = BTreeMap::<Option<String>, Vec<_>>::new();
     for (path, text) in files {
-        let project = split_path(path.as_ref()).0.map(str::to_owned);
+        let (project, _) = split_path(path.as_ref());
+        let project = project.map(str::to_owned);
         by_project.entry(project).or_default().push((path, Ok(text)));
     }
     let mut all = lint_accepted(by_project.remove(&None).unwrap_or_default());

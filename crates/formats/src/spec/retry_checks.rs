@@ -26,9 +26,12 @@ pub(super) fn check(node: &grammar::Node, checked: &GraphResults, findings: &mut
 }
 
 /// A node that retries a sequence, in these sequences or in those they call.
-fn retried<'a>(mut left: Vec<&'a Sequence>, checked: &'a GraphResults) -> Option<(&'a Sequence, &'a Node)> {
-    let mut seen: BTreeSet<&str> = left.iter().map(|sequence| &*sequence.name).collect();
-    while let Some(sequence) = left.pop() {
+fn retried<'a>(
+    mut pending: Vec<&'a Sequence>,
+    checked: &'a GraphResults,
+) -> Option<(&'a Sequence, &'a Node)> {
+    let mut seen: BTreeSet<&str> = pending.iter().map(|sequence| &*sequence.name).collect();
+    while let Some(sequence) = pending.pop() {
         let is_retried = |node: &&Node| node.retry > 0 && !matches!(node.work, NodeWork::Job(_));
         if let Some(node) = sequence.nodes.iter().find(is_retried) {
             return Some((sequence, node));
@@ -37,7 +40,7 @@ fn retried<'a>(mut left: Vec<&'a Sequence>, checked: &'a GraphResults) -> Option
             if let Some(callee) = checked.get(name).and_then(Option::as_ref)
                 && seen.insert(name)
             {
-                left.push(callee);
+                pending.push(callee);
             }
         }
     }

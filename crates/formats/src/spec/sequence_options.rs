@@ -32,7 +32,7 @@ pub(super) struct SequenceOptions {
     pub(super) placements: BTreeMap<Arc<str>, Placement>,
 }
 
-/// `body` was read from `tree`.
+/// Reads the options of a sequence and of its nodes. `body` was read from `tree`.
 pub(super) fn read(
     reader: &mut SpecReader,
     name: &Arc<str>,
@@ -86,7 +86,8 @@ pub(super) fn read(
     options
 }
 
-/// `names` has the args of the node.
+/// Reads `where`, `everywhere` and `skip_down` of a node. Returns `None` if it has none, or after a mistake. `names`
+/// has the args of the node.
 fn placement(
     reader: &mut SpecReader,
     tree: &Tree,
@@ -95,10 +96,12 @@ fn placement(
 ) -> Option<Placement> {
     let (field, value) =
         ["everywhere", "where", "skip_down"].iter().find_map(|key| Some((*key, tree.get(key)?)))?;
-    let job_type = node.kind.as_ref().filter(|_| node.category() == Some(Category::Job));
-    let other = ["where", "each", "sets"].into_iter().find(|key| tree.get(key).is_some());
-    let mistake = match (field, other, job_type) {
-        ("everywhere", Some(other), _) => format!("a node cannot have both 'everywhere' and '{other}'"),
+    let job_type = if node.category() == Some(Category::Job) { node.kind.as_ref() } else { None };
+    let conflicting_key = ["where", "each", "sets"].into_iter().find(|key| tree.get(key).is_some());
+    let mistake = match (field, conflicting_key, job_type) {
+        ("everywhere", Some(conflicting_key), _) => {
+            format!("a node cannot have both 'everywhere' and '{conflicting_key}'")
+        }
         ("where" | "skip_down", ..) if tree.get("skip_down").is_some() => {
             "'skip_down' needs 'everywhere'".to_owned()
         }
@@ -121,7 +124,7 @@ fn placement(
     None
 }
 
-/// Its expressions may read only the args in `names`.
+/// Reads a selector. Its expressions may read only the args in `names`.
 fn selector(reader: &mut SpecReader, tree: &Tree, field: &str, names: &[&str]) -> Data {
     reader.selector(tree, field, &mut |expression| {
         let problems = expression.references().into_iter().filter_map(|path| match path[..] {
@@ -135,7 +138,8 @@ fn selector(reader: &mut SpecReader, tree: &Tree, field: &str, names: &[&str]) -
     })
 }
 
-/// Only static args are templates, because no caller can set them.
+/// Adds the node's args that refer to secrets to `secrets.templates`. Only static args can be templates, because no
+/// caller can set them.
 fn templates(
     reader: &mut SpecReader,
     at: &Tree,

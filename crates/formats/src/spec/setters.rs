@@ -48,15 +48,15 @@ pub(super) fn record(nodes: &mut [Node]) {
 
 /// The last of these setters of an arg that is an ancestor of the node.
 fn search(nodes: &[Node], node: &Node, arg: &str, setters: &[usize]) -> Option<usize> {
-    let mut left: BTreeSet<usize> = node.deps.iter().copied().collect();
+    let mut pending: BTreeSet<usize> = node.deps.iter().copied().collect();
     loop {
-        let place = left.pop_last().filter(|place| *place >= setters[0])?;
+        let place = pending.pop_last().filter(|place| *place >= setters[0])?;
         if setters.binary_search(&place).is_ok() {
             return Some(place);
         }
         match nodes[place].setters.get(arg) {
-            Some(setter) => left.extend([setter]),
-            None => left.extend(&nodes[place].deps),
+            Some(setter) => pending.extend([setter]),
+            None => pending.extend(&nodes[place].deps),
         }
     }
 }

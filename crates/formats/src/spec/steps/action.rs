@@ -26,7 +26,7 @@ pub const HTTP_KEYS: [&str; 6] = ["url", "method", "headers", "body", "expected_
 const SCRIPT_BYTES_MAX: usize = 100 * 1024;
 
 impl StepsReader<'_> {
-    /// Also returns the steps inside a group.
+    /// Reads the action of a step. Also returns the steps inside it, if it is a group.
     pub(super) fn action(
         &mut self,
         name: &Text,
@@ -75,9 +75,8 @@ impl StepsReader<'_> {
     fn run(&mut self, tree: &Tree, visible: &NamesInScope) -> Action {
         if let Value::List(words) = &tree.value {
             let first = words.first().and_then(|first| first.literal());
-            if first
-                .is_none_or(|first| first.is_empty() || first.contains(' ') && !first.contains(['/', '$']))
-            {
+            let looks_like_script = |word: &str| word.contains(' ') && !word.contains(['/', '$']);
+            if first.is_none_or(|first| first.is_empty() || looks_like_script(first)) {
                 let message = "a list is a program and its arguments, such as [make, test]; write a script after '|', or in quotes";
                 self.reader.fail(Rule::P1, tree.at, message);
             }
@@ -85,8 +84,10 @@ impl StepsReader<'_> {
         }
         let script = self.reader.text(tree, "run").unwrap_or_default();
         check_script(self.reader, &script, tree);
-        let is_sh =
-            visible.shell.as_ref().map_or(visible.has_image, |shell| shell.rsplit('/').next() == Some("sh"));
+        let is_sh = match &visible.shell {
+            Some(shell) => shell.rsplit('/').next() == Some("sh"),
+            None => visible.has_image,
+        };
         if is_sh && super::pipes::hides_failure(&script) {
             let message = "sh ignores a failure before '|'; add shell: bash, or begin with 'set -o pipefail' if the image has no bash";
             self.reader.note_rule(Level::Warning, Rule::P8, tree.at, message.to_owned());
@@ -125,9 +126,9 @@ impl StepsReader<'_> {
     }
 
     fn sleep(&mut self, tree: &Tree, visible: &NamesInScope) -> Action {
-        let before = self.reader.failures;
+        let failures_before = self.reader.failures;
         let duration = self.template(tree, "sleep", visible);
-        if self.reader.failures == before
+        if self.reader.failures == failures_before
             && duration.expressions().next().is_none()
             && let Ok(Err(invalid)) =
                 duration.render(&Scope::default()).map(|text| Wait::try_from(Arc::from(text)))
@@ -173,8 +174,9 @@ fn check_script(reader: &mut SpecReader, script: &str, tree: &Tree) {
         let message = format!("a script has at most {SCRIPT_BYTES_MAX} bytes; put it into 'files'");
         reader.fail(Rule::P1, tree.at, message);
     }
-    for (_, rest) in script.match_indices("${{").map(|(at, _)| script.split_at(at)).take(10) {
-        let expression = rest[3..].split("}}").next().unwrap_or_default().trim();
+    for (start, opening) in script.match_indices("${{").take(10) {
+        let rest = &script[start + opening.len()..];
+        let expression = rest.split("}}").next().unwrap_or_default().trim();
         let name = expression.rsplit('.').next().unwrap_or_default();
         let is_name = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
         let name = if is_name { name } else { "value" };

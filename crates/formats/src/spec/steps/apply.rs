@@ -40,6 +40,7 @@ impl StepsReader<'_> {
         Action::Job { job_type: "lrp/apply".into(), args: Data::Mapping(arg.into_iter().collect()) }
     }
 
+    /// Reads the manifest that `file` names, applies the overrides in `set`, and checks the result.
     fn changed_manifest(&mut self, file: &Tree, set: Option<&Tree>, visible: &NamesInScope) -> Option<Tree> {
         // `in_file` has only the positions in the manifest's file, and `tree` only those in the spec.
         let mut trees = self.manifest(file).map(|in_file| (outside(&in_file), in_file));
@@ -72,7 +73,7 @@ impl StepsReader<'_> {
         Some(tree)
     }
 
-    /// 0.3.0 accepted these mistakes. So a stored spec gets a warning, and keeps its request type.
+    /// Reports a mistake that 0.3.0 accepted. A stored spec gets only a warning, and keeps its request type.
     fn reject_if_new(&mut self, rule: Rule, at: Position, message: String) {
         self.reader.note_rule(self.reader.strict_level, rule, at, message);
     }
@@ -142,7 +143,8 @@ fn wrong_field(tree: &Tree) -> Option<String> {
     Some(format!("a manifest has no field '{}'{}", quote(name), did_you_mean(name, known)))
 }
 
-/// Only the strings of the spec are templates. Those of another file are data.
+/// Converts a manifest into the data of a job's arg. Only the strings of the spec become templates, while those of
+/// another file stay literal.
 fn to_data(tree: &Tree, path: &Path<'_>) -> Data {
     let string = |text: &str| Data::Literal(JsonText::string(text));
     let fields = tree.fields().map(|(key, value)| (key, to_data(value, &Path::Member(path, key))));

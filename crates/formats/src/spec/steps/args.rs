@@ -48,7 +48,7 @@ const FORBIDDEN: [&str; 22] = [
 const FORBIDDEN_PREFIXES: [&str; 8] =
     ["BASH_", "LD_", "CAPSTAN_", "PYTHON", "PERL5", "NODE_OPTIONS", "JAVA_", "GIT_SSH"];
 
-/// Required args, then optional ones.
+/// Reads the declared args. The required ones come first in the result.
 pub(super) fn read(reader: &mut SpecReader, tree: &Tree) -> Vec<Arg> {
     let entries = reader.entries(tree, "args", "{version: {}, stage: {default: staging}}");
     let mut args: Vec<Arg> = entries.into_iter().map(|(name, tree)| arg(reader, name, tree)).collect();

@@ -23,7 +23,7 @@ impl StepsReader<'_> {
             inputs: fields.get("inputs").map(|tree| self.inputs(tree, visible)).unwrap_or_default(),
             artifacts: fields.get("artifacts").map(|tree| self.artifacts(tree, visible)).unwrap_or_default(),
         };
-        (transfers != Transfers::default()).then(|| Box::new(transfers))
+        if transfers == Transfers::default() { None } else { Some(Box::new(transfers)) }
     }
 
     fn inputs(&mut self, tree: &Tree, visible: &NamesInScope) -> Vec<Arc<str>> {
@@ -50,9 +50,9 @@ impl StepsReader<'_> {
         inputs
     }
 
-    /// A list, or a string with a pattern on each line.
+    /// Reads `artifacts`, which is a list, or a string with a pattern on each line.
     fn artifacts(&mut self, tree: &Tree, visible: &NamesInScope) -> Vec<ArtifactPath> {
-        let before = self.reader.failures;
+        let failures_before = self.reader.failures;
         let mut paths = Vec::new();
         match &tree.value {
             Value::Mapping(_) => self.reader.unexpected(tree, "artifacts", "a list such as [dist, '*.xml']"),
@@ -64,7 +64,8 @@ impl StepsReader<'_> {
         if paths.len() > PATTERNS_MAX {
             let message = format!("'artifacts' has more than {PATTERNS_MAX} paths; list their directories");
             self.reader.fail(Rule::P1, tree.at, message);
-        } else if self.reader.failures == before && paths.first().is_none_or(|first| first.excludes) {
+        } else if self.reader.failures == failures_before && paths.first().is_none_or(|first| first.excludes)
+        {
             let message = "'artifacts' must begin with a path to keep, such as . or dist";
             self.reader.fail(Rule::P1, tree.at, message);
         }
@@ -72,11 +73,14 @@ impl StepsReader<'_> {
     }
 
     fn artifact_lines(&mut self, tree: &Tree, visible: &NamesInScope) -> Vec<ArtifactPath> {
-        let before = self.reader.failures;
+        let failures_before = self.reader.failures;
         let mut paths = Vec::new();
         // Checks the expressions of all lines.
         self.template(tree, "artifacts", visible);
-        let text = tree.literal().filter(|_| self.reader.failures == before).unwrap_or_default();
+        if self.reader.failures != failures_before {
+            return paths;
+        }
+        let text = tree.literal().unwrap_or_default();
         for line in text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with("# ")) {
             match read_path(line) {
                 Ok(path) => paths.push(path),
