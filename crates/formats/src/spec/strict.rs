@@ -81,7 +81,8 @@ impl SpecReader {
         first.into_iter().map(|(key, value)| (key, value)).collect()
     }
 
-    /// `habits` has keys of other systems, each with the remedy.
+    /// Reads a mapping with fixed `keys`, and reports all others. `habits` has keys of other systems, each with
+    /// the remedy.
     pub(super) fn fields<'t>(
         &mut self,
         tree: &'t Tree,
@@ -170,14 +171,9 @@ impl SpecReader {
 
     /// One of some words, as its value.
     pub(super) fn choice<T: Copy>(&mut self, tree: &Tree, field: &str, choices: &[(&str, T)]) -> Option<T> {
-        let found = choices.iter().find(|(word, _)| tree.literal() == Some(word));
+        let chosen = choices.iter().find(|(word, _)| tree.literal() == Some(word)).map(|(_, value)| *value);
         let words: Vec<&str> = choices.iter().map(|(word, _)| *word).collect();
-        self.or_unexpected(
-            found.map(|(_, value)| *value),
-            tree,
-            field,
-            &format!("one of {}", words.join(", ")),
-        )
+        self.or_unexpected(chosen, tree, field, &format!("one of {}", words.join(", ")))
     }
 
     /// Checks a name that expressions and shells can use.
@@ -235,7 +231,7 @@ impl SpecReader {
     pub(super) fn check_braces(&mut self, text: &str, at: Position, mut is_arg: impl FnMut(&str) -> bool) {
         let roots =
             ["args.", "steps.", "inputs.", "tasks.", "workflow.", "params.", "item}", "item ", "item."];
-        let mut is_meant = |start: usize| {
+        let mut looks_like_expression = |start: usize| {
             if text[..start].ends_with('$') {
                 return false;
             }
@@ -247,7 +243,7 @@ impl SpecReader {
             let (name, rest) = inner.split_at(name_end);
             rest.trim_start().starts_with("}}") && is_arg(name)
         };
-        if text.match_indices("{{").any(|(start, _)| is_meant(start)) {
+        if text.match_indices("{{").any(|(start, _)| looks_like_expression(start)) {
             let message = "'{{ … }}' is not an expression; write ${{ args.NAME }}, or \"$NAME\" in a script";
             self.fail(Rule::P3, at, message);
         }

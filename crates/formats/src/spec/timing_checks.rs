@@ -48,7 +48,7 @@ pub(super) fn check_node(node: &Node, findings: &mut SequenceFindings<'_>) {
     check_backoff(node, findings);
 }
 
-/// C1.
+/// Checks that a timeout is a duration above zero (C1).
 fn check_timeout(timeout: &Text, findings: &mut SequenceFindings<'_>) {
     if wait(timeout).is_none_or(|wait| wait.duration().is_zero()) {
         let message = invalid("timeout", &timeout.value, TIMEOUT) + unit_hint(&timeout.value);
@@ -56,14 +56,14 @@ fn check_timeout(timeout: &Text, findings: &mut SequenceFindings<'_>) {
     }
 }
 
-/// C5 to C8.
+/// Checks `retryBackoff` and `retryWaitMax` (C5 to C8).
 fn check_backoff(node: &Node, findings: &mut SequenceFindings<'_>) {
     let retry_wait = given(node.retry_wait.as_ref());
     let backoff = given(node.retry_backoff.as_ref());
     let wait_max = given(node.retry_wait_max.as_ref());
     let retries = node.retry.as_ref().is_some_and(|retry| retry.value > 0);
-    let named = [("retryBackoff", backoff), ("retryWaitMax", wait_max)];
-    for (field, text) in named.into_iter().filter_map(|(field, text)| Some((field, text?))) {
+    for (field, text) in [("retryBackoff", backoff), ("retryWaitMax", wait_max)] {
+        let Some(text) = text else { continue };
         if !retries || retry_wait.is_none() {
             let message = format!("field '{field}' needs 'retry' and 'retryWait'");
             findings.error(Rule::C6, text.at, message);

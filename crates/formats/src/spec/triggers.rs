@@ -45,29 +45,33 @@ pub(super) fn read(
 ) -> Vec<TriggerSpec> {
     let example = "{nightly: {cron: \"30 2 * * *\"}}";
     let entries = triggers.map(|tree| reader.entries(tree, "triggers", example)).unwrap_or_default();
-    let short = schedule.map(|tree| (Text { value: "schedule".to_owned(), at: tree.at }, tree));
-    if let Some((twice, _)) = entries.iter().find(|(name, _)| name.value == "schedule" && short.is_some()) {
+    let shorthand = schedule.map(|tree| (Text { value: "schedule".to_owned(), at: tree.at }, tree));
+    if shorthand.is_some()
+        && let Some((twice, _)) = entries.iter().find(|(name, _)| name.value == "schedule")
+    {
         reader.fail(Rule::P2, twice.at, "the key 'schedule' makes a trigger of this name; rename this one");
     }
-    let all = short.into_iter().chain(entries.into_iter().map(|(name, tree)| (name.clone(), tree)));
-    all.filter_map(|(name, tree)| {
+    let named = entries.into_iter().map(|(name, tree)| (name.clone(), tree));
+    let mut specs = Vec::new();
+    for (name, tree) in shorthand.into_iter().chain(named) {
         let before = reader.failures;
-        let own = reader.label(&name.value, name.at, "a trigger");
-        let (when, args) = trigger(reader, &name, tree, args)?;
-        let condition = tree.get("if").filter(|_| matches!(when, TriggerSource::Webhook { .. }));
-        let condition = condition.and_then(|tree| self::condition(reader, tree));
+        let label = reader.label(&name.value, name.at, "a trigger");
+        let Some((when, args)) = trigger(reader, &name, tree, args) else { continue };
+        let is_webhook = matches!(when, TriggerSource::Webhook { .. });
+        let condition = match tree.get("if") {
+            Some(tree) if is_webhook => self::condition(reader, tree),
+            _ => None,
+        };
         let paths = tree.get("paths").map(|tree| paths(reader, tree)).unwrap_or_default();
-        (reader.failures == before).then(|| TriggerSpec {
-            name: format!("{request_type}/{own}").into(),
-            when,
-            args,
-            condition,
-            paths,
-        })
-    })
-    .collect()
+        if reader.failures == before {
+            let name = format!("{request_type}/{label}").into();
+            specs.push(TriggerSpec { name, when, args, condition, paths });
+        }
+    }
+    specs
 }
 
+/// Reads what fires a trigger, and the args that it gives to its request.
 fn trigger(
     reader: &mut SpecReader,
     name: &Text,
@@ -84,7 +88,8 @@ fn trigger(
     }
     if !matches!(tree.value, Value::Mapping(_)) {
         let when = cron(reader, tree, &Fields::default());
-        return when.zip(Some(args(reader, None, name.at, &[], declared)));
+        let args = args(reader, None, name.at, &[], declared);
+        return Some((when?, args));
     }
     let fields = reader.fields(tree, &name.value, &KEYS, &HABITS);
     let Some((kind, others, main)) =
@@ -95,8 +100,8 @@ fn trigger(
         }
         return None;
     };
-    for key in fields.keys().filter(|key| ![kind, "args"].iter().chain(others).any(|own| **own == key.value))
-    {
+    let is_allowed = |key: &str| key == kind || key == "args" || others.contains(&key);
+    for key in fields.keys().filter(|key| !is_allowed(&key.value)) {
         reader.fail(Rule::P1, key.at, format!("'{}' has no effect beside '{kind}'; remove it", key.value));
     }
     let roots: &[&str] = match kind {
@@ -127,6 +132,7 @@ fn paths(reader: &mut SpecReader, tree: &Tree) -> Vec<PathPattern> {
     if !(1..=PATTERNS_MAX).contains(&texts.len()) {
         reader.unexpected(tree, "paths", &format!("1 to {PATTERNS_MAX} patterns, such as [src, '!**/*.md']"));
     } else if texts[0].value.starts_with('!') {
+        // A list that begins with an exclusion includes all other files.
         texts.insert(0, Text { value: ".".to_owned(), at: tree.at });
     }
     let parse = |Text { value, at }: Text| {
@@ -171,14 +177,15 @@ fn cron(reader: &mut SpecReader, tree: &Tree, fields: &Fields<'_>) -> Option<Tri
 }
 
 fn is_problem(name: &str) -> bool {
-    matches!(name.split_once('/'), Some(("lrp" | "node", own)) if !own.is_empty())
+    matches!(name.split_once('/'), Some(("lrp" | "node", subject)) if !subject.is_empty())
         || CLUSTER_PROBLEMS.iter().any(|(known, _)| *known == name)
 }
 
 fn after(reader: &mut SpecReader, tree: &Tree, state: Option<&Tree>, args: &Data) -> Option<TriggerSource> {
     let subject = reader.literal(tree, "after")?;
     let (kind, name) = subject.split_once('/').unwrap_or_default();
-    let is_name = name == "*" || !name.is_empty() && !name.contains('*');
+    let is_exact_name = !name.is_empty() && !name.contains('*');
+    let is_name = name == "*" || is_exact_name;
     let Some((_, ends)) = SUBJECTS.iter().find(|(known, _)| *known == kind && is_name) else {
         reader.unexpected(
             tree,
@@ -212,7 +219,8 @@ fn after(reader: &mut SpecReader, tree: &Tree, state: Option<&Tree>, args: &Data
     })
 }
 
-/// `roots` has the names that expressions may read.
+/// Reads the `args` of a trigger, and checks them against the `declared` ones. `roots` has the names
+/// that expressions may read.
 fn args(
     reader: &mut SpecReader,
     tree: Option<&Tree>,

@@ -23,9 +23,9 @@ pub fn describe(text: &[u8], error: &Error) -> String {
         let reason = reason.replace("EOF while parsing", "the JSON ends inside");
         return format!("{place}: {reason}");
     }
-    let before: usize =
+    let line_start: usize =
         text.split_inclusive(|b| *b == b'\n').take(line.saturating_sub(1)).map(<[u8]>::len).sum();
-    let read = text.get(..before + column).unwrap_or(text).trim_ascii_end();
+    let read = text.get(..line_start + column).unwrap_or(text).trim_ascii_end();
     // The parser may have entered a list or object before it found that none belongs there.
     let read = if reason.starts_with("invalid type: sequence") {
         read.strip_suffix(b"[").unwrap_or(read)

@@ -21,7 +21,7 @@ pub fn reworded(message: &str, format: Format) -> Option<String> {
     Some(format!("found {}, expected {}{remedy}", value(found, format), kind(expected, format)))
 }
 
-/// `found` is a value as serde describes it, such as "integer `5`".
+/// Rewords a value that serde describes, such as "integer `5`".
 fn value(found: &str, format: Format) -> String {
     const KINDS: [(&str, &str); 4] = [
         ("integer ", "the number "),
@@ -42,6 +42,7 @@ fn value(found: &str, format: Format) -> String {
     }
 }
 
+/// Rewords serde's name for an expected type.
 fn kind(expected: &str, format: Format) -> &str {
     match expected {
         "a string" | "path string" if format == Format::Toml => "a text in quotes",

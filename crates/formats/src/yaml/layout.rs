@@ -128,23 +128,23 @@ fn name(character: char) -> String {
 /// of web pages. YAML treats it as text, so the field after it gets another name. Strings in quotes and blocks
 /// may have such lines.
 pub(super) fn false_indent(document: &str) -> Option<ParseError> {
-    let mut found = indents(document);
-    if found.is_empty() {
+    let mut suspects = indents(document);
+    if suspects.is_empty() {
         return None;
     }
     for parsed in Parser::new_from_str(document) {
         let (event, span) = match parsed {
             Ok(parsed) => parsed,
             Err(error) => {
-                found.retain(|indent| indent.line <= error.marker().line());
+                suspects.retain(|indent| indent.line <= error.marker().line());
                 break;
             }
         };
         if let (Event::Scalar(_, style, ..), Some(text)) = (event, span.byte_range()) {
-            found.retain(|indent| !indent.is_within(style, &text));
+            suspects.retain(|indent| !indent.is_within(style, &text));
         }
     }
-    let first = found.first()?;
+    let first = suspects.first()?;
     Some(ParseError::new(
         Position::after(&document[..first.offset]),
         format!("{} stands in the indentation; indent with spaces", name(first.character)),
@@ -172,14 +172,15 @@ impl Indent {
     }
 }
 
+/// The first look-alike of a space in the indentation of each line.
 fn indents(document: &str) -> Vec<Indent> {
     let mut found = Vec::new();
     let mut offset = mark_bytes(document);
     for (line, number) in document[offset..].split_inclusive('\n').zip(1..) {
-        let indent = line.trim_start_matches(|character| character == ' ' || looks_like_space(character));
-        let (spaces, entry) = line.split_at(line.len() - indent.len());
+        let content = line.trim_start_matches(|character| character == ' ' || looks_like_space(character));
+        let spaces = &line[..line.len() - content.len()];
         if let Some((at, character)) = spaces.char_indices().find(|(_, character)| *character != ' ') {
-            let has_entry = entry.starts_with("- ");
+            let has_entry = content.starts_with("- ");
             found.push(Indent { offset: offset + at, line: number, character, has_entry });
         }
         offset += line.len();

@@ -83,8 +83,13 @@ pub fn read(text: &str) -> Result<Document, ParseError> {
     let document = read_leniently(&layout::only_document(text)?)?;
     let twice =
         |key: &Text| ParseError::new(key.at, format!("key '{}' is given twice", key.value.escape_debug()));
-    let error = document.misread.first().cloned().or(document.repeated.as_ref().map(twice));
-    error.map_or(Ok(document), Err)
+    if let Some(error) = document.misread.first() {
+        return Err(error.clone());
+    }
+    if let Some(key) = &document.repeated {
+        return Err(twice(key));
+    }
+    Ok(document)
 }
 
 /// As [`read`], but only records the mistakes that stored specs may have.
@@ -148,7 +153,7 @@ impl Tree {
         if let Value::Count(count) = self.value { count.try_into().ok() } else { None }
     }
 
-    /// For messages.
+    /// Describes the value for an error message.
     pub fn describe(&self) -> String {
         match &self.value {
             Value::Null => "nothing".to_owned(),

@@ -47,7 +47,7 @@ pub(super) fn position(marker: Marker) -> Position {
     Position { line: marker.line() as u64, column: marker.col() as u64 + 1 }
 }
 
-/// `second` is the error for a second document, if the caller has seen its marker.
+/// Parses one document. `second` is the error for a second document, if the caller has seen its marker.
 pub(super) fn document(text: &str, second: Option<ParseError>) -> Result<Document, ParseError> {
     let source = text.trim_start_matches('\u{feff}');
     let (tokens, anchors, at, values, text_bytes, tags, repeated) = Default::default();
@@ -103,6 +103,7 @@ impl TreeBuilder<'_> {
         Ok(Some(tree))
     }
 
+    /// Reads the entries of a mapping. Those of `<<` come last, and only if the mapping lacks their key.
     fn entries(
         &mut self,
         next: &mut usize,
@@ -160,8 +161,9 @@ impl TreeBuilder<'_> {
                 if !matches!(tree.value, Value::Text(_) | Value::Null) {
                     tree.written = Box::from(&**text);
                 }
-                let bytes = span.byte_range().filter(|_| is_plain);
-                tree.style = bytes.and_then(|bytes| Style::of(self.source, bytes)).unwrap_or_default();
+                if is_plain && let Some(bytes) = span.byte_range() {
+                    tree.style = Style::of(self.source, bytes).unwrap_or_default();
+                }
                 tree.style.is_merge_key = text == "<<" && tag.map_or(is_plain, |tag| tag == "merge");
                 Token::Value(tree)
             }
@@ -177,7 +179,9 @@ impl TreeBuilder<'_> {
             let name = Text { value: tag.original(), at: span.tag_start.map_or(at, position) };
             self.tags.push(CustomTag { name, after: self.at });
         }
-        self.anchors.extend(event.anchor_id().map(|anchor| (anchor, self.tokens.len())));
+        if let Some(anchor) = event.anchor_id() {
+            self.anchors.insert(anchor, self.tokens.len());
+        }
         self.tokens.push(token);
         self.at = at;
         Ok(())
@@ -223,7 +227,9 @@ pub(crate) fn alias_bytes(text: &str) -> usize {
                 VALUE_BYTES
             }
             Event::SequenceEnd | Event::MappingEnd => {
-                anchored.extend(open.pop().map(|(anchor, before)| (anchor, size - before)));
+                if let Some((anchor, size_before)) = open.pop() {
+                    anchored.insert(anchor, size - size_before);
+                }
                 0
             }
             Event::Alias(anchor) => {

@@ -29,7 +29,7 @@ impl Style {
         let after = source.get(bytes.end..)?;
         let written = source.get(bytes)?;
         let has_lines = written.trim().contains('\n');
-        let comment = after.trim_start_matches([' ', '\t']).strip_prefix('#').filter(|_| !has_lines);
+        let comment = if has_lines { None } else { after.trim_start_matches([' ', '\t']).strip_prefix('#') };
         let inner = written.strip_prefix(['“', '”', '„', '‘', '’']);
         Some(Self {
             is_folded: has_lines && before.trim_end().ends_with(':'),

@@ -102,7 +102,7 @@ impl StepsReader<'_> {
         Action::Job { job_type: COMPOSE_FILES.into(), args: Data::Mapping(args) }
     }
 
-    /// `false` is no value for a command, because the step would deploy instead.
+    /// Checks the value of `run`, `rollback` or `down`. It rejects `false`, because the step would deploy instead.
     fn check_command(&mut self, key: &str, tree: &Tree) {
         let is_number = |text: &str| text.parse::<u32>().is_ok_and(|number| number > 0);
         let expected = match (key, constant(tree)) {
@@ -135,6 +135,7 @@ fn is_empty_list(tree: &Tree) -> bool {
     matches!(&tree.value, Value::List(items) if items.is_empty())
 }
 
+/// The text of a scalar; `None` if it has an expression.
 fn constant(tree: &Tree) -> Option<&str> {
     tree.literal().filter(|text| !text.contains("${{"))
 }

@@ -11,8 +11,11 @@ use crate::{
 /// The files and directories that a spec needs, as paths from the same directory as its own `path`. Empty
 /// for other files.
 pub fn data_paths(path: &str, text: &str) -> Vec<String> {
-    let read = text.contains("steps").then(|| yaml::read_leniently(text).ok()).flatten();
-    read.map(|read| listed_in(&read.tree, path)).unwrap_or_default()
+    if !text.contains("steps") {
+        return Vec::new();
+    }
+    let Ok(document) = yaml::read_leniently(text) else { return Vec::new() };
+    listed_in(&document.tree, path)
 }
 
 /// As [`data_paths`], for a file that was parsed.
@@ -41,7 +44,7 @@ pub(super) fn beside(spec: &str, named: &str) -> Option<String> {
     is_below.then(|| format!("{}{}", directory_of(spec), parts.join("/")))
 }
 
-/// With its last slash.
+/// The directory part of a path, with its trailing slash.
 fn directory_of(path: &str) -> &str {
     &path[..path.rfind('/').map_or(0, |slash| slash + 1)]
 }
@@ -61,16 +64,17 @@ pub(super) fn read(
             reader.fail(Rule::P7, named.at, message);
             continue;
         };
-        let inside = format!("{path}/");
-        let below = texts.range(&*inside..).take_while(|(found, _)| found.starts_with(&inside));
-        let found: Vec<_> = texts.get_key_value(&*path).into_iter().chain(below).collect();
-        if found.is_empty() {
+        let directory = format!("{path}/");
+        let single_file = texts.get_key_value(&*path);
+        let in_directory = texts.range(&*directory..).take_while(|(file, _)| file.starts_with(&directory));
+        let matching: Vec<_> = single_file.into_iter().chain(in_directory).collect();
+        if matching.is_empty() {
             let message = format!(
                 "there is no file '{name}' beside the spec, and no directory with files; name each without *"
             );
             reader.fail(Rule::P7, named.at, message);
         }
-        for (path, text) in found {
+        for (path, text) in matching {
             if text.starts_with("#!") && text.split('\n').next().is_some_and(|line| line.ends_with('\r')) {
                 let message = format!("the script {path} has Windows line endings; save it with LF");
                 reader.fail(Rule::P7, named.at, message);

@@ -31,12 +31,11 @@ impl StepsReader<'_> {
             _ => (Some(self.checked(tree, "build", visible, ImageBuild::check_path)), Fields::default()),
         };
         let name = self.checked_name(&fields, "name", visible, ImageBuild::check_name);
+        let name =
+            name.unwrap_or_else(|| Template::literal(&ImageBuild::default_name(&self.request_type, step)));
         let texts = [
             ("context", context),
-            (
-                "name",
-                name.or_else(|| Some(Template::literal(&ImageBuild::default_name(&self.request_type, step)))),
-            ),
+            ("name", Some(name)),
             ("dockerfile", self.checked_name(&fields, "dockerfile", visible, ImageBuild::check_path)),
             ("target", fields.get("target").map(|tree| self.template(tree, "target", visible))),
         ];

@@ -169,9 +169,10 @@ pub(super) fn read(
     }
     frame.steps = main;
     if let Some(tree) = fields.get("finally") {
-        let (last, _) = steps.group(tree, "finally", &visible.in_finally(ended));
-        guard(&mut frame, last);
+        let (finally_steps, _) = steps.group(tree, "finally", &visible.in_finally(ended));
+        guard(&mut frame, finally_steps);
     }
+    // Each step gets the names of the outputs that expressions read.
     for step in &mut frame.steps {
         step.change_all(&mut |step| step.outputs.extend(steps.read.remove(&step.name).into_iter().flatten()));
     }
@@ -191,9 +192,9 @@ impl StepsReader<'_> {
     }
 }
 
-/// Makes two groups of a frame's steps and those of `finally`.
-fn guard(frame: &mut Frame, mut last: Vec<Step>) {
-    for step in &mut last {
+/// Replaces the steps of a frame with two groups: one with those steps, and after it one with the steps of `finally`.
+fn guard(frame: &mut Frame, mut finally_steps: Vec<Step>) {
+    for step in &mut finally_steps {
         step.change_all(&mut |step| {
             if step.inner().is_empty() && step.timeout.is_none() {
                 step.timeout = Arc::<str>::from(FINALLY_TIMEOUT).try_into().ok();
@@ -204,7 +205,7 @@ fn guard(frame: &mut Frame, mut last: Vec<Step>) {
     let outputs = [STATE.into(), "error".into()].into();
     let main = Step { outputs, ..group(GUARDED, std::mem::take(&mut frame.steps)) };
     frame.shape = FrameShape::Guarded;
-    frame.steps = vec![main, Step { needs: vec![0], ..group(FINALLY, last) }];
+    frame.steps = vec![main, Step { needs: vec![0], ..group(FINALLY, finally_steps) }];
 }
 
 /// The file's name without its directory and its extension.
@@ -213,7 +214,7 @@ fn name_of(path: &str) -> Arc<str> {
     file.rsplit_once('.').map(|(stem, _)| stem).filter(|stem| !stem.is_empty()).unwrap_or(file).into()
 }
 
-/// The owner must keep all rights, because Capstan reads and removes the files.
+/// Reads an octal umask. The owner must keep all rights, because Capstan reads and removes the files.
 fn read_umask(reader: &mut SpecReader, tree: &Tree) -> Option<u32> {
     let digits = tree.literal().filter(|text| (3..=4).contains(&text.len()) && text.starts_with('0'));
     let umask = digits.and_then(|digits| u32::from_str_radix(digits, 8).ok()).filter(|umask| *umask <= 0o77);

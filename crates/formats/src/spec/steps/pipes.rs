@@ -18,7 +18,7 @@ pub(super) fn hides_failure(script: &str) -> bool {
     !script.contains("pipefail") && code.split(['\n', ';', '(', '`']).any(hides)
 }
 
-/// Without strings, comments, here-documents and the patterns of `case`.
+/// Returns the script without strings, comments, here-documents and the patterns of `case`.
 fn code(script: &str) -> String {
     let mut code = String::new();
     let mut quote = None;

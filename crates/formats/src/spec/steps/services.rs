@@ -36,7 +36,7 @@ impl StepsReader<'_> {
         entries.map(|(name, tree)| self.service(name, tree, visible, &mut taken)).collect()
     }
 
-    /// `taken` has the ports on the step's `localhost` so far.
+    /// Reads one service. `taken` has the ports on the step's `localhost` so far.
     fn service(
         &mut self,
         name: &Text,
@@ -55,10 +55,10 @@ impl StepsReader<'_> {
         let image =
             self.checked_name(&fields, "image", visible, |image| JobImage::new(image, None).map(drop));
         let ports = self.reader.filled_list(fields.get("ports"), "ports", "[5432]");
-        let ports =
+        let mappings =
             Vec::from_iter(ports.into_iter().filter_map(|port| self.reader.service_port(port, taken)));
-        let localhost_ports = ports.iter().filter_map(|(local, port)| Some(((*local)?, *port))).collect();
-        let ports = Vec::from_iter(ports.into_iter().map(|(_, port)| port));
+        let localhost_ports = mappings.iter().filter_map(|(local, port)| Some(((*local)?, *port))).collect();
+        let ports = Vec::from_iter(mappings.into_iter().map(|(_, port)| port));
         let health = fields.get("health").and_then(|health| self.reader.service_health(health, &ports));
         let mut checks: Vec<_> = ports.into_iter().map(ServiceCheck::Tcp).chain(health).collect();
         checks.dedup();
@@ -133,7 +133,7 @@ impl SpecReader {
         }
     }
 
-    /// A list that is missing or has elements.
+    /// The elements of an optional list. Reports a list that is present but empty.
     fn filled_list<'t>(&mut self, tree: Option<&'t Tree>, field: &str, example: &str) -> Vec<&'t Tree> {
         let Some(tree) = tree else { return Vec::new() };
         match &tree.value {
@@ -145,7 +145,7 @@ impl SpecReader {
         }
     }
 
-    /// `PORT` or `LOCAL:PORT`.
+    /// Reads `PORT` or `LOCAL:PORT`. Returns the port on the step's `localhost`, if any, and that of the service.
     fn service_port(&mut self, tree: &Tree, taken: &mut BTreeSet<u16>) -> Option<(Option<u16>, u16)> {
         let Some((local, port)) = tree.literal().and_then(|text| text.split_once(':')) else {
             return Some((None, self.port(tree, "ports")?));

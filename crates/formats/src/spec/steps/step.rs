@@ -113,11 +113,12 @@ impl StepsReader<'_> {
             self.reader.fail(Rule::P1, tree.at, format!("'{field}' is empty; add a step, or remove it"));
         }
         let mut steps: Vec<Step> = Vec::new();
-        // By step: the steps that have ended when it has, itself too; and those that it shows to others.
-        let mut behind = Vec::<BTreeSet<u32>>::new();
-        let mut shown = Vec::<EndedSteps>::new();
-        // The steps that no other needs yet.
-        let mut last = BTreeSet::new();
+        // For each step: its own number, and those of the steps that it needs, directly or not.
+        let mut ended_with = Vec::<BTreeSet<u32>>::new();
+        // For each step: what later steps can read of it.
+        let mut readable = Vec::<EndedSteps>::new();
+        // The steps that no other needs yet. A step without `needs` waits for them.
+        let mut leaves = BTreeSet::new();
         for (number, (name, tree)) in (0..).zip(entries) {
             if self.names.len() >= STEPS_MAX || outer.depth > GROUP_DEPTH_MAX {
                 let message = format!(
@@ -126,24 +127,25 @@ impl StepsReader<'_> {
                 self.reader.fail(Rule::P1, name.at, message);
                 break;
             }
-            let around = self.reader.node.replace(name.value.as_str().into());
-            let needs = tree.get("needs").map_or_else(|| last.clone(), |needs| self.needs(needs, &steps));
+            let outer_node = self.reader.node.replace(name.value.as_str().into());
+            let needs = tree.get("needs").map_or_else(|| leaves.clone(), |needs| self.needs(needs, &steps));
             let mut before: BTreeSet<u32> =
-                needs.iter().flat_map(|at| &behind[*at as usize]).copied().collect();
+                needs.iter().flat_map(|at| &ended_with[*at as usize]).copied().collect();
             let mut visible = outer.clone();
-            visible.steps.extend(before.iter().flat_map(|at| shown[*at as usize].clone()));
+            visible.steps.extend(before.iter().flat_map(|at| readable[*at as usize].clone()));
             let (step, ended) = self.step(name, tree, visible);
-            last.retain(|at| !before.contains(at));
-            last.insert(number);
+            leaves.retain(|at| !before.contains(at));
+            leaves.insert(number);
             before.insert(number);
             steps.push(Step { needs: needs.into_iter().collect(), ..step });
-            behind.push(before);
-            shown.push(ended);
-            self.reader.node = around;
+            ended_with.push(before);
+            readable.push(ended);
+            self.reader.node = outer_node;
         }
-        (steps, shown.into_iter().flatten().collect())
+        (steps, readable.into_iter().flatten().collect())
     }
 
+    /// Reads `needs`, and returns the positions of those steps in `before`.
     fn needs(&mut self, tree: &Tree, before: &[Step]) -> BTreeSet<u32> {
         let names = self.reader.texts(tree, "needs");
         let position = |name: Text| {
@@ -160,16 +162,17 @@ impl StepsReader<'_> {
     }
 
     fn step(&mut self, name: &Text, tree: &Tree, mut visible: NamesInScope) -> (Step, EndedSteps) {
-        let own = self.reader.identifier(name, "a step");
-        if [GUARDED, FINALLY].contains(&&*own) {
-            let message = format!("'{own}' cannot name a step; check the indentation, or rename it");
+        let step_name = self.reader.identifier(name, "a step");
+        if [GUARDED, FINALLY].contains(&&*step_name) {
+            let message = format!("'{step_name}' cannot name a step; check the indentation, or rename it");
             self.reader.fail(Rule::P2, name.at, message);
-        } else if !self.names.insert(own.clone()) {
-            self.reader.fail(Rule::P2, name.at, format!("the file has another step '{own}'; rename one"));
+        } else if !self.names.insert(step_name.clone()) {
+            let message = format!("the file has another step '{step_name}'; rename one");
+            self.reader.fail(Rule::P2, name.at, message);
         }
         let keys: Vec<&str> = ACTIONS.into_iter().chain(OPTION_KEYS).collect();
         let fields = match tree.value {
-            Value::Mapping(_) => self.reader.fields(tree, &own, &keys, &HABITS),
+            Value::Mapping(_) => self.reader.fields(tree, &step_name, &keys, &HABITS),
             _ => Fields::default(),
         };
         let machines = fields.get("everywhere").map(|tree| self.selector(tree, "everywhere", &visible));
@@ -183,6 +186,7 @@ impl StepsReader<'_> {
             fields.get("parallel").and_then(|tree| self.reader.count(tree, "parallel", 1, u32::MAX));
         let runs_all = fields.get("fail_fast").is_some_and(|tree| !self.reader.flag(Some(tree), "fail_fast"));
         let each = items.map(|items| {
+            // A condition that reads `item` moves from the step to its items.
             let reads_item =
                 |condition: &mut Expression| condition.references().iter().any(|path| path[0] == "item");
             Each {
@@ -215,7 +219,7 @@ impl StepsReader<'_> {
             grace: fields.get("grace").and_then(|grace| self.grace(grace)).map(Box::new),
             resources: super::resources::read(self.reader, &fields, visible.has_image),
             environment,
-            ..Step::new(own, action)
+            ..Step::new(step_name, action)
         };
         self.refuse_idle_options(&step, &fields);
         let runs_program = matches!(step.action, Action::Script(_) | Action::Program(_));
@@ -239,7 +243,7 @@ impl StepsReader<'_> {
         Some(grace)
     }
 
-    /// An option without an effect is a mistake.
+    /// Reports each option that has no effect on this kind of step.
     fn refuse_idle_options(&mut self, step: &Step, fields: &Fields<'_>) {
         let is_script = matches!(step.action, Action::Script(_));
         let is_program = matches!(step.action, Action::Program(_));
@@ -297,10 +301,10 @@ impl StepsReader<'_> {
 
     /// Refuses keys that contradict each other about the machine of a step.
     fn check_machines(&mut self, step: &Step, fields: &Fields<'_>, visible: &NamesInScope) {
-        let has_own = matches!(step.action, Action::Group { has_workspace: true, .. });
+        let has_own_workspace = matches!(step.action, Action::Group { has_workspace: true, .. });
         for key in fields.keys() {
             let message = match &*key.value {
-                "where" | "everywhere" if visible.has_workspace && !has_own => format!(
+                "where" | "everywhere" if visible.has_workspace && !has_own_workspace => format!(
                     "the steps of a workspace share one machine; put '{}' beside 'workspace'",
                     key.value
                 ),
@@ -360,7 +364,9 @@ impl StepsReader<'_> {
         visible.has_image |= fields.get("image").is_some();
         let image = self.checked_name(fields, "image", visible, |image| JobImage::new(image, None).map(drop));
         let network = self.checked_name(fields, "network", visible, check_network);
-        if let Some(tree) = fields.get("network").filter(|_| !visible.has_image) {
+        if !visible.has_image
+            && let Some(tree) = fields.get("network")
+        {
             self.reader.fail(Rule::P1, tree.at, "only a container can join a network; add 'image' beside it");
         }
         let egress = fields.get("egress").map(|tree| self.egress(tree));
@@ -396,7 +402,7 @@ impl StepsReader<'_> {
         rules
     }
 
-    /// A name that may have expressions. Without any, `check` judges it now.
+    /// As [`Self::checked`], for an optional field.
     pub(super) fn checked_name(
         &mut self,
         fields: &Fields<'_>,
@@ -407,6 +413,7 @@ impl StepsReader<'_> {
         Some(self.checked(fields.get(field)?, field, visible, check))
     }
 
+    /// Reads a name that may have expressions. If it has none, `check` validates it now.
     pub(super) fn checked(
         &mut self,
         tree: &Tree,

@@ -83,9 +83,10 @@ impl NamesInScope {
                 read.entry(step.into()).or_default().insert(output.into());
             }
         }
-        let compared =
+        let mismatches =
             expression.comparisons().into_iter().filter_map(|(name, other)| self.mismatch(name, other));
-        references.iter().filter_map(|path| self.problem(expression, path, names)).chain(compared).collect()
+        let bad_references = references.iter().filter_map(|path| self.problem(expression, path, names));
+        bad_references.chain(mismatches).collect()
     }
 
     /// Finds a comparison with a state that does not exist, or of a number with a value that is always a string.
@@ -110,6 +111,7 @@ impl NamesInScope {
         Some(format!("{name} is a string, and {other} is a number; {remedy}"))
     }
 
+    /// Why an expression cannot read this reference here; `None` if it can.
     fn problem(
         &self,
         expression: &Expression,
