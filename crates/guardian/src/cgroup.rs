@@ -106,15 +106,17 @@ impl Cgroups {
     /// As [`Self::make`], and the group can be frozen if this machine allows that.
     pub(crate) fn make_freezable(&self, instance: &str, resources: &Resources) -> io::Result<Option<Cgroup>> {
         let group = self.make(instance, resources)?;
-        let freezer = self.freezers().map(|base| base.join(instance));
-        let Some(freezer) = freezer.filter(|directory| make_group(directory).is_ok()) else {
+        let Some(base) = self.freezers() else { return Ok(group) };
+        let freezer = base.join(instance);
+        if make_group(&freezer).is_err() {
             return Ok(group);
-        };
+        }
         let mut group = group.unwrap_or(Cgroup { directories: Vec::new(), events: PathBuf::new() });
         group.directories.push(freezer);
         Ok(Some(group))
     }
 
+    /// The parent of the groups for freezing; `None` if the usual groups are of version 2, or it cannot be made.
     fn freezers(&self) -> Option<&PathBuf> {
         let is_needed = !matches!(self.place(), CgroupParents::V2(_));
         self.freezers.get_or_init(|| if is_needed { freezer_base(&self.name) } else { None }).as_ref()
@@ -157,17 +159,18 @@ impl Drop for Cgroups {
 impl CgroupParents {
     /// Finds the parents that this machine allows. Removes empty groups of earlier incarnations.
     fn find(name: &str) -> Self {
-        let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-        let found = if Path::new(MOUNT).join("cgroup.controllers").exists() {
-            own_group(&own, "").and_then(|own| v2_base(&own, name)).map(Self::V2)
+        let memberships = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+        let is_unified = Path::new(MOUNT).join("cgroup.controllers").exists();
+        let parents = if is_unified {
+            own_group(&memberships, "").and_then(|group| v2_base(&group, name)).map(Self::V2)
         } else {
-            let memory = v1_base(&own, "memory", name);
-            let cpu = || v1_base(&own, "cpu", name).map_err(|error| error.to_string());
+            let memory = v1_base(&memberships, "memory", name);
+            let cpu = || v1_base(&memberships, "cpu", name).map_err(|error| error.to_string());
             memory.map(|memory| Self::V1 { memory, cpu: cpu() })
         };
-        let found = found.unwrap_or_else(|error| Self::None(error.to_string()));
-        found.bases().into_iter().for_each(remove_empty);
-        found
+        let parents = parents.unwrap_or_else(|error| Self::None(error.to_string()));
+        parents.bases().into_iter().for_each(remove_empty);
+        parents
     }
 
     fn bases(&self) -> Vec<&Path> {
@@ -305,8 +308,10 @@ fn used_micros(stat: &str) -> Option<u64> {
 }
 
 /// The path of this process's group for a controller of version 1; for version 2 if `controller` is empty.
-fn own_group(own: &str, controller: &str) -> io::Result<PathBuf> {
-    own.lines()
+/// `memberships` is the content of `/proc/self/cgroup`.
+fn own_group(memberships: &str, controller: &str) -> io::Result<PathBuf> {
+    memberships
+        .lines()
         .find_map(|line| {
             let (_hierarchy, rest) = line.split_once(':')?;
             let (controllers, path) = rest.split_once(':')?;
@@ -319,8 +324,9 @@ fn own_group(own: &str, controller: &str) -> io::Result<PathBuf> {
         })
 }
 
-fn v1_base(own: &str, controller: &str, name: &str) -> io::Result<PathBuf> {
-    let base = Path::new(MOUNT).join(controller).join(own_group(own, controller)?).join(name);
+/// Makes the parent group of version 1 for one controller, below the group of this process.
+fn v1_base(memberships: &str, controller: &str, name: &str) -> io::Result<PathBuf> {
+    let base = Path::new(MOUNT).join(controller).join(own_group(memberships, controller)?).join(name);
     make_group(&base).map_err(about("making", &base))?;
     Ok(base)
 }
@@ -336,6 +342,8 @@ fn about(attempt: &str, path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{attempt} {}: {error}", path.display()))
 }
 
+/// Makes the parent group of version 2, and enables its controllers.
+///
 /// Except for the root, a group with processes cannot have groups with controllers below it. So the node and
 /// its guardian move to a group beside those of the instances, if they are alone in theirs.
 fn v2_base(own: &Path, name: &str) -> io::Result<PathBuf> {
@@ -377,7 +385,7 @@ fn v2_mount() -> &'static Path {
     if is_unified { Path::new(MOUNT) } else { Path::new(HYBRID_MOUNT) }
 }
 
-/// `None` if this process may not move others to a group below its own.
+/// Makes the parent of the groups for freezing. `None` if this process may not move others to a group below its own.
 fn freezer_base(name: &str) -> Option<PathBuf> {
     let own = own_group(&fs::read_to_string("/proc/self/cgroup").ok()?, "").ok()?;
     let group = v2_mount().join(v2_group(&own, name));
@@ -398,11 +406,11 @@ fn node_group(name: &str) -> String {
 
 /// The existing directories with the groups of a node.
 fn existing_bases(name: &str) -> Vec<PathBuf> {
-    let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let memberships = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let v1 = ["memory", "cpu"].map(|controller| {
-        Some(Path::new(MOUNT).join(controller).join(own_group(&own, controller).ok()?).join(name))
+        Some(Path::new(MOUNT).join(controller).join(own_group(&memberships, controller).ok()?).join(name))
     });
-    let v2 = own_group(&own, "").ok().map(|own| v2_mount().join(v2_group(&own, name)).join(name));
+    let v2 = own_group(&memberships, "").ok().map(|group| v2_mount().join(v2_group(&group, name)).join(name));
     v1.into_iter().chain([v2]).flatten().filter(|base| base.is_dir()).collect()
 }
 

@@ -182,7 +182,9 @@ impl Child {
                 }
             }
             Pipe::Stdin => {
-                if self.stdin.as_mut().is_some_and(Input::write) {
+                let Some(input) = &mut self.stdin else { return };
+                let is_done = input.write();
+                if is_done {
                     self.stdin = None;
                 }
             }
@@ -197,8 +199,8 @@ impl Child {
         pieces
     }
 
-    /// Both streams go to the log once one has outgrown its tail, or their order matters. The archive shows standard
-    /// output first.
+    /// Whether both streams go to a log. They do once one has outgrown its tail, or once standard error has come before
+    /// standard output: the archive shows standard output first, and would lose that order.
     pub(crate) fn has_log(&self) -> bool {
         let stdout = self.stdout.sink();
         let stderr = self.stderr.sink();
@@ -252,7 +254,8 @@ impl Child {
         {
             self.kill(cut);
         }
-        if self.kill_keeper_at.take_if(|at| *at <= now).is_some() && self.report.sink().bytes().is_empty() {
+        let is_keeper_overdue = self.kill_keeper_at.take_if(|at| *at <= now).is_some();
+        if is_keeper_overdue && self.report.sink().bytes().is_empty() {
             processes::kill_all(self.pid().as_slice());
         }
     }
@@ -269,7 +272,8 @@ impl Child {
 
     /// Kills the process, and leaves the rest to a purge.
     pub(crate) fn condemn(&mut self) {
-        if !std::mem::replace(&mut self.is_condemned, true) {
+        if !self.is_condemned {
+            self.is_condemned = true;
             self.kill(KillReason::LeaseOver);
         }
     }
@@ -298,8 +302,8 @@ impl Child {
 
     /// Its keeper, if that can serve another job. An order may still be on its way to any other one.
     pub(crate) fn take_idle_keeper(&mut self) -> Option<Keeper> {
-        self.keeper
-            .take_if(|_| self.keeper_end == Some(KeeperEnd::Done) && self.cut.is_none() && !self.is_restored)
+        let is_reusable = self.keeper_end == Some(KeeperEnd::Done) && self.cut.is_none() && !self.is_restored;
+        if is_reusable { self.keeper.take() } else { None }
     }
 
     /// Whether its end can be reported: nothing below its keeper is alive and its output is read, or that
@@ -324,15 +328,20 @@ impl Child {
     /// `None` while the process runs.
     pub(crate) fn into_report(self) -> Option<EndReport> {
         let Exit { ending, seen_at, .. } = self.exit?;
-        let starved =
-            self.cgroup.as_ref().is_some_and(Cgroup::ran_out_of_memory).then_some(KillReason::OutOfMemory);
+        let ran_out_of_memory = self.cgroup.as_ref().is_some_and(Cgroup::ran_out_of_memory);
+        // A process that ended before it got SIGTERM was not stopped.
+        let ended_before_stop = self.cut == Some(KillReason::Stopped) && !ending.got_sigterm;
+        let cut = match self.cut {
+            Some(reason) if !ended_before_stop => Some(reason),
+            _ if ran_out_of_memory => Some(KillReason::OutOfMemory),
+            _ => None,
+        };
         if let Some(cgroup) = &self.cgroup {
             cgroup.remove();
         }
         Some(EndReport {
             end: ending.end,
-            // A process that ended before it got SIGTERM was not stopped.
-            cut: self.cut.filter(|cut| *cut != KillReason::Stopped || ending.got_sigterm).or(starved),
+            cut,
             started_at: self.started_at,
             finished_at: seen_at,
             is_scratch_removed: KeeperReport::read(self.report.sink().bytes()).is_scratch_removed,

@@ -116,6 +116,7 @@ pub fn kill_marked(data: &Path) -> io::Result<usize> {
         left.extend(cgroup::left_members(&group));
         let mut condemned = left.clone();
         if began.elapsed() < KEEPERS_WAIT {
+            // Keepers are spared at first, so that they can kill everything below them.
             condemned.retain(|pid| processes::variable(*pid, environment::KEEPER).is_none());
         } else {
             condemned.extend(processes::descendants(left.iter().copied(), &all));

@@ -29,7 +29,7 @@ impl DroppedRights {
         Self { setuid: has("setuid"), low_ports: has("low-ports"), serves_containers: false }
     }
 
-    /// A process that serves containers loses nothing.
+    /// The rights to withhold from one process: these, or none if it serves containers.
     pub(crate) fn unless(self, serves_containers: bool) -> Self {
         if serves_containers { Self { serves_containers, ..Self::default() } } else { self }
     }

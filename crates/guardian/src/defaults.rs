@@ -74,6 +74,8 @@ impl ProcessDefaults {
         if geteuid().is_root() { Some(named) } else { self.work.as_ref().map(|work| &*work.user) }
     }
 
+    /// The path of a job's status file: inside its scratch directory, or beside it for an isolated job on the host.
+    ///
     /// The status file of an isolated job exists before the job, whose directory must be empty. A container works in
     /// another directory, and needs a file that all users may write and that no others can reach.
     pub(crate) fn status_file(&self, spec: &StartSpec) -> PathBuf {

@@ -20,7 +20,8 @@ use crate::{
 /// The guardian does nothing else meanwhile.
 const SEARCH_MAX: Duration = Duration::from_millis(300);
 
-/// Counts those on a disk of `disk_bytes`, below the keepers of each holder. Leaves out the holders without any.
+/// Counts the deleted files that the processes below the keepers of each holder have open, on a disk of `disk_bytes`.
+/// Leaves out the holders without any.
 pub(crate) fn of(holders: Vec<(Holder, Vec<Pid>)>, disk_bytes: u64) -> Vec<DeletedFiles> {
     let deadline = BootTime::now().after(SEARCH_MAX);
     let all = processes::all().unwrap_or_default();
@@ -37,12 +38,19 @@ fn descriptors(pid: Pid) -> impl Iterator<Item = PathBuf> {
     fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten().map(|entry| entry.path())
 }
 
-/// Its inode and its size. An overlay has a device of its own, so only the size of the disk identifies that.
+/// The inode and the size of the file behind a descriptor, if it is deleted and on a disk of `disk_bytes`. The size
+/// identifies the disk, because an overlay has a device number of its own.
 fn deleted_file(descriptor: &Path, disk_bytes: u64) -> Option<(u64, u64)> {
     // The link comes first, because reading it never waits for a file system.
-    fs::read_link(descriptor).ok().filter(|target| target.as_os_str().as_bytes().ends_with(b" (deleted)"))?;
+    let target = fs::read_link(descriptor).ok()?;
+    if !target.as_os_str().as_bytes().ends_with(b" (deleted)") {
+        return None;
+    }
     let file = fs::metadata(descriptor).ok().filter(|file| file.is_file() && file.nlink() == 0)?;
-    Space::at(descriptor).ok().filter(|disk| disk.total == disk_bytes)?;
+    let disk = Space::at(descriptor).ok()?;
+    if disk.total != disk_bytes {
+        return None;
+    }
     Some((file.ino(), file.blocks() * 512))
 }
 

@@ -83,11 +83,11 @@ impl ForwardingDirectory {
         ignore_missing(fs::remove_dir_all(&self.0))
     }
 
-    /// Call it after a write. It does nothing while forwarding is off.
+    /// Marks an output as having unsent lines. Call it after a write. It does nothing while forwarding is off.
     pub fn mark(&self, output: &ActiveOutput) {
         let path = self.active().join(output.file_name());
-        if let Err(error) = ignore_missing(OpenOptions::new().create(true).append(true).open(&path).map(drop))
-        {
+        let created = OpenOptions::new().create(true).append(true).open(&path).map(drop);
+        if let Err(error) = ignore_missing(created) {
             log_line(format_args!("cannot create {}: {error}", path.display()));
         }
     }

@@ -258,8 +258,13 @@ impl Instances {
         let begun = groups
             .ok_or(FreezeFailure::Unsupported)
             .and_then(|groups| Pause::begin(question, ids, groups, ends_at));
-        let failure = begun.map(|pause| self.pause = Some(pause)).err()?;
-        Some(ToNode::Frozen { id: question, result: Err(failure) })
+        match begun {
+            Ok(pause) => {
+                self.pause = Some(pause);
+                None
+            }
+            Err(failure) => Some(ToNode::Frozen { id: question, result: Err(failure) }),
+        }
     }
 
     /// Ends the pause. Returns whether it has lasted until now.

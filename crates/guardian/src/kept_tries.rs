@@ -49,7 +49,8 @@ impl<R> Default for KeptTries<R> {
 }
 
 impl<R: Clone> KeptTries<R> {
-    /// Call it when an incarnation begins, and only in a service.
+    /// Returns the tries that a new incarnation inherits. The first call sets the guardian's id.
+    /// Call it only in a service.
     pub fn begin(&mut self, incarnation: Incarnation) -> InheritedJobs {
         InheritedJobs {
             is_continued: self.id.is_some(),
@@ -104,12 +105,15 @@ impl<R: Clone> KeptTries<R> {
     pub fn adopt(&mut self, keys: &[ProcessKey]) -> Vec<(ProcessKey, R)> {
         let mut ends = Vec::new();
         for (key, kept) in self.tries.iter_mut().filter(|(_, kept)| kept.custody == Custody::Detached) {
-            (kept.custody, kept.until) = if keys.contains(key) {
-                (Custody::Attached, kept.until)
+            if keys.contains(key) {
+                kept.custody = Custody::Attached;
             } else {
-                (Custody::Rejected, BootTime(0))
-            };
-            ends.extend(kept.end.clone().map(|end| (*key, end)));
+                kept.custody = Custody::Rejected;
+                kept.until = BootTime(0);
+            }
+            if let Some(end) = &kept.end {
+                ends.push((*key, end.clone()));
+            }
         }
         ends
     }
@@ -123,8 +127,12 @@ impl<R: Clone> KeptTries<R> {
 
     /// Drops an ended try. Returns whether it was rejected. Then its key is free: a restored cluster may use it again.
     pub fn forget(&mut self, key: &ProcessKey) -> bool {
-        self.tries.get(key).is_some_and(|kept| kept.end.is_some())
-            && self.tries.remove(key).is_some_and(|kept| kept.custody == Custody::Rejected)
+        let has_ended = self.tries.get(key).is_some_and(|kept| kept.end.is_some());
+        if !has_ended {
+            return false;
+        }
+        let removed = self.tries.remove(key);
+        removed.is_some_and(|kept| kept.custody == Custody::Rejected)
     }
 }
 

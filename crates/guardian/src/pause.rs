@@ -26,7 +26,7 @@ pub(crate) struct Pause {
 }
 
 impl Pause {
-    /// `groups` are those of the instances that have processes.
+    /// Begins to freeze `groups`, which are those of the instances that have processes.
     pub(crate) fn begin(
         question: QuestionId,
         instances: Vec<InstanceId>,
@@ -35,13 +35,14 @@ impl Pause {
     ) -> Result<Self, FreezeFailure> {
         let pause = Self { instances, groups, ends_at, question: Some(question), has_failed: false };
         let is_begun = pause.groups.iter().all(|group| group.set_frozen(true).is_ok());
-        is_begun.then_some(pause).ok_or(FreezeFailure::Unsupported)
+        if is_begun { Ok(pause) } else { Err(FreezeFailure::Unsupported) }
     }
 
     /// Freezes the new group of an instance, before its first process joins that.
     pub(crate) fn add(&mut self, instance: InstanceId, group: Option<&Cgroup>) {
         if self.instances.contains(&instance) {
-            self.has_failed |= group.is_none_or(|group| group.set_frozen(true).is_err());
+            let is_frozen = group.is_some_and(|group| group.set_frozen(true).is_ok());
+            self.has_failed |= !is_frozen;
             self.groups.extend(group.cloned());
         }
     }
@@ -57,10 +58,13 @@ impl Pause {
     /// The response to the node, once the processes are frozen or the time is over.
     pub(crate) fn poll(&mut self, now: BootTime) -> Option<ToNode> {
         let id = self.question?;
-        let result = match self.groups.iter().all(Cgroup::is_frozen) {
-            _ if self.is_over(now) => Err(FreezeFailure::TooSlow),
-            true => Ok(()),
-            false => return None,
+        let are_frozen = self.groups.iter().all(Cgroup::is_frozen);
+        let result = if self.is_over(now) {
+            Err(FreezeFailure::TooSlow)
+        } else if are_frozen {
+            Ok(())
+        } else {
+            return None;
         };
         self.question = None;
         Some(ToNode::Frozen { id, result })

@@ -124,7 +124,9 @@ pub fn terminate_all(program: Pid) {
     others.retain(|pid| *pid != program && getpgid(Some(*pid)) != Ok(program));
     signal_group(program, Signal::SIGTERM);
     // Some may have ended by now.
-    others.into_iter().for_each(|pid| _ = kill(pid, Signal::SIGTERM));
+    for pid in others {
+        let _ = kill(pid, Signal::SIGTERM);
+    }
 }
 
 /// Signals the group of a process, or the process alone if it has no group of its own yet.
@@ -175,10 +177,12 @@ pub(crate) fn name(pid: Pid) -> String {
     OsStr::from_bytes(comm.trim_ascii_end()).to_string_lossy().into_owned()
 }
 
+/// Parses a line of `/proc/PID/stat`. proc_pid_stat(5) has the order of the fields.
 fn parse_stat(line: &[u8]) -> Option<Process> {
     // The second field is the name in parentheses. It may contain anything, even parentheses and whitespace.
     let name_end = line.iter().rposition(|byte| *byte == b')')?;
-    let pid = std::str::from_utf8(&line[..line.iter().position(|byte| *byte == b' ')?]).ok()?;
+    let pid_end = line.iter().position(|byte| *byte == b' ')?;
+    let pid = std::str::from_utf8(&line[..pid_end]).ok()?;
     let mut fields = std::str::from_utf8(&line[name_end + 1..]).ok()?.split_ascii_whitespace();
     let state = fields.next()?;
     let parent = fields.next()?;

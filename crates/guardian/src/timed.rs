@@ -100,14 +100,16 @@ impl TimedTail {
             .collect()
     }
 
-    /// Until the first call, the tail has the whole stream.
+    /// Returns the reads that the log lacks. The first call copies them from the tail, which still has it all.
     fn begin_log(&mut self) -> &mut Vec<(Read, Vec<u8>)> {
         self.unlogged.get_or_insert_with(|| {
             let whole = self.tail.bytes();
             let mut start = 0;
             let with_bytes = |read: &Read| {
                 let end = usize::try_from(read.end).expect("the tail fits memory");
-                (*read, whole[mem::replace(&mut start, end)..end].to_vec())
+                let bytes = whole[start..end].to_vec();
+                start = end;
+                (*read, bytes)
             };
             self.reads.iter().map(with_bytes).collect()
         })

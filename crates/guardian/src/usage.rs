@@ -54,6 +54,9 @@ impl ProcessTable {
     pub(crate) fn below(&self, parent: Pid, keepers: &BTreeSet<Pid>) -> Option<Usage> {
         let seen: Vec<&Process> =
             self.children(parent).filter(|process| keepers.contains(&process.pid)).collect();
+        if seen.is_empty() {
+            return None;
+        }
         let mut ticks: u64 = seen.iter().map(|keeper| keeper.reaped_ticks).sum();
         let mut pages = 0;
         let mut parents: Vec<Pid> = seen.iter().map(|keeper| keeper.pid).collect();
@@ -66,7 +69,7 @@ impl ProcessTable {
                 parents.push(child.pid);
             }
         }
-        (!seen.is_empty()).then(|| Usage { memory_bytes: pages * page_bytes(), cpu_ms: ticks_ms(ticks) })
+        Some(Usage { memory_bytes: pages * page_bytes(), cpu_ms: ticks_ms(ticks) })
     }
 
     fn children(&self, parent: Pid) -> impl Iterator<Item = &Process> {

@@ -61,8 +61,11 @@ impl WorkIdentity {
 
     /// Removes the directory of a try or an instance in the background.
     pub(crate) fn remove(work: Option<&Self>, directory: PathBuf) {
-        let above = directory.file_name().and_then(|_| directory.parent()?.parent());
-        if work.is_none_or(|work| above != Some(&*work.directory)) {
+        // A path that ends with `..` has no file name.
+        let has_name = directory.file_name().is_some();
+        let grandparent = directory.parent().and_then(Path::parent);
+        let is_in_work_directory = has_name && work.is_some_and(|work| grandparent == Some(&*work.directory));
+        if !is_in_work_directory {
             return log_line(format_args!("cannot remove {}: permission denied", directory.display()));
         }
         let removing = thread::Builder::new().spawn(move || {
@@ -119,7 +122,9 @@ fn check_way(directory: &Path, user: &User) -> io::Result<()> {
     let is_member = metadata.gid() == user.gid.as_raw();
     let rights = if is_member { mode >> 3 } else { mode };
     let is_sticky = mode & 0o1000 != 0;
-    let problem = match (rights & 0o1 != 0, rights & 0o2 != 0 && !is_sticky) {
+    let can_enter = rights & 0o1 != 0;
+    let can_rename = rights & 0o2 != 0 && !is_sticky;
+    let problem = match (can_enter, can_rename) {
         _ if metadata.uid() == user.uid.as_raw() => "owns",
         (false, _) => "cannot enter",
         (true, true) => "can write to",

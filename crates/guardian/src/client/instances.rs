@@ -88,7 +88,7 @@ impl InstanceClient {
         let id = self.0.next_question();
         let response = self.0.start_by(id, &ToGuardian::StartInInstance { id, spec })?;
         let (watcher, started) = Watcher::new();
-        // Before the response: the end may come first.
+        // Register the watcher now, because the end of the process may arrive before the response.
         self.0.waiting().in_instances.insert(process, watcher);
         let refused = match response.await {
             Ok(StartResponse::Started) => return Ok(started),
@@ -216,8 +216,10 @@ impl Watcher {
     }
 
     pub(super) fn note_executed(&mut self) {
-        // The receiver may be gone.
-        let _ = self.executed.take().map(|waiting| waiting.send(()));
+        if let Some(executed) = self.executed.take() {
+            // The receiver may be gone.
+            let _ = executed.send(());
+        }
     }
 
     pub(super) fn note_end(self, end: InstanceEnd) {

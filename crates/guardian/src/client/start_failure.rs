@@ -72,7 +72,10 @@ fn cause(program: &Path, errno: i32) -> Option<String> {
             let interpreter = interpreter(program)?;
             let name = interpreter.split([' ', '\t']).next().unwrap_or_default();
             let cause = format!("its interpreter \"{}\" is missing", name.escape_debug());
-            Some(windows_line_ends(program).map_or(cause.clone(), |why| format!("{cause}: {why}")))
+            match windows_line_ends(program) {
+                Some(why) => Some(format!("{cause}: {why}")),
+                None => Some(cause),
+            }
         }
         Errno::ENOEXEC => {
             let head = head(program)?;

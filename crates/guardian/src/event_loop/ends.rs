@@ -85,7 +85,7 @@ impl EventLoop {
         Ok(processes::own_children()?.into_iter().filter(|pid| !keepers.contains(pid)).collect())
     }
 
-    /// Dead orphans count until they are reaped: their children have just become orphans.
+    /// Whether any orphan is left. A dead one counts until it is reaped, because its children have just become orphans.
     pub(super) fn has_orphans(&self) -> io::Result<bool> {
         Ok(!self.orphans()?.is_empty())
     }

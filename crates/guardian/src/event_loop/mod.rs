@@ -281,6 +281,7 @@ impl EventLoop {
             .chain(self.spool.due_at())
             .chain(self.service.as_ref().and_then(Service::due_at))
             .min();
+        // Zero disarms the timer, so a real deadline must be above zero.
         let at = due.map_or(Duration::ZERO, |at| at.since_boot().max(Duration::from_nanos(1)));
         self.timer.set(Expiration::OneShot(TimeSpec::from(at)), TimerSetTimeFlags::TFD_TIMER_ABSTIME)?;
         Ok(())

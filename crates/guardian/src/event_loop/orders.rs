@@ -9,7 +9,6 @@ use super::{
     purge::{AfterPurge, PurgeExemption},
 };
 use crate::{
-    cgroup::Cgroup,
     child::{self, Child},
     clock::BootTime,
     deleted_files,
@@ -45,7 +44,8 @@ impl EventLoop {
                 self.after_purge.push(AfterPurge::Begin { id, incarnation });
                 // With another work directory, the node would not find the files of earlier tries.
                 let directory = self.defaults.jobs_in().as_os_str();
-                if self.kept_in.replace(directory.to_owned()).is_some_and(|earlier| earlier != directory) {
+                let earlier_directory = self.kept_in.replace(directory.to_owned());
+                if earlier_directory.is_some_and(|earlier| earlier != directory) {
                     self.kept = KeptTries::default();
                 }
                 let spared = if keeps { PurgeExemption::Steps } else { PurgeExemption::Tries };
@@ -60,10 +60,14 @@ impl EventLoop {
                     child.stop(BootTime::now(), grace);
                 }
             }
-            ToGuardian::Forget { key } => match self.kept.forget(&key) {
-                true => self.register.remove(&key),
-                false => self.register.forget(&key),
-            },
+            ToGuardian::Forget { key } => {
+                let was_rejected = self.kept.forget(&key);
+                if was_rejected {
+                    self.register.remove(&key);
+                } else {
+                    self.register.forget(&key);
+                }
+            }
             ToGuardian::Adopt { keys } => {
                 for (key, report) in self.kept.adopt(&keys) {
                     self.send(&ToNode::Ended { key, report });
@@ -190,7 +194,9 @@ impl EventLoop {
         let cgroup =
             spec.limits.resources.map(limit).transpose().map_err(|error| (StartStep::Limits, error))?;
         Child::start(&mut self.keepers, &self.defaults, incarnation, spec, cgroup.as_ref()).map_err(|error| {
-            cgroup.iter().for_each(Cgroup::remove);
+            if let Some(cgroup) = &cgroup {
+                cgroup.remove();
+            }
             (StartStep::Spawn, error)
         })
     }
@@ -199,9 +205,10 @@ impl EventLoop {
     fn start_in_instance(&mut self, spec: &InstanceSpec) -> StartResponse {
         // A node has to make room on a full disk before it can store the number of its incarnation.
         let is_chore = spec.step.is_none() && spec.place == ProcessPlacement::Beside && self.purge.is_none();
-        let unnumbered = is_chore.then_some(Incarnation { node: NodeId(0), boot: 0, nonce: 0 });
-        let Some(incarnation) = self.incarnation.or(unnumbered) else {
-            return StartResponse::NotBegun;
+        let incarnation = match self.incarnation {
+            Some(incarnation) => incarnation,
+            None if is_chore => Incarnation { node: NodeId(0), boot: 0, nonce: 0 },
+            None => return StartResponse::NotBegun,
         };
         if !self.has_lock() {
             return StartResponse::EarlierProcessesAlive;

@@ -78,7 +78,8 @@ impl EventLoop {
             }
             self.start_purge(PurgeExemption::Instances);
         }
-        if self.service.as_mut().is_some_and(|service| service.tick(now)) {
+        let is_wait_for_node_over = self.service.as_mut().is_some_and(|service| service.tick(now));
+        if is_wait_for_node_over {
             if self.awaits_successor {
                 self.exit();
             } else {
@@ -195,8 +196,12 @@ impl EventLoop {
                 AfterPurge::Begin { id, incarnation } => {
                     self.register.keep_only(|key| self.kept.contains(key));
                     self.incarnation = Some(incarnation);
-                    let inheritance = self.service.is_some().then(|| self.kept.begin(incarnation));
-                    self.send(&ToNode::Begun { id, inheritance: inheritance.unwrap_or_default() });
+                    let inheritance = if self.service.is_some() {
+                        self.kept.begin(incarnation)
+                    } else {
+                        Default::default()
+                    };
+                    self.send(&ToNode::Begun { id, inheritance });
                 }
                 AfterPurge::AllEnded { id } => self.send(&ToNode::AllEnded { id }),
                 AfterPurge::DropNode => {

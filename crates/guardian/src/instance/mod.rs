@@ -120,8 +120,10 @@ impl Instance {
 
     /// For the next incarnation of the node; `None` if the instance is being ended.
     pub(crate) fn kept(&self, id: InstanceId) -> Option<KeptInstance> {
-        let kept = || KeptInstance { id, note: self.note.clone(), last_number: self.last_number };
-        self.ended_for.is_none().then(kept)
+        if self.ended_for.is_some() {
+            return None;
+        }
+        Some(KeptInstance { id, note: self.note.clone(), last_number: self.last_number })
     }
 
     /// Whether a process with this number may start.
@@ -139,19 +141,26 @@ impl Instance {
 
     /// If a step has a process already, gives it this number, and returns all its events so far.
     pub(crate) fn replay(&mut self, step: StepId, number: u32) -> Option<Vec<Event>> {
-        let known = self.processes.iter().find(|(_, main)| main.step == Some(step));
-        let known = known.map(|(known, _)| *known).and_then(|known| self.processes.remove(&known));
+        let old_number =
+            self.processes.iter().find(|(_, main)| main.step == Some(step)).map(|(number, _)| *number);
+        let process = old_number.and_then(|old_number| self.processes.remove(&old_number));
         let ended = self.steps.end_of(step);
-        let was_executed = match (&known, ended) {
+        let was_executed = match (&process, ended) {
             (_, Some(ended)) => ended.was_executed,
             (Some(main), None) => main.was_executed,
             (None, None) => return None,
         };
-        let executed = was_executed.then_some(Event::Executed);
-        let events = executed.into_iter().chain(ended.map(|ended| Event::Ended(ended.end.clone())));
-        let events = events.collect();
+        let mut events = Vec::new();
+        if was_executed {
+            events.push(Event::Executed);
+        }
+        if let Some(ended) = ended {
+            events.push(Event::Ended(ended.end.clone()));
+        }
         self.last_number = number;
-        self.processes.extend(known.map(|main| (number, main)));
+        if let Some(main) = process {
+            self.processes.insert(number, main);
+        }
         Some(events)
     }
 
@@ -272,14 +281,14 @@ impl Instance {
     pub(crate) fn reap(&mut self, buffer: &mut [u8]) -> io::Result<Vec<(u32, Event)>> {
         let mut events = Vec::new();
         for (number, mut main) in std::mem::take(&mut self.processes) {
-            let gone = if has_ended(main.keeper()) {
+            let keeper_exit = if has_ended(main.keeper()) {
                 self.ended_cpu_ms += main.reaped_ms();
                 Some(processes::reap(main.keeper())?)
             } else {
                 None
             };
-            self.lost_keeper |= gone.is_some_and(|status| !status.success());
-            if main.runs && gone.is_some() {
+            self.lost_keeper |= keeper_exit.is_some_and(|status| !status.success());
+            if main.runs && keeper_exit.is_some() {
                 self.read(main.report, buffer);
             }
             let report = self.streams.report(main.report);
@@ -287,7 +296,11 @@ impl Instance {
                 main.was_executed = true;
                 events.push((number, Event::Executed));
             }
-            let end = report.ending.map(|ending| ending.end).or(gone.map(|_| keeper::ENDED_WITH_KEEPER));
+            let end = match report.ending {
+                Some(ending) => Some(ending.end),
+                None if keeper_exit.is_some() => Some(keeper::ENDED_WITH_KEEPER),
+                None => None,
+            };
             if let Some(end) = end
                 && main.runs
             {
@@ -298,7 +311,7 @@ impl Instance {
                 }
                 events.push((number, Event::Ended(end)));
             }
-            if gone.is_none() {
+            if keeper_exit.is_none() {
                 self.processes.insert(number, main);
             }
         }
@@ -377,7 +390,9 @@ impl Instance {
 
     /// Forgets the questions of a node that is gone. The instance still ends.
     pub(crate) fn forget_questions(&mut self) {
-        self.ended_for.iter_mut().for_each(Vec::clear);
+        if let Some(questions) = &mut self.ended_for {
+            questions.clear();
+        }
     }
 
     /// Whether processes may be left that were below a killed keeper of this instance.
@@ -396,7 +411,7 @@ impl Instance {
     }
 
     /// Closes the files and removes the cgroup of an instance that has ended. Returns the questions to
-    /// response.
+    /// respond to.
     pub(crate) fn close(self, recorder: &Recorder) -> Vec<QuestionId> {
         drop(self.streams);
         for directory in self.outputs {

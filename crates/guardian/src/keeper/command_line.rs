@@ -67,7 +67,7 @@ impl CommandLine {
             } else {
                 self.execute_at(path)
             };
-            let is_elsewhere = matches!(
+            let may_be_elsewhere = matches!(
                 errno,
                 Errno::ENOENT
                     | Errno::ENOTDIR
@@ -76,7 +76,7 @@ impl CommandLine {
                     | Errno::ETIMEDOUT
                     | Errno::EACCES
             );
-            if !is_elsewhere {
+            if !may_be_elsewhere {
                 return self.why_not_executed(errno);
             }
             if reported != Errno::EACCES {

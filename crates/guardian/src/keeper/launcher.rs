@@ -95,8 +95,8 @@ impl Scope {
 }
 
 impl Launcher {
-    /// `None` if the plan does not allow it, or after any failure. The keeper then executes the program, which works
-    /// or reports the cause.
+    /// Forks a launcher, and returns in both processes. `None` if the plan does not allow it, or after any failure. The
+    /// keeper then executes the program, which works or reports the cause.
     pub(super) fn fork(plan: &ProgramPlan) -> Option<ForkSide> {
         let scope = Scope::of(plan)?;
         let user = Credentials::find(&plan.user).ok()?;
@@ -146,7 +146,7 @@ impl Launcher {
         self.socket.as_fd()
     }
 
-    /// Returns false if the launcher exits instead.
+    /// Waits until the launcher reports that it is idle. Returns false if it exits instead.
     pub(super) fn wait_until_idle(&self) -> bool {
         (&self.socket).read_exact(&mut [0]).is_ok()
     }

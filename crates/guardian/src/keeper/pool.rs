@@ -53,7 +53,9 @@ impl KeeperPool {
         };
         // The CPU time of an instance includes everything that its keepers have reaped, so they must be new.
         let idle = if task.survivors == Survivors::Kill { self.idle.pop_back() } else { None };
-        if let Some(Ok(keeper)) = idle.map(|(keeper, _)| give(keeper)) {
+        if let Some((keeper, _)) = idle
+            && let Ok(keeper) = give(keeper)
+        {
             // Work of the same user may have sent it SIGSTOP.
             let _ = kill(keeper.pid, Signal::SIGCONT);
             return Ok((keeper, report));
@@ -82,7 +84,7 @@ impl KeeperPool {
         self.idle.iter().map(|(keeper, _)| keeper.pid).chain(self.server.as_ref().map(|server| server.pid))
     }
 
-    /// Call this before the guardian reaps orphans.
+    /// Drops the idle keepers and the fork server if they have ended. Call this before the guardian reaps orphans.
     pub(crate) fn forget_ended(&mut self) {
         self.idle.retain(|(keeper, _)| !has_ended(keeper.pid));
         self.server.take_if(|server| has_ended(server.pid));

@@ -31,6 +31,7 @@ use crate::{
 /// A lookup in NSS reads several files, and may ask a server. So a keeper reuses its last one for this time.
 const LOOKUP_VALID: Duration = Duration::from_secs(1);
 
+/// The name of the user, the time of the lookup, and its result.
 static LAST_LOOKUP: Mutex<Option<(OsString, Instant, Credentials)>> = Mutex::new(None);
 
 /// The Unix user and groups that a program runs as.
@@ -42,15 +43,18 @@ pub(super) struct Credentials {
 }
 
 impl Credentials {
-    /// Those of the user that [`find_user`] finds.
+    /// Looks up the credentials of a user with [`find_user`], or reuses the last lookup. `None` if `name` is empty.
     pub(super) fn find(name: &OsStr) -> Result<Option<Self>, StartFailure> {
         let mut last = LAST_LOOKUP.lock().expect("no holder panics");
-        if last.as_ref().is_none_or(|(known, at, _)| known != name || at.elapsed() > LOOKUP_VALID) {
-            let found =
-                find_user(name)?.as_ref().map(Self::of).transpose().map_err(failed(StartStep::User))?;
-            *last = found.map(|found| (name.to_owned(), Instant::now(), found));
+        let is_stale = last
+            .as_ref()
+            .is_none_or(|(cached_name, at, _)| cached_name != name || at.elapsed() > LOOKUP_VALID);
+        if is_stale {
+            let user = find_user(name)?;
+            let credentials = user.as_ref().map(Self::of).transpose().map_err(failed(StartStep::User))?;
+            *last = credentials.map(|credentials| (name.to_owned(), Instant::now(), credentials));
         }
-        Ok(last.as_ref().map(|(_, _, found)| found.clone()))
+        Ok(last.as_ref().map(|(_, _, credentials)| credentials.clone()))
     }
 
     fn of(user: &User) -> Result<Self, Errno> {
@@ -59,7 +63,8 @@ impl Credentials {
         Ok(Self { uid: user.uid, gid: raw(user.gid), groups })
     }
 
-    /// Avoids the C library, which would also change the threads that a module of NSS has started in the keeper.
+    /// Switches this thread to the user and its groups. It avoids the C library, which would also change the threads
+    /// that a module of NSS has started in the keeper.
     fn assume(&self) -> io::Result<()> {
         thread::set_thread_groups(&self.groups)?;
         thread::set_thread_gid(self.gid)?;
@@ -81,7 +86,8 @@ pub(crate) fn find_user(name: &OsStr) -> Result<Option<User>, StartFailure> {
     found.map_err(&unknown)?.map(Some).ok_or_else(|| unknown(Errno::ENOENT))
 }
 
-/// Without this, a script cannot open its own pipes as /dev/stdout or /dev/stderr. It does not allocate.
+/// Makes the user the owner of the streams that are pipes. Otherwise a script cannot open them as /dev/stdout or
+/// /dev/stderr. It does not allocate.
 pub(super) fn give_pipes(streams: &[OwnedFd], user: Uid) -> Result<(), StartFailure> {
     let give = |stream: &OwnedFd| {
         let is_pipe = SFlag::from_bits_truncate(fstat(stream)?.st_mode) & SFlag::S_IFMT == SFlag::S_IFIFO;

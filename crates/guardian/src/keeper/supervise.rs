@@ -72,7 +72,7 @@ pub(super) fn run(socket: UnixStream) -> io::Result<Option<UnixStream>> {
     Ok(None)
 }
 
-/// Returns when nothing is left below this process, except an idle launcher.
+/// Supervises one program. Returns when nothing is left below this process, except an idle launcher.
 fn keep(
     main: Result<Main, StartFailure>,
     survivors: Survivors,
@@ -100,7 +100,8 @@ fn keep(
                 tree.obey(signal);
             }
         }
-        if !tree.reap()? {
+        let has_children = tree.reap()?;
+        if !has_children {
             return Ok(());
         }
         tree.report.flush();
@@ -183,7 +184,8 @@ impl Tree<'_> {
         Ok(())
     }
 
-    /// After a stop, the tool below a script may need longer than its shell.
+    /// Whether the end of the program has to wait for other processes. After a stop, the tool below a script may need
+    /// longer than its shell.
     fn is_waiting_for_others(&mut self) -> io::Result<bool> {
         let Some(main) = &mut self.main else { return Ok(false) };
         main.waits_until.take_if(|until| self.ends_all || *until <= Instant::now());
@@ -208,7 +210,7 @@ impl Tree<'_> {
         Ok(())
     }
 
-    /// Waits for a signal, for the program to be executed, or for its launcher. Returns that if it is idle.
+    /// Waits for a signal, for the program to be executed, or for its launcher. Returns the launcher if it is idle.
     fn wait(&mut self, signals: &SignalFd) -> io::Result<Option<Launcher>> {
         let failures = self.main.as_ref().and_then(|main| main.failures.as_ref()).map(AsFd::as_fd);
         let launcher = self.main.as_ref().and_then(|main| main.launcher.as_ref()).map(Launcher::socket);
@@ -229,7 +231,9 @@ impl Tree<'_> {
         if main.failures.is_some() {
             main.read_failures(self.report);
         }
-        Ok(main.launcher.take().filter(Launcher::wait_until_idle))
+        let Some(launcher) = main.launcher.take() else { return Ok(None) };
+        let is_idle = launcher.wait_until_idle();
+        Ok(is_idle.then_some(launcher))
     }
 
     /// Carries out the order that a signal stands for.
@@ -260,7 +264,8 @@ impl Main {
         Self { pid, failures, written, got_sigterm, stops_all, waits_until, launcher }
     }
 
-    /// Closes the keeper's copies of the streams: a reader must see their end when the program closes them.
+    /// Starts the program, or gives it to an idle launcher. Closes the keeper's copies of the streams: a reader must
+    /// see their end when the program closes them.
     fn start(
         plan: &mut ProgramPlan,
         files: Files,
@@ -301,7 +306,7 @@ impl Main {
         Ok(main)
     }
 
-    /// Call this only when the program is executed, or its process has ended.
+    /// Reads the pipe for failures to its end. Call this only when the program is executed, or its process has ended.
     fn read_all_failures(&mut self, report: &mut ReportPipe) {
         while self.failures.is_some() {
             self.read_failures(report);

@@ -73,11 +73,12 @@ impl LogDirectory {
         let mut kept = BTreeSet::new();
         for log in entries(&self.0)? {
             let name = log.file_name();
-            match name.to_str().and_then(|name| name.split_once('-')?.0.parse::<RequestId>().ok()) {
-                Some(request) if deleted.contains(&request) => {
-                    ignore_missing(fs::remove_dir_all(log.path()))?;
-                }
-                request => kept.extend(request),
+            let Some((request, _)) = name.to_str().and_then(|name| name.split_once('-')) else { continue };
+            let Ok(request) = request.parse::<RequestId>() else { continue };
+            if deleted.contains(&request) {
+                ignore_missing(fs::remove_dir_all(log.path()))?;
+            } else {
+                kept.insert(request);
             }
         }
         Ok(kept)

@@ -66,18 +66,18 @@ pub(super) fn read(log: &Path, stream: Stream, after: u64, wanted: usize) -> io:
     let starts = list(log, stream)?;
     let first = starts.partition_point(|start| *start <= after).saturating_sub(1);
     let mut pieces = Vec::new();
-    let mut found = 0;
+    let mut page_bytes = 0;
     for mut offset in starts.into_iter().skip(first) {
         let records = ignore_missing(fs::read(path(log, stream, offset)))?;
         for (at, bytes) in decode(&records) {
-            let known = usize::try_from(after.saturating_sub(offset)).unwrap_or(usize::MAX);
-            if known < bytes.len() {
+            let skipped = usize::try_from(after.saturating_sub(offset)).unwrap_or(usize::MAX);
+            if skipped < bytes.len() {
                 let piece =
-                    OutputPiece { at, stream, start: offset.max(after), bytes: bytes[known..].to_vec() };
-                found += stored_bytes(&piece);
+                    OutputPiece { at, stream, start: offset.max(after), bytes: bytes[skipped..].to_vec() };
+                page_bytes += stored_bytes(&piece);
                 pieces.push(piece);
             }
-            if found >= wanted {
+            if page_bytes >= wanted {
                 return Ok(pieces);
             }
             offset = offset.saturating_add(bytes.len() as u64);

@@ -68,7 +68,8 @@ impl Spool {
             return;
         }
         let bytes: usize = pieces.iter().map(|piece| piece.bytes.len()).sum();
-        if bytes as u64 == total {
+        let is_first_output = bytes as u64 == total;
+        if is_first_output {
             self.push(move |store| store.begin(key));
         }
         let size = bytes + size_of_val(&*pieces);
@@ -145,7 +146,7 @@ impl Drop for Spool {
     }
 }
 
-/// A call has no log.
+/// The key of a try's log; `None` for a call, which has no log.
 fn log_of(key: ProcessKey) -> Option<LogKey> {
     let ProcessKey::Try(key) = key else { return None };
     Some((key.request, key.job, key.try_no))

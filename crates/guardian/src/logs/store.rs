@@ -57,7 +57,8 @@ impl LogStore {
         let log = self.directory.path_of(key);
         for of_stream in pieces.chunk_by(|one, next| one.stream == next.stream) {
             let written = self.write(&log, of_stream);
-            if let (false, Err(error)) = (mem::replace(&mut self.is_failing, written.is_err()), written) {
+            let was_failing = mem::replace(&mut self.is_failing, written.is_err());
+            if !was_failing && let Err(error) = written {
                 log_line(format_args!("cannot write output to {}: {error}", log.display()));
             }
         }
@@ -72,7 +73,7 @@ impl LogStore {
         let stream = pieces[0].stream;
         let offset = pieces[0].start;
         let records = segment::encode(pieces);
-        // After a failure it stays taken, so that the next write begins a segment at its own offset.
+        // Only a successful write puts it back. After a failure, the next write begins a segment at its own offset.
         let current = self.current(log, stream).take();
         let start =
             current.filter(|start| offset - start < self.stream_bytes_max / SEGMENTS).unwrap_or(offset);
@@ -88,6 +89,7 @@ impl LogStore {
         Ok(())
     }
 
+    /// The offset of the segment that a stream appends to.
     fn current(&mut self, log: &Path, stream: Stream) -> &mut Option<u64> {
         &mut self.open.entry(log.to_owned()).or_default()[usize::from(stream == Stream::Stderr)]
     }
@@ -96,8 +98,9 @@ impl LogStore {
     fn cut_middle(&mut self, log: &Path, stream: Stream, length: u64) -> io::Result<()> {
         let half = self.stream_bytes_max / 2;
         for pair in segment::list(log, stream)?.windows(2) {
-            if pair[0] >= half && pair[1] <= length.saturating_sub(half) {
-                let path = segment::path(log, stream, pair[0]);
+            let (start, end) = (pair[0], pair[1]);
+            if start >= half && end <= length.saturating_sub(half) {
+                let path = segment::path(log, stream, start);
                 let bytes = fs::metadata(&path)?.len();
                 fs::remove_file(path)?;
                 self.room = self.room.saturating_add(bytes);

@@ -74,26 +74,27 @@ pub fn find_where(
         return Ok(Cursor { segment: *first, offset: 0 });
     }
     let mut left = query.tail.unwrap_or(u64::MAX);
-    let mut found = None;
+    let mut oldest_match = None;
     for number in numbers.iter().rev() {
         let Some(lines) = Lines::open(directory, Cursor { segment: *number, offset: 0 })? else { continue };
         let lines: Vec<Line> = lines.collect::<io::Result<_>>()?;
         let end = lines.last().map_or(0, |line| line.end);
-        found.get_or_insert(Cursor { segment: *number, offset: end });
+        // Without a match, the result is the end of the newest file.
+        oldest_match.get_or_insert(Cursor { segment: *number, offset: end });
         for (at, line) in lines.iter().enumerate().rev() {
-            let start = at.checked_sub(1).map_or(0, |before| lines[before].end);
+            let start = if at == 0 { 0 } else { lines[at - 1].end };
             let Some(record) = &line.record else { continue };
             if left == 0 || query.since.is_some_and(|since| record.at < since) {
-                return Ok(found.unwrap_or_default());
+                return Ok(oldest_match.unwrap_or_default());
             }
             let is_of_stream = query.stream.is_none_or(|stream| stream == record.stream);
             if is_of_stream && (query.tail.is_none() || is_wanted(record)?) {
                 left -= 1;
-                found = Some(Cursor { segment: *number, offset: start });
+                oldest_match = Some(Cursor { segment: *number, offset: start });
             }
         }
     }
-    Ok(found.unwrap_or_default())
+    Ok(oldest_match.unwrap_or_default())
 }
 
 /// Reads the lines after `from`, at least one if there is one, and about `bytes_max` at most. Skips files

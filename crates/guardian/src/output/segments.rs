@@ -70,7 +70,7 @@ pub(super) fn trim(
     let unsent_max = if sent.is_some() && has_room(directory) { UNSENT_SEGMENTS_MAX } else { 0 };
     for (place, number) in closed.iter().enumerate() {
         let path = path(directory, *number);
-        let is_unsent = sent.is_some_and(|sent| *number >= sent.place[0]);
+        let is_unsent = sent.is_some_and(|SentPosition { place: [sent_file, _], .. }| *number >= sent_file);
         let files_max = if is_unsent { unsent_max.max(bounds.segments_max) } else { bounds.segments_max };
         let is_old = || {
             let written = fs::metadata(&path)?.modified()?;
@@ -87,7 +87,7 @@ pub(super) fn trim(
     Ok(())
 }
 
-/// Unsent lines give way well before the node refuses writes.
+/// Whether the disk has room to keep unsent lines. They are dropped well before the node refuses writes.
 fn has_room(directory: &Path) -> bool {
     Space::at(directory).is_ok_and(|disk| disk.free > 3 * disk.reserve())
 }

@@ -64,13 +64,14 @@ impl Writer {
         Ok(())
     }
 
+    /// Marks the output as having lines to forward, at most once in [`MARK_EVERY`].
     fn mark(&mut self) {
         if self.marked_at.is_some_and(|at| at.elapsed() < MARK_EVERY) {
             return;
         }
         self.marked_at = Some(Instant::now());
-        if let Some((forwarding, output)) =
-            self.forwarding.as_ref().zip(ActiveOutput::of_lines(&self.directory))
+        if let Some(forwarding) = &self.forwarding
+            && let Some(output) = ActiveOutput::of_lines(&self.directory)
         {
             forwarding.mark(&output);
         }

@@ -134,7 +134,9 @@ impl Service {
 
     /// Gives the next node its whole time again, if the instances wait for one.
     pub(crate) fn extend_wait(&mut self, now: BootTime) {
-        self.wait_until = self.wait_until.map(|_| now.after(self.node_wait));
+        if self.wait_until.is_some() {
+            self.wait_until = Some(now.after(self.node_wait));
+        }
     }
 
     pub(crate) fn note_node_begun(&mut self, now: BootTime) {
