@@ -143,7 +143,10 @@ impl Auth {
         request: Option<RequestId>,
         sink: &mut RowSink,
     ) {
-        let (Some(operation), false) = (Operation::of(command), author.name.is_empty()) else { return };
+        let Some(operation) = Operation::of(command) else { return };
+        if author.name.is_empty() {
+            return;
+        }
         let token = match author.credential {
             Credential::Token(id) => Some(id),
             Credential::None | Credential::Receptor | Credential::Release(_) => None,
@@ -151,8 +154,9 @@ impl Auth {
         if matches!(command, Command::Stack(command) if command.describe().is_empty()) {
             return;
         }
-        let [what, shown] =
-            [&MachineNames::default(), names].map(|names| Arc::<str>::from(cut(subject(command, names))));
+        let describe = |names: &MachineNames| Arc::<str>::from(cut(subject(command, names)));
+        let what = describe(&MachineNames::default());
+        let shown = describe(names);
         let with_names = (shown != what).then_some(shown);
         let row = RecordRow {
             at: now,
@@ -197,12 +201,14 @@ impl Auth {
 pub fn page(rows: &dyn RowReader, wanted: &AuditFilter, limit: usize) -> Result<Page, LoadError> {
     let from = Key::new(Table::Audit);
     let to = wanted.after.map_or_else(|| Key::new(Table::Audit).end(), record_key);
-    let found = rows.scan_back(&from, &to, LOOKED_AT_MAX);
-    let mut next = (found.len() == LOOKED_AT_MAX)
-        .then(|| KeyReader::only_u64(&found[LOOKED_AT_MAX - 1].0))
-        .transpose()?;
+    let scanned = rows.scan_back(&from, &to, LOOKED_AT_MAX);
+    let may_have_more = scanned.len() == LOOKED_AT_MAX;
+    let mut next = match scanned.last() {
+        Some((last_key, _)) if may_have_more => Some(KeyReader::only_u64(last_key)?),
+        _ => None,
+    };
     let mut records = Vec::new();
-    for (key, value) in &found {
+    for (key, value) in &scanned {
         let record = read(key, value)?;
         if !wanted.matches(&record) {
             continue;
@@ -245,8 +251,9 @@ impl<'a> Callers<'a> {
         let what = cut(subject(command, &MachineNames::default()));
         let records = self.entry.iter().flat_map(|(_, records)| records);
         let mut callers = records.filter(|record| *record.what == *what).map(|record| &record.caller);
-        let first = callers.next().cloned();
-        Ok(first.filter(|first| callers.all(|other| other == first)))
+        let Some(first) = callers.next() else { return Ok(None) };
+        let is_only_caller = callers.all(|other| other == first);
+        Ok(is_only_caller.then(|| Arc::clone(first)))
     }
 }
 

@@ -27,13 +27,15 @@ impl Caller {
 
     /// The same caller with its rights in one project, and no others.
     pub(super) fn narrowed(self, policy: &AuthPolicy, project: &str) -> Self {
-        let own = self.roles.iter().filter_map(|role| match policy.projects.split(role) {
+        let in_project = self.roles.iter().filter_map(|role| match policy.projects.split(role) {
             Some((role, scope)) => (scope == project).then_some(role),
             None => Some(&**role),
         });
-        // Only a role makes a caller scoped. It has none only while tokens are optional.
-        let own = own.chain(self.roles.is_empty().then_some(Operation::Read.name()));
-        let roles: Arc<[Arc<str>]> = own.map(|role| format!("{role}@{project}").into()).collect();
+        // A caller without roles gets `read`, because only a role makes a caller scoped. Such callers exist only while
+        // tokens are optional.
+        let default_role = self.roles.is_empty().then_some(Operation::Read.name());
+        let roles: Arc<[Arc<str>]> =
+            in_project.chain(default_role).map(|role| format!("{role}@{project}").into()).collect();
         if roles.is_empty() { self } else { Self { roles, ..self } }
     }
 }

@@ -54,11 +54,17 @@ pub enum ExchangeError {
 }
 
 impl Exchange {
-    pub fn new(id: TokenId, hash: SecretHash, issuer: &Issuer, caller: Arc<str>, all: &Claims) -> Self {
+    /// Keeps only the claims that the matching grants name.
+    pub fn new(
+        id: TokenId,
+        hash: SecretHash,
+        issuer: &Issuer,
+        caller: Arc<str>,
+        all_claims: &Claims,
+    ) -> Self {
         let mut claims = Claims::new();
-        for (name, value) in
-            issuer.grants.iter().filter(|grant| grant.matches(all)).flat_map(|grant| &grant.claims)
-        {
+        let matching_grants = issuer.grants.iter().filter(|grant| grant.matches(all_claims));
+        for (name, value) in matching_grants.flat_map(|grant| &grant.claims) {
             claims.entry(name.clone()).or_default().insert(value.clone());
         }
         Self { id, hash, issuer: Arc::clone(&issuer.name), trust: issuer.trust(), caller, claims }
@@ -103,12 +109,12 @@ impl Exchange {
             return Err(Rejection::TokenExists { id: self.id });
         }
         let of_issuer: Vec<&Token> = auth.issued_by(&self.issuer).collect();
-        let own: Vec<&Token> =
+        let of_caller: Vec<&Token> =
             of_issuer.iter().copied().filter(|token| token.caller == self.caller).collect();
-        let limits = [(own, CALLER_TOKENS_MAX), (of_issuer, ISSUER_TOKENS_MAX)];
+        let limits = [(of_caller, CALLER_TOKENS_MAX), (of_issuer, ISSUER_TOKENS_MAX)];
         let full = limits.iter().find(|(tokens, count_max)| tokens.len() >= *count_max);
-        let mut events = match full.and_then(|(tokens, _)| tokens.iter().min_by_key(|token| token.created_at))
-        {
+        let replaced = full.and_then(|(tokens, _)| tokens.iter().min_by_key(|token| token.created_at));
+        let mut events = match replaced {
             Some(oldest) => auth.removal_of(&BTreeSet::from([oldest.id])),
             None if auth.tokens_len() < TOKENS_MAX - RESERVED_TOKENS => Vec::new(),
             None => return Err(Rejection::too_many("tokens", TOKENS_MAX - RESERVED_TOKENS)),

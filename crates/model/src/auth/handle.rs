@@ -120,5 +120,6 @@ fn change_policy(auth: &Auth, change: &PolicyChange) -> Decision<AuthEvent> {
         return Err(Rejection::NoAdminLeft);
     }
     let is_change = changed != *auth.policy();
-    Ok((CommandOutput::Done, is_change.then_some(AuthEvent::PolicyChanged(changed)).into_iter().collect()))
+    let events = if is_change { vec![AuthEvent::PolicyChanged(changed)] } else { Vec::new() };
+    Ok((CommandOutput::Done, events))
 }

@@ -91,9 +91,15 @@ impl<'a> IdToken<'a> {
             OTHER_TYPES.contains(&kind.trim_start_matches("application/"))
         };
         let kinds = [&token.header["typ"], &token.payload["typ"], &token.payload["token_use"]];
+        if let Some(kind) = kinds.into_iter().find(is_other) {
+            return Err(IdTokenError::Type(shown(kind)));
+        }
+        // Security event tokens (RFC 8417), such as logout tokens, have this claim.
         let events = &token.payload["events"];
-        let other = kinds.into_iter().find(is_other).or(events.is_object().then_some(events)).map(shown);
-        other.map_or(Ok(token), |kind| Err(IdTokenError::Type(kind)))
+        if events.is_object() {
+            return Err(IdTokenError::Type(shown(events)));
+        }
+        Ok(token)
     }
 
     /// The issuer that has its `iss` and `aud`.
@@ -101,16 +107,21 @@ impl<'a> IdToken<'a> {
         let url = &self.payload["iss"];
         let audience = &self.payload["aud"];
         let audiences = audience.as_array().map_or(std::slice::from_ref(audience), Vec::as_slice);
-        let mut named = issuers.iter().filter(|issuer| *url == issuer.url).peekable();
-        named.peek().ok_or_else(|| IdTokenError::Issuer(shown(url)))?;
-        let mut named = named.filter(|issuer| audiences.iter().any(|own| *own == issuer.audience)).peekable();
-        named.peek().ok_or_else(|| IdTokenError::Audience(shown(audience)))?;
+        let mut with_url = issuers.iter().filter(|issuer| *url == issuer.url).peekable();
+        if with_url.peek().is_none() {
+            return Err(IdTokenError::Issuer(shown(url)));
+        }
+        let mut with_audience =
+            with_url.filter(|issuer| audiences.iter().any(|aud| *aud == issuer.audience)).peekable();
+        if with_audience.peek().is_none() {
+            return Err(IdTokenError::Audience(shown(audience)));
+        }
         // With a single audience, Google names the service account that has asked for the token.
         let mut clients = ["azp", "client_id", "cid"].into_iter().map(|name| &self.payload[name]);
         let client = clients.find(|client| !client.is_null()).unwrap_or(&Value::Null);
-        let found =
-            named.find(|issuer| audiences.len() == 1 || client.is_null() || *client == issuer.audience);
-        found.ok_or_else(|| IdTokenError::OtherClient(shown(client)))
+        let accepts_any_client = audiences.len() == 1 || client.is_null();
+        let issuer = with_audience.find(|issuer| accepts_any_client || *client == issuer.audience);
+        issuer.ok_or_else(|| IdTokenError::OtherClient(shown(client)))
     }
 
     /// Checks the signature with the keys of [`Self::issuer`], the times, and the nonce of a browser's sign-in.
@@ -174,7 +185,8 @@ impl<'a> IdToken<'a> {
         claims
     }
 
-    /// By default `ISSUER:EMAIL` or `ISSUER:SUBJECT`, neither of which a user can take from another one.
+    /// The name of the caller. By default it is `ISSUER:EMAIL` or `ISSUER:SUBJECT`, neither of which a user can take
+    /// from another one. A name that is too long is cut, and ends with a hash.
     pub fn caller(&self, issuer: &Issuer) -> Result<Arc<str>, IdTokenError> {
         let subject = self.payload["sub"].as_str().filter(|subject| !subject.is_empty());
         let subject = utf8_percent_encode(subject.ok_or(IdTokenError::Claim("sub"))?, ESCAPED_IN_SUBJECT);
@@ -190,8 +202,8 @@ impl<'a> IdToken<'a> {
                     .ok_or_else(|| nameless(claim))?,
             ),
         };
-        let own = chosen.map_or(subject, |name| utf8_percent_encode(name, ESCAPED_IN_EMAIL));
-        let name = format!("{}:{own}", issuer.name);
+        let user = chosen.map_or(subject, |name| utf8_percent_encode(name, ESCAPED_IN_EMAIL));
+        let name = format!("{}:{user}", issuer.name);
         if name.len() <= NAME_BYTES_MAX {
             return Ok(name.into());
         }
@@ -220,6 +232,7 @@ impl<'a> IdToken<'a> {
         self.payload["email"].as_str().filter(|email| is_verified && email.contains('@'))
     }
 
+    /// Returns `Some` if this JWK verifies the signature.
     fn check_signature(&self, key: &Value) -> Option<()> {
         let agrees =
             |name: &str| key[name].is_null() || self.header[name].is_null() || key[name] == self.header[name];
@@ -242,6 +255,7 @@ impl<'a> IdToken<'a> {
                 key.verify(&RSA_PKCS1_2048_8192_SHA256, message, signature)
             }
             ("ES256", "EC", Some("P-256")) => {
+                // 4 marks an uncompressed point.
                 let point = [vec![4], coordinate("x")?, coordinate("y")?].concat();
                 UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, point).verify(message, signature)
             }
@@ -254,7 +268,7 @@ impl<'a> IdToken<'a> {
     }
 }
 
-/// The fields of an object get names such as `realm_access.roles`.
+/// Adds the scalars of a JSON value to `claims`. The fields of an object get names such as `realm_access.roles`.
 fn flatten(name: &str, value: &Value, claims: &mut Claims) {
     match value {
         _ if name.len() > CLAIM_NAME_BYTES_MAX => {}
@@ -283,5 +297,6 @@ fn decode(text: &str) -> Option<Vec<u8>> {
 
 fn shown(value: &Value) -> String {
     let text = value.to_string();
-    text.char_indices().nth(SHOWN_CHARS).map_or_else(|| text.clone(), |(end, _)| format!("{}…", &text[..end]))
+    let Some((end, _)) = text.char_indices().nth(SHOWN_CHARS) else { return text };
+    format!("{}…", &text[..end])
 }

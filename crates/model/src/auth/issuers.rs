@@ -87,7 +87,7 @@ impl Grant {
     }
 }
 
-/// Without its project, a scoped role would be an ordinary one, which may read all requests.
+/// Whether a role names a project that does not exist. It would be an ordinary role then, which may read all requests.
 pub(super) fn lacks_project(auth: &Auth, role: &str) -> bool {
     role.rsplit_once('@').is_some_and(|(_, project)| auth.policy().projects.get(project).is_none())
 }

@@ -169,7 +169,9 @@ impl Auth {
             }
             AuthEvent::TokenRemoved { id } => {
                 let token = self.tokens.remove(id).expect("only a token that is there is removed");
-                token.expires_at.map(|end| self.by_end.remove(&(end, *id)));
+                if let Some(end) = token.expires_at {
+                    self.by_end.remove(&(end, *id));
+                }
                 sink.replace(&token_key(*id), Some(&token), None);
                 sink.replace(&origin_key(*id), self.origins.remove(id).as_ref(), None);
             }

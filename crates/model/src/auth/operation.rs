@@ -155,7 +155,8 @@ impl Operation {
         }
     }
 
-    /// An admin may let everybody who deploys the stacks of a project remove their volumes.
+    /// The operation that the removal of a volume needs. An admin may let everybody who deploys the stacks of a project
+    /// remove their volumes.
     pub fn to_remove_volume(state: &State, volume: &str) -> Self {
         let projects = &state.auth.policy().projects;
         let owner = projects.owner(&ObjectKind::Volume.named(volume));

@@ -149,9 +149,10 @@ pub fn breaks_lineage(before: &[Part], now: &[Part]) -> bool {
         let new = new.and_then(|new| new.source.as_ref());
         new.is_some_and(|new| new.revision == source.revision && !new.is_empty)
     };
-    let mut with_data =
-        before.iter().filter_map(|old| Some((old, old.source.as_ref().filter(|it| !it.is_empty)?)));
-    with_data.any(|(old, source)| !continues(old, source))
+    before.iter().any(|old| {
+        let Some(source) = &old.source else { return false };
+        !source.is_empty && !continues(old, source)
+    })
 }
 
 impl Backups {
@@ -170,8 +171,11 @@ impl Backups {
     /// The backup whose id begins with these digits. `subject` is only for the refusal.
     pub fn find(&self, digits: &str, subject: &BackupSubject) -> Result<&BackupRecord, BackupRefusal> {
         let missing = || BackupRefusal::NoSuchBackup { subject: subject.clone(), id: Some(digits.into()) };
-        let lowest = format!("{digits:0<64}").parse::<SnapshotId>().ok();
-        let lowest = lowest.filter(|_| digits.len() >= SHORT_ID_DIGITS).ok_or_else(missing)?;
+        if digits.len() < SHORT_ID_DIGITS {
+            return Err(missing());
+        }
+        // Padding with zeros gives the lowest id that has this prefix.
+        let lowest = format!("{digits:0<64}").parse::<SnapshotId>().map_err(|_| missing())?;
         let matching =
             self.records_from(lowest).take_while(|record| record.id.to_string().starts_with(digits));
         let mut found = matching.filter(|record| !record.is_expired);

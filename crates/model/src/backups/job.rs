@@ -159,7 +159,10 @@ impl RepositoryJob {
             (Prune, Restore) => !mutant!("prune-runs-during-a-restore"),
             (Prune, _) => other.is_running(),
             (Restore, Prune) => false,
-            (_, Prune) => other.is_running() || other.number < self.number && other.has_precedence(now),
+            (_, Prune) => {
+                let goes_first = other.number < self.number && other.has_precedence(now);
+                other.is_running() || goes_first
+            }
             _ if self.subject != other.subject || !self.changes_data() || !other.changes_data() => false,
             (_, Restore) => true,
             _ => other.is_running(),
@@ -205,12 +208,13 @@ pub(crate) fn yield_to_lock(
 }
 
 impl RepositoryJob {
-    /// A caller may want its backup because of the release that comes next.
+    /// Whether a running backup refuses to make way for a command: it has done so once, or a caller has started it.
+    /// That caller may want the backup because of the release that comes next.
     fn keeps_its_turn(&self) -> bool {
         self.has_yielded || self.by.is_some()
     }
 
-    /// It waits again, and its attempt can change nothing from now on.
+    /// The job after it has made way: it waits again, and its attempt can change nothing from now on.
     pub(super) fn interrupted(&self) -> Self {
         Self { attempt: None, has_yielded: true, progress: None, ..self.clone() }
     }

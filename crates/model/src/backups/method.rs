@@ -106,7 +106,8 @@ pub fn by_facts(
     allows_pauses: bool,
 ) -> Result<Method, Unsafe> {
     let has_own_limit = state.backups.policy(name.as_str()).is_some_and(|policy| policy.pause_ms.is_some());
-    match facts.has_reflinks || facts.is_small {
+    let is_quick_to_copy = facts.has_reflinks || facts.is_small;
+    match is_quick_to_copy {
         _ if has_own_limit => pause(state, name),
         false => Err(Unsafe::TooLarge),
         true if allows_pauses => pause(state, name),
@@ -223,11 +224,11 @@ pub fn groups(
 
 pub fn check_policy(policy: &BackupPolicy) -> Result<(), BackupRefusal> {
     policy.every_seconds.map_or(Ok(()), check_interval)?;
-    let is_complete = |it: &BackupCommand| {
-        let mut strings = it.command.iter().chain(&it.user).chain([&it.path]);
-        it.process_guid.parse::<ProcessGuid>().is_ok()
-            && !it.path.is_empty()
-            && it.command.first().is_some_and(|program| !program.is_empty())
+    let is_complete = |backup: &BackupCommand| {
+        let mut strings = backup.command.iter().chain(&backup.user).chain([&backup.path]);
+        backup.process_guid.parse::<ProcessGuid>().is_ok()
+            && !backup.path.is_empty()
+            && backup.command.first().is_some_and(|program| !program.is_empty())
             && !strings.any(|string| string.contains('\0'))
     };
     let may_pause = matches!(policy.method, None | Some(BackupMethod::Pause));

@@ -105,6 +105,7 @@ fn decide(
         return Err(DeniedBecause::Scoped(operation));
     }
     if policy.has_scoped_role(caller) {
+        // Decide again with only the unscoped roles.
         let roles =
             caller.roles.iter().filter(|role| policy.projects.split(role).is_none()).cloned().collect();
         return decide(policy, &Caller { name: Arc::clone(&caller.name), roles }, operation, acl);
@@ -121,12 +122,12 @@ fn decide(
             }
             Some(Acl(entries)) if entries.is_empty() => Ok(()),
             Some(Acl(entries)) => {
-                let mut own = entries.iter().filter(|entry| caller.has(&entry.role)).peekable();
-                match (own.peek().is_some(), own.any(|entry| entry.grants(wanted))) {
-                    (false, _) => Err(DeniedBecause::NoRoleMatches),
-                    (true, false) => Err(DeniedBecause::NotGranted),
-                    (true, true) => Ok(()),
+                let mut matching = entries.iter().filter(|entry| caller.has(&entry.role)).peekable();
+                if matching.peek().is_none() {
+                    return Err(DeniedBecause::NoRoleMatches);
                 }
+                let is_granted = matching.any(|entry| entry.grants(wanted));
+                if is_granted { Ok(()) } else { Err(DeniedBecause::NotGranted) }
             }
         },
         None if operation == Operation::ReadRequests && policy.confines(caller) => {

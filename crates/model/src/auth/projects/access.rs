@@ -62,8 +62,10 @@ pub fn authorise_somewhere(policy: &AuthPolicy, caller: &Caller, operation: Oper
     if own_projects().any(|project| is_granted(policy, caller, operation, None, project)) {
         return Ok(());
     }
-    let live =
-        own_projects().find(|project| operation.can_be_scoped() && policy.projects.get(project).is_some());
+    if !operation.can_be_scoped() {
+        return Err(denied);
+    }
+    let live = own_projects().find(|project| policy.projects.get(project).is_some());
     let Some(project) = live else { return Err(denied) };
     let roles = sufficient_roles(policy, operation, None);
     Err(OutOfScope::Nowhere { project: project.into(), roles }.deny(caller, operation))
@@ -77,13 +79,13 @@ pub fn is_granted(
     acl: Option<&Acl>,
     project: &str,
 ) -> bool {
-    let local = |role: &str| Some(Arc::<str>::from(role.strip_suffix(project)?.strip_suffix('@')?));
-    let roles = caller.roles.iter().filter_map(|role| local(role)).collect();
+    let without_scope = |role: &str| Some(Arc::<str>::from(role.strip_suffix(project)?.strip_suffix('@')?));
+    let roles = caller.roles.iter().filter_map(|role| without_scope(role)).collect();
     let member = Caller { name: Arc::clone(&caller.name), roles };
     // An ACL may name `deploy` or `deploy@shop`.
     let mut acl = acl.cloned();
     for entry in acl.iter_mut().flat_map(|Acl(entries)| entries) {
-        if let Some(role) = local(&entry.role) {
+        if let Some(role) = without_scope(&entry.role) {
             entry.role = role;
         }
     }

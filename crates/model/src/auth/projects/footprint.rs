@@ -31,11 +31,13 @@ pub fn authorise_command(
 ) -> Result<(), Denial> {
     let policy = state.auth.policy();
     let Err(denied) = authorise(policy, caller, operation, acl) else { return Ok(()) };
-    if policy.has_scoped_role(caller) && requests::project::is_too_late(state, command) {
+    if !policy.has_scoped_role(caller) {
+        return Err(denied);
+    }
+    if requests::project::is_too_late(state, command) {
         return Ok(());
     }
-    let footprint = policy.has_scoped_role(caller).then(|| Footprint::of(state, command)).flatten();
-    let Footprint { subject, project, references } = footprint.ok_or(denied)?;
+    let Footprint { subject, project, references } = Footprint::of(state, command).ok_or(denied)?;
     authorise_in(policy, caller, operation, acl, &subject, project)?;
     let mut references = references.iter();
     references

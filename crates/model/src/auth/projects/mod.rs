@@ -115,10 +115,10 @@ impl Projects {
             | ObjectKind::Cache => self.by_prefix(name),
             ObjectKind::Endpoint => self.by_prefix(&name.to_ascii_lowercase()),
             ObjectKind::Secret => match name.split_once('/')? {
-                ("compose", rest) => self.by_prefix(rest.split_once('/')?.0),
+                ("compose", rest) => rest.split_once('/').and_then(|(stack, _)| self.by_prefix(stack)),
                 (directory, _) => self.named(directory),
             },
-            ObjectKind::SpecFile => self.named(name.split_once('/')?.0),
+            ObjectKind::SpecFile => name.split_once('/').and_then(|(directory, _)| self.named(directory)),
             ObjectKind::HostName => self.by_host(&name.to_ascii_lowercase()),
             ObjectKind::Request | ObjectKind::HostAccess => None,
         }

@@ -68,7 +68,7 @@ impl ObjectKind {
 }
 
 impl Object<'_> {
-    /// `None` for the time zone, which everybody may mount.
+    /// The object that a mount references; `None` for the time zone, which everybody may mount.
     pub(crate) fn of_mount(source: &MountOrigin) -> Option<Self> {
         match source {
             MountOrigin::Volume(name) => Some(ObjectKind::Volume.named(name.to_string())),
@@ -86,10 +86,13 @@ impl Object<'_> {
     pub(crate) fn of_image(state: &State, project: Option<&str>, image: &Image) -> Vec<Self> {
         let named = |name: &str| ObjectKind::Image.named(name.to_owned());
         let sha256 = image.digest.as_deref().and_then(parse_digest);
-        let equal =
+        let same_digest =
             state.blobs.images().filter(|(id, _)| Some(id.sha256) == sha256).map(|(id, _)| named(&id.name));
-        let nearest = equal.min_by_key(|object| state.auth.policy().projects.owner(object) != project);
-        image.is_stored().then(|| named(&image.repository)).into_iter().chain(nearest).collect()
+        // `false` sorts first, so an image of the project wins.
+        let by_digest =
+            same_digest.min_by_key(|object| state.auth.policy().projects.owner(object) != project);
+        let by_name = image.is_stored().then(|| named(&image.repository));
+        by_name.into_iter().chain(by_digest).collect()
     }
 
     pub fn to_static(&self) -> Object<'static> {

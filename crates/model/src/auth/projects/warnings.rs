@@ -13,7 +13,10 @@ const READS_ALL: &str = "lets the token read the requests and logs of the whole 
 /// Refuses `operator@shpo`, which as an ordinary role could read all requests. A cluster without projects takes any name.
 pub fn check_scopes(policy: &AuthPolicy, roles: &[Arc<str>]) -> Result<(), Rejection> {
     let projects = &policy.projects;
-    let mut scoped = roles.iter().filter_map(|role| role.rsplit_once('@')).filter(|_| !projects.is_empty());
+    if projects.is_empty() {
+        return Ok(());
+    }
+    let mut scoped = roles.iter().filter_map(|role| role.rsplit_once('@'));
     let Some((name, project)) =
         scoped.find(|(name, project)| is_built_in(name) && projects.get(project).is_none())
     else {
@@ -70,9 +73,12 @@ pub fn role_warnings(policy: &AuthPolicy, roles: &[Arc<str>]) -> Vec<String> {
 
 /// The built-in role and the other word in `lrps:write:staging` or `staging/operator`.
 fn misspelt_scope(role: &str) -> Option<(&str, &str)> {
+    if Operation::named(role).is_some() {
+        return None;
+    }
     let reversed = role.split_once([':', '/']).map(|(project, name)| (name, project));
     let mut readings = role.rsplit_once([':', '/']).into_iter().chain(reversed);
-    readings.find(|(name, _)| is_built_in(name) && Operation::named(role).is_none())
+    readings.find(|(name, _)| is_built_in(name))
 }
 
 fn built_in<'a>() -> impl Iterator<Item = &'a str> {

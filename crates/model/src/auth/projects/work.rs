@@ -49,7 +49,9 @@ pub(super) fn of_lrps<'a>(state: &'a State, command: &'a LrpCommand) -> Option<F
                 && let Some(program) = state.lrps.program(&of.guid, to)
             {
                 found.add_lrp(&of.guid, &program.definition);
-                if let Some(hosts) = last.good_hosts.as_ref().filter(|_| last.good == Some(to)) {
+                if let Some(hosts) = &last.good_hosts
+                    && last.good == Some(to)
+                {
                     found.add_route(declared::HOSTS, hosts);
                 }
             }
@@ -95,7 +97,7 @@ pub(super) fn of_tasks<'a>(state: &'a State, command: &'a TaskCommand) -> Option
     Some(found.of(ObjectKind::Task, guid.as_str()))
 }
 
-/// A stored manifest keeps its images, so it needs the same rights as an LRP.
+/// The footprint of a stack command. A stored manifest keeps its images, so it needs the same rights as an LRP.
 pub(super) fn of_stack<'a>(state: &'a State, command: &'a StackCommand) -> Footprint<'a> {
     let mut found = References::new(state);
     if let StackAction::Upload { manifest, .. } = &command.action {
@@ -105,7 +107,8 @@ pub(super) fn of_stack<'a>(state: &'a State, command: &'a StackCommand) -> Footp
     found.of(ObjectKind::Domain, &command.stack)
 }
 
-/// A command in an instance reaches all that an unscoped caller may have given to the instance.
+/// The footprint of an exec. It includes all that the instance can reach, which an unscoped caller may have
+/// given to it.
 pub(super) fn of_exec<'a>(state: &'a State, key: &'a ActualKey) -> Option<Footprint<'a>> {
     let mut found = References::new(state);
     for (_, actual) in state.lrps.group(key)?.records() {
@@ -186,7 +189,7 @@ impl<'a> References<'a> {
         self.add_host_access(actions.into_iter().any(transfers), "a download or an upload by the node");
     }
 
-    /// All that a process can reach from inside. Aliases are local to their network, so they need no check.
+    /// Adds all that a process can reach from inside. Aliases are local to their network, so they need no check.
     fn add_contents<'b>(
         &mut self,
         rootfs: &str,
@@ -215,7 +218,8 @@ impl<'a> References<'a> {
         self.add_host_access(calls_host, "the address host-gateway");
     }
 
-    /// Apply refuses a stored image that does not exist, so its name suffices. A plan may precede its push.
+    /// Adds a stored image by its name, and keeps any other for a lookup by digest. The name suffices, because apply
+    /// refuses a stored image that does not exist. A plan may precede its push.
     fn add_image(&mut self, image: Image) {
         if image.is_stored() {
             self.add(ObjectKind::Image, &image.repository);
@@ -234,8 +238,10 @@ impl<'a> References<'a> {
         for route in declared::read_as(key, json, self.state.allows(versions::V6)).into_iter().flatten() {
             self.add(ObjectKind::HostName, &route.site.host);
         }
-        for name in endpoints::names_in(json).filter(|_| key == endpoints::NAMES).unwrap_or_default() {
-            self.add(ObjectKind::Endpoint, &name);
+        if key == endpoints::NAMES {
+            for name in endpoints::names_in(json).unwrap_or_default() {
+                self.add(ObjectKind::Endpoint, &name);
+            }
         }
     }
 }

@@ -49,7 +49,8 @@ pub(super) fn start(
     };
     // A caller wants a backup that begins after its call. The schedule is content with any.
     let is_same = |job: &&RepositoryJob| (job.kind, &job.subject, job.backup) == (kind, subject, backup);
-    if let Some(same) = backups.open_jobs().filter(is_same).find(|job| !job.is_running() || by.is_none()) {
+    let is_scheduled = by.is_none();
+    if let Some(same) = backups.open_jobs().filter(is_same).find(|job| !job.is_running() || is_scheduled) {
         let job = RepositoryJob { by: same.by.clone().or(by), ..same.clone() };
         return Ok((CommandOutput::BackupJob { number: job.number }, vec![job.into_event()]));
     }
@@ -93,6 +94,7 @@ pub(super) fn start_restore(state: &State, order: &RestoreOrder) -> Started {
     add(state, job, events)
 }
 
+/// Numbers and stores a new job, and drops the oldest ended ones beyond [`ENDED_JOBS_KEPT`].
 fn add(state: &State, mut job: RepositoryJob, mut events: Vec<Event>) -> Started {
     let backups = &state.backups;
     let repository = backups.repository().ok_or(BackupRefusal::NoRepository)?;

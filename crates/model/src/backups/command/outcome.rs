@@ -30,7 +30,7 @@ pub(super) fn end(state: &State, job: &RepositoryJob, outcome: &JobOutcome) -> V
 
     let mut events = restore::discard(state, job.number);
     let mut status = state.backups.status(&job.subject).cloned();
-    let timed = failure.clone().map(|failure| (now, failure));
+    let dated_failure = failure.clone().map(|failure| (now, failure));
     let is_committed = job.stage() == Some(RestoreStage::Committed);
     match (job.kind, outcome, &mut status) {
         (_, JobOutcome::Saved { record, parts }, status) => {
@@ -38,19 +38,23 @@ pub(super) fn end(state: &State, job: &RepositoryJob, outcome: &JobOutcome) -> V
             events.extend(save(state, record, parts, status.get_or_insert_default()));
         }
         (BackupJobKind::Backup, JobOutcome::Failed(_) | JobOutcome::Damaged(_), Some(status)) => {
-            status.failure = timed;
+            status.failure = dated_failure;
             status.failures += 1;
         }
         (BackupJobKind::Check, _, Some(status)) => {
-            status.checked_at = if timed.is_none() { Some(now) } else { status.checked_at };
-            status.check_failure = timed;
+            if dated_failure.is_none() {
+                status.checked_at = Some(now);
+            }
+            status.check_failure = dated_failure;
         }
         (BackupJobKind::Restore, _, status) if failure.is_some() && is_committed => {
             let status =
                 status.get_or_insert_with(|| SubjectStatus { since: now, ..SubjectStatus::default() });
             status.unfit_release = subjects::release_of(state, &job.subject);
         }
-        (BackupJobKind::Scan | BackupJobKind::Prune, ..) => events.extend(maintained(state, job.kind, timed)),
+        (BackupJobKind::Scan | BackupJobKind::Prune, ..) => {
+            events.extend(maintained(state, job.kind, dated_failure));
+        }
         _ => {}
     }
     if status.as_ref() != state.backups.status(&job.subject) {
@@ -92,7 +96,7 @@ fn save(state: &State, record: &BackupRecord, parts: &[Part], status: &mut Subje
     events
 }
 
-/// A backup that a job reads expires later.
+/// Marks the backups as expired that the retention rules no longer keep. One that an open job reads expires later.
 fn expire(state: &State, backups: &[&BackupRecord], until: Timestamp) -> Vec<Event> {
     let expired = state.cluster.iter().flat_map(|cluster| retention::expired(backups, cluster.id, until));
     let unread = expired.filter(|id| state.backups.open_jobs().all(|job| job.backup != Some(*id)));
@@ -114,6 +118,7 @@ fn checked(state: &State, job: &RepositoryJob, outcome: &JobOutcome) -> Option<E
     }))
 }
 
+/// Notes the end of a scan or a prune in the repository.
 fn maintained(
     state: &State,
     kind: BackupJobKind,
@@ -159,11 +164,10 @@ pub(super) fn tidy(state: &State) -> Vec<Event> {
     }
     // A release sets the policy of a volume just before it creates that.
     let has_locked_stack = state.compose.iter().any(|(_, stack)| stack.holder().is_some());
-    for volume in backups
-        .policies()
-        .keys()
-        .filter(|name| !has_locked_stack && state.volumes.get(name.as_str()).is_none())
-    {
+    if has_locked_stack {
+        return events;
+    }
+    for volume in backups.policies().keys().filter(|name| state.volumes.get(name.as_str()).is_none()) {
         events.push(Event::Backups(BackupsEvent::Policy { volume: volume.clone(), now: None }));
     }
     events
@@ -193,7 +197,8 @@ pub(super) fn abandon_all(state: &State, reason: &str) -> Vec<Event> {
     state.backups.open_jobs().map(|job| abandon(job, reason)).collect()
 }
 
-/// A new cluster reads the repository again, which may have later backups. It shares no part with those of the old one.
+/// Abandons all jobs and forgets all statuses after a restore or a recovery of the cluster. The new cluster scans the
+/// repository again, which may have later backups. Its own backups share no part with those of the old one.
 pub(crate) fn begin_anew(state: &State, _: Timestamp, _: &NewCluster) -> Vec<Event> {
     let Some(repository) = state.backups.repository() else { return Vec::new() };
     let enabled_at = repository.enabled_at.map(|_| state.log_time());

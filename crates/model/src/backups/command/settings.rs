@@ -72,7 +72,7 @@ pub(super) fn disable(state: &State) -> Result<Vec<Event>, Rejection> {
     Ok(events)
 }
 
-/// It also allows pauses again after an overrun.
+/// Sets the backup policy of a volume. That also allows pauses again after an overrun.
 pub(super) fn set_policy(
     state: &State,
     volume: &VolumeName,
