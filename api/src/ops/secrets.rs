@@ -42,8 +42,8 @@ pub(crate) fn list(state: &State, specs: &Specs, visible: &VisibleObjects) -> Se
 
 /// Refuses the removal of a secret without which something would fail.
 pub(crate) fn check_unused(state: &State, specs: &Specs, name: &SecretName) -> Result<(), InputError> {
-    let all = users::all(state, specs).remove(name).unwrap_or_default();
-    let users = describe(all.iter().filter(|user| user.prevents_removal()));
+    let all_users = users::all(state, specs).remove(name).unwrap_or_default();
+    let users = describe(all_users.iter().filter(|user| user.prevents_removal()));
     if users.is_empty() { Ok(()) } else { Err(InputError::SecretInUse { name: name.to_string(), users }) }
 }
 
@@ -82,14 +82,14 @@ pub(crate) async fn require<'a>(
     api: &Context,
     sequences: impl Iterator<Item = &'a Sequence>,
 ) -> Result<(), ApiError> {
-    let named: Vec<_> = sequences
+    let references: Vec<_> = sequences
         .flat_map(|sequence| sequence.secrets().into_iter().map(move |name| (name, sequence)))
         .collect();
-    if named.is_empty() {
+    if references.is_empty() {
         return Ok(());
     }
     let view = api.parts.cluster.read(Consistency::Linearizable).await?;
-    let mut missing = named.iter().filter(|(name, _)| view.state().secrets.get(name.as_str()).is_none());
+    let mut missing = references.iter().filter(|(name, _)| view.state().secrets.get(name.as_str()).is_none());
     let Some((name, sequence)) = missing.next() else { return Ok(()) };
     let others: BTreeSet<_> =
         missing.filter(|(other, _)| other != name).map(|(other, _)| other.to_string()).collect();

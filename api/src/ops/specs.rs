@@ -30,27 +30,30 @@ pub(crate) fn versions_of(store: &SpecStore, project: &str) -> SpecsList {
     let mut versions = Vec::new();
     let mut before = None;
     for version in store.versions() {
-        if !version.agrees_with(before.replace(&**version), Some(project)) {
+        if !version.agrees_with(before, Some(project)) {
             versions.insert(0, part_to_wire(store, version, Some(project)));
         }
+        before = Some(&**version);
     }
     SpecsList { current: store.current_id().map(|id| id.to_string()), versions }
 }
 
-/// Counts only the files of one project, or of none. A project does not see who pushed for others.
+/// Describes a version, but counts only the files of `project`, or with `None` those outside all projects. A
+/// project sees who pushed the version only if the push changed its files.
 pub(crate) fn part_to_wire(
     store: &SpecStore,
     version: &VersionRecord,
     project: Option<&str>,
 ) -> SpecsVersion {
     let sizes = || version.files_of(project).map(|file| file.bytes);
-    let is_own = match version.parent {
+    let changes_project = match version.parent {
         Some(parent) => {
             store.version(parent).is_some_and(|parent| !parent.agrees_with(Some(version), project))
         }
         None => sizes().next().is_some(),
     };
-    let pushed_by = if is_own || project.is_none() { version.pushed_by.to_string() } else { String::new() };
+    let pushed_by =
+        if changes_project || project.is_none() { version.pushed_by.to_string() } else { String::new() };
     SpecsVersion { pushed_by, file_count: sizes().count() as u64, bytes: sizes().sum(), ..to_wire(version) }
 }
 
@@ -65,15 +68,15 @@ pub(crate) fn find<'a>(store: &'a SpecStore, named: &str) -> Result<&'a VersionR
     if named.len() < DIGITS_MIN {
         return Err(unknown(&format!("give at least {DIGITS_MIN} of its digits")));
     }
-    let mut found: Option<&VersionRecord> = None;
+    let mut newest_match: Option<&VersionRecord> = None;
     for version in store.versions().rev().filter(|version| version.id.to_string().starts_with(&*named)) {
-        match found {
-            None => found = Some(version),
+        match newest_match {
+            None => newest_match = Some(version),
             Some(newer) if newer.id == version.id => {}
             Some(_) => return Err(unknown("several versions begin with these digits")),
         }
     }
-    found.ok_or_else(|| unknown("GET /cluster/v1/specs lists the versions"))
+    newest_match.ok_or_else(|| unknown("GET /cluster/v1/specs lists the versions"))
 }
 
 pub(crate) fn to_wire(version: &VersionRecord) -> SpecsVersion {

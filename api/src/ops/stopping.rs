@@ -40,10 +40,11 @@ pub(crate) enum Workload {
 }
 
 impl Workload {
+    /// Whether a unit may belong to this workload. A kept unit has no guid in its name, so it may belong to any.
     fn may_own(&self, unit: &UnitName) -> bool {
         match (self, unit) {
-            (Self::Lrp(own), UnitName::Instance { guid, .. })
-            | (Self::Task(own), UnitName::Task { guid }) => own.as_str() == guid,
+            (Self::Lrp(workload_guid), UnitName::Instance { guid, .. })
+            | (Self::Task(workload_guid), UnitName::Task { guid }) => workload_guid.as_str() == guid,
             (_, UnitName::Kept) => true,
             _ => false,
         }
@@ -52,18 +53,18 @@ impl Workload {
     /// The node on which an event shows the workload.
     fn host_in(&self, event: &PublicEvent) -> Option<NodeId> {
         match (self, event) {
-            (Self::Task(own), PublicEvent::Task(TaskNews::Changed { task, cell, .. }))
-                if task.guid == *own =>
+            (Self::Task(guid), PublicEvent::Task(TaskNews::Changed { task, cell, .. }))
+                if task.guid == *guid =>
             {
                 *cell
             }
             (
-                Self::Lrp(own),
+                Self::Lrp(guid),
                 PublicEvent::Lrp(
                     LrpEvent::ActualChanged { key, before: actual, .. }
                     | LrpEvent::ActualRemoved { key, actual, .. },
                 ),
-            ) if key.guid == *own => actual.instance().map(|instance| instance.cell.node),
+            ) if key.guid == *guid => actual.instance().map(|instance| instance.cell.node),
             _ => None,
         }
     }
@@ -100,7 +101,7 @@ pub(crate) async fn of_workload(
     Ok(join_all(responses).await.into_iter().flatten().collect())
 }
 
-/// Prefers the nodes of the newest events.
+/// Finds up to [`ASKED_MAX`] nodes that have run the workload lately. Prefers the nodes of the newest events.
 fn recent_hosts(view: &View, workload: &Workload) -> Result<BTreeSet<NodeId>, LoadError> {
     let state = view.state();
     let mut range = state.history.range();
@@ -125,6 +126,8 @@ fn recent_hosts(view: &View, workload: &Workload) -> Result<BTreeSet<NodeId>, Lo
     Ok(distinct)
 }
 
+/// Asks a node for the units that it runs although the state has no record of them there. `only` limits them to one
+/// workload. `None` if the node has never started, or was removed.
 async fn ask(api: &Context, state: &State, node: NodeId, only: Option<&Workload>) -> Option<StoppingWork> {
     if state.record(node).is_none() || state.is_gone(node) {
         return None;

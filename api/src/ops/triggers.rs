@@ -16,7 +16,8 @@ use capstan_types::cluster::{
 
 use crate::{context::VisibleObjects, http::times::utc};
 
-/// Each with its next time. Without usable specs, no trigger has a project.
+/// Lists the visible triggers, each with its next due time. Without usable specs, no trigger has a project, so only
+/// callers who see all projects get any.
 pub(crate) fn list(state: &State, specs: Option<&Specs>, visible: &VisibleObjects) -> TriggerList {
     let shown = state.triggers.iter().filter(|(name, _)| {
         specs.map_or(visible.is_all(), |specs| visible.has_type(specs, triggers::request_type(name)))
@@ -24,7 +25,7 @@ pub(crate) fn list(state: &State, specs: Option<&Specs>, visible: &VisibleObject
     TriggerList { triggers: shown.map(|(name, trigger)| to_wire(state, name, trigger, 1)).collect() }
 }
 
-/// `times` is the number of due times.
+/// Describes a trigger. `times` is the number of next due times to include.
 pub(crate) fn to_wire(state: &State, name: &str, trigger: &Trigger, times: usize) -> TriggerEntry {
     let (kind, when) = match &trigger.when {
         TriggerSource::Cron { cron, zone, .. } => ("cron", format!("{cron} {zone}")),

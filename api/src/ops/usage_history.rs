@@ -13,7 +13,8 @@ pub(crate) async fn of_machine(api: &Context, state: &State, node: NodeId) -> Us
     fetch(api, state, node, None).await
 }
 
-/// If the index has two instances, the running one counts. `None` if there is no such index.
+/// Fetches the usage of an instance. If the index has two instances, the running one counts. `None` if there is no
+/// such index.
 pub(crate) async fn of_instance(api: &Context, state: &State, key: &ActualKey) -> Option<UsageHistory> {
     let (_, actual) = state.lrps.group(key)?.resolved(None)?;
     let instance = match actual.instance() {
@@ -25,11 +26,13 @@ pub(crate) async fn of_instance(api: &Context, state: &State, key: &ActualKey) -
     let is_enforced =
         cell.is_some_and(|cell| cell.isolation.unlimited.iter().all(|it| it.limit != Limit::Memory));
     let memory_mb = state.lrps.program(&key.guid, actual.version).map_or(0, |it| it.definition.memory_mb);
-    let memory_limit_bytes = (is_enforced && memory_mb > 0).then(|| u64::from(memory_mb) << 20);
+    let has_limit = is_enforced && memory_mb > 0;
+    let memory_limit_bytes = has_limit.then(|| u64::from(memory_mb) << 20);
     Some(UsageHistory { memory_limit_bytes, ..history })
 }
 
-/// Waits for about a second at most.
+/// Asks a node for the usage of an instance, or with `None` for that of the machine. Waits for about a second at
+/// most.
 async fn fetch(api: &Context, state: &State, node: NodeId, instance: Option<u128>) -> UsageHistory {
     if let Some(reason) = machines::why_not_called(api, state, node) {
         return unavailable(reason);

@@ -39,8 +39,10 @@ pub(crate) fn to_wire(state: &State, name: &VolumeName, volume: &Volume) -> Volu
 pub(crate) fn pinned_to(state: &State, node: NodeId) -> Vec<String> {
     let mut guids: Vec<String> =
         state.lrps.pinned_to(node).map(|record| record.key.guid.to_string()).collect();
-    let here = state.lrps.cell_on(node).into_iter().flat_map(|cell| state.lrps.on_cell(cell.incarnation));
-    guids.extend(here.map(|it| &it.key.guid).filter(|guid| is_proxy(state, guid)).map(ToString::to_string));
+    if let Some(cell) = state.lrps.cell_on(node) {
+        let on_cell = state.lrps.on_cell(cell.incarnation).map(|record| &record.key.guid);
+        guids.extend(on_cell.filter(|guid| is_proxy(state, guid)).map(ToString::to_string));
+    }
     guids.sort_unstable();
     guids.dedup();
     guids
@@ -61,25 +63,21 @@ pub(crate) fn left_by_drain(state: &State, node: NodeId) -> Vec<String> {
 /// The volumes of removed nodes, by name.
 pub fn lost_volumes(state: &State) -> impl Iterator<Item = (&VolumeName, &Volume)> {
     let lost = || state.volumes.iter().filter(|(_, volume)| state.is_gone(volume.node));
-    // What a restore has set aside matters least, and advice is about the first one.
+    // Advice is about the first volume, so those that a restore has set aside come last: they matter least.
     let others = lost().filter(|(name, _)| !is_set_aside(name.as_str()));
     others.chain(lost().filter(|(name, _)| is_set_aside(name.as_str())))
 }
 
 /// The volumes that single instances have left, each with a description. Those of removed nodes count as lost instead.
 pub(crate) fn left_volumes(state: &State) -> impl Iterator<Item = (&VolumeName, String)> {
-    let left =
-        state.volumes.iter().filter(|(_, it)| it.was_left && !it.is_removing && !state.is_gone(it.node));
+    let left = state
+        .volumes
+        .iter()
+        .filter(|(_, volume)| volume.was_left && !volume.is_removing && !state.is_gone(volume.node));
     left.filter_map(|(name, volume)| {
         let key = volumes::instance::owner(name.as_str()).filter(|key| state.lrps.is_desired(key))?;
-        Some((
-            name,
-            format!(
-                "{} has moved away from {}, and started empty",
-                key.guid,
-                state.names().cell(volume.node)
-            ),
-        ))
+        let old_cell = state.names().cell(volume.node);
+        Some((name, format!("{} has moved away from {old_cell}, and started empty", key.guid)))
     })
 }
 
@@ -90,9 +88,11 @@ pub fn stranded_lrps(state: &State) -> BTreeMap<&ProcessGuid, String> {
     records.filter_map(|record| Some((&record.key.guid, why_stranded(state, record.actual)?))).collect()
 }
 
-/// `None` unless the record is pinned to a cell that takes no work. A node that only restarts does not count.
+/// Explains why the cell to which a record is pinned takes no work. `None` if the record is not pinned, or its cell
+/// takes work. A node that only restarts does not count.
 pub(crate) fn why_stranded(state: &State, actual: &ActualRecord) -> Option<String> {
-    let node = volumes::pin(&state.volumes, actual.bindings.as_deref()?).ok()??;
+    let bindings = actual.bindings.as_deref()?;
+    let Ok(Some(node)) = volumes::pin(&state.volumes, bindings) else { return None };
     let why = match state.lrps.cell_on(node) {
         _ if state.is_gone(node) => "was removed",
         None => "is down",

@@ -38,10 +38,14 @@ pub(crate) fn of_node(state: &State, node: NodeId) -> Option<ClusterWait> {
         return Some(replacement);
     }
     let is_draining = state.record(node)?.draining && !state.is_held() && !is_away(state, node);
-    let reason = is_draining.then(|| remaining_work(state, node))??;
+    if !is_draining {
+        return None;
+    }
+    let reason = remaining_work(state, node)?;
     Some(wait(format!("the drain of node {name}"), reason, show))
 }
 
+/// What the replacement of a node waits for. `None` if no member replaces it.
 fn of_replacement(state: &State, node: NodeId) -> Option<ClusterWait> {
     let (heir, _) = state.members.present().find(|(_, heir)| heir.replaces == Some(node))?;
     let name = state.name(node);
@@ -63,16 +67,19 @@ fn of_replacement(state: &State, node: NodeId) -> Option<ClusterWait> {
     Some(replacement)
 }
 
-/// `None` if the node has only work that stays there.
+/// Describes the work that has yet to leave a node. `None` if the node has only work that stays there.
 fn remaining_work(state: &State, node: NodeId) -> Option<String> {
     let incarnation = state.record(node)?.incarnation;
     let pinned = if state.is_leaving(node) { Vec::new() } else { super::volumes::pinned_to(state, node) };
     let mut parts = Vec::new();
-    let instances = state.lrps.on_cell(incarnation).filter(|it| !pinned.contains(&it.key.guid.to_string()));
+    let instances =
+        state.lrps.on_cell(incarnation).filter(|record| !pinned.contains(&record.key.guid.to_string()));
     let mut moving = Vec::new();
     for record in instances {
         let replacement = state.lrps.group(record.key).and_then(|group| group.instance.as_deref());
-        match replacement.map(|actual| placement_error(&actual.phase)).filter(|error| !error.is_empty()) {
+        let error = replacement.map(|actual| placement_error(&actual.phase));
+        match error.filter(|error| !error.is_empty()) {
+            // Only the first instance without a place is named with its error.
             Some(error) if parts.is_empty() => {
                 parts.push(format!("{} finds no other node: {error}", record.key.guid));
             }
@@ -97,6 +104,7 @@ fn remaining_work(state: &State, node: NodeId) -> Option<String> {
     (!parts.is_empty()).then(|| parts.join("; "))
 }
 
+/// The waits for nodes whose drain holds back their alerts.
 fn of_holds(state: &State, now: Timestamp) -> impl Iterator<Item = ClusterWait> {
     let now = state.log_time().max(now);
     state.triggers.held_nodes(now).filter(|(node, _)| state.is_known(*node)).map(move |(node, until)| {
@@ -156,8 +164,9 @@ fn wait(operation: String, reason: String, next: String) -> ClusterWait {
 }
 
 fn named(names: &[String]) -> String {
-    match names.len().checked_sub(NAMED_MAX) {
-        None | Some(0) => names.join(", "),
-        Some(more) => format!("{} and {more} more", names[..NAMED_MAX].join(", ")),
+    if names.len() <= NAMED_MAX {
+        return names.join(", ");
     }
+    let more = names.len() - NAMED_MAX;
+    format!("{} and {more} more", names[..NAMED_MAX].join(", "))
 }

@@ -43,7 +43,7 @@ fn page(view: &View, wanted: &PageQuery, after: Option<&ActualKey>, visible: &Vi
     at_index(wanted.response(records), view.index())
 }
 
-/// An unknown LRP has an empty list.
+/// Lists the instances of one LRP. An unknown LRP, or a malformed guid, has an empty list.
 pub(crate) async fn of_lrp(api: &Context, head: &RequestHead<'_>, guid: &str) -> Result<Response, ApiError> {
     let guid = decode_segment(guid)?.parse().ok();
     let view = read::view(&api.parts.cluster, head).await?;
@@ -113,8 +113,10 @@ impl InstancePath {
         let not_a_number = || LrpRefusal::Request("index not a number".to_owned());
         let index: i64 = decode_segment(index)?.parse().map_err(|_| not_a_number())?;
         let guid = decode_segment(guid)?;
-        let key = guid.parse().ok().zip(u32::try_from(index).ok());
-        let key = key.map(|(guid, index)| ActualKey::new(&guid, index));
+        let key = match (guid.parse(), u32::try_from(index)) {
+            (Ok(guid), Ok(index)) => Some(ActualKey::new(&guid, index)),
+            _ => None,
+        };
         Ok(Self { guid: guid.into_owned(), index, key })
     }
 }

@@ -75,11 +75,14 @@ fn page(
     visible: &VisibleObjects,
     caller: &Caller,
 ) -> Result<Response, ApiError> {
-    let all = view.state().lrps.desired_after(wanted.after.as_deref());
-    let all = all.filter(|desired| visible.has(ObjectKind::Lrp, desired.guid.as_str()));
-    let mut of_domain = all.filter(|desired| wanted.includes(&desired.definition.domain)).peekable();
-    // With an empty list, `compose down` would report success for the services of another project.
-    if let Some(domain) = wanted.domain().filter(|_| of_domain.peek().is_none()) {
+    let lrps = view.state().lrps.desired_after(wanted.after.as_deref());
+    let lrps = lrps.filter(|desired| visible.has(ObjectKind::Lrp, desired.guid.as_str()));
+    let mut of_domain = lrps.filter(|desired| wanted.includes(&desired.definition.domain)).peekable();
+    // A caller who may not read the domain gets a refusal. With an empty list, `compose down` would report success
+    // for the services of another project.
+    if let Some(domain) = wanted.domain()
+        && of_domain.peek().is_none()
+    {
         let policy = view.state().auth.policy();
         let domain = ObjectKind::Domain.named(domain);
         authorise_on(policy, caller, Operation::Read, None, &domain).map_err(InputError::from)?;

@@ -21,12 +21,13 @@ pub(super) fn read(
     later: &mut LaterFields,
 ) -> Result<Extras, InvalidJson> {
     let mut fields: BTreeMap<String, Box<RawValue>> = go_json::from_body(body)?;
-    let count = fields.len();
+    let sent_count = fields.len();
     let has_image = Image::from_rootfs(rootfs).is_some();
-    let of_diego = [("max_pids", has_image), ("check_definition", is_lrp)];
+    // The fields of later Diego, each with whether it applies to this body.
+    let diego_fields = [("max_pids", has_image), ("check_definition", is_lrp)];
     fields.retain(|name, value| {
         if let Some((name, applies)) =
-            of_diego.into_iter().find(|(known, _)| known.eq_ignore_ascii_case(name))
+            diego_fields.into_iter().find(|(known, _)| known.eq_ignore_ascii_case(name))
         {
             let value: Value = serde_json::from_str(value.get()).unwrap_or_default();
             let is_used = later.is_on && applies;
@@ -40,20 +41,20 @@ pub(super) fn read(
         let Some(name) = COMMON_NAMES.into_iter().find(|known| known.eq_ignore_ascii_case(name)) else {
             return true;
         };
-        // Go writes an unset list so.
+        // Go writes an unset list as `null`.
         if value.get() == "null" {
             return false;
         }
-        let alone = go_json::from_body::<Extras>(format!(r#"{{"{name}":{value}}}"#).as_bytes());
-        let is_used = alone.is_ok_and(|extras| has_image || extras.is_empty());
+        let parsed_alone = go_json::from_body::<Extras>(format!(r#"{{"{name}":{value}}}"#).as_bytes());
+        let is_used = parsed_alone.is_ok_and(|extras| has_image || extras.is_empty());
         if !is_used {
             later.dropped.insert(name);
         }
         is_used
     });
-    let rest = serde_json::to_vec(&fields).expect("it has only JSON");
-    let has_kept_all = fields.len() == count;
-    go_json::from_body(if has_kept_all { body } else { &rest })
+    let kept_fields = serde_json::to_vec(&fields).expect("it has only JSON");
+    let has_kept_all = fields.len() == sent_count;
+    go_json::from_body(if has_kept_all { body } else { &kept_fields })
 }
 
 #[cfg(test)]

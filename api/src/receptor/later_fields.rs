@@ -47,6 +47,8 @@ impl LaterFields {
         self.complete_action(name, action, &sent)
     }
 
+    /// Adds the later fields in `sent` to an action and to those inside it. `place` is its path, for error
+    /// messages.
     fn complete_action(
         &mut self,
         place: &str,
@@ -85,7 +87,8 @@ impl LaterFields {
         Ok(())
     }
 
-    /// As in Diego, a value that is no hash lets the download fail.
+    /// Turns Diego's `checksum_algorithm` and `checksum_value` into the checksum of a download. As in Diego, a
+    /// value that is not a hash makes the download fail.
     fn add_checksum(
         &mut self,
         place: &str,
@@ -106,27 +109,29 @@ impl LaterFields {
         if !download.checksum.is_empty() && *download.checksum != checksum {
             return Err(InvalidJson(format!("{place} must have either checksum or checksum_value")));
         }
-        let since = if algorithm == "sha256" { versions::V4 } else { versions::V7 };
-        self.drop_if(self.version < since, "checksum_value");
-        if self.version >= since {
+        let required_version = if algorithm == "sha256" { versions::V4 } else { versions::V7 };
+        self.drop_if(self.version < required_version, "checksum_value");
+        if self.version >= required_version {
             download.checksum = checksum.into();
         }
         Ok(())
     }
 
     fn drop_if(&mut self, is_dropped: bool, name: &'static str) {
-        self.dropped.extend(is_dropped.then_some(name));
+        if is_dropped {
+            self.dropped.insert(name);
+        }
     }
 }
 
-/// Go ignores the case of names.
+/// Looks up a field in any case, as Go does. A missing field is null.
 fn field<'a>(object: &'a Value, name: &str) -> &'a Value {
     let mut fields = object.as_object().into_iter().flatten();
     let in_any_case = || fields.find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value);
     object.get(name).or_else(in_any_case).unwrap_or(&Value::Null)
 }
 
-/// Go writes an unset field as zero.
+/// Whether a value differs from the zero value of its type. Go writes an unset field as zero.
 pub(super) fn is_set(value: &Value) -> bool {
     ![json!(null), json!(false), json!(0), json!(""), json!([]), json!({})].contains(value)
 }

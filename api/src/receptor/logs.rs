@@ -60,12 +60,12 @@ async fn of_instance(
         open.may_begin()?;
     }
     let view = read::view(&api.parts.cluster, head).await?;
-    let known = key.filter(|key| view.state().lrps.group(key).is_some());
-    let Some(key) = known else { return Err(LrpRefusal::NoSuchIndex { guid, index }.into()) };
+    let existing_key = key.filter(|key| view.state().lrps.group(key).is_some());
+    let Some(key) = existing_key else { return Err(LrpRefusal::NoSuchIndex { guid, index }.into()) };
     let output = api.parts.output.clone();
     let mut selection =
         ReadOutput { key, from: wanted.from, stream: wanted.stream, grep, version: wanted.version };
-    let at = view.index();
+    let log_index = view.index();
     let (node, page) = match wanted.version {
         None => first_page(api, &view, &selection).await?,
         Some(version) => {
@@ -77,7 +77,7 @@ async fn of_instance(
                 let lines = of_version::read(&*output, run.node, end, selection).await?;
                 return Ok(at_index(
                     response::with_body(StatusCode::OK, response::LINES, encode(&lines)),
-                    at,
+                    log_index,
                 ));
             }
             (run.node, output.read(run.node, selection.clone()).await?)
@@ -86,7 +86,7 @@ async fn of_instance(
     drop(view);
     let end = if wanted.follow { OutputEnd::Open } else { end_of(&*output, node, &selection, &page).await? };
     let reader = Reader { open, output, node, selection, end };
-    Ok(at_index(response::in_pieces(response::LINES, reader.pieces(page)), at))
+    Ok(at_index(response::in_pieces(response::LINES, reader.pieces(page)), log_index))
 }
 
 /// Responds with the selected lines of a task, also after the cluster has removed the task. With `follow` the
@@ -103,7 +103,7 @@ pub(crate) async fn of_task(api: &Context, head: &RequestHead<'_>, guid: &str) -
     let mut selection =
         ReadOutput { key, from: wanted.from, stream: wanted.stream, grep: None, version: None };
     let output = api.parts.output.clone();
-    let at = view.index();
+    let log_index = view.index();
     let (node, page) = match view.state().tasks.get(guid.as_str()) {
         Some(task) => {
             // An earlier task with this guid may have written to the same files.
@@ -123,7 +123,7 @@ pub(crate) async fn of_task(api: &Context, head: &RequestHead<'_>, guid: &str) -
     drop(view);
     let end = if wanted.follow { OutputEnd::Open } else { end_of(&*output, node, &selection, &page).await? };
     let reader = Reader { open, output, node, selection, end };
-    Ok(at_index(response::in_pieces(response::LINES, reader.pieces(page)), at))
+    Ok(at_index(response::in_pieces(response::LINES, reader.pieces(page)), log_index))
 }
 
 struct Reader {
@@ -154,6 +154,7 @@ impl Reader {
         Pieces::unfold((self, NextPage::Page(first)), |(reader, next)| reader.piece(next).boxed())
     }
 
+    /// Returns the next chunk of the response, and the state for the chunk after it. `None` ends the response.
     async fn piece(mut self, mut next: NextPage) -> Result<Option<(Bytes, (Self, NextPage))>, StreamError> {
         loop {
             match next {

@@ -6,7 +6,7 @@ use crate::http::error::lrps::LrpRefusal;
 
 const DIRECTIVE: &str = "max-age=";
 
-/// The seconds; `None` is for ever. Zero and a missing header also mean for ever.
+/// Reads the seconds; `None` is for ever. Zero and a missing header also mean for ever.
 ///
 /// # Errors
 /// No line begins with `max-age=`, or the value is not a number of seconds below 2^32. Diego misreads

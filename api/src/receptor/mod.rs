@@ -45,8 +45,9 @@ async fn propose(
     auth::commands::check(api, head, &command, None).await?;
     let mut options = auth::options(head, body)?;
     // Stopping a writer is the way to keep it from filling the disk.
-    options.frees_space |=
-        matches!(&command, Command::Lrp(LrpCommand::Update(it)) if it.update.instances == Some(0));
+    let scales_to_zero =
+        matches!(&command, Command::Lrp(LrpCommand::Update(change)) if change.update.instances == Some(0));
+    options.frees_space |= scales_to_zero;
     let committed = api.parts.cluster.propose(command, options).await?;
     Ok(at_index(
         match committed.reply {

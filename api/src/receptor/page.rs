@@ -40,7 +40,7 @@ impl PageQuery {
         self.domain().is_none_or(|wanted| wanted == domain)
     }
 
-    /// The page. Each element comes with its name for `?after=`.
+    /// Responds with one page of the elements. Each element comes with its name for `?after=`.
     pub(super) fn response<T: Serialize>(&self, elements: impl Iterator<Item = (String, T)>) -> Response {
         let mut elements = elements.peekable();
         let mut last = None;
@@ -49,7 +49,9 @@ impl PageQuery {
             element
         });
         let mut response = response::json_list(page);
-        if let Some(last) = last.filter(|_| elements.peek().is_some()) {
+        if let Some(last) = last
+            && elements.peek().is_some()
+        {
             let next = HeaderValue::try_from(last).expect("guids and indices are legal in a header");
             response.headers_mut().insert(NEXT, next);
         }

@@ -18,7 +18,8 @@ pub(super) fn add_to(selector: &mut Selector, body: &[u8]) -> Result<(), ApiErro
     }
     for tag in go_json::from_body::<PlacementTagsField>(body)?.placement_tags {
         let (key, value) = tag.split_once('=').unwrap_or((&tag, "true"));
-        if *selector.0.entry(key.to_owned()).or_insert_with(|| vec![value.to_owned()]) != [value] {
+        let values = selector.0.entry(key.to_owned()).or_insert_with(|| vec![value.to_owned()]);
+        if *values != [value] {
             let key = quoted(&excerpt(key));
             let message = format!("placement_tags gives the label {key} a second value: a cell has only one");
             return Err(LrpRefusal::Request(message).into());

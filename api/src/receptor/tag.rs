@@ -11,14 +11,15 @@ pub(crate) fn etag(tag: ModificationTag) -> HeaderValue {
     HeaderValue::try_from(text).expect("digits, dashes and quotes are legal in a header")
 }
 
-/// The condition of a write: `If-Match: "<epoch>/<index>"`. `*` matches any.
+/// Reads the condition of a write: `If-Match: "<epoch>/<index>"`. `None` without the header, and for `*`.
 pub(crate) fn wanted(headers: &HeaderMap) -> Result<Option<ModificationTag>, LrpRefusal> {
     let mut values = headers.get_all(IF_MATCH).iter();
     let Some(value) = values.next() else { return Ok(None) };
-    if value == "*" && values.next().is_none() {
+    let is_only_value = values.next().is_none();
+    if value == "*" && is_only_value {
         return Ok(None);
     }
-    let tag = value.to_str().ok().filter(|_| values.next().is_none()).and_then(parsed);
+    let tag = if is_only_value { value.to_str().ok().and_then(parsed) } else { None };
     tag.map(Some).ok_or_else(|| {
         LrpRefusal::Request(
             "If-Match must be one entity tag, as a GET of the desired LRP shows it".to_owned(),
@@ -29,8 +30,11 @@ pub(crate) fn wanted(headers: &HeaderMap) -> Result<Option<ModificationTag>, Lrp
 fn parsed(tag: &str) -> Option<ModificationTag> {
     let (epoch, index) = tag.strip_prefix('"')?.strip_suffix('"')?.split_once('/')?;
     let bits = u128::from_str_radix(&epoch.replace('-', ""), 16).ok()?;
-    let plain = uuid(bits) == epoch && !index.starts_with('+');
-    Some(ModificationTag { epoch: bits, index: index.parse().ok().filter(|_| plain)? })
+    let is_canonical = uuid(bits) == epoch && !index.starts_with('+');
+    if !is_canonical {
+        return None;
+    }
+    Some(ModificationTag { epoch: bits, index: index.parse().ok()? })
 }
 
 #[cfg(test)]

@@ -56,9 +56,10 @@ pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Respon
     let view = read::view(&api.parts.cluster, head).await?;
     let visible = VisibleObjects::objects(&view, head);
     let listed = api.build_list(head, view, StatePart::Tasks, move |view| {
-        let all = view.state().tasks.iter().filter(|task| visible.has(ObjectKind::Task, task.guid.as_str()));
+        let tasks =
+            view.state().tasks.iter().filter(|task| visible.has(ObjectKind::Task, task.guid.as_str()));
         let wanted =
-            all.filter(|task| domain.as_deref().is_none_or(|domain| *task.definition.domain == *domain));
+            tasks.filter(|task| domain.as_deref().is_none_or(|domain| *task.definition.domain == *domain));
         at_index(response::json_list(wanted.map(|task| shapes::task(task))), view.index())
     });
     listed.await

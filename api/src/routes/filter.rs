@@ -29,7 +29,8 @@ pub(crate) struct RouteMatch {
 }
 
 impl RouteMatch {
-    /// That of the route, unless the project of a volume lets more callers remove it.
+    /// The permission that the request needs: that of its route, unless the project of a volume lets more callers
+    /// remove the volume.
     pub(crate) fn permission(&self, state: &State) -> Permission {
         match (self.route.permission, self.route.scoped) {
             (Permission::Granted(Operation::Administer), ProjectAccess::Path(ObjectKind::Volume)) => {
@@ -56,16 +57,16 @@ pub(crate) fn filter() -> impl Filter<Extract = (RoutingResult,), Error = Infall
 
 /// Matches the rest of a path. The routes share their first `depth` segments.
 fn tree(routes: &[&'static Route], depth: usize) -> Matcher {
-    let next = |route: &Route| match route.path.split_terminator('/').nth(depth + 1) {
+    let next_segment = |route: &Route| match route.path.split_terminator('/').nth(depth + 1) {
         Some(segment) if segment.starts_with('{') => NextSegment::Parameter,
         Some(segment) => NextSegment::Fixed(segment),
         None => NextSegment::End,
     };
     let mut branches: Vec<(NextSegment, Vec<&'static Route>)> = Vec::new();
     for route in routes {
-        match branches.iter_mut().find(|(segment, _)| *segment == next(route)) {
+        match branches.iter_mut().find(|(segment, _)| *segment == next_segment(route)) {
             Some((_, routes)) => routes.push(route),
-            None => branches.push((next(route), vec![route])),
+            None => branches.push((next_segment(route), vec![route])),
         }
     }
     // A fixed segment takes precedence over a parameter. Monitoring is rare, so routes with work come first.
@@ -106,16 +107,18 @@ fn parameter(
     routes: &[&'static Route],
     depth: usize,
 ) -> impl Filter<Extract = (RoutingResult,), Error = Rejection> + use<> {
-    let at = routes[0].path.split('/').take(depth + 1).filter(|segment| segment.starts_with('{')).count();
+    // The number of parameters before this one.
+    let position =
+        routes[0].path.split('/').take(depth + 1).filter(|segment| segment.starts_with('{')).count();
     let is_receptor = routes[0].api_family() == ApiFamily::Receptor;
     warp::path::param().and(tree(routes, depth + 1)).map(move |param: String, matched: RoutingResult| {
         // Diego's router decodes parameters before it matches them, and none may have a slash.
         if is_receptor && has_slash(&param) {
             return Err(Box::new(InputError::UnknownRoute));
         }
-        let mut found = matched?;
-        found.params[at] = param;
-        Ok(found)
+        let mut route_match = matched?;
+        route_match.params[position] = param;
+        Ok(route_match)
     })
 }
 
@@ -140,6 +143,7 @@ fn end(routes: Vec<&'static Route>) -> impl Filter<Extract = (RoutingResult,), E
     )
 }
 
+/// Whether a parameter contains a percent-encoded slash.
 fn has_slash(param: &str) -> bool {
     param.as_bytes().windows(3).any(|escape| escape.eq_ignore_ascii_case(b"%2f"))
 }

@@ -285,9 +285,12 @@ impl Route {
 
     /// The largest body in bytes; `None` if the node ignores a body.
     pub(crate) fn body_bytes_max(&self) -> Option<usize> {
-        // The Go client of Diego sends a body with every call, and keeps the connection only if it is read.
-        let of_any = || (self.api_family() == ApiFamily::Receptor).then_some(REQUEST_BYTES_MAX);
-        self.body.map(|body| body.bytes_max).or_else(of_any)
+        match self.body {
+            Some(body) => Some(body.bytes_max),
+            // The Go client of Diego sends a body with every call, and keeps the connection only if it is read.
+            None if self.api_family() == ApiFamily::Receptor => Some(REQUEST_BYTES_MAX),
+            None => None,
+        }
     }
 
     /// The names in braces in the path, in order.

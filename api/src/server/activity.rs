@@ -109,6 +109,7 @@ impl Activity {
         self.opened.elapsed() >= Duration::from_millis(self.since.load(Ordering::Relaxed)) + limit
     }
 
+    /// Whether a part of the last request body was left unread.
     pub(super) fn has_rest(&self) -> bool {
         self.rest_bytes.load(Ordering::Relaxed) > 0
     }
@@ -179,7 +180,8 @@ impl<S: ResetOnClose> WatchedStream<S> {
         Self { stream, activity, closes_with_reset: false, rest_bytes_max: REST_BYTES_MAX }
     }
 
-    /// While the end of the connection marks the end of a response, an accidental close must differ from it.
+    /// Makes the connection close with a reset while its end would mark the end of a response. So the client can
+    /// tell a broken response from a complete one.
     fn keep_breaks_visible(&mut self) {
         let wanted = self.activity.is_open_ended.load(Ordering::Relaxed);
         if wanted != self.closes_with_reset {

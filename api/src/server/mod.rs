@@ -84,19 +84,19 @@ pub fn serve(
 }
 
 async fn accept_all(listener: TcpListener, api: Api, options: Options, mut stop: watch::Receiver<bool>) {
-    let places = Arc::new(Semaphore::new(options.connections_max));
+    let permits = Arc::new(Semaphore::new(options.connections_max));
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
             _ = stop.wait_for(|stop| *stop) => break,
         };
         match accepted {
-            Ok((stream, client)) => match Arc::clone(&places).try_acquire_owned() {
-                Ok(place) => {
+            Ok((stream, client)) => match Arc::clone(&permits).try_acquire_owned() {
+                Ok(permit) => {
                     let api = api.clone();
                     let tls = options.tls.clone();
                     let stop = stop.clone();
-                    tokio::spawn(connection(stream, client, api, tls, stop, place));
+                    tokio::spawn(connection(stream, client, api, tls, stop, permit));
                 }
                 Err(_) => refuse(stream),
             },
@@ -105,8 +105,9 @@ async fn accept_all(listener: TcpListener, api: Api, options: Options, mut stop:
     }
     drop(listener);
     api.end_streams();
-    let all = u32::try_from(options.connections_max).unwrap_or(u32::MAX);
-    if timeout(options.drain_max, places.acquire_many(all)).await.is_err() {
+    // Each connection holds a permit, so all are free once the last one has ended.
+    let all_permits = u32::try_from(options.connections_max).unwrap_or(u32::MAX);
+    if timeout(options.drain_max, permits.acquire_many(all_permits)).await.is_err() {
         tracing::warn!("some HTTP calls were still in flight when the listener stopped");
     }
 }
@@ -118,11 +119,11 @@ async fn connection(
     api: Api,
     tls: Option<TlsConfigs>,
     mut stop: watch::Receiver<bool>,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 ) {
-    let called = stream.set_nodelay(true).and_then(|()| stream.local_addr());
-    let called = match called {
-        Ok(called) => called,
+    let local_address = stream.set_nodelay(true).and_then(|()| stream.local_addr());
+    let local_address = match local_address {
+        Ok(local_address) => local_address,
         Err(error) => {
             tracing::debug!(%error, "a client left before its HTTP request was served");
             return;
@@ -134,7 +135,7 @@ async fn connection(
     };
     match opened {
         Ok(ClientStream::Plain(stream)) => {
-            let exposed_at = opening::is_exposed(client.ip()).then_some(called);
+            let exposed_at = opening::is_exposed(client.ip()).then_some(local_address);
             serve_calls(stream, &api, client, exposed_at, stop).await;
         }
         Ok(ClientStream::Tls(stream)) => serve_calls(*stream, &api, client, None, stop).await,
@@ -206,7 +207,8 @@ async fn serve_calls<S>(
                 connection.as_mut().graceful_shutdown();
             }
             _ = check.tick() => {
-                if activity.is_overdue() || stopping && activity.phase() == ConnectionPhase::Closing {
+                let delays_stop = stopping && activity.phase() == ConnectionPhase::Closing;
+                if activity.is_overdue() || delays_stop {
                     tracing::debug!(phase = ?activity.phase(), "a slow connection was closed");
                     return;
                 }

@@ -86,12 +86,13 @@ impl Pipeline {
     {
         let started = Instant::now();
         let api_family = ApiFamily::of(head.path);
-        let found = limits::check_uri(head).and_then(|()| matched.map_err(|error| *error));
-        let operation = found.as_ref().map_or(calls::UNKNOWN, |found| found.route.counted_as);
+        let route_match = limits::check_uri(head).and_then(|()| matched.map_err(|error| *error));
+        let operation =
+            route_match.as_ref().map_or(calls::UNKNOWN, |route_match| route_match.route.counted_as);
         let mut caller = None;
         let outcome = match (self.preflight(api_family, head), self.check_browser(api_family, head)) {
             (Some(response), _) => Ok(response),
-            (None, Ok(())) => self.serve_known(api_family, found, head, body, &mut caller).await,
+            (None, Ok(())) => self.serve_known(api_family, route_match, head, body, &mut caller).await,
             (None, Err(refusal)) => {
                 tracing::info!(parent: &request_id::span(), %refusal, "rejected a request of a browser");
                 Err(refusal.into())
@@ -158,7 +159,7 @@ impl Pipeline {
     async fn serve_known<S, B, E>(
         &self,
         api_family: ApiFamily,
-        found: Result<RouteMatch, InputError>,
+        route_match: Result<RouteMatch, InputError>,
         head: &RequestHead<'_>,
         body: S,
         caller: &mut Option<Arc<str>>,
@@ -168,15 +169,16 @@ impl Pipeline {
         B: Buf,
     {
         // As in Diego, unknown paths under `/v1` need no credentials. Other unknown paths do.
-        let permission = match &found {
-            Ok(found) => found.permission(self.cluster().view().state()),
+        let permission = match &route_match {
+            Ok(route_match) => route_match.permission(self.cluster().view().state()),
             Err(_) if api_family == ApiFamily::Receptor => Permission::Open,
             Err(_) => Permission::Known,
         };
         if permission == Permission::Open {
-            return self.serve_found(found?, head, body).await;
+            return self.serve_found(route_match?, head, body).await;
         }
-        let scoped = found.as_ref().map_or(ProjectAccess::Shared, |found| found.route.scoped);
+        let scoped =
+            route_match.as_ref().map_or(ProjectAccess::Shared, |route_match| route_match.route.scoped);
         let check = |view: &View| self.check_caller(view, api_family, permission, scoped, head);
         let (checked, checked_at) = {
             let view = self.cluster().view();
@@ -184,17 +186,21 @@ impl Pipeline {
         };
         let identity = match checked {
             // This node may not have applied a new token or role, so the newest state decides.
-            Err(error) if error.may_be_out_of_date() && found.is_ok() => {
-                let is_local = found.as_ref().is_ok_and(|found| found.route.work == RouteWork::Local);
+            Err(error) if error.may_be_out_of_date() && route_match.is_ok() => {
+                let is_local =
+                    route_match.as_ref().is_ok_and(|route_match| route_match.route.work == RouteWork::Local);
                 let newest = if is_local {
                     read::newest_or_local(self.cluster()).await
                 } else {
                     self.cluster().read(Consistency::Linearizable).await?
                 };
                 sometimes!("a denied caller is checked against the newest state");
-                let permission = found.as_ref().map_or(permission, |found| found.permission(newest.state()));
+                let permission = route_match
+                    .as_ref()
+                    .map_or(permission, |route_match| route_match.permission(newest.state()));
                 match self.check_caller(&newest, api_family, permission, scoped, head) {
-                    // It may have an empty disk. A 401 would make the caller give up a good token.
+                    // A node that has not joined may have an empty disk. A 401 would make the caller give up a
+                    // good token.
                     Err(ApiError::Input(InputError::NotAuthenticated(NotAuthenticated::NoSuchToken)))
                         if is_local && !self.cluster().readiness().joined =>
                     {
@@ -211,8 +217,10 @@ impl Pipeline {
             }
         })?;
         *caller = Some(Arc::clone(&identity.caller.name));
-        let response = self.serve_found(found?, &RequestHead { by: Some(&identity), ..*head }, body).await;
-        // A read may have brought this node a revocation that was acknowledged before the call. Apply checks writes.
+        let response =
+            self.serve_found(route_match?, &RequestHead { by: Some(&identity), ..*head }, body).await;
+        // Check the caller of a read again: the read may have brought this node a revocation that was acknowledged
+        // before the call. Apply checks writes.
         if head.method.is_safe() {
             let view = self.cluster().view();
             if view.index() != checked_at {
@@ -242,7 +250,7 @@ impl Pipeline {
 
     async fn serve_found<S, B, E>(
         &self,
-        found: RouteMatch,
+        route_match: RouteMatch,
         head: &RequestHead<'_>,
         body: S,
     ) -> Result<Response, ApiError>
@@ -250,8 +258,8 @@ impl Pipeline {
         S: Stream<Item = Result<B, E>>,
         B: Buf,
     {
-        let permission = found.permission(self.cluster().view().state());
-        let RouteMatch { route, params } = found;
+        let permission = route_match.permission(self.cluster().view().state());
+        let RouteMatch { route, params } = route_match;
         let params = params.each_ref().map(String::as_str);
         // An overloaded node must still serve calls about its health and status.
         let _admitted = if route.work == RouteWork::Local { None } else { Some(self.calls.admit()?) };
@@ -274,7 +282,7 @@ impl Pipeline {
         let has_lease = body.len() > SMALL_BYTES_MAX || route.body_format == BodyFormat::Specs;
         let _leased = has_lease.then(|| body.clone());
         let mut response = (route.handler)(&self.handlers, HttpRequest { head, params, body }).await;
-        // The result of a write must reach its caller.
+        // Only responses to reads count towards the memory limit, because the result of a write must reach its caller.
         if head.method.is_safe() && route.work != RouteWork::Local {
             let memory = &self.handlers.context.memory;
             response = response.and_then(|response| Ok(memory.count(|| head.account(), response)?));
@@ -285,7 +293,7 @@ impl Pipeline {
         response
     }
 
-    /// `None` for a body that needs little memory.
+    /// Makes the lease that accounts for the memory of a request body. `None` for a body that needs little memory.
     fn lease(&self, route: &Route, head: &RequestHead<'_>, bytes_max: usize) -> Option<Box<BodyLease<'_>>> {
         if route.body_format != BodyFormat::Specs && !limits::may_be_large(head.headers, bytes_max) {
             return None;

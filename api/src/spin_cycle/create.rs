@@ -26,13 +26,13 @@ pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
     ops::requests::create::check_open(api).map_err(InputError::from)?;
     let (kind, args) = type_and_args(head, body)?;
     let idempotency = headers::idempotency(head, body)?;
-    let (drawn, CommittedReply { reply, index }) =
+    let (generated_id, CommittedReply { reply, index }) =
         build_and_store(api, head, (&kind, &args), None, idempotency).await?;
     // A repeat with the same idempotency key gets the request that the first call created.
     let CommandOutput::RequestCreated { mut id, .. } = reply? else {
         unreachable!("a creation is answered as one")
     };
-    capstan_model::mutant!("answered-own-id", id = drawn);
+    capstan_model::mutant!("answered-own-id", id = generated_id);
     let view = api.parts.cluster.read(Consistency::AtLeast(index)).await?;
     let found = archive::request(view.clone(), id).await?;
     let detail = found.ok_or_else(|| InputError::NoSuchRequest { id: id.to_string() })?;

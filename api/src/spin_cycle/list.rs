@@ -35,19 +35,21 @@ pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Respon
     let Some(filter) = filter else { return Ok(whole(head, &view, &[])) };
     let filter = VisibleObjects::requests(&view, head).narrow(filter);
     let limit = page.limit.map_or(PIECE_REQUESTS, |limit| limit.min(PIECE_REQUESTS));
-    let found = find(&view, &filter, Page { limit: Some(limit), ..page }).await?;
-    let Some(last) = found.last().filter(|_| found.len() == limit) else {
-        return Ok(whole(head, &view, &found));
+    let summaries = find(&view, &filter, Page { limit: Some(limit), ..page }).await?;
+    let last = match summaries.last() {
+        Some(last) if summaries.len() == limit => last,
+        _ => return Ok(whole(head, &view, &summaries)),
     };
     if page.limit == Some(limit) {
         let next = to_wire(last.place());
-        let mut response = whole(head, &view, &found);
+        let mut response = whole(head, &view, &summaries);
         response.headers_mut().insert(headers::NEXT, next);
         return Ok(response);
     }
+    // The caller wants more than one piece, so the rest is streamed.
     let open = api.open_stream(head)?;
-    let left = page.limit.map(|limit| limit - found.len());
-    Ok(Reader { open, view, filter, layout: JsonLayout::of(head), left }.response(found))
+    let left = page.limit.map(|limit| limit - summaries.len());
+    Ok(Reader { open, view, filter, layout: JsonLayout::of(head), left }.response(summaries))
 }
 
 /// Reads a page in steps, so that the work ends soon after the caller is gone.
@@ -64,9 +66,10 @@ async fn find(view: &View, filter: &Filter, page: Page) -> Result<Vec<RequestSum
     Ok(requests)
 }
 
-fn whole(head: &RequestHead<'_>, view: &View, found: &[RequestSummary]) -> Response {
+/// Responds with a list in one body, without streaming.
+fn whole(head: &RequestHead<'_>, view: &View, summaries: &[RequestSummary]) -> Response {
     let nodes = &view.state().nodes;
-    let body: Vec<_> = found.iter().map(|summary| shapes::summary(summary, nodes)).collect();
+    let body: Vec<_> = summaries.iter().map(|summary| shapes::summary(summary, nodes)).collect();
     requests::response(head, view, &body)
 }
 
@@ -97,22 +100,23 @@ impl Reader {
         at_index(response::in_pieces(response::JSON, pieces), index)
     }
 
+    /// Returns the next chunk of the list, and the state for the chunk after it. `None` ends the response.
     async fn piece(mut self, next: NextBatch) -> Result<Option<(Bytes, (Self, NextBatch))>, StreamError> {
         let (begin, between, end) = self.layout.of_lists();
-        let (found, before) = match next {
+        let (summaries, prefix) = match next {
             NextBatch::Nothing => return Ok(None),
-            NextBatch::First(found) => (found, begin),
+            NextBatch::First(summaries) => (summaries, begin),
             NextBatch::After(place) => (self.read_after(place).await?, between),
         };
         let mut piece = Vec::new();
-        if !found.is_empty() {
-            piece.extend_from_slice(before.as_bytes());
+        if !summaries.is_empty() {
+            piece.extend_from_slice(prefix.as_bytes());
             let nodes = &self.view.state().nodes;
-            let shown: Vec<_> = found.iter().map(|summary| shapes::summary(summary, nodes)).collect();
+            let shown: Vec<_> = summaries.iter().map(|summary| shapes::summary(summary, nodes)).collect();
             piece.extend(self.layout.encode_elements(&shown));
         }
-        let next = match found.last() {
-            Some(last) if found.len() == PIECE_REQUESTS && self.left != Some(0) => {
+        let next = match summaries.last() {
+            Some(last) if summaries.len() == PIECE_REQUESTS && self.left != Some(0) => {
                 NextBatch::After(last.place())
             }
             _ => {

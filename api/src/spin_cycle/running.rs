@@ -76,12 +76,14 @@ pub(crate) async fn running(api: &Context, head: &RequestHead<'_>) -> Result<Res
     Ok(requests::response(head, &view, &status))
 }
 
+/// Asks the nodes of these requests for the status of their jobs. With `only_one`, they report only on the first
+/// request.
 async fn statuses(api: &Context, wanted: &[&LiveRequest], only_one: bool) -> Statuses {
     let nodes = machines::called_for(wanted);
     if nodes.is_empty() {
         return Statuses::new();
     }
-    let request = wanted.first().filter(|_| only_one).map(|live| live.id());
+    let request = if only_one { wanted.first().map(|live| live.id()) } else { None };
     let reported = api.parts.live_status.statuses(nodes, request).await;
     reported.into_iter().map(|job| ((job.request, job.job), job.status)).collect()
 }

@@ -47,15 +47,16 @@ fn right(reading: &PageInput, operation: Operation) -> Right {
     // The specs of most requests have no ACL.
     let acl = Acl::default();
     let refused = reading.missing_role(operation, Some(&acl), None);
-    let all = reading.policy().projects.iter().map(|(name, _)| name.to_string());
-    let projects = all.filter(|name| reading.may(operation, Some(&acl), Some(name.as_str()))).collect();
+    let project_names = reading.policy().projects.iter().map(|(name, _)| name.to_string());
+    let projects =
+        project_names.filter(|name| reading.may(operation, Some(&acl), Some(name.as_str()))).collect();
     Right { operation: operation.name().to_owned(), refused, projects }
 }
 
 fn tokens(reading: &PageInput) -> Result<Tokens, InputError> {
     let after = text(reading, "after");
     let is_later = !after.is_empty();
-    let after = is_later.then(|| after.parse::<TokenId>()).transpose().map_err(InputError::Name)?;
+    let after = if is_later { Some(after.parse::<TokenId>().map_err(InputError::Name)?) } else { None };
     let given = query::parameters(&reading.query).filter(|(name, _)| name == "role");
     let roles: BTreeSet<String> = given
         .flat_map(|(_, roles)| roles.split(',').map(|role| role.trim().to_owned()).collect::<Vec<_>>())
@@ -86,11 +87,12 @@ fn wanted(query: &str) -> Result<(model::AuditFilter, Option<u64>), InputError> 
     Ok((audit::wanted(query)?, query::parsed(query, "first", "is not the number of a record")?))
 }
 
+/// Reads a page of the audit log. The first page keeps beginning at record `first`, and only counts newer ones.
 fn records(view: &View, wanted: &model::AuditFilter, first: Option<u64>) -> Result<Records, LoadError> {
     let is_first = wanted.after.is_none();
     let mut found = model::page(view, wanted, ROWS_MAX)?;
     let mut newer = 0;
-    if let Some(first) = first.filter(|_| is_first) {
+    if is_first && let Some(first) = first {
         newer = found.records.iter().take_while(|record| record.number > first).count();
         if newer > 0 {
             let wanted = model::AuditFilter { after: first.checked_add(1), ..wanted.clone() };

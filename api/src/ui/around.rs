@@ -81,14 +81,14 @@ impl Watch {
         drop(runtime::spawn(async move {
             let views = nodes::views(&ui.api).await;
             let statuses: Vec<_> = views.iter().filter_map(|view| view.status.as_ref()).collect();
-            let found = doctor::fold(doctor::findings(&statuses, utc(ui.api.parts.clock.wall())));
+            let findings = doctor::fold(doctor::findings(&statuses, utc(ui.api.parts.clock.wall())));
             let mut seen = ui.watch.seen();
-            seen.lasting = doctor::lasting(&seen.last, found.clone()).len();
-            if seen.lasting < found.len() {
+            seen.lasting = doctor::lasting(&seen.last, findings.clone()).len();
+            if seen.lasting < findings.len() {
                 // The page of the cluster shows new problems at once, so their number follows soon.
                 seen.poll_at = Instant::now() + doctor::LASTS_MIN;
             }
-            seen.last = found;
+            seen.last = findings;
         }));
     }
 
@@ -123,10 +123,10 @@ pub(super) fn around(reading: &PageInput, condition: ClusterCondition, version: 
     }
 }
 
-/// The other nodes, with the addresses that a browser can open.
+/// The ids of the other nodes, each with a URL that a browser can open.
 pub(super) fn others(reading: &PageInput, state: &State) -> Vec<(u64, String)> {
-    let own = reading.api.parts.cluster.node_id();
-    let others = state.nodes.iter().filter(|(id, _)| **id != own && !state.is_gone(**id));
+    let this_node = reading.api.parts.cluster.node_id();
+    let others = state.nodes.iter().filter(|(id, _)| **id != this_node && !state.is_gone(**id));
     let address = |address: &str| {
         let is_plain = is_loopback(address) || state.settings.plain_http() == PlainHttp::Anywhere;
         format!("{}://{address}", if is_plain { "http" } else { "https" })

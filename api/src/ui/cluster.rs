@@ -71,7 +71,8 @@ pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
     }))
 }
 
-/// A typing error in the filter must not replace the page that has its field.
+/// Lists the machines that the query selects. A wrong filter gives an empty list with its error, because a typo
+/// must not replace the page that has the field.
 fn selected(state: &State, query: &str) -> Machines {
     let list = match MachineFilter::of(state, query) {
         Ok(filter) => machines::list(state, &filter, ROWS_MAX),
@@ -126,11 +127,13 @@ fn named(state: &State, cell: Incarnation) -> String {
     state.names().cell(cell.node)
 }
 
+/// The places that the instances of a node would get if it were drained.
 fn planned_places(state: &State, record: &NodeRecord) -> Vec<(ActualKey, PlannedCell)> {
     let outcomes = after_drain(state, record.incarnation).into_iter();
     let places = outcomes.filter_map(|outcome| match outcome.item {
         Item::Instance { key, .. } => {
-            Some((key, outcome.result.map(|cell| named(state, cell)).map_err(|reason| reason.to_string())))
+            let place = outcome.result.map(|cell| named(state, cell)).map_err(|reason| reason.to_string());
+            Some((key, place))
         }
         Item::Task { .. } => None,
     });

@@ -33,23 +33,25 @@ const TASKS_SHOWN: usize = 16;
 const BACKUPS_SHOWN: usize = 5;
 
 pub(super) fn list(reading: &PageInput) -> Page {
-    let all = releases::projects(reading.view.state(), |name| reading.objects.has(ObjectKind::Domain, name));
-    ui::list(&named::select(
-        reading,
-        all.iter().filter(|it| !it.is_removed()).map(releases::Project::summary).map(|project| {
-            let has_outage =
-                !project.unready.is_empty() && !activity::health(reading, &project, false).outages.is_empty();
-            (project, has_outage)
-        }),
-        |(project, _)| &project.name,
-    ))
+    let stacks =
+        releases::projects(reading.view.state(), |name| reading.objects.has(ObjectKind::Domain, name));
+    let summaries = stacks.iter().filter(|stack| !stack.is_removed()).map(releases::Project::summary);
+    let rows = summaries.map(|project| {
+        let has_outage =
+            !project.unready.is_empty() && !activity::health(reading, &project, false).outages.is_empty();
+        (project, has_outage)
+    });
+    ui::list(&named::select(reading, rows, |(project, _)| &project.name))
 }
 
 pub(super) async fn one(reading: &PageInput, name: &str) -> Result<Page, ApiError> {
     let state = reading.view.state();
     let project = releases::project(state, name).map_err(Rejection::from)?.detail();
     let lrps = || {
-        project.running.iter().filter_map(|(name, it)| Some((name, state.lrps.desired(&it.process_guid)?)))
+        project
+            .running
+            .iter()
+            .filter_map(|(name, service)| Some((name, state.lrps.desired(&service.process_guid)?)))
     };
     let urls: BTreeSet<String> = lrps()
         .flat_map(|(_, lrp)| ops::ingress::routes_of(state, lrp))
@@ -57,19 +59,15 @@ pub(super) async fn one(reading: &PageInput, name: &str) -> Result<Page, ApiErro
         .collect();
 
     let volumes = state.volumes.iter().filter(|(name, _)| {
-        let is_own = project.record.volumes.contains_key(name.as_str())
+        let belongs_to_stack = project.record.volumes.contains_key(name.as_str())
             || lrps().any(|(_, lrp)| lrp.definition.sandbox.mounts(name));
-        is_own && reading.objects.has(ObjectKind::Volume, name.as_str())
+        belongs_to_stack && reading.objects.has(ObjectKind::Volume, name.as_str())
     });
     let volumes = volumes.map(|(name, volume)| ops::volumes::to_wire(state, name, volume)).collect();
-    let outputs = Vec::from_iter(
-        project
-            .record
-            .tasks
-            .iter()
-            .take(TASKS_SHOWN)
-            .map(|(service, task)| output(reading, name, service, task)),
-    );
+    let mut outputs = Vec::new();
+    for (service, task) in project.record.tasks.iter().take(TASKS_SHOWN) {
+        outputs.push(output(reading, name, service, task));
+    }
     let tasks = join_all(outputs).await;
     let refused = reading.missing_role(Operation::WriteLrps, None, reading.owner(ObjectKind::Domain, name));
     let backups = backups(state, name, reading.api.parts.clock.wall());
@@ -91,6 +89,7 @@ pub(super) async fn one(reading: &PageInput, name: &str) -> Result<Page, ApiErro
     }))
 }
 
+/// The newest backups of a stack. `None` if the cluster has no repository.
 fn backups(state: &State, stack: &str, now: Timestamp) -> Option<StackBackups> {
     state.backups.repository()?;
     let subject = BackupSubject::Stack(stack.to_owned());
@@ -105,11 +104,10 @@ async fn output(reading: &PageInput, project: &str, service: &str, task: &Compos
     let guid = capstan_model::processes::compose::guid_of(project, service);
     let since = task.output_since.and_then(|at| at.unix_nanos().try_into().ok()).map(Timestamp);
     let read = async {
-        let (Ok(parsed), Some(since), true) =
-            (guid.parse(), since, reading.objects.has(ObjectKind::Task, &guid))
-        else {
+        let (Ok(parsed), Some(since)) = (guid.parse(), since) else { return Ok(Vec::new()) };
+        if !reading.objects.has(ObjectKind::Task, &guid) {
             return Ok(Vec::new());
-        };
+        }
         let key = ActualKey::new(&parsed, ReadOutput::TASK_INDEX);
         let from = OutputFrom::Lines { since: None, tail: Some(1) };
         let last = ReadOutput { key: key.clone(), from, stream: None, grep: None, version: None };
@@ -118,7 +116,9 @@ async fn output(reading: &PageInput, project: &str, service: &str, task: &Compos
         let node = match parse_cell_id(&task.cell_id).or_else(|| Some(state.tasks.get(&guid)?.cell()?.node)) {
             Some(node) => node,
             None => {
-                first_page(&reading.api, &reading.view, &last).await.map_err(|error| error.to_string())?.0
+                let located = first_page(&reading.api, &reading.view, &last).await;
+                let (node, _page) = located.map_err(|error| error.to_string())?;
+                node
             }
         };
         tasks::newest(&reading.api, since, node, key).await.map_err(|error| error.message(&state.names()))
@@ -127,7 +127,8 @@ async fn output(reading: &PageInput, project: &str, service: &str, task: &Compos
     TaskOutput { service: service.to_owned(), guid, failure: task.failure.clone(), lines }
 }
 
-/// `None` for an LRP that belongs to no stack.
+/// The service that an LRP runs, and the last good release with the LRP's target version. `None` for an LRP that
+/// belongs to no stack.
 pub(super) fn stack_service(state: &State, desired: &DesiredRecord) -> Option<ui::StackService> {
     let service = service_of(desired)?;
     let version = state.lrps.rollout(desired.guid.as_str()).map(|rollout| rollout.wanted);

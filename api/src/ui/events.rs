@@ -99,8 +99,8 @@ impl EventsQuery {
             Start::Newest(None) => (PagePosition::Newest { newer: 0 }, find(EventPlace::Newest, ROWS_MAX)?),
             Start::Newest(Some(first)) => {
                 let newer = find(EventPlace::After(first), ROWS_MAX + 1)?.events.len();
-                let next = EventId { ordinal: first.ordinal.saturating_add(1), ..first };
-                (PagePosition::Newest { newer }, find(EventPlace::Before(next), ROWS_MAX)?)
+                let successor = EventId { ordinal: first.ordinal.saturating_add(1), ..first };
+                (PagePosition::Newest { newer }, find(EventPlace::Before(successor), ROWS_MAX)?)
             }
             Start::Around(at) => {
                 (PagePosition::Around(at), find(EventPlace::Around(timestamp(at)), ROWS_MAX)?)
@@ -143,8 +143,8 @@ pub(super) fn types(view: &View, events: &[PastEvent]) -> Result<Types, LoadErro
 
 /// The args of the requests that were created, changed or ended.
 fn args(remembered: &RequestCache, view: &View, events: &[PastEvent]) -> Result<Args, LoadError> {
-    let own = events.iter().filter(|event| event.event.starts_with("request_"));
-    let listed = remembered.list(view, &requests(view, own)?)?.into_iter();
+    let request_events = events.iter().filter(|event| event.event.starts_with("request_"));
+    let listed = remembered.list(view, &requests(view, request_events)?)?.into_iter();
     Ok(listed.map(|listed| (listed.request.id, listed.args)).collect())
 }
 
@@ -162,12 +162,12 @@ fn requests<'a>(
 }
 
 fn request_of(event: &PastEvent) -> Option<&str> {
-    let member = match event.event.split_once('_')? {
+    let field = match event.event.split_once('_')? {
         ("request", _) => "id",
         ("job", _) => "request_id",
         _ => return None,
     };
-    event.data.get(member)?.as_str()
+    event.data.get(field)?.as_str()
 }
 
 #[cfg(test)]

@@ -33,7 +33,8 @@ struct LastLines {
     stale_at: Option<Timestamp>,
 }
 
-/// Empty without a failure, and if the lines cannot be read.
+/// Returns the last lines of the instance that made an update fail. Empty without a failure, and if the lines
+/// cannot be read.
 pub(super) async fn last_lines(reading: &PageInput, desired: &DesiredRecord, update: &LrpUpdate) -> String {
     let Some(failed) = &update.failed else { return String::new() };
     let Some(index) = failed.index(desired.guid.as_str()) else { return String::new() };
@@ -50,9 +51,7 @@ pub(super) async fn last_lines(reading: &PageInput, desired: &DesiredRecord, upd
     let lines = timeout(READ_WITHIN, read).await.ok().and_then(Result::ok);
     let is_final = lines.is_some() && now.since(failed_at) > SETTLED_AFTER;
     let text = crash::last_lines(lines.iter().flatten());
-    remembered.add(
-        failure,
-        LastLines { text: text.clone(), stale_at: (!is_final).then(|| now.after(AGAIN_AFTER)) },
-    );
+    let stale_at = if is_final { None } else { Some(now.after(AGAIN_AFTER)) };
+    remembered.add(failure, LastLines { text: text.clone(), stale_at });
     text
 }

@@ -23,7 +23,7 @@ const NAMES_MAX: usize = 10_000;
 pub(crate) struct Hosts(Mutex<BTreeMap<NodeId, (Incarnation, String)>>);
 
 impl Hosts {
-    /// By node id, without machines that have never started. Waits for about a second at most.
+    /// Returns the hosts by node id, without machines that have never started. Waits for about a second at most.
     pub(super) async fn of(
         &self,
         api: &Context,

@@ -154,12 +154,12 @@ fn steps(view: &View, id: RequestId) -> Result<Option<RequestOutline>, LoadError
 }
 
 fn count_steps(steps: &RequestOutline) -> JobCounts {
-    let of = |state: JobState| steps.counts.get(state.name()).copied().unwrap_or(0);
+    let count_in = |state: JobState| steps.counts.get(state.name()).copied().unwrap_or(0);
     JobCounts {
         total: steps.counts.values().sum(),
-        complete: of(JobState::Complete),
-        failed: of(JobState::Failed) + of(JobState::Unknown),
-        running: of(JobState::Running),
+        complete: count_in(JobState::Complete),
+        failed: count_in(JobState::Failed) + count_in(JobState::Unknown),
+        running: count_in(JobState::Running),
     }
 }
 
@@ -193,11 +193,12 @@ pub(super) fn about(title: Option<&str>, args: &[RequestArg]) -> String {
         return title.to_owned();
     }
     let given = args.iter().filter(|arg| arg.given);
-    let all: Vec<String> =
+    let pairs: Vec<String> =
         given.map(|arg| format!("{}={}", arg.name, readable(&arg.value.to_value()))).collect();
-    shortened(&all.join(" "), ARGS_CHARS_MAX)
+    shortened(&pairs.join(" "), ARGS_CHARS_MAX)
 }
 
+/// Finds the job that made a request fail, with the reason and its last output.
 fn failure(
     view: &View,
     detail: &RequestDetail,
@@ -215,7 +216,8 @@ fn failure(
     // A timeout stops the running jobs. A job may also stop by itself.
     let place = failed.or_else(|| first_in(JobState::Stopped));
     let step = steps.and_then(first_failed);
-    let job = step.as_ref().and_then(|step| step.id.parse().ok()).or(place.map(|place| chain.job(place).id));
+    let step_job = step.as_ref().and_then(|step| step.id.parse().ok());
+    let job = step_job.or(place.map(|place| chain.job(place).id));
     let log = match job {
         Some(job) => archive::newest_job_log(view, id, job)?,
         None => None,
@@ -229,7 +231,8 @@ fn failure(
         (None, _) => "no node continued the request in time".to_owned(),
     };
     // In the steps format, a job of the chain may be a group.
-    let job = place.filter(|_| steps.is_none()).map(|place| FailedJob {
+    let shown_place = if steps.is_some() { None } else { place };
+    let job = shown_place.map(|place| FailedJob {
         id: chain.job(place).id.to_string(),
         name: chain.job(place).name.to_string(),
         element: element(outline, place),

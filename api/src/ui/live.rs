@@ -79,12 +79,13 @@ fn page(head: &RequestHead<'_>) -> Result<(Address, Screen), InputError> {
     let (path, query) = given.split_once('?').unwrap_or((&*given, ""));
     let path = path.strip_prefix(PAGES).ok_or_else(refused)?;
     let screen = Screen::at(path).map_err(|_| refused())?;
-    // Only this page uses it. For the others it stays false, so that their readers can share a page.
+    // Only the start form uses `is_asked`. For other pages it stays false, so that their readers can share a page.
     let is_asked = matches!(screen, Screen::Start(_)) && browsers::is_asked(head.headers);
     Ok((Address { path: path.to_owned(), query: query.to_owned(), is_asked }, screen))
 }
 
 impl Follower {
+    /// Waits for the next change of the page, or for the next heartbeat, and returns its lines.
     async fn piece(mut self) -> Result<Option<(Bytes, Self)>, StreamError> {
         loop {
             // Most log entries of a busy cluster arrive during this pause, and do not wake the follower.
@@ -93,7 +94,7 @@ impl Follower {
                 () = sleep_until(self.poll_at) => {}
             }
             self.poll_at = Instant::now() + self.ui.open_pages.poll_interval();
-            // This comes before the check, so that any later change wakes the follower.
+            // Mark the applied index as seen before the check, so that any later change wakes the follower.
             self.applied.borrow_and_update();
             let allowed = self.open.may_continue_stale(&self.open.cluster().view());
             sometimes!(
@@ -106,9 +107,9 @@ impl Follower {
                 () = self.open.ended() => return Err(StreamError::Draining),
                 update = self.page.poll(&self.ui) => update,
             };
-            let is_due = self.beat_at <= Instant::now();
+            let is_heartbeat_due = self.beat_at <= Instant::now();
             let lines = self.shown.follow(&update);
-            let lines = if lines.is_empty() && is_due { HEARTBEAT.to_vec() } else { lines };
+            let lines = if lines.is_empty() && is_heartbeat_due { HEARTBEAT.to_vec() } else { lines };
             if !lines.is_empty() {
                 // The token of the reader may have been revoked while this version was made.
                 self.open.may_continue_stale(&self.open.cluster().view())?;

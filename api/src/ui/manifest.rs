@@ -19,9 +19,9 @@ pub(super) fn page(reading: &PageInput, guid: &str) -> Result<Page, ApiError> {
     let kept: Vec<u32> = state.lrps.versions_of(&desired.guid).map(|(number, _)| number).collect();
     let given = query::first(&reading.query, "manifest").unwrap_or_default();
     let version = if given.is_empty() { Some(target) } else { given.parse().ok() };
-    let found =
+    let numbered_manifest =
         version.and_then(|version| Some((version, rollout::manifest(state, &desired.guid, version)?)));
-    let Some((version, manifest)) = found else {
+    let Some((version, manifest)) = numbered_manifest else {
         let fault =
             format!("is not a version that the cluster keeps; the target version of {guid} is {target}");
         return Err(query::refused("manifest", &given, &fault).into());

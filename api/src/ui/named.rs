@@ -24,8 +24,9 @@ use crate::{
 pub(super) async fn triggers(reading: &PageInput) -> Result<Page, ApiError> {
     let state = reading.view.state();
     let specs = reading.api.specs_in_use(state).await?.specs;
-    let all = state.triggers.iter().filter(|(name, _)| reading.requests.has_type(&specs, request_type(name)));
-    let NameMatches { name, first, more } = select(reading, all, |(name, _)| name);
+    let visible =
+        state.triggers.iter().filter(|(name, _)| reading.requests.has_type(&specs, request_type(name)));
+    let NameMatches { name, first, more } = select(reading, visible, |(name, _)| name);
     let listed = first.into_iter().map(|(name, trigger)| {
         let entry = ops::triggers::to_wire(state, name, trigger, 1);
         let acl = acl_of(&specs, &entry.request, state.auth.policy());
@@ -38,26 +39,28 @@ pub(super) async fn triggers(reading: &PageInput) -> Result<Page, ApiError> {
 pub(super) async fn secrets(reading: &PageInput) -> Result<Page, ApiError> {
     let state = reading.view.state();
     let specs = reading.api.specs_in_use(state).await?.specs;
-    let all = ops::secrets::list(state, &specs, &reading.objects).secrets;
-    Ok(secrets::page(&select(reading, all.into_iter(), |secret| &secret.name)))
+    let visible = ops::secrets::list(state, &specs, &reading.objects).secrets;
+    Ok(secrets::page(&select(reading, visible.into_iter(), |secret| &secret.name)))
 }
 
 pub(super) fn volumes(reading: &PageInput) -> Page {
     let state = reading.view.state();
-    let all = state.volumes.iter().filter(|(name, _)| reading.objects.has(ObjectKind::Volume, name.as_str()));
-    let NameMatches { name, first, more } = select(reading, all, |(name, _)| name.as_str());
+    let visible =
+        state.volumes.iter().filter(|(name, _)| reading.objects.has(ObjectKind::Volume, name.as_str()));
+    let NameMatches { name, first, more } = select(reading, visible, |(name, _)| name.as_str());
     let shown = first.into_iter().map(|(name, volume)| ops::volumes::to_wire(state, name, volume));
     volumes::page(&NameMatches { name, first: shown.collect(), more })
 }
 
+/// Returns the first objects whose names contain the parameter `name`, and counts the other matches.
 pub(super) fn select<T>(
     reading: &PageInput,
-    all: impl Iterator<Item = T>,
+    objects: impl Iterator<Item = T>,
     name_of: impl Fn(&T) -> &str,
 ) -> NameMatches<T> {
     let name = query::first(&reading.query, "name").unwrap_or_default().trim().to_owned();
-    let mut found = all.filter(|object| name_of(object).contains(&name)).fuse();
-    let first = found.by_ref().take(ROWS_MAX).collect();
-    let more = found.count();
+    let mut matching = objects.filter(|object| name_of(object).contains(&name)).fuse();
+    let first = matching.by_ref().take(ROWS_MAX).collect();
+    let more = matching.count();
     NameMatches { name, first, more }
 }

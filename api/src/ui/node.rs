@@ -99,9 +99,13 @@ impl Work {
         let requests = &view.state().requests;
         let owned = incarnation.into_iter().flat_map(|owner| requests.owned_by(owner)).take(ROWS_MAX);
         let placed = incarnation.into_iter().flat_map(|host| state.placed_under(host));
-        let hosted = placed.filter_map(|running| requests.get(&requests.get(&running.id.request)?.root()));
-        let mut known = BTreeSet::new();
-        let listed = owned.chain(hosted).filter(|live| known.insert(live.id())).take(ROWS_MAX);
+        let hosted = placed.filter_map(|running| {
+            let root = requests.get(&running.id.request)?.root();
+            requests.get(&root)
+        });
+        // Each request is listed once.
+        let mut seen = BTreeSet::new();
+        let listed = owned.chain(hosted).filter(|live| seen.insert(live.id())).take(ROWS_MAX);
         let listed: Vec<RequestSummary> = listed.map(LiveRequest::summary).collect();
         let filter = EventFilter { node: Some(node), ..EventFilter::default() };
         let events = ops::events::past::past(view, &filter, EventPlace::Newest, EVENTS_MAX)?;

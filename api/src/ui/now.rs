@@ -98,20 +98,20 @@ pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
     let has_more_lrps = lrps.len() == COUNTED_MAX;
     let updates =
         updates::waiting_or_failed(state, &reading.objects, failed_since).take(COUNTED_MAX).collect();
-    let found =
-        Attention::of(findings, updates, lrps, ops::triggers::list(state, specs, &reading.requests).triggers);
-    let lrps = found.processes.into_iter().filter_map(|lrp| listed_lrp(state, lrp)).collect();
+    let triggers = ops::triggers::list(state, specs, &reading.requests).triggers;
+    let attention = Attention::of(findings, updates, lrps, triggers);
+    let lrps = attention.processes.into_iter().filter_map(|lrp| listed_lrp(state, lrp)).collect();
     Ok(ui::page(&Now {
         approvals,
         approvals_next,
-        updates: open_updates(reading, found.updates).await,
+        updates: open_updates(reading, attention.updates).await,
         failed,
         denied_retries,
         may_start: reading.may_start_any(specs),
         since,
         lrps: CountedList::of(lrps, has_more_lrps),
-        findings: found.findings,
-        triggers: CountedList::of(found.triggers, false),
+        findings: attention.findings,
+        triggers: CountedList::of(attention.triggers, false),
         running,
         day,
         now: reading.now,
@@ -138,7 +138,7 @@ fn listed_lrp(state: &State, summary: LrpSummary) -> Option<ListedLrp> {
     Some(ListedLrp { summary, service: stack_service(state, desired), version, epoch: desired.tag.epoch })
 }
 
-/// Adds the last output of the newest failures.
+/// Lists the updates that wait or have failed, and adds the last output of the newest failures.
 async fn open_updates(
     reading: &PageInput,
     open: Vec<(OpenUpdate, Option<LrpSummary>)>,
@@ -176,6 +176,7 @@ fn approvals(reading: &PageInput, specs: Option<&Specs>) -> (CountedList<Approva
     let state = reading.view.state();
     let after = query::first(&reading.query, "approvals");
     let page = approvals::pending(state, &reading.requests, after.as_deref(), SHOWN_MAX);
+    // The approvals after this page are only counted.
     let rest = page
         .next
         .as_deref()
@@ -202,6 +203,7 @@ fn approvals(reading: &PageInput, specs: Option<&Specs>) -> (CountedList<Approva
     (CountedList { first, count, has_more: rest.next.is_some() }, page.next)
 }
 
+/// Notes in each approval the later request that supersedes its own, if there is one.
 fn with_later_runs(
     view: &View,
     mut approvals: CountedList<Approval>,
@@ -214,6 +216,8 @@ fn with_later_runs(
     Ok(approvals)
 }
 
+/// Reads the failed and the running requests, and the chart. A failure counts until a retry or a later run
+/// supersedes it.
 fn of_requests(
     remembered: &RequestCache,
     view: &View,
@@ -294,15 +298,16 @@ fn day(
         first = next;
     }
     let hour_of = |request: &RequestSummary| {
-        let after = request.finished_at?.0.checked_sub(from.0)? / nanos(HOUR);
-        Some(usize::try_from(after).unwrap_or(HOURS).min(HOURS - 1))
+        let nanos_since_start = request.finished_at?.0.checked_sub(from.0)?;
+        let hour = nanos_since_start / nanos(HOUR);
+        Some(usize::try_from(hour).unwrap_or(HOURS).min(HOURS - 1))
     };
     if !visible.is_all() {
         // The numbers of the archive count all projects.
-        let own =
+        let visible_requests =
             find(view, &visible.narrow(Filter { since: Some(from), ..Filter::default() }), None, usize::MAX)?;
         hours.fill(Hour::default());
-        for hour in own.requests.iter().filter_map(hour_of) {
+        for hour in visible_requests.requests.iter().filter_map(hour_of) {
             hours[hour].ended += 1;
         }
     }

@@ -152,7 +152,7 @@ impl OpenPages {
         Ok(page)
     }
 
-    /// The pages that have a reader.
+    /// Locks the open pages, and removes those that have no reader any more.
     fn read_now(&self) -> MutexGuard<'_, BTreeMap<Key, Weak<OpenPage>>> {
         let mut pages = self.pages.lock().expect("no holder of this lock panics");
         pages.retain(|_, page| page.strong_count() > 0);
@@ -180,7 +180,7 @@ impl OpenPage {
             sleep_until(known.rendered_at + VERSION_EVERY).await;
             ui.open_pages.turn(known.cost).await;
         }
-        // The throttle spreads later versions over time.
+        // Only the first version needs a memory permit. The throttle spreads later versions over time.
         let account = Account::Caller(Arc::clone(&self.caller.name));
         let _permit = match *newest {
             None => Some(ui.api.memory.wait(account, Work::Page, PAGE_BYTES).await),
@@ -280,6 +280,7 @@ impl BrowserContent {
         lines
     }
 
+    /// Returns the line that updates the browser to `newest`, and records that version. `None` if nothing differs.
     fn change_to(&mut self, newest: &Version) -> Option<Bytes> {
         if self.version == newest.name {
             return None;

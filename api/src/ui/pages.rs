@@ -172,18 +172,19 @@ impl Screen {
         if now.auth.policy() != before.auth.policy() {
             return true;
         }
-        let requests = || !now.requests.is_unchanged(&before.requests) || now.archive != before.archive;
-        let lrps = || !now.lrps.is_unchanged(&before.lrps);
-        let nodes = || {
+        let requests_changed =
+            || !now.requests.is_unchanged(&before.requests) || now.archive != before.archive;
+        let lrps_changed = || !now.lrps.is_unchanged(&before.lrps);
+        let nodes_changed = || {
             let has_same_workers =
                 now.workers.is_unchanged(&before.workers) && now.labels.is_unchanged(&before.labels);
             now.nodes != before.nodes || now.members != before.members || !has_same_workers
         };
         match self {
             Self::Now => {
-                requests()
-                    || lrps()
-                    || nodes()
+                requests_changed()
+                    || lrps_changed()
+                    || nodes_changed()
                     || now.triggers != before.triggers
                     || now.specs != before.specs
             }
@@ -191,15 +192,15 @@ impl Screen {
                 // With `?start`, the page lists the requests that the specs define. Its field also finds names.
                 let names = |state: &State| (state.lrps.desired_len(), state.tasks.len());
                 let has_same_names = names(now) == names(before) && now.labels.is_unchanged(&before.labels);
-                requests() || now.specs != before.specs || !has_same_names
+                requests_changed() || now.specs != before.specs || !has_same_names
             }
             Self::Request(id) => {
                 let live = |state: &State| live_request(state, id).map(ptr::from_ref);
                 live(now) != live(before)
             }
-            Self::Processes | Self::Process(_) => lrps(),
+            Self::Processes | Self::Process(_) => lrps_changed(),
             Self::Tasks | Self::Task(_) => !now.tasks.is_unchanged(&before.tasks),
-            Self::Cluster | Self::Node(_) => nodes() || lrps(),
+            Self::Cluster | Self::Node(_) => nodes_changed() || lrps_changed(),
             Self::ComposeProjects | Self::ComposeProject(_) => {
                 !now.compose.is_unchanged(&before.compose) || !now.backups.is_unchanged(&before.backups)
             }

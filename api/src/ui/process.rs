@@ -136,16 +136,17 @@ fn crashing(state: &State, guid: &ProcessGuid, now: Timestamp) -> Vec<u32> {
         actual.crash_count >= crash::WAITS_FROM && !has_recovered
     };
     let groups = state.lrps.groups_of(guid);
-    let found = groups.filter(|(_, group)| group.instance.as_ref().is_some_and(|actual| is_crashing(actual)));
-    found.map(|(key, _)| key.index).collect()
+    let crashing_groups =
+        groups.filter(|(_, group)| group.instance.as_ref().is_some_and(|actual| is_crashing(actual)));
+    crashing_groups.map(|(key, _)| key.index).collect()
 }
 
-/// The first of these instances with the end of their outputs.
+/// Reads the last lines of the first [`CRASHING_MAX`] of these instances.
 async fn last_lines(reading: &PageInput, guid: &ProcessGuid, indices: &[u32]) -> Vec<CrashingInstance> {
     let read = indices.iter().take(CRASHING_MAX).map(|index| async move {
         let read = output::newest(reading, guid, *index..index + 1, None, SEARCHED_LINES).await;
         // The panel with the output shows the reason for missing lines.
-        let (lines, _) = read.unwrap_or_default();
+        let (lines, _problems) = read.unwrap_or_default();
         CrashingInstance {
             index: *index,
             last_lines: evidence::last_lines(lines.iter().map(|line| &line.line)),

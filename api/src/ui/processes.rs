@@ -30,9 +30,9 @@ pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
     let filter = filter(&reading.query)?;
     let is_first = filter.after.is_none();
     let (list, next) = find(reading, &filter, ROWS_MAX);
-    let problems = Filter { only_problems: true, ..filter.clone() };
+    let problem_filter = Filter { only_problems: true, ..filter.clone() };
     let (problems, more_problems) = if is_first && !filter.only_problems {
-        find(reading, &problems, PROBLEMS_MAX)
+        find(reading, &problem_filter, PROBLEMS_MAX)
     } else {
         (Vec::new(), None)
     };
@@ -76,8 +76,10 @@ fn instances(reading: &PageInput) -> (u64, u64) {
         let counts = state.lrps.counts();
         return (counts.running + counts.evacuating, counts.desired_instances);
     }
-    let own = summaries(state, &reading.objects, timestamp(reading.now), false, None, usize::MAX);
-    (own.iter().map(|lrp| u64::from(lrp.running)).sum(), own.iter().map(|lrp| u64::from(lrp.wanted)).sum())
+    let visible = summaries(state, &reading.objects, timestamp(reading.now), false, None, usize::MAX);
+    let running = visible.iter().map(|lrp| u64::from(lrp.running)).sum();
+    let wanted = visible.iter().map(|lrp| u64::from(lrp.wanted)).sum();
+    (running, wanted)
 }
 
 pub(super) fn filter(query: &str) -> Result<Filter, ApiError> {

@@ -138,9 +138,9 @@ impl Rows {
         let mut job_args = Map::new();
         let job = address.shown_job().and_then(|job| job.parse::<JobId>().ok());
         if job.is_some() || address.view == Screen::Spec {
-            let holder = match job.filter(|_| address.view != Screen::Spec) {
-                Some(job) => model::holder(view, request, job)?,
-                None => request,
+            let holder = match job {
+                Some(job) if address.view != Screen::Spec => model::holder(view, request, job)?,
+                _ => request,
             };
             let Some(found) = model::request(view.state(), view, holder)? else { return Ok(None) };
             let chain = &found.created.chain;
@@ -151,12 +151,8 @@ impl Rows {
         }
         let events = if address.view == Screen::Events {
             let before = address.before.as_ref().and_then(|before| before.parse().ok());
-            past(
-                view,
-                &events_of(request),
-                before.map_or(EventPlace::Newest, EventPlace::Before),
-                EVENTS_MAX,
-            )?
+            let place = before.map_or(EventPlace::Newest, EventPlace::Before);
+            past(view, &events_of(request), place, EVENTS_MAX)?
         } else {
             EventPage::default()
         };
@@ -209,13 +205,14 @@ async fn statuses(reading: &PageInput, request: RequestId) -> BTreeMap<String, S
         return BTreeMap::new();
     }
     // A node reports on one request or on all, and children are requests of their own.
-    let only = requests.children(request).next().is_none().then_some(request);
+    let has_children = requests.children(request).next().is_some();
+    let only = if has_children { None } else { Some(request) };
     let reported = reading.api.parts.live_status.statuses(nodes, only);
     let reported = timeout(STATUS_WITHIN, reported).await.unwrap_or_default();
-    let own = reported
+    let of_family = reported
         .into_iter()
         .filter(|tried| requests.get(&tried.request).map(LiveRequest::root) == Some(request));
-    own.map(|tried| (tried.job.to_string(), tried.status)).collect()
+    of_family.map(|tried| (tried.job.to_string(), tried.status)).collect()
 }
 
 /// The last lines of a try, or why they cannot be read.
@@ -229,6 +226,7 @@ struct Outputs<'a> {
 }
 
 impl Outputs<'_> {
+    /// Reads the last lines of the jobs that show them in the outline, by job.
     async fn ends(self, outline: &RequestOutline) -> BTreeMap<String, Vec<JobOutputLine>> {
         let reads = ui::jobs_with_ends(outline).into_iter().map(|job| async move {
             let mut lines = self.read(&job, None, usize::MAX).await.ok()?;
@@ -273,7 +271,8 @@ impl Outputs<'_> {
 /// The page of a request that the cluster does not have. Its id says when it was created.
 async fn gone(reading: &PageInput, request: RequestId) -> Result<Page, ApiError> {
     let [a, b, c, d, ..] = request.0;
-    let created_at = UtcTime::from_unix_nanos(u64::from(u32::from_be_bytes([a, b, c, d])) * 1_000_000_000);
+    let created_secs = u32::from_be_bytes([a, b, c, d]);
+    let created_at = UtcTime::from_unix_nanos(u64::from(created_secs) * 1_000_000_000);
     let kept = reading.view.state().settings.archive_age_max();
     let age_nanos = reading.now.unix_nanos() - created_at.unix_nanos();
     let newest = move |view: &View| past(view, &events_of(request), EventPlace::Newest, EVENTS_MAX);

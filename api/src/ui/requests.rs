@@ -121,7 +121,7 @@ async fn startable(reading: &PageInput) -> Result<Page, ApiError> {
     Ok(ui::start_page(&startable.collect::<Vec<_>>()))
 }
 
-/// The text in the field.
+/// Builds the text of the search field from the parameter `find` and the filters in the query.
 fn text(query: &str) -> String {
     let words = query::parameters(query).filter_map(|(name, value)| match &*name {
         _ if value.trim().is_empty() => None,
@@ -152,6 +152,8 @@ impl RequestSearch {
     }
 }
 
+/// Reads one page of requests. The first page keeps beginning at the cursor `first`, and only counts newer
+/// requests.
 fn list(
     remembered: &RequestCache,
     view: &View,

@@ -21,7 +21,8 @@ impl PageInput {
         self.policy().projects.owner(&kind.named(name))
     }
 
-    /// `project` is that of the object, and `acl` that of the request to start or stop.
+    /// Whether the reader may do an operation. `project` is that of the object, and `acl` that of the request to
+    /// start or stop.
     pub(super) fn may(&self, operation: Operation, acl: Option<&Acl>, project: Option<&str>) -> bool {
         authorise(self.policy(), &self.caller, operation, acl).is_ok()
             || project.is_some_and(|project| is_granted(self.policy(), &self.caller, operation, acl, project))
@@ -44,7 +45,7 @@ impl PageInput {
         Some(format!("needs the role {}", roles.collect::<Vec<_>>().join(" or ")))
     }
 
-    /// The same. Outside projects it has the words of the API.
+    /// As [`Self::missing_role`], but outside projects it returns the error message of the API.
     pub(super) fn refusal(
         &self,
         operation: Operation,

@@ -84,16 +84,19 @@ fn one(reading: &PageInput, record: &VersionRecord, find: String) -> Version {
 fn difference(reading: &PageInput, from: &VersionRecord, to: &VersionRecord) -> Difference {
     let store = &reading.view.state().specs;
     let files = changed(store, from, to);
-    // The button would leave out these changes.
-    let of_project = files.iter().find_map(|file| split_path(&file.path).0);
-    let of_project = of_project
+    // The revert button is refused if the files of a project differ, because it would leave out these changes.
+    let changed_project = files.iter().find_map(|file| {
+        let (project, _path) = split_path(&file.path);
+        project
+    });
+    let project_refusal = changed_project
         .map(|name| format!("changes project {name}: use capstan spec revert, with or without --project"));
     Difference {
         from: kept(store, from),
         to: kept(store, to),
         current: current(store),
         files,
-        refused: reading.missing_role(Operation::WriteSpecs, None, None).or(of_project),
+        refused: reading.missing_role(Operation::WriteSpecs, None, None).or(project_refusal),
     }
 }
 

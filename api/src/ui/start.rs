@@ -64,6 +64,7 @@ pub(super) async fn page(reading: &PageInput, request_type: &str) -> Result<Page
     let asks_for_plan = query::has(&reading.query, "plan") || declared.is_empty();
     let is_wanted = reading.is_asked && asks_for_plan;
     let specs = Arc::clone(&in_use.specs);
+    // `may_start` holds the refusal, if there is one.
     let plan = if is_wanted && wrong.is_empty() && may_start.is_none() {
         Some(plan(reading, in_use, request_type, &given).await.map_err(|error| error.to_string()))
     } else {
@@ -93,7 +94,8 @@ async fn args_of(reading: &PageInput, request: RequestId) -> Result<Map<String, 
     let visible = reading.requests.clone();
     let read = move |view: &View| {
         let detail = model::request(view.state(), view, request)?;
-        Ok(detail.filter(|_| visible.has_request(view, request)))
+        let is_visible = detail.is_some() && visible.has_request(view, request);
+        Ok(if is_visible { detail } else { None })
     };
     let Some(detail) = archive::read(reading.view.clone(), read).await? else { return Ok(Map::new()) };
     let args = detail.created.args.iter().filter(|arg| arg.given);
@@ -121,7 +123,7 @@ fn is_list(sequence: &Sequence, arg: &str) -> bool {
     sequence.args.iter().any(|declared| *declared.name == *arg && declared.is_list)
 }
 
-/// `None` in Spin Cycle's format, whose args accept any value.
+/// The values that an arg accepts. `None` in Spin Cycle's format, whose args accept any value.
 fn accepted(sequence: &Sequence, arg: &str) -> Option<ArgConstraints> {
     let rules = sequence.args.iter().find(|declared| *declared.name == *arg)?.rules.as_ref()?;
     Some(ArgConstraints {

@@ -51,26 +51,21 @@ pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
     }
     let prefix = text("prefix");
     let after = text("after");
-    let refused = refused.filter(|_| {
-        authorise_somewhere(reading.policy(), &reading.caller, Operation::WriteVariables).is_err()
-    });
-    let list = variables::page(
-        variables,
-        &reading.objects,
-        &prefix,
-        (!after.is_empty()).then_some(&*after),
-        ROWS_MAX,
-    );
+    let may_write_somewhere =
+        authorise_somewhere(reading.policy(), &reading.caller, Operation::WriteVariables).is_ok();
+    let refused = if may_write_somewhere { None } else { refused };
+    let cursor = if after.is_empty() { None } else { Some(after.as_str()) };
+    let list = variables::page(variables, &reading.objects, &prefix, cursor, ROWS_MAX);
     Ok(ui::page(&Variables { prefix, after, list, refused }))
 }
 
 /// The last events of a variable, as far as a search of the newest events finds them.
 fn changes(view: &View, name: &VariableName) -> Result<Vec<PastEvent>, LoadError> {
-    let is_own = |event: &PublicEvent| match event {
+    let is_of_variable = |event: &PublicEvent| match event {
         PublicEvent::Variable(
             VariableNews::Set { name: changed, .. } | VariableNews::Deleted { name: changed },
         ) => changed == name,
         _ => false,
     };
-    Ok(select(view, &EventFilter::default(), EventPlace::Newest, CHANGES_MAX, is_own)?.events)
+    Ok(select(view, &EventFilter::default(), EventPlace::Newest, CHANGES_MAX, is_of_variable)?.events)
 }

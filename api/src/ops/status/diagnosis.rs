@@ -76,9 +76,10 @@ pub(crate) fn of(api: &Context, state: &State) -> Diagnosis {
             .collect(),
         unmatched_requests: counted(unmatched.into_iter()),
         wrong_routes: state.certificates.config().and_then(|_| {
-            let sites =
-                routes::all(&state.lrps).filter_map(|(it, route)| Some((&it.guid, route.err()?.to_string())));
-            let ports = tcp::all(state).filter_map(|(it, route)| Some((&it.guid, route.err()?.to_string())));
+            let sites = routes::all(&state.lrps)
+                .filter_map(|(lrp, route)| Some((&lrp.guid, route.err()?.to_string())));
+            let ports =
+                tcp::all(state).filter_map(|(lrp, route)| Some((&lrp.guid, route.err()?.to_string())));
             counted(sites.chain(ports))
         }),
         network: network::health(state),
@@ -91,7 +92,8 @@ pub(crate) fn of(api: &Context, state: &State) -> Diagnosis {
         waits: waits::all(state, api.parts.clock.wall()),
         unenforced_memory: counted(state.lrps.cells().filter_map(|(node, cell)| {
             let lacking = cell.isolation.unlimited.iter().find(|it| it.limit == Limit::Memory)?;
-            (state.lrps.used(cell.incarnation).memory_mb > 0).then(|| (state.name(node), &lacking.reason))
+            let uses_memory = state.lrps.used(cell.incarnation).memory_mb > 0;
+            uses_memory.then(|| (state.name(node), &lacking.reason))
         })),
         time_ahead_seconds: problems::time_ahead(api).map(|ahead| ahead.as_secs()),
         servers_max: Some(SERVERS_MAX as u64),
@@ -107,7 +109,7 @@ pub(crate) fn of(api: &Context, state: &State) -> Diagnosis {
     }
 }
 
-/// For the status and the metrics.
+/// Summarises the blob store, for the status and the metrics.
 pub fn blob_store(state: &State, voters: &[NodeId]) -> BlobStoreStatus {
     let blobs = &state.blobs;
     let mut status = BlobStoreStatus::default();
@@ -140,9 +142,10 @@ fn is_one_voter_enough(nodes: &Nodes, settings: &Settings) -> bool {
     nodes.len() <= 1 || settings.voters_max() < VOTERS_MIN
 }
 
+/// Counts the requests that have waited for an owner for at least [`WAITS_MIN`]. `None` if there are none.
 fn waiting_requests(state: &State, now: Timestamp) -> Option<Waiting> {
     let states = [RequestState::Pending, RequestState::Suspended];
-    let unowned = states.into_iter().flat_map(|unowned| state.requests.in_state(unowned));
+    let unowned = states.into_iter().flat_map(|request_state| state.requests.in_state(request_state));
     let since = |live: &LiveRequest| live.progress.suspended_at.unwrap_or(live.progress.created_at);
     let unowned = unowned.filter(|live| live.may_begin());
     let mut waiting = unowned.take(COUNTED_MAX).filter(|live| now.since(since(live)) >= WAITS_MIN);
@@ -173,20 +176,25 @@ fn needs_image(state: &State, guid: &ProcessGuid, version: u32) -> bool {
     program.is_some_and(|program| Image::from_rootfs(&program.definition.rootfs).is_some())
 }
 
-/// Counts objects with their reasons. The first one is the example.
+/// Lists up to 20 tokens with a role that misses the name of a project by one typo, each as `ID (ROLE)`.
 fn misspelt_tokens(state: &State) -> Vec<String> {
     let tokens = state.auth.tokens().filter(|token| state.auth.origin(token.id).is_none());
-    let found = tokens.filter_map(|token| {
+    let misspelt = tokens.filter_map(|token| {
         let role = token.roles.iter().find(|role| misspelt_project(state.auth.policy(), role).is_some())?;
         Some(format!("{} ({role})", token.id))
     });
-    found.take(20).collect()
+    misspelt.take(20).collect()
 }
 
-pub(crate) fn counted(all: impl Iterator<Item = (impl ToString, impl ToString)>) -> Option<Waiting> {
-    let mut all = all.take(COUNTED_MAX);
-    let (example, reason) = all.next()?;
-    Some(Waiting { count: 1 + all.count() as u64, example: example.to_string(), reason: reason.to_string() })
+/// Counts objects with their reasons. The first one is the example. `None` if there are none.
+pub(crate) fn counted(objects: impl Iterator<Item = (impl ToString, impl ToString)>) -> Option<Waiting> {
+    let mut objects = objects.take(COUNTED_MAX);
+    let (example, reason) = objects.next()?;
+    Some(Waiting {
+        count: 1 + objects.count() as u64,
+        example: example.to_string(),
+        reason: reason.to_string(),
+    })
 }
 
 #[cfg(test)]

@@ -92,6 +92,7 @@ fn to_wire(
 /// The next step of the leader's steward, or the reason why there is none.
 type MembershipPlan = Result<Option<MembershipChange>, MembershipObstacle>;
 
+/// Explains why a member does not vote. `None` if the reason needs the plan, which only the leader has.
 fn no_vote_reason(
     node: NodeId,
     role: Role,

@@ -12,6 +12,7 @@ use crate::{
     ops::{machines, specs},
 };
 
+/// The reasons why this node is not ready; empty if it is ready.
 pub(crate) fn not_ready(api: &Context) -> Vec<String> {
     let mut reasons = of_store(&api.parts.cluster.readiness());
     reasons.extend(api.parts.health.not_ready());
@@ -47,11 +48,12 @@ pub(crate) fn seen(api: &Context) -> ClusterStatus {
     let cluster = &api.parts.cluster;
     let raft = cluster.status();
     let view = cluster.view();
-    let seen = cluster.heartbeats();
+    let heartbeats = cluster.heartbeats();
     let state = view.state();
     let mut nodes: Vec<_> = state.nodes.iter().filter(|(id, _)| !state.is_gone(**id)).collect();
     capstan_model::mutant!("removed-nodes-listed", nodes = state.nodes.iter().collect());
-    let nodes = nodes.into_iter().map(|(id, record)| node_status(&raft, *id, record, state, &seen)).collect();
+    let nodes =
+        nodes.into_iter().map(|(id, record)| node_status(&raft, *id, record, state, &heartbeats)).collect();
     let not_ready = not_ready(api);
     ClusterStatus {
         cluster_id: raft.cluster_id.map(|id| id.to_string()),
@@ -86,10 +88,10 @@ fn node_status(
     id: NodeId,
     record: &NodeRecord,
     state: &State,
-    seen: &[SeenNode],
+    heartbeats: &[SeenNode],
 ) -> NodeStatus {
     let owned = u64::from(state.requests.owned_count(record.incarnation));
-    let seen = seen.iter().find(|node| node.incarnation == record.incarnation);
+    let seen = heartbeats.iter().find(|node| node.incarnation == record.incarnation);
     let own_skew = if id == raft.node_id { raft.clock_skew_ms } else { None };
     NodeStatus {
         id: id.0,

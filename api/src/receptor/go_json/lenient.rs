@@ -264,6 +264,7 @@ struct Earlier<'a, 'de, M: MapAccess<'de>> {
 }
 
 impl<'de, M: MapAccess<'de>> Members<'_, 'de, M> {
+    /// Reads the value of the current field.
     fn value<T: Deserialize<'de>>(&mut self) -> Result<T, M::Error> {
         self.notes.null_object.set(false);
         let value = self.map.next_value_seed(Seed { seed: PhantomData::<T>, notes: self.notes })?;
@@ -275,6 +276,7 @@ impl<'de, M: MapAccess<'de>> Members<'_, 'de, M> {
         Ok(value)
     }
 
+    /// The numbers of the current field and of all fields that were read inside it.
     fn numbers(&self) -> Range<usize> {
         self.number..self.notes.members.get()
     }
@@ -294,15 +296,17 @@ impl<'de, M: MapAccess<'de>> MapAccess<'de> for Members<'_, 'de, M> {
             };
             self.field = field;
             self.number = self.notes.members.get();
-            let replaced = self.notes.replaced.borrow().get(&self.number).copied();
-            self.notes.members.set(replaced.unwrap_or(self.number + 1));
-            if replaced.is_some() {
+            // The second reading skips a replaced field, and the numbers of its content.
+            let skip_to = self.notes.replaced.borrow().get(&self.number).copied();
+            self.notes.members.set(skip_to.unwrap_or(self.number + 1));
+            if skip_to.is_some() {
                 self.map.next_value::<IgnoredAny>()?;
                 continue;
             }
             let Some(Earlier { numbers, check }) = self.earlier.remove(&field) else {
                 return seed.deserialize(self.fields[field].into_deserializer()).map(Some);
             };
+            // The field is repeated: check this value, and note that it replaces the earlier one.
             check(self)?;
             self.notes.replaced.borrow_mut().insert(numbers.start, numbers.end);
             self.earlier.insert(field, Earlier { numbers: self.numbers(), check });
@@ -314,7 +318,8 @@ impl<'de, M: MapAccess<'de>> MapAccess<'de> for Members<'_, 'de, M> {
         self.map.next_value_seed(Seed { seed, notes: self.notes })
     }
 
-    /// serde's derive calls this method. Its type can be read again, unlike a seed.
+    /// Reads a value, and remembers how to check a repetition of its field. serde's derive calls this method. Its
+    /// type can be read again, unlike a seed.
     fn next_value<T: Deserialize<'de>>(&mut self) -> Result<T, M::Error> {
         let value = self.value()?;
         let check = |members: &mut Self| members.value::<T>().map(drop);

@@ -46,24 +46,31 @@ pub(super) fn focus(query: &str) -> Result<Option<Range<Timestamp>>, InputError>
     Ok(Some(begin..begin.after(Duration::from_secs(60) * minutes)))
 }
 
+/// The services of a stack that the reader may see, each with its name and its LRP.
 fn services<'a>(
     reading: &'a PageInput,
     project: &'a ComposeProject,
 ) -> impl Iterator<Item = (&'a String, &'a DesiredRecord)> {
-    let visible =
-        project.running.iter().filter(|(_, it)| reading.objects.has(ObjectKind::Lrp, &it.process_guid));
-    visible.filter_map(|(name, it)| Some((name, &**reading.view.state().lrps.desired(&it.process_guid)?)))
+    let visible = project
+        .running
+        .iter()
+        .filter(|(_, service)| reading.objects.has(ObjectKind::Lrp, &service.process_guid));
+    visible.filter_map(|(name, service)| {
+        Some((name, &**reading.view.state().lrps.desired(&service.process_guid)?))
+    })
 }
 
-/// In the words of the page Now.
+/// The outages and the summaries of the services, as the page Now words them. A stack with sites also depends on
+/// the proxy.
 pub(super) fn health(reading: &PageInput, project: &ComposeProject, has_sites: bool) -> StackHealth {
     let state = reading.view.state();
     let now = timestamp(reading.now);
-    let own: BTreeSet<&str> = project.running.values().map(|it| &*it.process_guid).collect();
-    let proxy = state.lrps.desired(PROXY).filter(|proxy| has_sites && is_proxy(state, &proxy.guid));
-    let needed =
-        proxy.map(|proxy| &**proxy).into_iter().chain(services(reading, project).map(|(_, lrp)| lrp));
-    let outages = needed.filter_map(|lrp| problems::outage(state, lrp, |guid| own.contains(guid), now));
+    let stack_guids: BTreeSet<&str> = project.running.values().map(|it| &*it.process_guid).collect();
+    let proxy = if has_sites { state.lrps.desired(PROXY) } else { None };
+    let proxy = proxy.filter(|proxy| is_proxy(state, &proxy.guid)).map(|proxy| &**proxy);
+    let needed = proxy.into_iter().chain(services(reading, project).map(|(_, lrp)| lrp));
+    let outages =
+        needed.filter_map(|lrp| problems::outage(state, lrp, |guid| stack_guids.contains(guid), now));
     let summarise = |lrp| summary::to_wire(state, lrp, &state.lrps.summary(lrp, state.log_time().max(now)));
     StackHealth {
         outages: outages.map(|outage| outage.finding()).collect(),
@@ -94,7 +101,9 @@ pub(super) async fn history(
             let first = minute_of(period.start);
             let last = minute_of(period.end);
             let around = ((last - first) / 2).max(AROUND_MINUTES_MIN);
-            first.saturating_sub(around)..last.saturating_add(around).min(end.max(first + 1))
+            // The graphs end now at the latest, but include the first minute of the period.
+            let latest_end = end.max(first + 1);
+            first.saturating_sub(around)..last.saturating_add(around).min(latest_end)
         }
         None => end.saturating_sub(span(&reading.query, &trends, end)?)..end,
     };
@@ -140,11 +149,8 @@ fn span(query: &str, trends: &Trends, end: Minute) -> Result<u32, InputError> {
     let of_sites = trends.sites.values().filter_map(|minutes| minutes.keys().next());
     let of_services = trends.services.values().filter_map(|minutes| minutes.keys().next());
     let age = of_sites.chain(of_services).min().map_or(0, |oldest| end.saturating_sub(*oldest));
-    Ok(SPANS
-        .into_iter()
-        .map(|(.., minutes)| minutes)
-        .find(|minutes| age <= *minutes)
-        .unwrap_or(TREND_MINUTES))
+    let lengths = SPANS.map(|(_value, _label, minutes)| minutes);
+    Ok(lengths.into_iter().find(|minutes| age <= *minutes).unwrap_or(TREND_MINUTES))
 }
 
 pub(super) async fn output(
@@ -192,7 +198,8 @@ pub(super) async fn output(
     Ok(shown)
 }
 
-/// With the reasons why some are missing.
+/// Reads the first lines of a service since `from`, or else its newest ones. Also returns the reasons why some are
+/// missing.
 async fn lines_of(
     reading: &PageInput,
     lrp: &DesiredRecord,

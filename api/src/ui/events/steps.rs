@@ -76,8 +76,9 @@ impl<'a> Steps<'a> {
 
     /// Reads a request once, and inspects it; `None` if it cannot be read.
     fn inspect<T>(&self, request: RequestId, extract: impl FnOnce(&AuthoredRequest) -> T) -> Option<T> {
-        let mut of = self.of.borrow_mut();
-        of.entry(request).or_insert_with(|| self.read(request)).as_ref().map(extract)
+        let mut cache = self.of.borrow_mut();
+        let authored = cache.entry(request).or_insert_with(|| self.read(request));
+        authored.as_ref().map(extract)
     }
 
     fn read(&self, request: RequestId) -> Option<AuthoredRequest> {

@@ -112,7 +112,7 @@ pub(in crate::ui) async fn newest(
     tail.used_at = reading.api.parts.clock.wall();
     let newest = (tail.lines.clone(), tail.described_problems(&guid));
     // If the instances write faster than the page reads, the next version skips to their last lines.
-    *kept = tail.merge.is_caught_up().then_some(tail);
+    *kept = if tail.merge.is_caught_up() { Some(tail) } else { None };
     Ok(newest)
 }
 
@@ -182,13 +182,13 @@ impl Tail {
 }
 
 impl Tails {
+    /// Returns the cache entry of a query, or a new one, and marks it as the most recently used.
     fn of(&self, query: &MergeQuery) -> SharedTail {
         let mut tails = self.0.lock().expect("no holder of this lock panics");
-        let place = tails.iter().position(|(of, _)| of == query);
-        let entry =
-            place.and_then(|place| tails.remove(place)).unwrap_or_else(|| (query.clone(), Arc::default()));
-        let shared = Arc::clone(&entry.1);
-        tails.push_back(entry);
+        let position = tails.iter().position(|(cached_query, _)| cached_query == query);
+        let cached = position.and_then(|position| tails.remove(position));
+        let (query, shared) = cached.unwrap_or_else(|| (query.clone(), Arc::default()));
+        tails.push_back((query, Arc::clone(&shared)));
         if tails.len() > TAILS_MAX {
             tails.pop_front();
         }

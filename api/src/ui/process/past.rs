@@ -78,26 +78,27 @@ pub(super) async fn read(
     indices: &Range<u32>,
 ) -> Result<InstanceHistory, ArchiveError> {
     let subject = Subject { guid: guid.clone(), indices: indices.clone() };
-    let known = reading.ui.pasts.of(&subject);
-    let mut known = known.lock().await;
-    let mut earlier = std::mem::take(&mut *known);
+    let cached = reading.ui.pasts.of(&subject);
+    let mut cached = cached.lock().await;
+    let mut history = std::mem::take(&mut *cached);
     let now = timestamp(reading.now);
-    let (later, past) = archive::read(reading.view.clone(), move |view| {
-        let known_since = earlier.read_on(view, &subject, now)?;
-        let past = InstanceHistory { news: earlier.news.iter().cloned().collect(), known_since };
-        Ok((earlier, past))
+    let (updated, past) = archive::read(reading.view.clone(), move |view| {
+        let known_since = history.read_on(view, &subject, now)?;
+        let past = InstanceHistory { news: history.news.iter().cloned().collect(), known_since };
+        Ok((history, past))
     })
     .await?;
-    *known = later;
+    *cached = updated;
     Ok(past)
 }
 
 impl HistoryCache {
+    /// Returns the cache entry of a subject, or a new one, and marks it as the most recently used.
     fn of(&self, subject: &Subject) -> SharedHistory {
         let mut pasts = self.0.lock().expect("no holder of this lock panics");
-        let place = pasts.iter().position(|(of, _)| of == subject);
-        let (_, known) =
-            place.and_then(|place| pasts.remove(place)).unwrap_or_else(|| (subject.clone(), Arc::default()));
+        let position = pasts.iter().position(|(cached_subject, _)| cached_subject == subject);
+        let cached = position.and_then(|position| pasts.remove(position));
+        let (_, known) = cached.unwrap_or_else(|| (subject.clone(), Arc::default()));
         pasts.push_back((subject.clone(), Arc::clone(&known)));
         if pasts.len() > PAGES_MAX {
             pasts.pop_front();
@@ -110,41 +111,41 @@ impl PageHistory {
     /// Reads the events since the last call, and some of the older ones. Returns the time from which on all
     /// events are known.
     fn read_on(&mut self, view: &View, subject: &Subject, now: Timestamp) -> Result<UtcTime, LoadError> {
-        let all = view.state().history.range();
-        let day = now.before(DAY);
-        let first = history::first_since(view, &all, day)?;
+        let stored = view.state().history.range();
+        let day_ago = now.before(DAY);
+        let first = history::first_since(view, &stored, day_ago)?;
         let search = |range: Range<u64>, place: EventPlace| {
             history::find_events(view, range, place, NEWS_MAX, |event| subject.has(event))
         };
         // Another version of the page may have read a newer state.
-        let from = self.next.unwrap_or(first).clamp(first, all.end);
-        let newest = search(from..all.end, EventPlace::Newest)?;
+        let from = self.next.unwrap_or(first).clamp(first, stored.end);
+        let newest = search(from..stored.end, EventPlace::Newest)?;
         if newest.older.is_some() || self.next.is_none() {
             // Nothing may be missing between the events, so earlier ones are read again.
             *self = Self { older: newest.older, ..Self::default() };
         } else if let Some(older) = self.older
             && self.may_search()
         {
-            let found = search(first..all.end, EventPlace::Before(older))?;
+            let found = search(first..stored.end, EventPlace::Before(older))?;
             for news in steps(&found.events).into_iter().rev() {
                 self.news.push_front(news);
             }
             self.older = found.older;
             self.searches += 1;
         }
-        self.next = self.next.max(Some(all.end));
+        self.next = self.next.max(Some(stored.end));
         self.news.extend(steps(&newest.events));
-        while self.news.front().is_some_and(|news| news.at < utc(day)) {
+        while self.news.front().is_some_and(|news| news.at < utc(day_ago)) {
             self.news.pop_front();
         }
         Ok(match (self.older, self.news.front()) {
             (Some(_), oldest) => oldest.map_or(utc(now), |news| news.at),
-            (None, _) if first == all.start && first > 0 => {
+            (None, _) if first == stored.start && first > 0 => {
                 // Earlier events were deleted.
                 let kept = history::events_from(view, first, 1)?;
-                utc(kept.first().map_or(now, |event| event.at).max(day))
+                utc(kept.first().map_or(now, |event| event.at).max(day_ago))
             }
-            (None, _) => utc(day),
+            (None, _) => utc(day_ago),
         })
     }
 
@@ -204,8 +205,8 @@ fn step(event: &LrpEvent, at: Timestamp, kept: Option<&ActualKey>) -> Option<(u3
                 (Some(_), None) => InstanceStep::Ended,
                 _ => return None,
             };
-            let of = if before.instance().is_some() { before } else { after };
-            Some((key.index, of.version, step))
+            let record = if before.instance().is_some() { before } else { after };
+            Some((key.index, record.version, step))
         }
         LrpEvent::ActualRemoved { key, presence: Presence::Ordinary, actual } => {
             actual.instance().map(|_| (key.index, actual.version, InstanceStep::Ended))
