@@ -31,11 +31,12 @@ pub struct ArchiveCheck {
 }
 
 impl ArchiveCheck {
+    /// Checks the next bytes of the archive. Ignores all after the two zero blocks that end it.
     pub fn update(&mut self, mut bytes: &[u8]) -> Result<(), ArchiveFault> {
         while !bytes.is_empty() && self.zero_blocks < 2 {
             if self.content_left > 0 {
-                let (content, rest) =
-                    bytes.split_at(bytes.len().min(self.content_left.try_into().unwrap_or(usize::MAX)));
+                let content_left = usize::try_from(self.content_left).unwrap_or(usize::MAX);
+                let (content, rest) = bytes.split_at(bytes.len().min(content_left));
                 if let Some(records) = &mut self.records {
                     records.extend_from_slice(content);
                 }
@@ -78,7 +79,8 @@ impl ArchiveCheck {
         }
         let mut summed = header.clone();
         summed.set_cksum();
-        if self.zero_blocks > 0 || header.cksum().ok() != summed.cksum().ok() {
+        let has_wrong_checksum = header.cksum().ok() != summed.cksum().ok();
+        if self.zero_blocks > 0 || has_wrong_checksum {
             return Err(ArchiveFault::NoArchive);
         }
         let kind = header.entry_type();
@@ -97,10 +99,12 @@ impl ArchiveCheck {
         }
 
         let path = header.path_bytes();
-        // A long path is cut in this field, so its last part is no evidence.
+        // Skip the last part of the path: this field truncates long paths, so that part may be incomplete.
         let leaves_volume = path.split(|byte| *byte == b'/').rev().skip(1).any(|part| part == b"..");
-        let has_long_map = header.as_gnu().is_some_and(|gnu| kind.is_gnu_sparse() && gnu.is_extended());
-        if leaves_volume || has_long_map || kind.is_block_special() || kind.is_character_special() {
+        let has_extended_sparse_map =
+            header.as_gnu().is_some_and(|gnu| kind.is_gnu_sparse() && gnu.is_extended());
+        if leaves_volume || has_extended_sparse_map || kind.is_block_special() || kind.is_character_special()
+        {
             return Err(ArchiveFault::Entry(String::from_utf8_lossy(&path).escape_debug().to_string()));
         }
         self.first_path.get_or_insert_with(|| String::from_utf8_lossy(&path).into_owned());

@@ -118,7 +118,7 @@ impl Index {
         serde_json::to_vec_pretty(self).expect("an index is plain data with string keys")
     }
 
-    /// A repository is not trusted, so this checks each name that leads to a file.
+    /// Parses an index. A repository is not trusted, so this checks each name that leads to a file.
     pub fn decode(bytes: &[u8]) -> Result<Self, IndexError> {
         let damaged = |error: serde_json::Error| IndexError::Damaged(error.to_string());
         let header: IndexHeader = serde_json::from_slice(bytes).map_err(damaged)?;
@@ -189,7 +189,7 @@ impl IndexedPart {
     }
 }
 
-/// It has secrets.
+/// Prints only the release, because the stack has secrets.
 impl std::fmt::Debug for IndexedStack {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.debug_struct("IndexedStack").field("release", &self.release).finish_non_exhaustive()
@@ -209,7 +209,7 @@ pub fn part_tags(cluster: ClusterId, job: u64) -> Vec<String> {
     vec![TAG.to_owned(), format!("cluster={cluster}"), format!("job={job}")]
 }
 
-/// `record` need not have its id yet.
+/// The tags of the snapshot with the index of a backup. `record` need not have its id yet.
 pub fn index_tags(record: &BackupRecord, parts: &[Part]) -> Vec<String> {
     let mut tags = vec![
         TAG.to_owned(),
@@ -221,11 +221,14 @@ pub fn index_tags(record: &BackupRecord, parts: &[Part]) -> Vec<String> {
         format!("bytes={}", record.bytes),
     ];
     tags.extend(record.release.map(|number| format!("release={number}")));
-    tags.extend(record.is_manual.then(|| MANUAL_TAG.to_owned()));
+    if record.is_manual {
+        tags.push(MANUAL_TAG.to_owned());
+    }
     tags.extend(parts.iter().map(|part| format!("part={}", part_key(part.snapshot))));
     tags
 }
 
+/// The first digits of a snapshot id, by which the tags of an index name a part.
 fn part_key(snapshot: SnapshotId) -> String {
     format!("{:.PART_DIGITS$}", snapshot.to_string())
 }
@@ -250,8 +253,8 @@ impl Listing {
         complete.filter_map(|(id, tags)| tags.record(id)).collect()
     }
 
-    /// The snapshots to forget: the indexes that have `expired`, and the parts that no other index names. Of the parts
-    /// that no index names at all, only those count that a job of `cluster` before `first_open_job` has left.
+    /// Returns the snapshots to forget: the indexes that have `expired`, and the parts that only they name. A part
+    /// that no index names is garbage only if a job of `cluster` before `first_open_job` wrote it.
     pub fn garbage(
         &self,
         expired: &BTreeSet<SnapshotId>,

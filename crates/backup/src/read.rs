@@ -50,23 +50,25 @@ impl<R: Read> BackupReader<R> {
         let mut input = BufReader::new(input);
         let mut lines = Vec::new();
         let is_whole = read_line(&mut input, &mut lines)?;
-        let Some(format) = lines.strip_prefix(MAGIC).filter(|_| is_whole) else {
-            let wrapper = WRAPPERS
-                .iter()
-                .find(|(at, magic, ..)| lines.get(*at..).is_some_and(|rest| rest.starts_with(magic)));
-            return Err(wrapper.map_or(BackupError::NotABackup, |&(_, _, form, command)| {
-                BackupError::Wrapped { form, command }
-            }));
+        let format = if is_whole { lines.strip_prefix(MAGIC) } else { None };
+        let Some(format) = format else {
+            let wrapper = WRAPPERS.iter().find(|(offset, signature, ..)| {
+                lines.get(*offset..).is_some_and(|rest| rest.starts_with(signature))
+            });
+            return Err(match wrapper {
+                Some(&(_, _, form, command)) => BackupError::Wrapped { form, command },
+                None => BackupError::NotABackup,
+            });
         };
         if lines.trim_ascii_end() != FIRST_LINE.as_bytes() {
             let found = format.trim_ascii_end().escape_ascii().to_string();
             return Err(BackupError::NewerFormat { found });
         }
-        let first = lines.len();
+        let header_start = lines.len();
         if !read_line(&mut input, &mut lines)? {
             return Err(BackupError::Incomplete { rows: 0 });
         }
-        let header = serde_json::from_slice(&lines[first..])
+        let header = serde_json::from_slice(&lines[header_start..])
             .map_err(|error| damaged(format!("its second line is not a header: {error}")))?;
         let mut reader = Self {
             header,

@@ -20,13 +20,13 @@ pub(crate) fn head(key: &[u8], value: &[u8]) -> [u8; HEAD_BYTES] {
 /// Takes the first row from a stream; `None` if a part of it is still missing.
 pub(crate) fn take(stream: &mut BytesMut) -> Option<Row> {
     let mut head = stream.get(..HEAD_BYTES)?;
-    let key = head.get_u32_le() as usize;
-    let value = head.get_u32_le() as usize;
-    if stream.len() - HEAD_BYTES < key.saturating_add(value) {
+    let key_len = head.get_u32_le() as usize;
+    let value_len = head.get_u32_le() as usize;
+    if stream.len() - HEAD_BYTES < key_len.saturating_add(value_len) {
         return None;
     }
     stream.advance(HEAD_BYTES);
-    Some((stream.split_to(key).freeze(), stream.split_to(value).freeze()))
+    Some((stream.split_to(key_len).freeze(), stream.split_to(value_len).freeze()))
 }
 
 /// Counts and hashes the rows of a file. Writer and reader compare the results.

@@ -30,20 +30,27 @@ pub fn verify(input: impl Read) -> Result<VerifiedBackup, BackupError> {
     if header.version > versions::NEWEST {
         return Err(BackupError::NewerVersion { found: header.version, known: versions::NEWEST });
     }
-    let mut alone = RowChecks::default();
+    let mut row_checks = RowChecks::default();
     let mut failure = None;
+    // The rows end at the first error, which `failure` keeps.
     let rows = reader.by_ref().map_while(|row| {
-        let row = row.and_then(|row| alone.check(row, header.index));
-        row.map_err(|error| failure = Some(error)).ok()
+        let outcome = row.and_then(|row| row_checks.check(row, header.index));
+        match outcome {
+            Ok(unchecked_row) => Some(unchecked_row),
+            Err(error) => {
+                failure = Some(error);
+                None
+            }
+        }
     });
     let state = State::load(rows.flatten());
     if let Some(failure) = failure {
         return Err(failure);
     }
     let state = state.map_err(invalid)?;
-    compare(&header, &state, state.checksum().wrapping_add(alone.checksum))?;
+    compare(&header, &state, state.checksum().wrapping_add(row_checks.checksum))?;
     invariant::check_loaded(&state).map_err(invalid)?;
-    invariant::check_revisions(alone.revisions, state.variables.revision()).map_err(invalid)?;
+    invariant::check_revisions(row_checks.revisions, state.variables.revision()).map_err(invalid)?;
     Ok(VerifiedBackup {
         header,
         summary: reader.finish()?,
@@ -61,7 +68,7 @@ struct RowChecks {
 }
 
 impl RowChecks {
-    /// Checks a row that refers to no others. Returns all other rows.
+    /// Checks a row that refers to no others, and returns `None`. Returns any other row unchecked.
     fn check(&mut self, (key, value): Row, index: u64) -> Result<Option<Row>, BackupError> {
         match Table::of(&key) {
             Some(table) if table as u8 >= ARCHIVE_FROM => {

@@ -72,6 +72,7 @@ impl<W: Write> Writer<W> {
         Ok(())
     }
 
+    /// Writes the buffered rows as a frame, if there are any. The first byte of `content` is the kind, and stays.
     fn end_frame(&mut self) -> io::Result<()> {
         if self.content.len() > 1 {
             self.tally.hash(&self.content[1..]);
