@@ -146,7 +146,10 @@ impl JobId {
     /// Ids that ascend with their numbers, up to 62^4.
     pub fn numbered(number: u32) -> Self {
         const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-        Self([3, 2, 1, 0].map(|power| DIGITS[(number / 62_u32.pow(power) % 62) as usize]))
+        Self([3, 2, 1, 0].map(|power| {
+            let digit = number / 62_u32.pow(power) % 62;
+            DIGITS[digit as usize]
+        }))
     }
 }
 
@@ -163,8 +166,14 @@ impl RequestId {
 
     /// The ids that begin with these characters; `None` if there can be none.
     pub fn beginning_with(text: &str) -> Option<RangeInclusive<Self>> {
-        let filled = |with: &str| format!("{text}{}", with.get(text.len()..)?).parse::<Self>().ok();
-        Some(filled("00000000000000000000")?..=filled("vvvvvvvvvvvvvvvvvvvg")?)
+        let padded = |padding: &str| {
+            let rest = padding.get(text.len()..)?;
+            format!("{text}{rest}").parse::<Self>().ok()
+        };
+        let lowest = padded("00000000000000000000")?;
+        // The last digit carries only one bit, so it is `g` at most.
+        let highest = padded("vvvvvvvvvvvvvvvvvvvg")?;
+        Some(lowest..=highest)
     }
 }
 
@@ -225,7 +234,7 @@ pub fn invalid(text: &str, expected: &'static str) -> InvalidId {
     InvalidId { text: text.chars().take(300).collect(), expected }
 }
 
-/// In lower case.
+/// Encodes bytes as hexadecimal digits in lower case.
 pub fn hex(bytes: impl AsRef<[u8]>) -> String {
     HEXLOWER.encode(bytes.as_ref())
 }

@@ -74,7 +74,7 @@ pub enum Denial {
 }
 
 impl Filter {
-    /// It denies link-local addresses, and has no policy yet.
+    /// Creates a filter that denies link-local addresses, and has no policy yet.
     pub fn new(gateway: Ipv4Addr, own_rules: Option<&[String]>, diego_rules: Vec<Rule>) -> Self {
         Self {
             gateway,
@@ -127,7 +127,8 @@ impl Filter {
         if is_logged { Verdict::AllowAndLog } else { Verdict::Allow }
     }
 
-    /// The launcher's socket would reach the machine itself, or all hosts of its network.
+    /// Whether no container may call this address: the launcher's socket would reach the machine itself, or all
+    /// hosts of its network.
     fn is_reserved(&self, address: Ipv4Addr) -> bool {
         address.is_loopback()
             || address.is_multicast()

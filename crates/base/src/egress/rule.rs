@@ -66,7 +66,7 @@ impl Rule {
         has_service && self.addresses.iter().any(|range| range.contains(&call.address))
     }
 
-    /// Leaves out what is no rule, so that it allows nothing.
+    /// Parses rules in their short form. Skips invalid ones, so that they allow nothing.
     pub fn parse_all(texts: &[String]) -> Vec<Self> {
         texts.iter().filter_map(|text| text.parse().ok()).collect()
     }
@@ -119,7 +119,7 @@ fn parse_addresses(text: &str) -> Result<RangeInclusive<Ipv4Addr>, RuleError> {
         return Err(RuleError::Addresses);
     };
     let range = network(address, prefix_len);
-    // Its author may have meant one host, and would open many.
+    // Reject host bits: the author may have meant one host, and would open the whole network.
     if *range.start() != address {
         return Err(RuleError::HostBits(*range.start(), prefix_len));
     }
