@@ -115,7 +115,8 @@ fn write_line(stream: &mut dyn Write, is_terminal: bool, line: impl Display) -> 
     })
 }
 
-/// A command continues after its reader has left, as with `| head`, so that its exit code has its outcome.
+/// Treats a closed pipe as success. A command continues after its reader has left, as with `| head`, so that its
+/// exit code has its outcome.
 fn ignore_closed_pipe(written: io::Result<()>) -> io::Result<()> {
     written.or_else(|error| if error.kind() == io::ErrorKind::BrokenPipe { Ok(()) } else { Err(error) })
 }

@@ -39,23 +39,23 @@ pub(crate) async fn run(audit: Audit, options: &CallOptions, console: &mut Conso
     let client = options.client()?;
     let Audit { caller, operation, after, limit } = audit;
     let mut query = AuditQuery { caller, operation, after, limit: None };
-    let mut found = AuditPage { records: Vec::new(), next: after };
-    while (found.records.len() as u64) < limit {
-        query.limit = Some((limit - found.records.len() as u64).min(PAGE_MAX));
+    let mut merged = AuditPage { records: Vec::new(), next: after };
+    while (merged.records.len() as u64) < limit {
+        query.limit = Some((limit - merged.records.len() as u64).min(PAGE_MAX));
         let page = client.audit(&query).await?;
-        found.records.extend(page.records);
-        found.next = page.next;
+        merged.records.extend(page.records);
+        merged.next = page.next;
         query.after = page.next;
         if page.next.is_none() {
             break;
         }
     }
     match options.output {
-        Output::Json => console.json(&found)?,
-        Output::Table if found.records.is_empty() => console.note_dim("no records")?,
+        Output::Json => console.json(&merged)?,
+        Output::Table if merged.records.is_empty() => console.note_dim("no records")?,
         Output::Table => {
-            console.line(table(&found.records, console).render(console))?;
-            if let Some(next) = found.next {
+            console.line(table(&merged.records, console).render(console))?;
+            if let Some(next) = merged.next {
                 console.note(&format!("next: for older records add --after {next}"))?;
             }
         }

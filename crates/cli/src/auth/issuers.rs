@@ -25,13 +25,14 @@ pub(super) async fn apply(
 ) -> Result<(), Failure> {
     let mut issuers: Issuers = manifest::read_file(&apply.file, console)?;
     for (name, config) in &mut issuers {
-        if !config.ca.is_empty() && !config.ca.contains("-----BEGIN") {
+        let ca_is_path = !config.ca.is_empty() && !config.ca.contains("-----BEGIN");
+        if ca_is_path {
             let path = apply.file.with_file_name("").join(&config.ca);
             config.ca = fs::read_to_string(&path).map_err(|error| {
                 let message = format!("{name}.ca: cannot read {}: {error}", path.display());
                 Failure::new(Exit::Usage, message, "name a file in PEM, relative to the file of the issuers")
             })?;
-            // An empty file must not mean the CAs of the machine.
+            // The newline keeps `ca` from being empty: an empty file must not mean the CAs of the machine.
             config.ca.push('\n');
         }
     }
@@ -60,7 +61,7 @@ pub(super) async fn apply(
     Ok(())
 }
 
-/// Has a row for each grant.
+/// Renders the issuers, with a row for each grant.
 pub(super) fn table(issuers: &Issuers, console: &Console) -> String {
     let mut table = Table::new(&["ISSUER", "URL", "AUDIENCE", "EXPIRES", "CLAIMS", "ROLES"]);
     for (name, config) in issuers {

@@ -72,12 +72,12 @@ async fn first_backups(client: &Client, console: &mut Console) -> Result<Vec<Bac
     let subjects = until_scanned(client).await?.subjects.into_iter().filter(|summary| summary.active);
     let mut ended = Vec::new();
     for subject in subjects.map(|summary| summary.subject) {
-        let now = client.backups().await?;
-        if now.subjects.iter().any(|summary| summary.subject == subject && summary.count > 0) {
+        let overview = client.backups().await?;
+        if overview.subjects.iter().any(|summary| summary.subject == subject && summary.count > 0) {
             continue;
         }
         let begun =
-            now.jobs.into_iter().find(|job| job.kind == BackupJobKind::Backup && job.subject == subject);
+            overview.jobs.into_iter().find(|job| job.kind == BackupJobKind::Backup && job.subject == subject);
         let job = match begun {
             Some(job) => job,
             None => client.start_backup_job(&jobs::start_of(BackupJobKind::Backup, subject)).await?,
@@ -107,7 +107,8 @@ impl Enable {
             let next = "name the repository too, so that all its variables are set together";
             return Err(Failure::new(Exit::Usage, "--env needs the repository", next));
         }
-        if known.is_none() && self.repository.is_some() && setup.allow_pauses.is_none() {
+        let is_first_repository = known.is_none() && self.repository.is_some();
+        if is_first_repository && setup.allow_pauses.is_none() {
             let question = "A consistent copy of most databases needs a pause: each backup freezes the service \
                             for up to two seconds. Allow that?";
             setup.allow_pauses = Some(confirm::ask(question, self.consent, console).is_ok());
@@ -169,7 +170,7 @@ fn variable(name: &str, console: &mut Console) -> Result<String, Failure> {
     confirm::ask_hidden(&name, console)?.map_err(|reason| Failure::new(Exit::Usage, reason, next))
 }
 
-/// The message of a server about its repository ends with the next step.
+/// Turns an error into a failure with a next step. A server's message about its repository ends with one.
 fn refused(mut error: CallError) -> Failure {
     if let CallError::Refused { message, .. } = &mut error
         && let Some((cause, next)) = message.clone().rsplit_once("\nnext: ")

@@ -122,7 +122,7 @@ async fn run_all(
     conclude(&jobs, console)
 }
 
-/// Shows the failure of each job that has one.
+/// Shows the failure of each job that has one. Fails with the exit code of the last of them.
 pub(super) fn conclude(jobs: &[BackupJob], console: &mut Console) -> Result<(), Failure> {
     let mut result = Ok(());
     for failure in jobs.iter().filter_map(failure_of) {
@@ -179,7 +179,9 @@ async fn until_end(number: u64, client: &Client, reporter: &mut Reporter<'_>) ->
     }
 }
 
+/// Reports the log lines of a job after the first `shown_lines`, what it waits for, and its progress.
 fn show(job: &BackupJob, shown_lines: u64, reporter: &mut Reporter<'_>) {
+    // A response has only the end of the log.
     let first_line = job.line_count.saturating_sub(job.lines.len() as u64);
     for (_, line) in (first_line..).zip(&job.lines).filter(|(index, _)| *index >= shown_lines) {
         reporter.event(line.clone().into());

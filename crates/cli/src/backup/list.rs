@@ -154,15 +154,16 @@ pub(super) fn coverage_table(volumes: &[VolumeCoverage]) -> Table {
     let mut table = Table::new(&["VOLUME", "SUBJECT", "METHOD", "EVERY", "DETAIL"]);
     for volume in volumes {
         let is_taken = volume.method.is_some_and(|method| method != BackupMethod::Off);
+        let method = match volume.method {
+            Some(method) => Cell::text(method.name()),
+            None => Cell::text("none").shaded(Shade::Bad),
+        };
+        let interval = humantime::format_duration(Duration::from_secs(volume.every_seconds));
         table.row([
             Cell::text(&volume.volume),
             Cell::text(&volume.subject),
-            volume
-                .method
-                .map_or_else(|| Cell::text("none").shaded(Shade::Bad), |method| Cell::text(method.name())),
-            Cell::maybe(
-                is_taken.then(|| humantime::format_duration(Duration::from_secs(volume.every_seconds))),
-            ),
+            method,
+            Cell::maybe(is_taken.then_some(interval)),
             Cell::text(&volume.detail).or_dash(),
         ]);
     }

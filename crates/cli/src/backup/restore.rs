@@ -69,7 +69,7 @@ impl RestoreChoice {
         Self { backup: None, copy: None, cell: None, patience: WaitOptions::default(), consent }
     }
 
-    /// Returns when the services run again.
+    /// Restores one subject after a confirmation. Returns when its services run again.
     pub(crate) async fn restore(
         &self,
         subject: BackupSubject,
@@ -95,7 +95,7 @@ impl RestoreChoice {
         if lost.is_empty() {
             console.note("nothing is lost")?;
         }
-        // A stack may mount a volume that is not its own, and needs its images.
+        // Stacks come last: a stack may mount a volume that is not its own, and needs its images.
         lost.sort_by_key(|summary| summary.subject.stack().is_some());
         let mut jobs = Vec::new();
         let mut outcome = Ok(());
@@ -125,7 +125,8 @@ impl RestoreChoice {
         request
     }
 
-    /// Shows the plan. The result names the backup that the user has seen, because a newer one may appear.
+    /// Shows the plan, and asks before a restore that replaces or stops something, or has warnings. The result
+    /// names the backup that the user has seen, because a newer one may appear.
     async fn confirm(
         &self,
         mut request: RestoreRequest,
@@ -138,7 +139,8 @@ impl RestoreChoice {
         }
         let changes_nothing =
             plan.replaces.is_empty() && plan.lost_volumes.is_empty() && plan.stops.is_empty();
-        if request.copy.is_none() && (!changes_nothing || !plan.warnings.is_empty()) {
+        let is_harmless = changes_nothing && plan.warnings.is_empty();
+        if request.copy.is_none() && !is_harmless {
             confirm::ask(
                 &format!("Restore {}?", escape::line(&plan.target.described())),
                 self.consent,
@@ -160,7 +162,10 @@ impl RestoreChoice {
         if let Some(failure) = jobs::failure_of(&job) {
             return Err(failure);
         }
-        let Some(stack) = job.subject.stack().filter(|_| job.release.is_some()) else { return Ok(job) };
+        if job.release.is_none() {
+            return Ok(job);
+        }
+        let Some(stack) = job.subject.stack() else { return Ok(job) };
         let reporter = &mut Reporter::new(console);
         // The wait for the job has taken the signals over, so they no longer end the process.
         let mut signals = reporter.signals();

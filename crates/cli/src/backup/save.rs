@@ -44,7 +44,7 @@ enum Target {
 }
 
 impl Target {
-    /// Opening a FIFO waits for its reader.
+    /// Finds out what kind of target a path is, and opens a stream. Opening a FIFO waits for its reader.
     fn of(path: &Path) -> io::Result<Self> {
         let is_stdout = io::stdout().as_fd().try_clone_to_owned().is_ok_and(|out| is_at(&out.into(), path));
         if path == Path::new(STANDARD) || is_stdout {
@@ -57,7 +57,7 @@ impl Target {
             }
             Ok(_) => Err(io::Error::other("it is a directory, a socket or a block device")),
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            // Its disk may not be mounted.
+            // The disk of the symlink's target may not be mounted.
             Err(_) if path.is_symlink() => Err(io::Error::other("it is a symlink to a missing file")),
             Err(_) => Ok(Self::File(path.to_owned())),
         }
@@ -118,8 +118,8 @@ async fn begin(save: &Save, options: &CallOptions) -> Result<BackupStream, Failu
 
 /// The address of a node that runs and does not lead.
 fn follower(status: &ClusterStatus) -> Option<&str> {
-    let is_free = |id: u64| Some(id) != status.leader_id;
-    let node = status.nodes.iter().find(|node| is_free(node.id) && !node.lost && !node.http.is_empty());
+    let is_follower = |id: u64| Some(id) != status.leader_id;
+    let node = status.nodes.iter().find(|node| is_follower(node.id) && !node.lost && !node.http.is_empty());
     node.map(|node| node.http.as_str())
 }
 
@@ -150,7 +150,7 @@ fn broken(error: CallError) -> Failure {
     Failure::from(error).suggesting("run the command again; a backup always starts from its beginning")
 }
 
-/// Not an [`io::Error`], because a pipe that closes early is a failure here.
+/// The failure of a write. It is not an [`io::Error`], because a pipe that closes early is a failure here.
 fn cannot_write(shown: &str, error: &io::Error) -> Failure {
     let message = format!("cannot write {shown}: {error}");
     Failure::new(Exit::Refused, message, "make room, or name another file")

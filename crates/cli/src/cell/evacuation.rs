@@ -42,14 +42,17 @@ impl<'a> Evacuation<'a> {
         let (pinned, hosted): (Vec<_>, Vec<_>) = hosted.into_iter().partition(|instance| instance.pinned);
         let left = (status.instances.saturating_sub(pinned.len() as u64), status.tasks);
         let is_empty = left == (0, 0);
-        if self.left.replace(left) != Some(left) && !is_empty {
+        let has_changed = self.left != Some(left);
+        self.left = Some(left);
+        if has_changed && !is_empty {
             console.note(&format!("{} has {} left", self.node.cell(), counted(left)))?;
         }
         self.without_cell =
             hosted.into_iter().filter(|instance| !instance.replacement_error.is_empty()).collect();
         for instance in &self.without_cell {
             let HostedInstance { process_guid, index, replacement_error, .. } = instance;
-            if self.reported.insert((process_guid.clone(), *index, replacement_error.clone())) {
+            let is_new = self.reported.insert((process_guid.clone(), *index, replacement_error.clone()));
+            if is_new {
                 let line = format!(
                     "{process_guid}/{index} stays, since no other node takes it: {replacement_error}"
                 );
@@ -98,8 +101,12 @@ pub(crate) fn note_pinned(drain: &NodeDrain, console: &mut Console) -> Result<()
 }
 
 fn counted((instances, tasks): (u64, u64)) -> String {
-    let of = |count: u64, what: &str| (count > 0).then(|| words::count(count, what));
-    let parts: Vec<_> = [of(instances, "instance"), of(tasks, "task")].into_iter().flatten().collect();
+    let mut parts = Vec::new();
+    for (count, noun) in [(instances, "instance"), (tasks, "task")] {
+        if count > 0 {
+            parts.push(words::count(count, noun));
+        }
+    }
     if parts.is_empty() { "nothing".to_owned() } else { parts.join(" and ") }
 }
 
@@ -109,7 +116,8 @@ fn named(instances: &[HostedInstance]) -> String {
         format!("{}/{} ({})", instance.process_guid, instance.index, instance.replacement_error)
     };
     let mut text = instances.iter().take(NAMED_MAX).map(name).collect::<Vec<_>>().join(", ");
-    if let Some(more @ 1..) = instances.len().checked_sub(NAMED_MAX) {
+    if instances.len() > NAMED_MAX {
+        let more = instances.len() - NAMED_MAX;
         text = format!("{text} and {more} more");
     }
     text

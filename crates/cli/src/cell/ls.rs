@@ -32,7 +32,9 @@ fn table(cells: &[CellStatus], now: UtcTime) -> Table {
     let has_images = cells.iter().any(CellStatus::runs_images);
     let mut header =
         vec!["CELL", "NODE", "ZONE", "STATE", "MEMORY", "DISK", "CONTAINERS", "INSTANCES", "TASKS"];
-    header.extend(has_images.then_some("IMAGES"));
+    if has_images {
+        header.push("IMAGES");
+    }
     header.push("RESTART");
     let has_names = cells.iter().any(|cell| cell.name.is_some());
     let mut table = Table::with(&header, &machines::COLUMNS, has_names);
@@ -49,7 +51,9 @@ fn table(cells: &[CellStatus], now: UtcTime) -> Table {
             Cell::number(cell.instances),
             Cell::number(cell.tasks),
         ];
-        row.extend(has_images.then(|| Cell::text(if cell.runs_images() { "yes" } else { "no" })));
+        if has_images {
+            row.push(Cell::text(if cell.runs_images() { "yes" } else { "no" }));
+        }
         row.push(Cell::text(restart(cell, now)));
         let added = machines::columns(cell.name.as_deref(), cell.kind, &cell.labels, cell.reserved);
         table.row_with(row, has_names.then_some(added));

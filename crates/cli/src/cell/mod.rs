@@ -75,10 +75,10 @@ fn restart(cell: &CellStatus, now: UtcTime) -> String {
 /// The use of memory, disk and containers, as in `100 of 1024 MiB`.
 fn used(cell: &CellStatus) -> [String; 3] {
     let used = &cell.used;
-    let all = &cell.capacity;
+    let capacity = &cell.capacity;
     [
-        format!("{} of {} MiB", used.memory_mb, all.memory_mb),
-        format!("{} of {} MiB", used.disk_mb, all.disk_mb),
-        format!("{} of {}", used.containers, all.containers),
+        format!("{} of {} MiB", used.memory_mb, capacity.memory_mb),
+        format!("{} of {} MiB", used.disk_mb, capacity.disk_mb),
+        format!("{} of {}", used.containers, capacity.containers),
     ]
 }

@@ -48,11 +48,11 @@ pub(super) async fn statuses(options: &CallOptions) -> Result<Vec<NodeResponse>,
     if missing.is_empty() {
         return Ok(responses);
     }
-    let through =
+    let relay =
         responses.iter().find(|response| response.result.is_ok() && response.node_id == Some(best.node_id));
-    let Some(through) = through else { return Ok(responses) };
+    let Some(relay) = relay else { return Ok(responses) };
     // The first release lacks this call. After any error the nodes keep the errors of their own calls.
-    let views = options.client_of(&through.address)?.nodes().await.unwrap_or_default();
+    let views = options.client_of(&relay.address)?.nodes().await.unwrap_or_default();
     for NodeView { id, status, .. } in views {
         if let (Some(address), Some(status)) = (missing.get(&id), status) {
             responses.retain(|response| response.node_id != Some(id));

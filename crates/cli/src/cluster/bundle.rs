@@ -54,7 +54,7 @@ pub(super) async fn run(
         }
     }
     if nodes.is_empty() {
-        let error = failures.pop_first().expect("each call has an answer or a failure").1;
+        let (_address, error) = failures.pop_first().expect("each call has an answer or a failure");
         return Err(error.into());
     }
     let failures: BTreeMap<_, _> =

@@ -99,7 +99,9 @@ pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<
         return Err(Failure::new(Exit::Refused, message, "capstan status"));
     }
     // Without a leader, the list of certificates would only time out.
-    if statuses_of(&responses).iter().filter_map(|status| status.diagnosis.as_ref()).any(|facts| facts.led) {
+    let has_leader =
+        statuses_of(&responses).iter().filter_map(|status| status.diagnosis.as_ref()).any(|facts| facts.led);
+    if has_leader {
         findings.extend(check_certificates(options, console).await?);
     }
     let warnings = doctor::warnings(&statuses_of(&responses), (console.now)());

@@ -60,7 +60,7 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Nodes of the first release do not report their version.
+/// The cluster version in a status. Nodes of the first release do not report one, and have version 1.
 fn version_of(status: &ClusterStatus) -> u32 {
     status.version.unwrap_or(1)
 }

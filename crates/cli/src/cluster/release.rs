@@ -42,11 +42,14 @@ pub(super) async fn run(args: &Release, options: &CallOptions, console: &mut Con
     Ok(())
 }
 
-/// A worker may have survived with newer data, so only the user can give its volumes up.
+/// Fails if used volumes are on nodes that have not returned. A worker may have survived with newer data, so only
+/// the user can give its volumes up.
 async fn check_workers(client: &Client) -> Result<(), Failure> {
     let used = client.volumes().await?.into_iter().filter(|volume| volume.state == VolumeState::Used);
     let nodes = used.filter_map(|volume| {
-        Some((words::cell_node(&volume.cell)?, volume.cell_name.unwrap_or(volume.cell)))
+        let id = words::cell_node(&volume.cell)?;
+        let name = volume.cell_name.unwrap_or(volume.cell);
+        Some((id, name))
     });
     let mut silent = Vec::new();
     for (id, name) in BTreeMap::from_iter(nodes) {

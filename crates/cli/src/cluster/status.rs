@@ -94,10 +94,10 @@ fn leader_line(newest: &ClusterStatus, console: &Console) -> String {
 fn voter_line(newest: &ClusterStatus, statuses: &[&ClusterStatus], console: &Console) -> String {
     let has_responded = |id: u64| statuses.iter().any(|status| status.node_id == id);
     let answered = newest.voters.iter().filter(|id| has_responded(**id)).count();
-    let all = newest.voters.len();
+    let voter_count = newest.voters.len();
     let has_leader =
         |status: &&ClusterStatus| status.ready || status.diagnosis.as_ref().is_some_and(|facts| facts.led);
-    let verdict = if answered * 2 > all {
+    let verdict = if answered * 2 > voter_count {
         console.painted(Shade::Good, "a majority")
     } else if statuses.iter().any(has_leader) {
         // A leader with a majority behind it has acknowledged a node within its lease.
@@ -105,7 +105,7 @@ fn voter_line(newest: &ClusterStatus, statuses: &[&ClusterStatus], console: &Con
     } else {
         console.painted(Shade::Bad, "no majority")
     };
-    format!("{}; {answered} of {all} responded, {verdict}", newest.names_of(&newest.voters))
+    format!("{}; {answered} of {voter_count} responded, {verdict}", newest.names_of(&newest.voters))
 }
 
 /// The version of the cluster, and the conditions of the next one. Nodes of the first release report neither.
@@ -192,8 +192,10 @@ fn node_table(responses: &[NodeResponse], leader: Option<&ClusterStatus>) -> Tab
             ],
             Err(error) => vec![id, address, Cell::text(outcome(error)).shaded(Shade::Bad)],
         };
+        // Pad the short row of an error, so that NAME stays in its column.
         let cells = cells.into_iter().chain(iter::repeat_with(|| Cell::text(""))).take(header.len());
-        table.row_with(cells, response.node_id.and_then(|id| names.get(&id)).map(|name| [Cell::text(name)]));
+        let name = response.node_id.and_then(|id| names.get(&id));
+        table.row_with(cells, name.map(|name| [Cell::text(name)]));
     }
     table
 }
@@ -229,10 +231,11 @@ fn remarks(responses: &[NodeResponse]) -> Vec<String> {
         match &response.result {
             Ok(status) => {
                 remarks.extend(status.not_ready.iter().map(|reason| format!("{who}: not ready: {reason}")));
-                let errors =
-                    status.members.iter().filter_map(|it| Some((it.id, it.replication_error.as_ref()?)));
-                remarks
-                    .extend(errors.map(|(id, error)| format!("{}: does not replicate: {error}", node(id))));
+                for member in &status.members {
+                    if let Some(error) = &member.replication_error {
+                        remarks.push(format!("{}: does not replicate: {error}", node(member.id)));
+                    }
+                }
                 remarks.extend(status.alarms.iter().map(|alarm| format!("{who}: {alarm}")));
             }
             Err(error) => remarks.push(format!("{who}: {}: {}", outcome(error), answers::reason(error))),

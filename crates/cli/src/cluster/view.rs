@@ -9,8 +9,8 @@ use crate::{failure::Failure, options::CallOptions};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The status that the leader reports, because it alone receives heartbeats. If it responds neither
-/// directly nor through another node, that of the other node.
+/// Gets the leader's status, because it alone receives heartbeats. If the leader responds neither directly nor
+/// through another node, returns the status of that other node.
 pub(crate) async fn of_leader(options: &CallOptions) -> Result<ClusterStatus, Failure> {
     let reachable = options.client()?;
     let status = reachable.cluster_status().await?;

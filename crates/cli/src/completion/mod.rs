@@ -59,11 +59,14 @@ pub fn complete(words: impl Iterator<Item = OsString>, definitions: clap::Comman
     // A DNS lookup may still hang.
     runtime.shutdown_background();
     let mut console = Console::of_process();
-    let print =
-        |lines: Vec<String>| lines.iter().try_for_each(|line| console.line(line)).and(console.flush());
-    if matches!(lines.map(print), Some(Ok(()))) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    let Some(lines) = lines else { return ExitCode::FAILURE };
+    let printed = lines.iter().try_for_each(|line| console.line(line));
+    let flushed = console.flush();
+    if printed.is_ok() && flushed.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
+/// Lists the names for the last word; `None` if it is not a name. To find its argument, this parses the command
+/// line with [`CURSOR`] in place of the word.
 async fn candidates(words: &[String], definitions: clap::Command, store: &Store) -> Option<Vec<String>> {
     let (word, before) = words.split_last()?;
     let (cursor, prefix) = match word.split_once('=') {

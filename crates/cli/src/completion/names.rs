@@ -29,7 +29,8 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// `path` has the names of the subcommands. `names.fish` lists the options too.
+    /// The kind of name that an argument takes, if any. `path` has the names of the subcommands. `names.fish` lists
+    /// the options too.
     pub(super) fn of(path: &[&str], arg: &Arg) -> Option<Self> {
         let value = arg.get_value_names()?.first()?.as_str();
         Some(match (path, arg.get_long(), value) {
@@ -68,7 +69,7 @@ pub(super) async fn list(kind: Kind, prefix: &str, options: &CallOptions, store:
 
 /// The names, each with its description.
 async fn read(kind: Kind, client: &Client) -> Result<Vec<(String, Option<String>)>, CallError> {
-    // It needs no leader.
+    // A stale read needs no leader.
     let stale = ReadOptions { consistency: Consistency::Stale, at_least: None };
     Ok(match kind {
         Kind::Context => Vec::new(),

@@ -93,21 +93,24 @@ pub(super) async fn pull(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let found =
+    let images =
         control::pull(&args.services, selection, &options.client()?, &mut Reporter::new(console)).await?;
-    show(&found, args.quiet, options.output, console)
+    show(&images, args.quiet, options.output, console)
 }
 
 fn show(
-    found: &BTreeMap<String, String>,
+    images: &BTreeMap<String, String>,
     is_quiet: bool,
     output: Output,
     console: &mut Console,
 ) -> Result<(), Failure> {
     if output == Output::Json {
-        return Ok(console.json(found)?);
+        return Ok(console.json(images)?);
     }
-    for (name, rootfs) in found.iter().filter(|_| !is_quiet) {
+    if is_quiet {
+        return Ok(());
+    }
+    for (name, rootfs) in images {
         console.line(format!("{name}: {}", image(rootfs).unwrap_or_default()))?;
     }
     Ok(())
@@ -119,10 +122,13 @@ pub(super) async fn list(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let services = ps::statuses(&options.client()?, project, &args.services).await?.into_iter();
-    let images = BTreeMap::from_iter(
-        services.filter_map(|it| Some((it.service, Image::from_rootfs(&it.rootfs)?.ok()?.to_string()))),
-    );
+    let services = ps::statuses(&options.client()?, project, &args.services).await?;
+    let mut images = BTreeMap::new();
+    for status in services {
+        if let Some(Ok(image)) = Image::from_rootfs(&status.rootfs) {
+            images.insert(status.service, image.to_string());
+        }
+    }
     let mut table = Table::new(&["SERVICE", "IMAGE"]);
     for (service, image) in &images {
         table.row([service, image].map(Cell::text));

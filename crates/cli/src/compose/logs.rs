@@ -66,7 +66,10 @@ pub(super) struct Logs {
 type Tail = Option<u64>;
 
 fn parse_tail(text: &str) -> Result<Tail, &'static str> {
-    (text != "all").then(|| text.parse().map_err(|_| "it must be a number, or all")).transpose()
+    if text == "all" {
+        return Ok(None);
+    }
+    text.parse().map(Some).map_err(|_| "it must be a number, or all")
 }
 
 /// An LRP or a task.
@@ -111,7 +114,8 @@ pub(super) async fn run(
     let mut reads = FuturesUnordered::new();
     let mut outcome = Ok(());
     // Without `--follow`, the lines of one service stay together.
-    for batch in writers.chunks(if logs.follow { usize::MAX } else { 1 }) {
+    let batch_size = if logs.follow { usize::MAX } else { 1 };
+    for batch in writers.chunks(batch_size) {
         reads.extend(batch.iter().map(|writer| receive(&client, writer, logs, None)));
         while let Some((writer, read)) = reads.next().await {
             let service = escape::line(&writer.service);
@@ -238,18 +242,20 @@ async fn writers(
     }
     writers.retain(|writer| wanted.is_empty() || wanted.contains(&writer.service));
     for writer in writers.iter_mut().filter(|writer| !writer.is_task) {
-        // The output is useful without the marks.
+        // An error is ignored: the versions only mark lines, and the output is useful without the marks.
         writer.versions = client.lrp_versions(&writer.guid, None).await.ok();
-        for version in writer.versions.iter().flat_map(|it| &it.versions) {
-            writer
-                .releases
-                .extend(record.release_at(version.created_at).map(|it| (version.version.into(), it.number)));
+        let Some(history) = &writer.versions else { continue };
+        for version in &history.versions {
+            if let Some(release) = record.release_at(version.created_at) {
+                writer.releases.insert(version.version.into(), release.number);
+            }
         }
     }
     Ok(writers)
 }
 
-/// Opens the stream for the first record, and returns it with each record.
+/// Reads the next item of a writer, and returns it with the stream for the next call. Opens the stream if `opened`
+/// is `None`. The result is `Ok(None)` at the end of the stream.
 async fn receive<'a>(
     client: &Client,
     writer: &'a Writer,
@@ -257,7 +263,8 @@ async fn receive<'a>(
     opened: Option<ServiceStream>,
 ) -> (&'a Writer, Result<Option<(LogItem, ServiceStream)>, CallError>) {
     let follow = logs.follow;
-    let tail = logs.tail.flatten().filter(|_| logs.until.is_none());
+    // With `--until`, `LineWindow` applies the tail instead.
+    let tail = if logs.until.is_some() { None } else { logs.tail.flatten() };
     let since = writer.since;
     let read = async {
         let mut opened = match opened {
@@ -312,8 +319,12 @@ fn show(
         Some(number) => format!("[release {number} {outcome}] "),
         None => format!("[{outcome}] "),
     });
-    let time = fields["at"].as_str().filter(|_| logs.timestamps).map(|at| format!("{at} "));
-    let text = String::from_iter(time.into_iter().chain(mark)) + fields["text"].as_str().unwrap_or_default();
+    let time = match fields["at"].as_str() {
+        Some(at) if logs.timestamps => format!("{at} "),
+        _ => String::new(),
+    };
+    let mark = mark.unwrap_or_default();
+    let text = format!("{time}{mark}{}", fields["text"].as_str().unwrap_or_default());
     if logs.no_log_prefix {
         return Ok(console.line(shown_text(&text, console))?);
     }

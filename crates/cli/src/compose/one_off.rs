@@ -87,8 +87,10 @@ fn parse_words(line: &str) -> Result<Box<[String]>, &'static str> {
 }
 
 impl Invocation {
+    /// The words after the service, without a leading `--`.
     fn command(&self) -> &[String] {
-        &self.words[1 + usize::from(self.words.get(1).is_some_and(|word| word == "--"))..]
+        let has_separator = self.words.get(1).is_some_and(|word| word == "--");
+        if has_separator { &self.words[2..] } else { &self.words[1..] }
     }
 
     fn variables(&self) -> impl Iterator<Item = (&str, String)> {
@@ -129,7 +131,9 @@ pub(super) async fn exec(
     if let Some(dir) = &invocation.workdir {
         command.extend(["sh", "-c", r#"cd -- "$0" && exec "$@""#, dir].map(str::to_owned));
     }
-    command.extend((!invocation.env.is_empty()).then(|| "env".to_owned()));
+    if !invocation.env.is_empty() {
+        command.push("env".to_owned());
+    }
     command.extend(invocation.variables().map(|(name, value)| format!("{name}={value}")));
     command.extend_from_slice(invocation.command());
     let exec = invocation.exec(&deployed.lrp.process_guid, index.map(|number| number - 1), command);
@@ -171,9 +175,13 @@ pub(super) async fn run(
         _ = interrupt.recv() => Err(Failure::Shown(Exit::Code(130))),
         _ = terminate.recv() => Err(Failure::Shown(Exit::Code(143))),
     };
-    let ended =
-        async { crate::exec::run(invocation.exec(guid, None, started?), options, console).await }.await;
-    ended.and(container.remove(&mut Reporter::new(console)).await.map_err(|error| match error {
+    let ended = match started {
+        Ok(command) => crate::exec::run(invocation.exec(guid, None, command), options, console).await,
+        Err(failure) => Err(failure),
+    };
+    // The container is removed after a failure too.
+    let removed = container.remove(&mut Reporter::new(console)).await;
+    ended.and(removed.map_err(|error| match error {
         Error::Call(error) => Failure::from(error).suggesting(format!("capstan lrp rm {guid}")),
         other => other.into(),
     }))

@@ -62,8 +62,10 @@ impl From<PlanArgs> for UpOptions {
             images,
         } = args;
         let pull = pull.is_some_and(|policy| policy == "always");
-        // Docker's `--pull always` has no `=`.
-        services.retain(|name| !pull || name != "always");
+        if pull {
+            // Docker's `--pull always` has no `=`, so clap takes `always` for a service.
+            services.retain(|name| name != "always");
+        }
         Self {
             services,
             no_deps,
@@ -113,8 +115,10 @@ pub(super) async fn run(
             ServiceAction::Keep | ServiceAction::Renew => {}
         }
     }
-    for orphan in plan.orphans.iter().filter(|_| wanted.remove_orphans) {
-        console.line(format!("{orphan}: would be removed"))?;
+    if wanted.remove_orphans {
+        for orphan in &plan.orphans {
+            console.line(format!("{orphan}: would be removed"))?;
+        }
     }
     Ok(())
 }

@@ -121,11 +121,12 @@ pub(super) async fn port(
     let Port { service, port, index, protocol } = args;
     let lrp = deployed::named(&client, project, slice::from_ref(service)).await?.remove(0).lrp;
     let instances = client.instances_of(&lrp.process_guid).await?;
-    let chosen = instances.iter().filter(|it| index.is_none_or(|number| it.index + 1 == number));
-    let found = chosen
-        .flat_map(|it| open_ports(&lrp, it))
-        .find(|(_, own, is_udp)| own == port && *is_udp == (protocol == "udp"));
-    let (address, ..) = found.ok_or_else(|| {
+    let chosen = instances.iter().filter(|instance| index.is_none_or(|number| instance.index + 1 == number));
+    let wants_udp = protocol == "udp";
+    let open_port = chosen
+        .flat_map(|instance| open_ports(&lrp, instance))
+        .find(|(_, container_port, is_udp)| container_port == port && *is_udp == wants_udp);
+    let (address, ..) = open_port.ok_or_else(|| {
         let text = format!("no such healthy instance of {service} publishes the port {port}/{protocol}");
         Failure::new(Exit::Refused, text, format!("capstan compose -p {project} ps"))
     })?;
@@ -134,6 +135,9 @@ pub(super) async fn port(
 
 /// The address of each port of a healthy instance, its number in the container, and whether it is for UDP.
 fn open_ports(lrp: &DesiredLrpCreate, instance: &ActualLrp) -> Vec<(String, u16, bool)> {
+    if instance.state != ActualLrpState::Running {
+        return Vec::new();
+    }
     let address = |address: Option<IpAddr>, port: u16| {
         let address = address.filter(|address| !address.is_unspecified());
         let host = address.map_or_else(|| instance.address.clone(), |address| address.to_string());
@@ -145,13 +149,13 @@ fn open_ports(lrp: &DesiredLrpCreate, instance: &ActualLrp) -> Vec<(String, u16,
         .filter_map(|port| port.parse::<Publish>().ok())
         .map(|it| (address(it.address, it.host_port), it.port, it.is_udp));
     let mapped = instance.ports.iter().map(|it| (address(None, it.host_port), it.container_port, false));
-    fixed.chain(mapped).filter(|_| instance.state == ActualLrpState::Running).collect()
+    fixed.chain(mapped).collect()
 }
 
 impl ServiceStatus {
     /// Adds the fields that scripts read from `docker compose ps --format json`.
     fn like_docker(&self, project: &str) -> serde_json::Value {
-        let mut all = json!(self);
+        let mut fields = json!(self);
         let image = Image::from_rootfs(&self.rootfs).and_then(Result::ok).map(|it| it.to_string());
         let (state, health) = match self.shade {
             _ if self.has_ended => ("exited", ""),
@@ -169,13 +173,13 @@ impl ServiceStatus {
         for (key, value) in
             names.into_iter().chain([("State", state), ("Health", health), ("Status", &self.state)])
         {
-            all[key] = value.into();
+            fields[key] = value.into();
         }
-        all
+        fields
     }
 }
 
-/// Those of the `wanted` services, or of all.
+/// The statuses of the `wanted` services, or of all if it is empty, sorted by name.
 pub(super) async fn statuses(
     client: &Client,
     project: &str,
@@ -206,7 +210,8 @@ async fn show_table(
     client: &Client,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let listed = |all: Vec<String>| Cell::maybe((!all.is_empty()).then(|| all.join(", ")));
+    let listed =
+        |items: Vec<String>| Cell::maybe(if items.is_empty() { None } else { Some(items.join(", ")) });
     let cells: Vec<&str> = services.iter().flat_map(|service| &service.cells).map(String::as_str).collect();
     let names = CellNames::read(client, cells).await;
     let mut table = Table::new(&["SERVICE", "STATE", "NODES", "IMAGE", "PORTS"]);

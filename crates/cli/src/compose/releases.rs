@@ -53,16 +53,15 @@ pub(super) async fn list(args: &Ls, options: &CallOptions, console: &mut Console
     for project in &projects {
         let ComposeProject { name, record, running, unready, stopped, mixed, .. } = project;
         let idle = running.values().filter(|service| service.instances == Some(0)).count();
-        let services = match (running.len() - idle, (unready.len() + stopped.len()).saturating_sub(idle)) {
-            _ if running.is_empty() => Cell::text("down").shaded(Shade::Dim),
-            (all, late) if *mixed => {
-                Cell::text(format!("{} of {all} ready, mixed", all - late)).shaded(Shade::Bad)
-            }
-            (all, late) => Cell::text(format!("{} of {all} ready", all - late)).shaded(if late == 0 {
-                Shade::Good
-            } else {
-                Shade::Busy
-            }),
+        let active = running.len() - idle;
+        let not_ready = (unready.len() + stopped.len()).saturating_sub(idle);
+        let services = if running.is_empty() {
+            Cell::text("down").shaded(Shade::Dim)
+        } else if *mixed {
+            Cell::text(format!("{} of {active} ready, mixed", active - not_ready)).shaded(Shade::Bad)
+        } else {
+            let shade = if not_ready == 0 { Shade::Good } else { Shade::Busy };
+            Cell::text(format!("{} of {active} ready", active - not_ready)).shaded(shade)
         };
         let [number, result, at, by] = summary(project, record.releases.last(), console);
         table.row([Cell::text(name), services, number, result, at, by]);
@@ -89,16 +88,17 @@ pub(super) async fn history(name: &str, options: &CallOptions, console: &mut Con
     };
     let mut table = Table::new(&["RELEASE", "RESULT", "DEPLOYED", "BY", "COMMIT", "CHANGED", "MESSAGE"]);
     for release in &project.record.releases {
-        let changed = Vec::from_iter(&project.record.changed_by(release) | &release.tasks).join(", ");
+        let services_and_tasks = &project.record.changed_by(release) | &release.tasks;
+        let changed = Vec::from_iter(services_and_tasks).join(", ");
         let [number, result, at, by] = summary(&project, Some(release), console);
         let texts = [format!("{:.12}", release.commit), changed, release.description()];
         let [commit, changed, message] = texts.map(|text| Cell::text(text).or_dash());
         table.row([number, result, at, by, commit, changed, message]);
     }
     console.line(table.render(console))?;
-    if let Some((number, failure)) =
-        project.record.releases.iter().rev().find_map(|it| Some((it.number, it.failure.as_ref()?)))
-    {
+    let last_failure =
+        project.record.releases.iter().rev().find_map(|it| Some((it.number, it.failure.as_ref()?)));
+    if let Some((number, failure)) = last_failure {
         console.line(escape::line(&format!("release {number} has failed: {}", failure.headline())))?;
     }
     for plan in project.rollbacks.iter().filter(|plan| !plan.obstacles.is_empty()) {
@@ -164,7 +164,7 @@ pub(super) async fn cancel(
     ps::run(stack, options, console).await
 }
 
-/// The number, the result, the time and the caller.
+/// The table cells of a release: its number, its result, its time and its caller.
 fn summary(project: &ComposeProject, release: Option<&ComposeRelease>, console: &Console) -> [Cell; 4] {
     let Some(release @ ComposeRelease { number, result, at, by, .. }) = release else {
         return [None::<&str>; 4].map(Cell::maybe);

@@ -49,20 +49,25 @@ impl<'a> Reporter<'a> {
         };
     }
 
+    /// Shows the progress of a transfer: in the bar, or without a terminal in a line every [`UPLOAD_LINE_EVERY`].
     fn show_bytes(&mut self, doing: &str, name: &str, bytes: u64, total: u64) {
-        let [count, of] = [bytes, total].map(|bytes| bytes.div_ceil(1 << 20));
-        if self.advance(format!("{doing} {name}"), count, of, "MiB") >= Some(UPLOAD_LINE_EVERY) {
+        let [done_mib, total_mib] = [bytes, total].map(|bytes| bytes.div_ceil(1 << 20));
+        let waited = self.advance(format!("{doing} {name}"), done_mib, total_mib, "MiB");
+        if waited.is_some_and(|waited| waited >= UPLOAD_LINE_EVERY) {
             self.say(&format!("{name}: {doing}, {} of {}", size(bytes), size(total)));
             self.since = None;
         }
     }
 
     /// Moves the bar. Without a terminal it returns the time since `self.since` instead.
-    fn advance(&mut self, doing: String, count: u64, of: u64, unit: &str) -> Option<Duration> {
+    fn advance(&mut self, doing: String, count: u64, total: u64, unit: &str) -> Option<Duration> {
         self.bar = self.bar.take().or_else(|| bar(self.console, unit));
-        let Some(bar) = &self.bar else { return Some(self.since.get_or_insert_with(Instant::now).elapsed()) };
+        let Some(bar) = &self.bar else {
+            let since = self.since.get_or_insert_with(Instant::now);
+            return Some(since.elapsed());
+        };
         bar.set_message(doing);
-        bar.set_length(of);
+        bar.set_length(total);
         bar.set_position(count);
         None
     }
@@ -82,10 +87,11 @@ impl Observer for Reporter<'_> {
                     self.say(&format!("{} {text}", self.console.painted_for_error(shade, word)));
                 }
             }
-            Event::Steps(ReleaseStatus { ready: count, steps: of @ 1.., .. }) => {
-                let state = format!("{count} of {of} services are ready");
-                if let Some(waited) =
-                    self.advance("starting".to_owned(), (*count).into(), (*of).into(), "services")
+            Event::Steps(ReleaseStatus { ready: count, steps: total @ 1.., .. }) => {
+                let state = format!("{count} of {total} services are ready");
+                let waited =
+                    self.advance("starting".to_owned(), (*count).into(), (*total).into(), "services");
+                if let Some(waited) = waited
                     && self.said.insert(state.clone())
                 {
                     self.say(&format!("{state}, {}", duration(waited)));
@@ -100,9 +106,9 @@ impl Observer for Reporter<'_> {
             // `logs` shows it.
             Event::TaskOutput { .. } => {}
             _ => {
-                if let Some(line) =
-                    event.line().filter(|line| !event.repeats() || self.said.insert(line.clone()))
-                {
+                let Some(line) = event.line() else { return };
+                let is_new = !event.repeats() || self.said.insert(line.clone());
+                if is_new {
                     self.say(&line);
                 }
             }
@@ -117,23 +123,25 @@ impl Observer for Reporter<'_> {
         }
     }
 
-    /// Only ctrl-C counts a second time, because `timeout` sends its signal twice.
+    /// Yields an item for the first SIGINT or SIGTERM, and then only for each SIGINT, because `timeout` sends its
+    /// signal twice.
     fn signals(&mut self) -> Signals {
         let (Ok(interrupts), Ok(terminations)) =
             (signal(SignalKind::interrupt()), signal(SignalKind::terminate()))
         else {
             return stream::pending().boxed_local();
         };
-        let all = stream::unfold((interrupts, Some(terminations)), async |(mut interrupts, terminations)| {
-            match terminations {
-                Some(mut terminations) => tokio::select! {
-                    _ = interrupts.recv() => {}
-                    _ = terminations.recv() => {}
-                },
-                None => interrupts.recv().await?,
-            }
-            Some(((), (interrupts, None)))
-        });
-        all.boxed_local()
+        let signals =
+            stream::unfold((interrupts, Some(terminations)), async |(mut interrupts, terminations)| {
+                match terminations {
+                    Some(mut terminations) => tokio::select! {
+                        _ = interrupts.recv() => {}
+                        _ = terminations.recv() => {}
+                    },
+                    None => interrupts.recv().await?,
+                }
+                Some(((), (interrupts, None)))
+            });
+        signals.boxed_local()
     }
 }

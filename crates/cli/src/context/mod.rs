@@ -80,7 +80,7 @@ pub(crate) fn run(
                 if name != LOCAL {
                     stored.get(&name)?;
                 }
-                stored.current = (name != LOCAL).then(|| name.clone());
+                stored.current = if name == LOCAL { None } else { Some(name.clone()) };
                 Ok(())
             })?;
             let line = format!("the current context is {}", escape::line(&name));
@@ -125,7 +125,11 @@ fn remove(name: &str, store: &Store, output: Output, console: &mut Console) -> R
     let (token, was_current) = store.update(|stored| {
         let token = stored.get(name)?.token.clone();
         stored.contexts.remove(name);
-        Ok((token, stored.current.take_if(|current| current == name).is_some()))
+        let was_current = stored.current.as_deref() == Some(name);
+        if was_current {
+            stored.current = None;
+        }
+        Ok((token, was_current))
     })?;
     output.print(&json!({ "name": name }), format!("deleted {}", escape::line(name)), console)?;
     if was_current {
