@@ -119,14 +119,13 @@ impl RepositoryAccess {
 
     /// The address without the password that `rest:https://USER:PASSWORD@HOST` has.
     pub fn public_address(&self) -> String {
-        let parts = self.address.split_once("://").and_then(|(scheme, rest)| {
-            let (login, place) = rest.rsplit_once('@')?;
-            Some((scheme, login.split_once(':')?.0, place))
-        });
-        parts.map_or_else(
-            || self.address.clone(),
-            |(scheme, user, place)| format!("{scheme}://{user}:***@{place}"),
-        )
+        if let Some((scheme, rest)) = self.address.split_once("://")
+            && let Some((login, host_and_path)) = rest.rsplit_once('@')
+            && let Some((user, _password)) = login.split_once(':')
+        {
+            return format!("{scheme}://{user}:***@{host_and_path}");
+        }
+        self.address.clone()
     }
 
     /// Replaces the address and the secrets in a message of restic.

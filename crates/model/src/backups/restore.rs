@@ -49,7 +49,8 @@ pub struct PlannedRestore<'a> {
     is_default_backup: bool,
 }
 
-/// Checks the rights of the caller first, so that it learns nothing about the backups of other projects.
+/// Chooses the backup and the target of a restore. It checks the rights of the caller first, so that the caller learns
+/// nothing about the backups of other projects.
 pub fn plan<'a>(
     state: &'a State,
     caller: &Caller,
@@ -64,11 +65,14 @@ pub fn plan<'a>(
     let subjects = subjects::all(state);
     let backup = match (source, request.backup.as_deref()) {
         (BackupSubject::Volume(_), Some(id)) => {
-            let found = state.backups.find(id, source)?;
-            let is_visible = check_rights(state, caller, &found.subject).is_ok();
-            is_visible
-                .then_some(found)
-                .ok_or(BackupRefusal::NoSuchBackup { subject: source.clone(), id: Some(id.into()) })?
+            let backup = state.backups.find(id, source)?;
+            let is_visible = check_rights(state, caller, &backup.subject).is_ok();
+            if !is_visible {
+                return Err(
+                    BackupRefusal::NoSuchBackup { subject: source.clone(), id: Some(id.into()) }.into()
+                );
+            }
+            backup
         }
         (BackupSubject::Volume(name), None) => {
             let owner = subjects.iter().find(|(_, volumes)| volumes.iter().any(|it| it.as_str() == name));
@@ -108,6 +112,7 @@ pub fn check_rights(state: &State, caller: &Caller, subject: &BackupSubject) -> 
     Ok(())
 }
 
+/// The subject for a copy of `source` under a new name. It must not exist, and must belong to the same project.
 fn new_subject(state: &State, source: &BackupSubject, name: &str) -> Result<BackupSubject, BackupRefusal> {
     let (target, is_valid, exists) = match source {
         BackupSubject::Stack(_) => {
@@ -136,7 +141,7 @@ fn new_subject(state: &State, source: &BackupSubject, name: &str) -> Result<Back
         _ if exists || target == *source => {
             format!("{} exists: choose a new name for the copy", target.described())
         }
-        own if own == project_of(&target) => return Ok(target),
+        project if project == project_of(&target) => return Ok(target),
         Some(project) => {
             format!("the copy must belong to the project {project} too: begin its name with {project}-")
         }
@@ -198,7 +203,7 @@ impl PlannedRestore<'_> {
         warnings
     }
 
-    /// Whoever restores soon after a release may want to undo that, but the newest backup already has it.
+    /// Warns that the backup already has a recent release. Whoever restores soon after a release may want to undo that.
     fn earlier_release(&self, state: &State, backups: &[&BackupRecord], now: Timestamp) -> Option<String> {
         let running =
             subjects::release_of(state, &self.target).filter(|it| Some(*it) == self.backup.release)?;
@@ -213,17 +218,18 @@ impl PlannedRestore<'_> {
         ))
     }
 
-    /// The volumes that have survived may have seen the migrations of a later release.
+    /// Warns that the volumes that are not lost keep their data. They may have seen the migrations of a later release.
     fn newer_data(&self, state: &State) -> Option<String> {
         let release =
             subjects::release_of(state, &self.target).filter(|it| Some(*it) != self.backup.release)?;
         let has_survivor = subjects::lost(state, &self.volumes).count() < self.volumes.len();
-        (self.only_lost && has_survivor).then(|| {
-            format!(
-                "the volumes that are not lost keep their data of release {release}; to take them back too, run {}",
-                self.target.restore_command()
-            )
-        })
+        if !self.only_lost || !has_survivor {
+            return None;
+        }
+        Some(format!(
+            "the volumes that are not lost keep their data of release {release}; to take them back too, run {}",
+            self.target.restore_command()
+        ))
     }
 }
 
@@ -258,10 +264,10 @@ pub(super) fn stage(
     to: NodeId,
     ticket: u64,
 ) -> Result<Vec<Event>, Rejection> {
-    let caller = job
-        .caller()
-        .filter(|_| job.stage() == Some(RestoreStage::Staging))
-        .ok_or(BackupRefusal::StaleAttempt)?;
+    if job.stage() != Some(RestoreStage::Staging) {
+        return Err(BackupRefusal::StaleAttempt.into());
+    }
+    let caller = job.caller().ok_or(BackupRefusal::StaleAttempt)?;
     check_rights(state, &caller, &BackupSubject::Volume(name.to_string()))?;
     let now = transfer::begin_restore(state, name, to, job.number, ticket)?;
     Ok(vec![Event::Volume(VolumeEvent { name: name.clone(), now: Some(now) })])
@@ -279,7 +285,7 @@ pub(super) fn begin_stop(state: &State, job: &RepositoryJob) -> Result<Vec<Event
     Ok(vec![job.into_event()])
 }
 
-/// Makes the staged data that of all these volumes, or of none.
+/// Replaces the data of these volumes with their staged data, in one step.
 pub(super) fn commit(
     state: &State,
     job: &RepositoryJob,
@@ -288,8 +294,11 @@ pub(super) fn commit(
     let mut job = job.clone();
     let number = job.number;
     let is_cancelled = job.failure.is_some();
-    let restore = job.restore.as_mut().filter(|it| it.stage == RestoreStage::Stopping && !is_cancelled);
-    restore.ok_or(BackupRefusal::StaleAttempt)?.stage = RestoreStage::Committed;
+    let restore = job.restore.as_mut().ok_or(BackupRefusal::StaleAttempt)?;
+    if restore.stage != RestoreStage::Stopping || is_cancelled {
+        return Err(BackupRefusal::StaleAttempt.into());
+    }
+    restore.stage = RestoreStage::Committed;
     let mut events = vec![job.into_event()];
     for name in volumes {
         let now = transfer::commit_restore(state, name, number)?;
@@ -301,10 +310,11 @@ pub(super) fn commit(
 
 /// The phase of each volume that a restore has begun to stage, and that its cell has not installed yet.
 pub fn transfers(state: &State, job: u64) -> BTreeMap<&VolumeName, TransferPhase> {
-    let own = state.volumes.iter().filter_map(|(name, volume)| {
-        Some((name, volume.transfer.filter(|it| it.restore_job() == Some(job))?))
+    let phases = state.volumes.iter().filter_map(|(name, volume)| {
+        let transfer = volume.transfer.filter(|it| it.restore_job() == Some(job))?;
+        Some((name, transfer.phase))
     });
-    own.map(|(name, transfer)| (name, transfer.phase)).collect()
+    phases.collect()
 }
 
 /// Drops the staged data that was not committed.

@@ -23,11 +23,14 @@ pub(super) fn expired(backups: &[&BackupRecord], cluster: ClusterId, until: Time
     let age = |backup: &BackupRecord| until.since(backup.at);
     let mut kept = BTreeSet::new();
     for (period, count) in [(HOUR, HOURS_KEPT), (DAY, DAYS_KEPT), (MONTH, MONTHS_KEPT)] {
+        // The newest backup of each hour, day or month stays.
         let mut filled = BTreeSet::new();
         for backup in own.iter().rev().filter(|backup| age(backup) < period * count) {
             // A damaged backup displaces no good one. It stays too, because restic may be able to repair it.
             let is_damaged = backup.damage().is_some();
-            if filled.insert((backup.at.as_secs() / period.as_secs(), is_damaged)) {
+            let period_number = backup.at.as_secs() / period.as_secs();
+            let is_newest_of_period = filled.insert((period_number, is_damaged));
+            if is_newest_of_period {
                 kept.insert(backup.id);
             }
         }
@@ -39,7 +42,7 @@ pub(super) fn expired(backups: &[&BackupRecord], cluster: ClusterId, until: Time
     own.iter().filter(|backup| !stays(backup)).map(|backup| backup.id).collect()
 }
 
-/// Whether no later backup has the same data in a later state. That is also true for the newest one.
+/// Whether no undamaged backup of the same lineage follows this one. That is also true for the newest backup.
 pub(super) fn ends_lineage(backup: &BackupRecord, backups: &[&BackupRecord]) -> bool {
     mutant!(
         "last-backup-before-a-loss-expires",

@@ -41,9 +41,10 @@ pub fn due(state: &State, now: Timestamp) -> Vec<(BackupJobKind, BackupSubject)>
     }
 
     let mut due = Vec::new();
-    for (subject, volumes) in
-        subjects::all(state).into_iter().filter(|(it, _)| !is_between_services(state, it, now))
-    {
+    for (subject, volumes) in subjects::all(state) {
+        if is_between_services(state, &subject, now) {
+            continue;
+        }
         due.extend(
             backup_at(state, &subject, &volumes).map(|at| (at, BackupJobKind::Backup, subject.clone())),
         );
@@ -79,6 +80,7 @@ fn has_waited(failure: &Option<(Timestamp, BackupFailure)>, wait: Duration, now:
     failure.as_ref().is_none_or(|(at, _)| at.after(wait) <= now)
 }
 
+/// When the next backup of a subject is due; `None` while something prevents it.
 fn backup_at(state: &State, subject: &BackupSubject, volumes: &[VolumeName]) -> Option<Timestamp> {
     if health::hindrance(state, subject, volumes).is_some() {
         return None;
@@ -103,6 +105,7 @@ fn backup_at(state: &State, subject: &BackupSubject, volumes: &[VolumeName]) -> 
     Some(last.at.after(if is_early { interval.min(EARLY_INTERVAL) } else { interval }))
 }
 
+/// Whether a release of any stack began after `time`, or shortly before.
 fn has_release_since(state: &State, time: Timestamp) -> bool {
     let mut newest = state.compose.iter().filter_map(|(_, stack)| stack.entries().last()?.at);
     // A release may still have been running then.
@@ -110,7 +113,8 @@ fn has_release_since(state: &State, time: Timestamp) -> bool {
     newest.any(|at| at.unix_nanos() > i128::from(began_after.0))
 }
 
-/// The first backup of a subject is checked at once.
+/// When the next check of a subject is due; `None` if it has no backup, or a failed check has found that damaged. The
+/// first backup is checked at once.
 fn check_at(state: &State, subject: &BackupSubject) -> Option<Timestamp> {
     let last = state.backups.last_own(subject)?;
     let status = state.backups.status(subject)?;

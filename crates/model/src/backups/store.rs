@@ -85,12 +85,12 @@ impl Backups {
         self.repository().filter(|repository| repository.enabled_at.is_some())
     }
 
-    /// Also an expired backup.
+    /// The backup with this id, even if it has expired.
     pub fn record(&self, id: SnapshotId) -> Option<&BackupRecord> {
         self.records.get(&id).map(|record| &**record)
     }
 
-    /// With the expired ones, by id.
+    /// All backups, including the expired ones, ordered by id.
     pub fn records(&self) -> impl Iterator<Item = &BackupRecord> {
         self.records.values().map(|record| &**record)
     }
@@ -114,10 +114,10 @@ impl Backups {
 
     /// The subjects that have records, in order.
     pub fn recorded_subjects(&self) -> impl Iterator<Item = &BackupSubject> {
-        let after = |(subject, ..): &&(BackupSubject, Timestamp, SnapshotId)| {
+        let first_of_next_subject = |(subject, ..): &&(BackupSubject, Timestamp, SnapshotId)| {
             self.by_subject.get_next(&(subject.clone(), Timestamp(u64::MAX), SnapshotId([u8::MAX; 32])))
         };
-        std::iter::successors(self.by_subject.get_min(), after).map(|(subject, ..)| subject)
+        std::iter::successors(self.by_subject.get_min(), first_of_next_subject).map(|(subject, ..)| subject)
     }
 
     pub fn status(&self, subject: &BackupSubject) -> Option<&SubjectStatus> {
@@ -149,12 +149,12 @@ impl Backups {
         self.jobs.get(&number).map(|job| &**job)
     }
 
-    /// With the last ones that have ended, the oldest first.
+    /// The open jobs and the last ones that have ended, the oldest first.
     pub fn jobs(&self) -> impl DoubleEndedIterator<Item = &RepositoryJob> {
         self.jobs.values().map(|job| &**job)
     }
 
-    /// Compares only pointers.
+    /// Whether nothing has changed between two states. Compares only pointers.
     pub fn is_unchanged(&self, before: &Self) -> bool {
         self.repository.as_ref().map(Arc::as_ptr) == before.repository.as_ref().map(Arc::as_ptr)
             && self.records.ptr_eq(&before.records)

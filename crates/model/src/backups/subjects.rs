@@ -19,17 +19,17 @@ use crate::{
 /// The volumes of each subject, by name. They include those without data, and those with the method `off`.
 pub type Subjects = BTreeMap<BackupSubject, Vec<VolumeName>>;
 
-/// It reads all LRPs and volumes.
+/// Finds all subjects with their volumes. It reads all LRPs and volumes.
 pub fn all(state: &State) -> Subjects {
     let mut stacks = BTreeSet::new();
     for lrp in state.lrps.all_desired().filter(|lrp| service_of(lrp).is_some() && !is_rehearsal(lrp)) {
         stacks.insert(&*lrp.definition.domain);
     }
-    let mut listed = BTreeMap::<&str, BTreeSet<&str>>::new();
+    let mut stacks_by_volume = BTreeMap::<&str, BTreeSet<&str>>::new();
     for (name, stack) in state.compose.iter().filter(|(name, _)| stacks.contains(&***name)) {
         let volumes = stack.record().into_iter().flat_map(|record| &record.volumes);
         for (volume, _) in volumes.filter(|(_, it)| it.kind != ComposeVolumeKind::External) {
-            listed.entry(volume).or_default().insert(name);
+            stacks_by_volume.entry(volume).or_default().insert(name);
         }
     }
 
@@ -38,7 +38,7 @@ pub fn all(state: &State) -> Subjects {
     for (name, volume) in state.volumes.iter().filter(|(name, volume)| is_named(state, name, volume)) {
         let mounting = state.lrps.mounting(name).filter_map(|guid| state.lrps.desired(guid.as_str()));
         let mounting = mounting.map(|lrp| &*lrp.definition.domain).filter(|domain| stacks.contains(domain));
-        let owners = listed.remove(name.as_str()).unwrap_or_else(|| mounting.collect());
+        let owners = stacks_by_volume.remove(name.as_str()).unwrap_or_else(|| mounting.collect());
         // A restore of one stack must not take back the data of another.
         let subject = match Vec::from_iter(owners)[..] {
             [stack] => BackupSubject::Stack(stack.to_owned()),
@@ -50,7 +50,8 @@ pub fn all(state: &State) -> Subjects {
     subjects
 }
 
-/// The volumes of instances and those that a restore has set aside count only once something mounts them by name.
+/// Whether a volume counts as a named volume. Those of instances and those that a restore has set aside count only once
+/// something mounts them by name.
 fn is_named(state: &State, name: &VolumeName, volume: &Volume) -> bool {
     let is_generated = instance::owner(name.as_str()).is_some() || transfer::is_set_aside(name.as_str());
     let is_adopted = || !volume.is_attached && volumes::users(state, name) != Users::default();
@@ -74,16 +75,16 @@ pub fn release_of(state: &State, subject: &BackupSubject) -> Option<u32> {
 }
 
 pub fn interval_of(state: &State, volume: &VolumeName) -> Duration {
-    let own = state.backups.policy(volume.as_str()).and_then(|policy| policy.every_seconds);
-    own.map_or_else(|| default_interval(state), Duration::from_secs)
+    let policy_secs = state.backups.policy(volume.as_str()).and_then(|policy| policy.every_seconds);
+    policy_secs.map_or_else(|| default_interval(state), Duration::from_secs)
 }
 
 /// The shortest interval of the volumes of a subject.
 pub fn shortest_interval(state: &State, volumes: &[VolumeName]) -> Duration {
-    let read = volumes
+    let with_content = volumes
         .iter()
         .filter(|name| state.volumes.get(name.as_str()).is_some_and(|it| has_content(state, name, it)));
-    read.map(|name| interval_of(state, name)).min().unwrap_or_else(|| default_interval(state))
+    with_content.map(|name| interval_of(state, name)).min().unwrap_or_else(|| default_interval(state))
 }
 
 fn default_interval(state: &State) -> Duration {

@@ -96,10 +96,12 @@ pub fn entry(state: &State, record: &BackupRecord) -> BackupEntry {
     entry.bytes = record.bytes;
     entry.release = record.release;
     entry.manual = record.is_manual;
-    entry.kept_because = match ends_lineage(record, &backups) && !is_newest {
-        _ if is_foreign => Some(format!("the cluster {} has made it", record.cluster.short())),
-        true => Some("it is the last before a volume was emptied, moved or replaced".to_owned()),
-        false => None,
+    entry.kept_because = if is_foreign {
+        Some(format!("the cluster {} has made it", record.cluster.short()))
+    } else if ends_lineage(record, &backups) && !is_newest {
+        Some("it is the last before a volume was emptied, moved or replaced".to_owned())
+    } else {
+        None
     };
     entry.checked_at = record.check.as_ref().map(|check| time(check.at));
     entry.damage = record.damage().map(ToString::to_string);
@@ -127,7 +129,7 @@ pub fn job(state: &State, job: &RepositoryJob) -> BackupJob {
     shown
 }
 
-/// Without `has_restic`.
+/// The problems of backups and the unprotected volumes, for the doctor. It does not set `has_restic`.
 pub fn health(state: &State, is_visible: impl Fn(&BackupSubject) -> bool, now: Timestamp) -> BackupHealth {
     let mut summary = BackupHealth::default();
     summary.enabled = state.backups.enabled().is_some();

@@ -96,6 +96,7 @@ pub(crate) fn handle(
     })
 }
 
+/// Adds the row of a blob, or renews it. Only a new or lost blob needs room.
 fn reserve(state: &State, at: Timestamp, id: BlobId) -> Result<BlobEvent, Rejection> {
     let known = state.blobs.get(id);
     let root = match known {
@@ -130,7 +131,7 @@ fn check_room(state: &State, id: BlobId) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// The artifacts that no live request uses, and whose retention is over. An upload that failed has none.
+/// The artifacts that no live request uses, and whose retention is over. A failed upload has no retention.
 pub fn expired(state: &State, now: Timestamp) -> impl Iterator<Item = BlobId> {
     let is_live = move |request: &RequestId| {
         mutant!("used-blob-expires", return false);

@@ -48,10 +48,12 @@ pub fn parse_digest(digest: &str) -> Option<[u8; 32]> {
 }
 
 impl ImageId {
+    /// The id of an image in the cluster's store.
+    ///
     /// # Errors
     /// It is in a registry, or has no digest.
     pub fn of(image: &Image) -> Result<Self, BlobError> {
-        let sha256 = image.digest.as_deref().filter(|_| image.is_stored()).and_then(parse_digest);
+        let sha256 = if image.is_stored() { image.digest.as_deref().and_then(parse_digest) } else { None };
         let sha256 = sha256.ok_or_else(|| BlobError::ImageReference(image.to_string()))?;
         Ok(Self { name: image.repository.as_str().into(), sha256 })
     }
@@ -77,6 +79,7 @@ impl StoredImage {
         self.blobs.iter().copied().find(|blob| blob.sha256 == sha256).ok_or(BlobError::NotInImage)
     }
 
+    /// The blob with the configuration, which follows the manifest.
     pub fn config(&self) -> Option<BlobId> {
         self.blobs.get(1).copied()
     }
@@ -121,8 +124,10 @@ impl NewImage {
         }
         let listed: Manifest = serde_json::from_str(manifest)
             .map_err(|error| format!("expected the OCI or Docker manifest of one platform: {error}"))?;
-        let mut contents = Vec::from([manifest, config].map(|text| (sha256::of(text), text.len() as u64)));
-        if listed.config.content()? != contents[1] {
+        let manifest_hash = sha256::of(manifest);
+        let config_content = (sha256::of(config), config.len() as u64);
+        let mut contents = vec![(manifest_hash, manifest.len() as u64), config_content];
+        if listed.config.content()? != config_content {
             return Err("its configuration does not match its manifest; build or export it again".into());
         }
         let Platform { os, architecture } =
@@ -144,19 +149,20 @@ impl NewImage {
             ));
         }
         for layer in &listed.layers {
-            let content = layer.content()?;
-            match contents.iter().find(|known| known.0 == content.0) {
-                None => contents.push(content),
-                Some(known) if *known == content => {}
+            let (hash, size) = layer.content()?;
+            match contents.iter().find(|(known_hash, _)| *known_hash == hash) {
+                None => contents.push((hash, size)),
+                Some((_, known_size)) if *known_size == size => {}
                 Some(_) => return Err(format!("its manifest has two sizes for {}", layer.digest)),
             }
         }
-        let id = ImageId { name: name.as_str().into(), sha256: contents[0].0 };
+        let id = ImageId { name: name.as_str().into(), sha256: manifest_hash };
         Ok(Self { id, architecture: architecture.into(), contents })
     }
 }
 
 impl Descriptor {
+    /// The hash and the size of the blob.
     fn content(&self) -> Result<([u8; 32], u64), String> {
         let Self { digest, size } = self;
         let sha256 = parse_digest(digest).ok_or("its manifest has a digest that is not SHA-256")?;

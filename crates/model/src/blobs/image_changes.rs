@@ -50,19 +50,21 @@ pub(super) fn declare(state: &State, at: Timestamp, new: &NewImage) -> Result<Ve
         return Err(Rejection::too_many(&format!("{what}: remove unused images with capstan image rm"), max));
     }
 
-    let unused_since = known.is_none_or(|known| known.unused_since.is_some()).then_some(at);
+    let is_used = known.is_some_and(|known| known.unused_since.is_none());
+    let unused_since = if is_used { None } else { Some(at) };
     let image = StoredImage { architecture: new.architecture.clone(), blobs, pushed_at: at, unused_since };
     let reserved = wanted.into_iter().map(|id| BlobEvent::Blob { id, now: Some(Arc::new(Blob::new(at))) });
     Ok(reserved.chain([BlobEvent::Image { id: new.id.clone(), now: Some(Arc::new(image)) }]).collect())
 }
 
-/// An image without its blobs may go despite its users, because nobody may be able to build the same digest again.
+/// Removes an image that nothing uses. One that lacks blobs may go despite its users, because nobody may be able to build
+/// the same digest again.
 pub(super) fn remove(state: &State, id: &ImageId) -> Result<Vec<BlobEvent>, BlobError> {
     let is_whole = state.blobs.missing(state.blobs.image(id)?).next().is_none();
-    match image_users::blocking(state).get(id).filter(|_| is_whole) {
-        Some(users) => Err(BlobError::ImageInUse(users.join(", "))),
-        None => Ok(removal(state, &BTreeSet::from([id]))),
+    if is_whole && let Some(users) = image_users::blocking(state).get(id) {
+        return Err(BlobError::ImageInUse(users.join(", ")));
     }
+    Ok(removal(state, &BTreeSet::from([id])))
 }
 
 /// Notes which images have no user, and removes those that have had none for long enough.
@@ -74,7 +76,8 @@ pub fn sweep_images(state: &State, at: Timestamp) -> Vec<BlobEvent> {
         let is_used = users.contains_key(id);
         let least = if state.blobs.missing(image).next().is_some() { PUSH_TIME } else { Duration::ZERO };
         let retention = state.settings.unused_image_age_max().max(least);
-        if is_used == image.unused_since.is_some() {
+        let was_used = image.unused_since.is_none();
+        if is_used != was_used {
             let now = StoredImage { unused_since: (!is_used).then_some(at), ..image.clone() };
             events.push(BlobEvent::Image { id: id.clone(), now: Some(Arc::new(now)) });
         } else if image.unused_since.is_some_and(|since| state.has_waited(since, retention, at)) {

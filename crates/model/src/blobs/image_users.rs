@@ -36,6 +36,7 @@ pub(crate) fn hashes_in(bytes: &[u8]) -> impl Iterator<Item = [u8; 32]> {
     runs.flat_map(|run| run.windows(64)).filter_map(|digits| ids::from_hex(str::from_utf8(digits).ok()?))
 }
 
+/// The hex digests in the args, the job data and the policy of a request.
 fn hashes_of(live: &LiveRequest) -> BTreeSet<[u8; 32]> {
     // Many jobs share the same data.
     let mut seen = BTreeSet::new();
@@ -52,14 +53,15 @@ pub fn all(state: &State) -> BTreeMap<ImageId, Vec<String>> {
     find(state, |_| true)
 }
 
-/// The same without the releases of stacks that are down. Those keep an image only until a caller removes it.
+/// As [`all`], without the releases of stacks that are down. Those keep an image only until a caller removes it.
 pub(super) fn blocking(state: &State) -> BTreeMap<ImageId, Vec<String>> {
     find(state, |stack| {
         stack.manifests().any(|manifest| state.lrps.desired(manifest.guid.as_str()).is_some())
     })
 }
 
-fn find(state: &State, counts: impl Fn(&Stack) -> bool) -> BTreeMap<ImageId, Vec<String>> {
+/// Describes the users of each image. The releases of a stack count only if `includes_stack` holds for it.
+fn find(state: &State, includes_stack: impl Fn(&Stack) -> bool) -> BTreeMap<ImageId, Vec<String>> {
     let mut users = BTreeMap::<ImageId, Vec<String>>::new();
     let projects = &state.auth.policy().projects;
     let mut add = |image: &ImageId, project: Option<&str>, user: String| {
@@ -81,7 +83,7 @@ fn find(state: &State, counts: impl Fn(&Stack) -> bool) -> BTreeMap<ImageId, Vec
             add(&image, project, format!("lrp {}", lrp.guid));
         }
     }
-    for (name, stack) in state.compose.iter().filter(|(_, stack)| counts(stack)) {
+    for (name, stack) in state.compose.iter().filter(|(_, stack)| includes_stack(stack)) {
         let project = projects.owner(&ObjectKind::Domain.named(&**name));
         let named = stack.manifests().flat_map(|it| named_by(&it.definition.rootfs, &it.definition.sandbox));
         for image in named.flatten() {
@@ -124,9 +126,12 @@ pub(crate) fn check(state: &State, command: &Command) -> Result<(), BlobError> {
         }
         _ => return Ok(()),
     };
+    if !state.allows(versions::V5) {
+        return Ok(());
+    }
     let named = named_by(rootfs, sandbox);
     let kept = before.map(|it| named_by(&it.definition.rootfs, &it.definition.sandbox)).unwrap_or_default();
-    for image in named.into_iter().filter(|image| state.allows(versions::V5) && !kept.contains(image)) {
+    for image in named.into_iter().filter(|image| !kept.contains(image)) {
         state.blobs.whole_image(&image?)?;
     }
     Ok(())

@@ -58,7 +58,7 @@ impl Blob {
         Self { is_committed: false, holders: BTreeSet::new(), requests: BTreeSet::new(), used_at: at }
     }
 
-    /// Such a blob stays while any image lists it.
+    /// Whether it is a part of an image, and no artifact. Such a blob stays while any image lists it.
     pub fn is_of_image(&self) -> bool {
         self.requests.is_empty()
     }
@@ -131,11 +131,16 @@ impl Blobs {
         self.images.get(id).map(|image| &**image).ok_or_else(|| BlobError::NoSuchImage(id.to_string()))
     }
 
+    /// An image whose blobs can all be read.
+    ///
     /// # Errors
     /// There is none, or it lacks blobs.
     pub fn whole_image(&self, id: &ImageId) -> Result<&StoredImage, BlobError> {
         let image = self.image(id)?;
-        self.missing(image).next().map_or(Ok(image), |_| Err(BlobError::ImageIncomplete(id.to_string())))
+        if self.missing(image).next().is_some() {
+            return Err(BlobError::ImageIncomplete(id.to_string()));
+        }
+        Ok(image)
     }
 
     /// The blobs of an image that are lost, or not uploaded yet.
@@ -146,8 +151,8 @@ impl Blobs {
     /// The images that have lost blobs, also if a second push of a used one has not finished.
     pub fn lost_images(&self) -> impl Iterator<Item = (&ImageId, &StoredImage)> {
         self.images().filter(move |(_, image)| {
-            self.missing(image)
-                .any(|id| image.unused_since.is_none() || self.get(id).is_some_and(Blob::is_lost))
+            let is_used = image.unused_since.is_none();
+            self.missing(image).any(|id| is_used || self.get(id).is_some_and(Blob::is_lost))
         })
     }
 
@@ -181,7 +186,7 @@ impl Blobs {
         }
     }
 
-    /// The copies of a removed server are gone.
+    /// Takes a removed server out of the holders of all blobs.
     pub(crate) fn follow_members(&mut self, event: &MembersEvent, sink: &mut RowSink) {
         if let MembersEvent::Changed { node, member } = event
             && matches!(**member, Member::Removed(_))
@@ -205,7 +210,7 @@ impl Blobs {
         }
     }
 
-    /// Returns the row before.
+    /// Puts or removes a row, updates the index and the total size, and returns the old row.
     fn set(&mut self, id: BlobId, now: Option<Arc<Blob>>) -> Option<Arc<Blob>> {
         let counted = |blob: &Blob| if blob.is_lost() { 0 } else { id.bytes };
         let before = self.by_id.remove(&id);

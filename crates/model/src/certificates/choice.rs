@@ -40,6 +40,7 @@ pub fn choose<'a>(
             by_name.entry(name).or_default().insert(*index);
         }
     }
+    // Pairs a host with the name that Traefik prefers for it: the exact one, or else the wildcard.
     let best_name = |host: &'a String| {
         let (name, _) = by_name.get_key_value(&**host).or_else(|| by_name.get_key_value(&*wildcard(host)))?;
         Some((&**host, *name))
@@ -47,7 +48,7 @@ pub fn choose<'a>(
     let best_names: Vec<(&str, &str)> = hosts.iter().filter_map(best_name).collect();
     let needed: BTreeSet<&str> = best_names.iter().map(|(_, name)| *name).collect();
 
-    // The least wanted go first.
+    // Drop each certificate whose needed names others have too. Own certificates, and those that expire late, go last.
     usable.sort_by_key(|index| (all[*index].is_own, all[*index].expires_at));
     for index in usable {
         let names = || all[index].names.iter().map(String::as_str);

@@ -94,9 +94,9 @@ impl Config {
         }
         let trusted =
             networks::parse(&given.trusted_proxies).map_err(|it| format!("trusted_proxies: {it}"))?;
-        if let Some(all) = trusted.iter().find(|network| network.prefix_len() == 0) {
+        if let Some(any_address) = trusted.iter().find(|network| network.prefix_len() == 0) {
             return Err(format!(
-                "trusted_proxies: {all} lets each visitor choose an address: name your proxies"
+                "trusted_proxies: {any_address} lets each visitor choose an address: name your proxies"
             ));
         } else if given.tls_offload && trusted.is_empty() {
             return Err("tls_offload needs the address of the load balancer in trusted_proxies".to_owned());

@@ -90,26 +90,25 @@ pub(crate) fn handle(
     at: Timestamp,
     command: &CertificateCommand,
 ) -> Result<Vec<CertificateEvent>, Rejection> {
-    let all = &state.certificates;
+    let certificates = &state.certificates;
     let is_wanted =
         |host: &str, source: &CertificateOrigin| plan::source(state, host).as_ref() == Some(source);
     Ok(match command {
         CertificateCommand::Configure { config, lost_keys } => configure(state, config.as_ref(), lost_keys),
-        CertificateCommand::Retry { host } if all.by_host.contains_key(host) => {
+        CertificateCommand::Retry { host } if certificates.by_host.contains_key(host) => {
             vec![with_attempts(state, host, None)]
         }
         CertificateCommand::Retry { .. } => vec![],
-        CertificateCommand::SetKeys { .. } if all.keys().is_some() => vec![],
+        CertificateCommand::SetKeys { .. } if certificates.keys().is_some() => vec![],
         CertificateCommand::SetKeys { public, private } => {
-            vec![private.put(state, at, keys_secret())?, setup(all.config(), Some(public))]
+            vec![private.put(state, at, keys_secret())?, setup(certificates.config(), Some(public))]
         }
         CertificateCommand::Begin { host, source } => {
-            if !is_wanted(host, source)
-                || plan::next_attempt(state, host, source).is_none_or(|next| at < next)
-            {
+            let is_due = plan::next_attempt(state, host, source).is_some_and(|due_at| due_at <= at);
+            if !is_wanted(host, source) || !is_due {
                 return Err(Rejection::SecretsChanged);
             }
-            let before = all.attempts(host, source);
+            let before = certificates.attempts(host, source);
             let count = before.map_or(1, |before| before.count.saturating_add(1));
             // The next leader repeats an interrupted attempt soon, but not two in a row.
             let is_repeat = before.is_some_and(|before| before.is_open);
@@ -121,23 +120,27 @@ pub(crate) fn handle(
             vec![with_attempts(state, host, Some(attempts))]
         }
         CertificateCommand::Fail { host, .. }
-            if crate::mutant!("failed-renewal-drops-certificate") && all.issued(host).is_some() =>
+            if crate::mutant!("failed-renewal-drops-certificate") && certificates.issued(host).is_some() =>
         {
             forget(state, host)
         }
         CertificateCommand::Fail { host, source, error, retry_after } => {
-            let Some(before) = all.attempts(host, source) else { return Ok(vec![]) };
+            let Some(before) = certificates.attempts(host, source) else { return Ok(vec![]) };
             let next_at = plan::retry_at(state, host, at, back_off(before.count), *retry_after);
             let error = Some(error.clone());
             let attempts = Attempts { is_open: false, next_at, error, ..before.clone() };
             vec![with_attempts(state, host, Some(attempts))]
         }
         CertificateCommand::Store { host, source, expires_at, lifetime, pem } => {
-            if !is_wanted(host, source) || !all.by_host.contains_key(host) {
+            if !is_wanted(host, source) || !certificates.by_host.contains_key(host) {
                 return Ok(vec![]);
             }
-            sometimes!("a certificate is renewed", all.issued(host).is_some_and(|old| old.source == *source));
-            let renew_at = (!source.is_own()).then(|| at.after((*lifetime / 3 * 2).max(back_off(1))));
+            sometimes!(
+                "a certificate is renewed",
+                certificates.issued(host).is_some_and(|old| old.source == *source)
+            );
+            let renew_after = (*lifetime / 3 * 2).max(back_off(1));
+            let renew_at = if source.is_own() { None } else { Some(at.after(renew_after)) };
             let issued =
                 Some(IssuedCertificate { source: source.clone(), expires_at: *expires_at, renew_at });
             let now = Some(Arc::new(HostRecord { issued, attempts: None }));
@@ -151,28 +154,32 @@ pub(crate) fn handle(
         CertificateCommand::Reschedule { host, expires_at, wait } => {
             let is_meant =
                 |issued: &&IssuedCertificate| issued.expires_at == *expires_at && issued.source.is_acme();
-            let Some(issued) = all.issued(host).filter(is_meant) else { return Ok(vec![]) };
+            let Some(issued) = certificates.issued(host).filter(is_meant) else { return Ok(vec![]) };
             sometimes!("the CA moves a renewal");
             let issued = Some(IssuedCertificate { renew_at: Some(at.after(*wait)), ..issued.clone() });
-            let now = Some(Arc::new(HostRecord { issued, ..(*all.by_host[host]).clone() }));
+            let now = Some(Arc::new(HostRecord { issued, ..(*certificates.by_host[host]).clone() }));
             vec![CertificateEvent::Host { host: host.clone(), now }]
         }
     })
 }
 
+/// Stores the configuration, and drops the keys and certificates that are lost. A change ends all back-offs.
 fn configure(state: &State, config: Option<&Config>, lost_keys: &[KeyId]) -> Vec<CertificateEvent> {
-    let all = &state.certificates;
+    let certificates = &state.certificates;
     let is_lost =
         |name: SecretName| state.secrets.stored(&name).is_some_and(|secret| lost_keys.contains(&secret.key));
     let is_ca_lost = is_lost(keys_secret());
-    let mut events = vec![setup(config, all.keys().filter(|_| !is_ca_lost))];
-    events.extend(is_ca_lost.then(|| delete(keys_secret())));
-    for (host, record) in all.iter() {
+    let mut events = if is_ca_lost {
+        vec![setup(config, None), delete(keys_secret())]
+    } else {
+        vec![setup(config, certificates.keys())]
+    };
+    for (host, record) in certificates.iter() {
         let is_internal =
             record.issued.as_ref().is_some_and(|issued| issued.source == CertificateOrigin::Internal);
         if is_lost(host_secret(host)) || (is_ca_lost && is_internal) {
             events.extend(forget(state, host));
-        } else if record.attempts.is_some() && (is_ca_lost || config != all.config()) {
+        } else if record.attempts.is_some() && (is_ca_lost || config != certificates.config()) {
             events.push(with_attempts(state, host, None));
         }
     }
@@ -189,8 +196,12 @@ fn with_attempts(state: &State, host: &str, attempts: Option<Attempts>) -> Certi
 }
 
 fn forget(state: &State, host: &str) -> Vec<CertificateEvent> {
-    let secret = state.certificates.issued(host).map(|_| delete(host_secret(host)));
-    secret.into_iter().chain([CertificateEvent::Host { host: host.to_owned(), now: None }]).collect()
+    let mut events = Vec::new();
+    if state.certificates.issued(host).is_some() {
+        events.push(delete(host_secret(host)));
+    }
+    events.push(CertificateEvent::Host { host: host.to_owned(), now: None });
+    events
 }
 
 fn delete(name: SecretName) -> CertificateEvent {

@@ -24,7 +24,7 @@ const PROXIES_AWAITED: Duration = Duration::from_secs(60);
 /// A host keeps its back-off if its route returns within this time.
 const ATTEMPTS_KEPT: Duration = Duration::from_secs(3_600);
 
-/// `count` counts the attempts from 1.
+/// The wait after the attempt number `count`, which counts from 1.
 pub(super) fn back_off(count: u32) -> Duration {
     mutant!("orders-do-not-back-off", return Duration::from_secs(BACK_OFF_SECONDS[0]));
     Duration::from_secs(BACK_OFF_SECONDS[(count as usize).clamp(1, BACK_OFF_SECONDS.len()) - 1])
@@ -66,10 +66,10 @@ pub fn hosts(state: &State) -> BTreeSet<String> {
     routes::hosts(state).into_iter().chain(config.own_hosts().cloned()).collect()
 }
 
-/// `None` while the ingress is disabled.
+/// Where the certificate of a host has to come from; `None` while the ingress is disabled.
 pub fn source(state: &State, host: &str) -> Option<CertificateOrigin> {
     let config = state.certificates.config()?;
-    let own = |name: &str| {
+    let own_certificate = |name: &str| {
         let name = format!("{OWN_PREFIX}{name}");
         let value = state.secrets.get(&name)?;
         Some(CertificateOrigin::Own {
@@ -78,19 +78,26 @@ pub fn source(state: &State, host: &str) -> Option<CertificateOrigin> {
             changed_at: value.changed_at,
         })
     };
-    own(host)
-        .or_else(|| own(&format!("_.{}", host.split_once('.')?.1)))
-        .or_else(|| config.is_internal(host).then_some(CertificateOrigin::Internal))
-        .or_else(|| Some(CertificateOrigin::Acme { directory: config.acme_directory.clone() }))
+    let own_wildcard = || {
+        let (_, domain) = host.split_once('.')?;
+        own_certificate(&format!("_.{domain}"))
+    };
+    if let Some(origin) = own_certificate(host).or_else(own_wildcard) {
+        Some(origin)
+    } else if config.is_internal(host) {
+        Some(CertificateOrigin::Internal)
+    } else {
+        Some(CertificateOrigin::Acme { directory: config.acme_directory.clone() })
+    }
 }
 
 /// The earliest log time of the next attempt; `None` if there will be none.
 pub fn next_attempt(state: &State, host: &str, source: &CertificateOrigin) -> Option<Timestamp> {
-    let all = &state.certificates;
-    match (all.attempts(host, source), all.issued(host)) {
+    let certificates = &state.certificates;
+    match (certificates.attempts(host, source), certificates.issued(host)) {
         (Some(attempts), _) => Some(attempts.next_at),
         (None, Some(issued)) if issued.source == *source => issued.renew_at,
-        _ => all.has_room_for(host).then_some(Timestamp::ZERO),
+        _ => certificates.has_room_for(host).then_some(Timestamp::ZERO),
     }
 }
 
@@ -99,8 +106,13 @@ pub fn proxies_ready_at(state: &State) -> Option<Timestamp> {
     let guid: ProcessGuid = PROXY.parse().expect("the guid of the proxy is valid");
     let records = state.lrps.groups_of(&guid).flat_map(|(_, group)| group.records());
     let starts: Vec<_> = records.map(|(_, actual)| actual.is_running().then_some(actual.since)).collect();
-    let latest = starts.iter().flatten().min()?.after(PROXIES_AWAITED);
-    starts.iter().map(|start| start.map_or(latest, |start| start.after(PROXY_SETTLES).min(latest))).max()
+    let first_start = starts.iter().flatten().min()?;
+    let deadline = first_start.after(PROXIES_AWAITED);
+    let ready_times = starts.iter().map(|start| match start {
+        Some(start) => start.after(PROXY_SETTLES).min(deadline),
+        None => deadline,
+    });
+    ready_times.max()
 }
 
 /// The attempts to begin, those with the fewest failures first.
@@ -111,7 +123,8 @@ pub fn due(state: &State, hosts: &BTreeSet<String>, now: Timestamp) -> Vec<(Stri
     let can_order = proxies_ready_at(state).is_some_and(|at| at <= now);
     let if_due = |host: &String| {
         let source = source(state, host).filter(|source| can_order || !source.is_acme())?;
-        (next_attempt(state, host, &source)? <= now).then(|| (host.clone(), source))
+        let due_at = next_attempt(state, host, &source)?;
+        if due_at <= now { Some((host.clone(), source)) } else { None }
     };
     let mut due: Vec<_> = hosts.iter().filter_map(if_due).collect();
     due.sort_by_key(|(host, source)| {
@@ -122,12 +135,15 @@ pub fn due(state: &State, hosts: &BTreeSet<String>, now: Timestamp) -> Vec<(Stri
 
 /// The hosts to forget. One without a route keeps its certificate until it expires, because CAs limit duplicates.
 pub fn unused(state: &State, hosts: &BTreeSet<String>, now: Timestamp) -> Vec<String> {
+    if state.is_held() {
+        return Vec::new();
+    }
     let kept_until = |record: &HostRecord| {
         let issued = record.issued.as_ref().filter(|issued| !issued.source.is_own());
         let attempts = record.attempts.as_ref().map(|attempts| attempts.next_at.after(ATTEMPTS_KEPT));
         issued.map(|issued| issued.expires_at).max(attempts)
     };
-    let unrouted = state.certificates.iter().filter(|(host, _)| !hosts.contains(*host) && !state.is_held());
+    let unrouted = state.certificates.iter().filter(|(host, _)| !hosts.contains(*host));
     let mut unrouted: Vec<_> = unrouted.map(|(host, record)| (kept_until(record), host)).collect();
     unrouted.sort_unstable();
     let expired = unrouted.partition_point(|(until, _)| *until <= Some(now));

@@ -82,7 +82,8 @@ pub enum RouteError {
 /// A name of RFC 1123 that is not an IP address.
 pub fn is_host_name(name: &str) -> bool {
     let is_legal = |label: &str| is_label(label) && !label.contains('_') && label.trim_matches('-') == label;
-    let is_number = name.rsplit('.').take(1).flat_map(str::bytes).all(|byte| byte.is_ascii_digit());
+    let last_label = name.rsplit('.').next().unwrap_or_default();
+    let is_number = last_label.bytes().all(|byte| byte.is_ascii_digit());
     name.len() <= SITE_PART_BYTES_MAX && name.split('.').all(is_legal) && !is_number
 }
 
@@ -124,7 +125,8 @@ pub fn has_options(routes: &BTreeMap<Arc<str>, Arc<str>>) -> bool {
     routes.get(HOSTS).is_some_and(|json| read(HOSTS, json).iter().flatten().any(|route| route.has_options))
 }
 
-/// As [`read`]. Earlier releases take an entry with options for a wrong one, and all nodes must agree on that.
+/// As [`read`], but an entry with options is an error unless `allows_options`. Earlier releases take such an entry for a
+/// wrong one, and all nodes must agree on that.
 pub(crate) fn read_as(key: &str, json: &str, allows_options: bool) -> Vec<Result<Route, RouteError>> {
     let gated = |route: Route| match route.has_options && !allows_options {
         true => Err(RouteError::TooEarly(route.site)),
@@ -148,6 +150,7 @@ pub fn read(key: &str, json: &str) -> Vec<Result<Route, RouteError>> {
     routes.iter().cloned().map(|route| without_loop(route?, &routes)).collect()
 }
 
+/// The routes of one entry of the list under `key`; `None` if the entry has the wrong form.
 fn read_entry(key: &str, entry: &Value) -> Option<Vec<Result<Route, RouteError>>> {
     // Go writes an unset port as 0, and an empty list as null.
     let port = serde_json::from_value::<Option<u16>>(entry["port"].clone()).ok()?;
@@ -171,6 +174,7 @@ fn read_entry(key: &str, entry: &Value) -> Option<Vec<Result<Route, RouteError>>
     })
 }
 
+/// Checks the keys `protocol`, `allow` and `redirect` of an entry, and adds the last two to its route.
 fn with_options(mut route: Route, entry: &Value) -> Result<Route, RouteError> {
     let site = route.site.clone();
     let invalid = |key, reason: &str| RouteError::Option { site: site.clone(), key, reason: reason.into() };
@@ -189,7 +193,7 @@ fn with_options(mut route: Route, entry: &Value) -> Result<Route, RouteError> {
         let host = redirect.as_str().filter(|host| is_host_name(host));
         let host =
             host.ok_or_else(|| invalid("redirect", "write a host name, without scheme, port or path"))?;
-        if entry.get("port").or(entry.get("protocol")).is_some() {
+        if entry.get("port").is_some() || entry.get("protocol").is_some() {
             return Err(invalid("redirect", "it reaches no instance, so remove port and protocol"));
         }
         route.redirect = Some(host.to_ascii_lowercase().into());

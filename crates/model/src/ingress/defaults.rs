@@ -19,7 +19,7 @@ pub fn are_missing(manifest: &LrpManifest) -> bool {
     first_route(manifest).is_some() && (needs_port(manifest) || needs_check(manifest))
 }
 
-/// `exposed` and `has_check` describe the image.
+/// Adds the port and the health check that a manifest with routes lacks. `exposed` and `has_check` describe the image.
 pub fn add(manifest: &mut LrpManifest, mut exposed: Vec<u16>, has_check: bool) -> Result<(), AmbiguousPort> {
     let Some(first) = first_route(manifest) else { return Ok(()) };
     if needs_port(manifest) {

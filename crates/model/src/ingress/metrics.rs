@@ -17,7 +17,8 @@ pub fn are_measured(state: &State) -> bool {
     proxy.is_some_and(|proxy| proxy.definition.env.iter().any(|variable| &*variable.name == VARIABLE))
 }
 
-/// A site has up to four routers, for visitors with and without a load balancer.
+/// The site in the name of a Traefik router. A site has up to four routers, for visitors with and without a load
+/// balancer.
 pub fn site_of_router(name: &str) -> Option<&str> {
     let name = name.strip_prefix("offloaded-").unwrap_or(name);
     name.strip_prefix("forwarded-").unwrap_or(name).strip_prefix("site-")

@@ -18,7 +18,7 @@ pub enum NetworkError {
     TooMany,
 }
 
-/// An address counts as a network of one.
+/// Parses a list of networks. An address counts as a network of one.
 pub fn parse(given: &[String]) -> Result<Vec<IpNet>, NetworkError> {
     if given.len() > NETWORKS_MAX {
         return Err(NetworkError::TooMany);

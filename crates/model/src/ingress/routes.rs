@@ -51,6 +51,7 @@ impl HostClaims {
     }
 }
 
+/// The hosts and the TCP ports that an LRP claims, each with its rank.
 fn ranks(desired: &DesiredRecord) -> impl Iterator<Item = (Arc<str>, u64)> {
     let hosts = declared::all(&desired.changeable).flatten().map(|route| route.site.host);
     let ports = tcp::declared(&desired.changeable.routes).into_iter().flatten();
@@ -60,7 +61,7 @@ fn ranks(desired: &DesiredRecord) -> impl Iterator<Item = (Arc<str>, u64)> {
     })
 }
 
-/// The LRPs that name a host, with their ranks. The domain of the first has it.
+/// The LRPs that name a host, with their ranks. The host belongs to the domain of the first.
 pub(super) fn claimants<'a>(
     lrps: &'a Lrps,
     host: &Arc<str>,
@@ -123,6 +124,7 @@ pub(super) fn routed(lrps: &Lrps) -> impl Iterator<Item = &DesiredRecord> {
     lrps.host_claims().routed.iter().filter_map(move |guid| Some(&**lrps.desired(guid.as_str())?))
 }
 
+/// The routes of one LRP. Those that the ingress leaves out are errors.
 pub fn of(lrps: &Lrps, desired: &DesiredRecord) -> impl Iterator<Item = Result<Route, RouteError>> {
     declared::all(&desired.changeable)
         .map(move |route| admit(lrps, &desired.guid, &desired.definition, route?))
@@ -133,6 +135,7 @@ pub fn hosts(state: &State) -> BTreeSet<String> {
     all(&state.lrps).filter_map(|(_, route)| Some(route.ok()?.site.host.to_string())).collect()
 }
 
+/// Refuses a route whose host belongs to another domain, or whose port the LRP lacks.
 fn admit(
     lrps: &Lrps,
     guid: &ProcessGuid,
@@ -173,13 +176,19 @@ pub(crate) fn check(state: &State, apply: &Apply) -> Result<(), Rejection> {
             return Err(RouteError::OfUi(site.host));
         }
         // Unrelated applications have the default domain, so there a second LRP is a mistake.
-        let has_it = |other: &DesiredRecord| of(lrps, other).flatten().any(|route| route.site == site);
-        if &*definition.domain != DEFAULT_DOMAIN || lrps.desired(guid.as_str()).is_some_and(|own| has_it(own))
-        {
+        if &*definition.domain != DEFAULT_DOMAIN {
             return Ok(());
         }
-        let other = claimants(lrps, &site.host).find(|(_, other)| has_it(other));
-        other.map_or(Ok(()), |(_, other)| Err(RouteError::Duplicate { site, lrp: other.guid.to_string() }))
+        let has_site = |lrp: &DesiredRecord| of(lrps, lrp).flatten().any(|route| route.site == site);
+        let had_site_before = lrps.desired(guid.as_str()).is_some_and(|before| has_site(before));
+        if had_site_before {
+            return Ok(());
+        }
+        let rival = claimants(lrps, &site.host).find(|(_, other)| has_site(other));
+        match rival {
+            Some((_, rival)) => Err(RouteError::Duplicate { site, lrp: rival.guid.to_string() }),
+            None => Ok(()),
+        }
     };
     let json = changeable.routes.iter().filter_map(|routes| routes.get(HOSTS));
     let checked: Result<(), RouteError> =

@@ -46,15 +46,19 @@ impl Sites {
             let Route { site, port, is_http2, allow, redirect, .. } = route;
             let target = sites.entry(site).or_default();
             target.backends.entry((port, is_http2)).or_default().extend(backends);
-            target.allow.extend((!allow.is_empty()).then(|| allow.iter().map(ToString::to_string).collect()));
+            if !allow.is_empty() {
+                target.allow.insert(allow.iter().map(ToString::to_string).collect());
+            }
             target.redirect = target.redirect.take().or(redirect.as_deref().map(str::to_owned));
         }
-        // Otherwise a shorter prefix would serve the path of a wrong entry to everybody.
+        // Close the site of a wrong entry with `allow`. Otherwise a shorter prefix would serve its path to everybody.
         for desired in with_wrong_route.into_values() {
             let is_own = |site: &Site| owners.get(&site.host) == Some(&&desired.definition.domain);
             for site in restricted_sites(desired).filter(is_own) {
                 let target = sites.entry(site).or_default();
-                target.allow.extend(target.allow.is_empty().then(|| vec![NOBODY.to_owned()]));
+                if target.allow.is_empty() {
+                    target.allow.insert(vec![NOBODY.to_owned()]);
+                }
             }
         }
         Self(sites)
@@ -64,7 +68,7 @@ impl Sites {
         self.0.iter()
     }
 
-    /// A site without a list of its own has those of the nearest site above it.
+    /// The allow lists that apply to a site. One without its own has those of the nearest site above it.
     pub fn allow_lists(&self, site: &Site) -> Vec<&Vec<String>> {
         let of_host = self.0.range(..=site).rev().take_while(|(other, _)| other.host == site.host);
         let mut above =
@@ -98,8 +102,6 @@ pub fn tcp_targets(state: &State) -> BTreeMap<u16, BackendGroups> {
 fn restricted_sites(desired: &DesiredRecord) -> impl Iterator<Item = Site> {
     let entries =
         desired.changeable.routes.get(HOSTS).and_then(|json| serde_json::from_str::<Vec<Value>>(json).ok());
-    entries
-        .into_iter()
-        .flatten()
-        .filter_map(|entry| entry.get("allow").and(entry["host"].as_str()?.parse().ok()))
+    let restricted = entries.unwrap_or_default().into_iter().filter(|entry| entry.get("allow").is_some());
+    restricted.filter_map(|entry| entry["host"].as_str()?.parse().ok())
 }

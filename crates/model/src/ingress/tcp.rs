@@ -89,11 +89,11 @@ pub fn all(state: &State) -> impl Iterator<Item = (&DesiredRecord, Result<TcpRou
     routes::routed(&state.lrps).flat_map(|desired| of(state, desired).map(move |route| (desired, route)))
 }
 
-/// While the ingress has no TCP ports, those in `tcp-router` are for another router.
+/// The TCP routes of one LRP. While the ingress has no TCP ports, those in `tcp-router` are for another router.
 pub fn of(state: &State, desired: &DesiredRecord) -> impl Iterator<Item = Result<TcpRoute, TcpRouteError>> {
     let has_ports = state.certificates.config().is_some_and(|config| !config.tcp_ports.is_empty());
     let routes = &desired.changeable.routes;
-    let of_diego = in_tcp_router(routes).into_iter().filter(move |_| has_ports);
+    let of_diego = if has_ports { in_tcp_router(routes) } else { Vec::new() };
     let routes = in_hosts(routes).map(Ok).chain(of_diego);
     routes
         .map(|route| admit(state, &state.auth.policy().projects, &desired.guid, &desired.definition, route?))
@@ -128,6 +128,7 @@ pub(super) fn check(
     Ok(())
 }
 
+/// Refuses a route unless the ingress has its port, the LRP may use that, and the container has the target port.
 fn admit(
     state: &State,
     projects: &Projects,
