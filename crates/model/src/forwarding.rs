@@ -73,7 +73,7 @@ impl FromStr for CollectorUrl {
     }
 }
 
-/// The port is optional.
+/// Whether it has the form `HOST` or `HOST:PORT`.
 fn is_host_and_port(authority: &str) -> bool {
     match authority.rsplit_once(':') {
         Some((host, port)) if !authority.ends_with(']') => {
@@ -93,7 +93,7 @@ impl fmt::Display for CollectorUrl {
 pub(crate) fn advance_audit(state: &State, next: u64) -> Vec<Event> {
     let trail = state.auth.trail();
     let is_progress = trail.first_unforwarded() < next && next <= trail.next();
-    Vec::from_iter(is_progress.then_some(Event::AuditForwarded { next }))
+    if is_progress { vec![Event::AuditForwarded { next }] } else { vec![] }
 }
 
 /// The work that has written a line.
@@ -127,7 +127,7 @@ impl ResourceAttributes {
         }
     }
 
-    /// For an instance or a task.
+    /// The attributes that instances and tasks share, and the name of the stack, if there is one.
     fn of_process(state: &State, log: &str, kind: ObjectKind, guid: &str) -> (Self, Option<String>) {
         let (stack, service) = stack_and_service(state, guid).unzip();
         let mut attributes = Self::new(log, service.as_deref().unwrap_or(guid));

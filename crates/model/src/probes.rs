@@ -43,9 +43,9 @@ pub fn disturbs(name: &'static str) -> bool {
 
 /// See `failpoint!`.
 pub fn passing(name: &'static str) {
-    let blow = PROBE.with_borrow_mut(|probe| probe.as_mut().and_then(|probe| probe.passed(name)));
+    let fault = PROBE.with_borrow_mut(|probe| probe.as_mut().and_then(|probe| probe.passed(name)));
     // The fault may reach other places, so the probe must not be borrowed.
-    if let Some(blow) = blow {
-        blow();
+    if let Some(fault) = fault {
+        fault();
     }
 }

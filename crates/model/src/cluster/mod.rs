@@ -85,7 +85,8 @@ pub(crate) fn raise(state: &State, at: Timestamp, raise: &Raise) -> Vec<Event> {
     events
 }
 
-/// Whether no program can rely on the defaults of earlier versions. A restored cluster has older tokens.
+/// Whether the cluster was just bootstrapped, so that no program can rely on the defaults of earlier versions. A restored
+/// cluster does not count: its tokens are older than it.
 fn is_new(state: &State, at: Timestamp) -> bool {
     state.cluster.is_some_and(|cluster| {
         cluster.version == versions::FIRST

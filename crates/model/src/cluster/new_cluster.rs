@@ -64,14 +64,12 @@ pub(crate) fn parts(state: &State, new: &NewCluster) -> &'static [ResetStage] {
 }
 
 fn found(state: &State, at: Timestamp, new: &NewCluster) -> Vec<Event> {
-    let founded = state.cluster.map(|old| {
-        let mut cluster = Cluster { id: new.cluster, version: old.version, founded_at: at };
-        mutant!("cluster-id-kept", cluster.id = old.id);
-        // A held cluster that loses its majority stays held.
-        let unreleased = state.unreleased.or(new.is_held.then_some(ClusterHold { since: at }));
-        Event::NewCluster { cluster, unreleased }
-    });
-    founded.into_iter().collect()
+    let Some(old) = state.cluster else { return vec![] };
+    let mut cluster = Cluster { id: new.cluster, version: old.version, founded_at: at };
+    mutant!("cluster-id-kept", cluster.id = old.id);
+    // A held cluster that loses its majority stays held.
+    let unreleased = state.unreleased.or(new.is_held.then_some(ClusterHold { since: at }));
+    vec![Event::NewCluster { cluster, unreleased }]
 }
 
 /// Ends every cell, every restart and every incarnation. If the new cluster may run jobs at once, other
@@ -90,8 +88,8 @@ fn end_nodes(state: &State, _: Timestamp, new: &NewCluster) -> Vec<Event> {
     cells.chain(restart::end_all(&state.lrps)).map(Event::Lrp).chain(ended).collect()
 }
 
-/// A try that runs according to this content may have ended since, and its guardian would start it again. So no
-/// try is adopted, and all expire.
+/// Forgets the guardians of all nodes, so that no try is adopted, and all expire. A try that runs according to this
+/// content may have ended since, and its guardian would start it again.
 fn forget_guardians(state: &State, _: Timestamp, _: &NewCluster) -> Vec<Event> {
     let known = state.records().filter(|record| record.guardian.is_some());
     known.map(|record| Event::GuardianChanged { node: record.incarnation.node, now: None }).collect()
@@ -108,7 +106,7 @@ pub fn has_left_behind(state: &State, worker: Incarnation, index: u64) -> bool {
 fn undrain(state: &State, _: Timestamp, new: &NewCluster) -> Vec<Event> {
     let is_drained = state.nodes.get(&new.node).is_some_and(|record| record.draining);
     let undrained = Event::NodeDrained { node: new.node, draining: false };
-    (is_drained && !state.is_held()).then_some(undrained).into_iter().collect()
+    if is_drained && !state.is_held() { vec![undrained] } else { vec![] }
 }
 
 /// A cluster of the first version gets its members when its version is raised.
@@ -116,7 +114,7 @@ fn replace_members(state: &State, at: Timestamp, new: &NewCluster) -> Vec<Event>
     if state.allows(versions::MEMBERS) { members::replace_all(state, at, new) } else { vec![] }
 }
 
-/// The leader continues if one command cannot take over all requests.
+/// Takes over the requests of the nodes that have ended. The leader continues if one command cannot take over all.
 fn take_over(state: &State, at: Timestamp, _: &NewCluster) -> Vec<Event> {
     requests::run::handle::follow_all_nodes(state, at).into_iter().map(Event::Workflow).collect()
 }

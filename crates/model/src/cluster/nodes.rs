@@ -98,13 +98,15 @@ pub fn join(state: &State, joined: &NodeJoined) -> Result<Vec<Event>, Rejection>
     Ok(ended.into_iter().chain(admitted(state, joined)).collect())
 }
 
-/// A node that joins a held cluster is drained from its first moment.
+/// The events of a join. A node that joins a held cluster is drained from its first moment.
 fn admitted(state: &State, joined: &NodeJoined) -> Vec<Event> {
     let node = joined.node();
     let is_drained = state.record(node).is_some_and(|known| known.draining);
-    let drained =
-        (drains_joining(state, node) && !is_drained).then_some(Event::NodeDrained { node, draining: true });
-    [Event::NodeJoined(joined.clone())].into_iter().chain(drained).collect()
+    let mut events = vec![Event::NodeJoined(joined.clone())];
+    if drains_joining(state, node) && !is_drained {
+        events.push(Event::NodeDrained { node, draining: true });
+    }
+    events
 }
 
 /// Whether a node that joins now takes no work.
@@ -158,9 +160,14 @@ pub(crate) fn drain(
     hold_alerts_secs: Option<u32>,
 ) -> Result<Vec<Event>, Rejection> {
     let known = state.record(node).ok_or(Rejection::NoSuchNode { node })?;
-    let drained = (!known.draining).then_some(Event::NodeDrained { node, draining: true });
-    let held = hold_alerts_secs.map(|secs| holds::begin(state, at, node, secs));
-    Ok(held.into_iter().chain(drained).collect())
+    let mut events = Vec::new();
+    if let Some(secs) = hold_alerts_secs {
+        events.push(holds::begin(state, at, node, secs));
+    }
+    if !known.draining {
+        events.push(Event::NodeDrained { node, draining: true });
+    }
+    Ok(events)
 }
 
 /// Decides on `UndrainNode`. Repeats change nothing. While the cluster is held, no node is undrained.
@@ -235,8 +242,8 @@ fn store(state: &mut State, record: NodeRecord, sink: &mut RowSink) {
 pub(crate) fn evolve_joined(state: &mut State, joined: &NodeJoined, sink: &mut RowSink) {
     let known = state.record(joined.node());
     // A worker that has gone back to an older binary would never report its guardian.
-    let guardian =
-        known.and_then(|known| known.guardian).filter(|_| state.allows_on(joined.node(), versions::V5));
+    let reports_guardian = state.allows_on(joined.node(), versions::V5);
+    let guardian = if reports_guardian { known.and_then(|known| known.guardian) } else { None };
     let mut record = NodeRecord {
         incarnation: joined.incarnation,
         disk: joined.disk,

@@ -84,7 +84,7 @@ pub fn find_events(
     limit: usize,
     is_wanted: impl Fn(&PublicEvent) -> bool,
 ) -> Result<FoundEvents, LoadError> {
-    let (start, newer_max, named) = match place {
+    let (start, newer_max, cursor) = match place {
         EventPlace::Newest => (range.end, 0, None),
         EventPlace::Before(id) => (first_event(rows, &range, |event| event.id >= id)?, 0, Some(id)),
         EventPlace::After(id) => (first_event(rows, &range, |event| event.id > id)?, limit, Some(id)),
@@ -97,8 +97,8 @@ pub fn find_events(
         events.extend(search.walk(Direction::Back, limit - events.len())?);
     }
     let Search { range, seen, oldest, newest, .. } = search;
-    let older = if seen.start > range.start { oldest.or(named) } else { None };
-    let newer = if seen.end < range.end { newest.or(named) } else { None };
+    let older = if seen.start > range.start { oldest.or(cursor) } else { None };
+    let newer = if seen.end < range.end { newest.or(cursor) } else { None };
     Ok(FoundEvents { events, older, newer })
 }
 
@@ -141,8 +141,8 @@ impl<W: Fn(&PublicEvent) -> bool> Search<'_, W> {
         let mut found = Vec::new();
         let mut rows_left = ROWS_MAX;
         let mut bytes_left = FOUND_BYTES;
-        let mut read = 0;
-        while found.len() < limit && rows_left > 0 && bytes_left > 0 && read < READ_BYTES {
+        let mut bytes_read = 0;
+        while found.len() < limit && rows_left > 0 && bytes_left > 0 && bytes_read < READ_BYTES {
             let rows = self.read(direction, rows_left.min(ROWS_AT_ONCE));
             if rows.is_empty() {
                 break;
@@ -151,7 +151,7 @@ impl<W: Fn(&PublicEvent) -> bool> Search<'_, W> {
                 let event = decode(&key, &row)?;
                 self.note(direction, &event);
                 rows_left -= 1;
-                read += row.len();
+                bytes_read += row.len();
                 if !(self.is_wanted)(&event.event) {
                     continue;
                 }
@@ -186,6 +186,7 @@ impl<W: Fn(&PublicEvent) -> bool> Search<'_, W> {
         }
     }
 
+    /// Extends the range that the search has seen by one event.
     fn note(&mut self, direction: Direction, event: &RecordedEvent) {
         match direction {
             Direction::Back => {

@@ -293,7 +293,8 @@ fn is_public(event: &LrpEvent) -> bool {
     }
 }
 
-/// A child request has no events of its own, and those of its jobs name its root.
+/// The public form of an event of a request, if it has one. A child request has no events of its own, and those of its
+/// jobs name its root.
 fn of_workflow(event: &WorkflowEvent, state: &State) -> Option<PublicEvent> {
     let is_of_child = match event {
         WorkflowEvent::TryStarted { .. }

@@ -32,6 +32,7 @@ pub fn first_after(history: History, rows: &dyn RowReader, id: EventId) -> Resul
     Ok((!may_be_removed).then_some(low))
 }
 
+/// Whether `event` comes after `id`.
 fn is_behind(event: EventId, id: EventId) -> bool {
     mutant!("event-cursor-inclusive", return event >= id);
     mutant!("event-ordinal-ignored", return event.index > id.index);

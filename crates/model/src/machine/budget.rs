@@ -239,12 +239,13 @@ impl State {
 
     /// Checks that a family may get so much more job data. Accepted work may exceed the budget by a quarter.
     pub(crate) fn admit_job_data(&self, root: RequestId, added: u64) -> Result<(), Budget> {
-        let budget = self.budget().filter(|_| added > SMALL_DATA_BYTES && self.allows(versions::V5));
-        let is_exceeded = |budget: &Budget| {
-            (self.usage.total() + added) / 5 * 4 > budget.bytes
-                || self.requests.family_bytes(root) + added > budget.bytes / 4
-        };
-        budget.filter(is_exceeded).map_or(Ok(()), Err)
+        if added <= SMALL_DATA_BYTES || !self.allows(versions::V5) {
+            return Ok(());
+        }
+        let Some(budget) = self.budget() else { return Ok(()) };
+        let is_exceeded = (self.usage.total() + added) / 5 * 4 > budget.bytes
+            || self.requests.family_bytes(root) + added > budget.bytes / 4;
+        if is_exceeded { Err(budget) } else { Ok(()) }
     }
 }
 
@@ -290,8 +291,9 @@ fn grows(state: &State, command: &Command, events: &[Event]) -> bool {
 }
 
 fn grows_lrp(event: &LrpEvent) -> bool {
-    let bytes = |of: &MutableFields| {
-        of.annotation.len() + of.routes.iter().map(|(name, route)| name.len() + route.len()).sum::<usize>()
+    let bytes = |fields: &MutableFields| {
+        let route_bytes: usize = fields.routes.iter().map(|(name, route)| name.len() + route.len()).sum();
+        fields.annotation.len() + route_bytes
     };
     match event {
         LrpEvent::DesiredCreated(_) => true,

@@ -446,21 +446,11 @@ impl Command {
             if has_new_step { versions::V5 } else { versions::FIRST }
         };
         match self {
-            Self::Lrp(LrpCommand::Apply(apply))
-                if apply
-                    .changeable
-                    .routes
-                    .as_ref()
-                    .is_some_and(|routes| !port_entries::all(routes).is_empty()) =>
-            {
-                versions::V7
-            }
-            Self::Lrp(LrpCommand::Apply(apply))
-                if apply.changeable.routes.as_ref().is_some_and(declared::has_options) =>
-            {
-                of_lrp(&apply.definition).max(versions::V6)
-            }
-            Self::Lrp(LrpCommand::Apply(apply)) => of_lrp(&apply.definition),
+            Self::Lrp(LrpCommand::Apply(apply)) => match &apply.changeable.routes {
+                Some(routes) if !port_entries::all(routes).is_empty() => versions::V7,
+                Some(routes) if declared::has_options(routes) => of_lrp(&apply.definition).max(versions::V6),
+                _ => of_lrp(&apply.definition),
+            },
             Self::Lrp(LrpCommand::Desire(desire)) => of_lrp(&desire.definition),
             Self::Task(TaskCommand::Desire(desire)) => of_action(&desire.definition.action),
             Self::CreateWithTerms(create) => of_policy(&create.policy),

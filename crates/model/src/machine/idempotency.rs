@@ -105,11 +105,12 @@ impl IdempotencyKeys {
                 break;
             }
             let largest = self.by_caller.values().max_by_key(|keys| keys.len());
-            let Some((first, scope)) = largest.and_then(OrdSet::get_min).cloned() else { break };
-            if *scope.caller == *caller && at.since(first) <= KEPT_MIN {
+            let Some((first_call_at, scope)) = largest.and_then(OrdSet::get_min).cloned() else { break };
+            let is_own_recent_key = *scope.caller == *caller && at.since(first_call_at) <= KEPT_MIN;
+            if is_own_recent_key {
                 return if removed == 0 { Err(Rejection::KeysTooFast) } else { Ok(()) };
             }
-            self.forget(first, scope, sink);
+            self.forget(first_call_at, scope, sink);
         }
         Ok(())
     }
@@ -150,15 +151,15 @@ impl IdempotencyKeys {
         self.by_scope.insert(scope, remembered)
     }
 
-    fn forget(&mut self, first: Timestamp, scope: Arc<IdempotencyScope>, sink: &mut RowSink) {
+    fn forget(&mut self, first_call_at: Timestamp, scope: Arc<IdempotencyScope>, sink: &mut RowSink) {
         let remembered = self.by_scope.remove(&scope).expect("the time index holds remembered keys");
         sink.replace(&key(&scope), Some(&remembered), None);
         let caller = scope.caller.clone();
-        let by_time = (first, scope);
+        let by_time = (first_call_at, scope);
         self.by_time.remove(&by_time);
-        let own = self.by_caller.get_mut(&caller).expect("each key is listed under its caller");
-        own.remove(&by_time);
-        if own.is_empty() {
+        let keys_of_caller = self.by_caller.get_mut(&caller).expect("each key is listed under its caller");
+        keys_of_caller.remove(&by_time);
+        if keys_of_caller.is_empty() {
             self.by_caller.remove(&caller);
         }
     }
@@ -167,11 +168,11 @@ impl IdempotencyKeys {
     /// can outlive its window if no entry follows.
     pub(crate) fn expire(&mut self, at: Timestamp, window: Duration, sink: &mut RowSink) {
         for _ in 0..EXPIRED_PER_ENTRY_MAX {
-            let Some((first, scope)) = self.by_time.get_min().cloned() else { return };
-            if at.since(first) < window {
+            let Some((first_call_at, scope)) = self.by_time.get_min().cloned() else { return };
+            if at.since(first_call_at) < window {
                 return;
             }
-            self.forget(first, scope, sink);
+            self.forget(first_call_at, scope, sink);
         }
     }
 

@@ -105,7 +105,7 @@ impl Session {
         if seq > self.newest {
             return None;
         }
-        self.remembered().find(|(of, _)| *of == seq).map(|(_, reply)| reply)
+        self.remembered().find(|(number, _)| *number == seq).map(|(_, reply)| reply)
     }
 
     /// Whether every number below this one is settled already.
@@ -139,7 +139,7 @@ impl Sessions {
         }
     }
 
-    /// Accepts a new command, or returns the reply of an earlier copy.
+    /// Accepts a new command. `Err` has the reply to send without executing it: that of an earlier copy, or a rejection.
     pub(crate) fn admit(&self, id: &CommandId) -> Result<(), Reply> {
         match self.reply(id) {
             SessionReply::Over => {

@@ -197,8 +197,11 @@ impl State {
 
     /// Whether a server or a worker belongs to the cluster. It may not have started yet.
     pub fn is_known(&self, node: NodeId) -> bool {
+        if self.is_worker(node) {
+            return true;
+        }
         let is_server = self.members.get(node).is_some() || self.nodes.contains_key(&node);
-        self.is_worker(node) || is_server && !self.is_gone(node)
+        is_server && !self.is_gone(node)
     }
 
     /// Whether a server or a worker hands over its work in order to be removed.

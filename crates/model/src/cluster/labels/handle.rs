@@ -85,7 +85,8 @@ pub(crate) fn free_name(state: &State, node: NodeId, wanted: &str) -> Arc<str> {
     let mut name = base.clone();
     let mut suffix = format!("-{node}");
     for attempt in 2_u64.. {
-        if state.labels.with(NAME, &name).all(|other| other == node) && !is_other_cell(state, node, &name) {
+        let is_taken = state.labels.with(NAME, &name).any(|other| other != node);
+        if !is_taken && !is_other_cell(state, node, &name) {
             break;
         }
         sometimes!("a machine wants a name that is taken");
@@ -131,8 +132,10 @@ fn current(state: &State, node: NodeId) -> Result<Labels, Rejection> {
 }
 
 fn changed(state: &State, node: NodeId, now: Labels) -> Vec<Event> {
-    let is_change = state.labels.get(node) != Some(&now);
-    is_change.then(|| Event::LabelsChanged { node, now: Some(Arc::new(now)) }).into_iter().collect()
+    if state.labels.get(node) == Some(&now) {
+        return vec![];
+    }
+    vec![Event::LabelsChanged { node, now: Some(Arc::new(now)) }]
 }
 
 fn invalid(reason: impl std::fmt::Display) -> Rejection {

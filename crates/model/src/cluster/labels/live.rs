@@ -70,6 +70,7 @@ impl LabelTable {
         entries.take_while(move |(found, ..)| **found == *key).map(|(_, value, _)| value)
     }
 
+    /// The first entry of the index after all those with this key and value.
     fn after(&self, key: &str, value: &str) -> Option<&Entry> {
         let last: Entry = (key.into(), value.into(), NodeId(u64::MAX));
         self.index.range((Bound::Excluded(last), Bound::Unbounded)).next()
@@ -80,7 +81,7 @@ impl LabelTable {
         sink.replace(&key(node), before.as_ref(), now);
     }
 
-    /// Call it before the row of the machine is removed.
+    /// Remembers the name of a machine for messages. Call it before the row of the machine is removed.
     pub(crate) fn keep_name(&mut self, node: NodeId, sink: &mut RowSink) {
         let Some(name) = self.by_node.get(&node).map(|labels| labels.name.clone()) else { return };
         let before = self.removed.insert(node, name.clone());

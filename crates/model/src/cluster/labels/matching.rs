@@ -78,14 +78,16 @@ impl State {
 
     /// The machines that have started and were not removed: at least those with the labels of the selector.
     fn candidates(&self, selector: &Selector) -> impl Iterator<Item = NodeId> {
+        // `kind` has no index. Of the other terms, `name` selects the fewest machines.
         let narrowest =
             selector.terms().filter(|(key, _)| ***key != *KIND).min_by_key(|(key, _)| ***key != *NAME);
         let indexed: Option<BTreeSet<NodeId>> = narrowest.map(|(key, values)| match &**key {
             NAME => values.iter().filter_map(|name| self.named(name)).collect(),
             _ => values.iter().flat_map(|value| self.labels.with(key, value)).collect(),
         });
-        let all = indexed.is_none().then(|| self.records().map(|record| record.incarnation.node));
-        let nodes = indexed.into_iter().flatten().chain(all.into_iter().flatten());
+        // Only one of the two sources is set.
+        let unindexed = indexed.is_none().then(|| self.records().map(|record| record.incarnation.node));
+        let nodes = indexed.into_iter().flatten().chain(unindexed.into_iter().flatten());
         nodes.filter(move |node| self.record(*node).is_some() && !self.is_gone(*node))
     }
 }

@@ -35,8 +35,10 @@ fn check_all(state: &State) -> Result<(), String> {
     if invitations.len() > INVITATIONS_MAX {
         return Err(format!("{} invitations", invitations.len()));
     }
-    let odd = invitations.iter().find(|(id, invitation)| {
-        **id != invitation.id || invitation.uses_left > uses_max(invitation.worker.as_ref())
-    });
-    odd.map_or(Ok(()), |(id, invitation)| Err(format!("invitation {id}: {invitation:?}")))
+    for (id, invitation) in invitations {
+        if *id != invitation.id || invitation.uses_left > uses_max(invitation.worker.as_ref()) {
+            return Err(format!("invitation {id}: {invitation:?}"));
+        }
+    }
+    Ok(())
 }

@@ -160,7 +160,7 @@ fn withdraw(members: &Members, id: InvitationId) -> Decision {
     Ok((CommandOutput::Done, vec![Event::Members(MembersEvent::InvitationEnded { id })]))
 }
 
-/// A machine that asks again after a lost response is a member already, and gets its node id again. That
+/// Makes a machine a member. One that asks again after a lost response gets its node id again. That
 /// consumes no use of the invitation, which may be used up.
 fn admit(state: &State, at: Timestamp, admit: &Admit) -> Decision {
     match state.members.with_key(admit.key) {
@@ -210,7 +210,7 @@ pub fn free_id(state: &State) -> Result<NodeId, Rejection> {
     free.map(NodeId).ok_or_else(|| Rejection::TooMany { what: "node ids".to_owned(), count_max: u64::MAX })
 }
 
-/// [`Role::Leaving`] also drains the node.
+/// Changes the role of a member. [`Role::Leaving`] also drains the node.
 fn set_role(state: &State, node: NodeId, role: Role) -> Decision {
     let present = find(&state.members, node)?;
     let mut events = vec![];
@@ -225,8 +225,8 @@ fn set_role(state: &State, node: NodeId, role: Role) -> Decision {
     Ok((CommandOutput::Done, events))
 }
 
-/// Repeats change nothing. Other nodes take over the work of a lost node. A node that is not lost can be
-/// removed only if it is leaving and has no work: otherwise two nodes would run the same work.
+/// Removes a member. Repeats change nothing. Other nodes take over the work of a lost node. A node that is not lost can
+/// be removed only if it is leaving and has no work: otherwise two nodes would run the same work.
 fn remove(state: &State, at: Timestamp, node: NodeId, by: &Arc<str>) -> Decision {
     let present = match state.members.get(node) {
         Some(Member::Present(present)) => present,
@@ -279,7 +279,7 @@ fn check_seen(members: &Members, seen: Option<u64>) -> Result<(), Rejection> {
     Err(Rejection::MembersChanged { revision })
 }
 
-/// An operator has to give up the volumes of a node, once.
+/// Refuses to remove a node with volumes, unless an operator gives them up now or has done so before.
 fn check_volumes(state: &State, node: NodeId, lose_volumes: bool) -> Result<(), Rejection> {
     let is_decided = lose_volumes || state.members.is_leaving(node) || state.is_gone(node);
     if is_decided { Ok(()) } else { volumes::check_none_on(state, node) }

@@ -64,7 +64,8 @@ impl FromStr for JoinToken {
         let rest = text.strip_prefix(START).ok_or(InvalidJoinToken(unmarked))?;
         let (digits, addresses) =
             rest.split_once('@').ok_or(InvalidJoinToken("@HOST:PORT is missing at its end"))?;
-        let (digits, is_worker) = digits.strip_prefix(WORKER).map_or((digits, false), |rest| (rest, true));
+        let is_worker = digits.starts_with(WORKER);
+        let digits = digits.strip_prefix(WORKER).unwrap_or(digits);
         let bytes: [u8; 24] = from_hex(digits)
             .ok_or(InvalidJoinToken("it must have 48 hexadecimal digits before the @; copy it again"))?;
         let (id, secret) = bytes.split_at(8);

@@ -52,7 +52,7 @@ fn invite(state: &State, at: Timestamp, invite: &InviteWorkers) -> Decision {
     members::invite(state, at, &invite, Some(terms.clone()))
 }
 
-/// A machine that asks again after a lost response gets its node id again, as a server does.
+/// Makes a machine a worker. One that asks again after a lost response gets its node id again, as a server does.
 fn admit(state: &State, at: Timestamp, admit: &AdmitWorker) -> Decision {
     match state.workers.by_key(admit.key) {
         Some((node, worker)) if worker.is_revoked => return Err(Rejection::RemovedMember { node }),
@@ -87,7 +87,7 @@ fn admit(state: &State, at: Timestamp, admit: &AdmitWorker) -> Decision {
     Ok((CommandOutput::Admitted { node }, events))
 }
 
-/// The facts come from the worker, which may lie.
+/// Records a new incarnation of a worker. It bounds and sorts what the worker reports, because the worker may lie.
 fn join(state: &State, joined: &NodeJoined, newest: u32) -> Result<Vec<Event>, Rejection> {
     let worker = find(state, joined.node())?;
     let facts = format!("{}{}{}", joined.peer_address, joined.http_address, joined.job_types.join(" "));
@@ -101,7 +101,7 @@ fn join(state: &State, joined: &NodeJoined, newest: u32) -> Result<Vec<Event>, R
     Ok(events)
 }
 
-/// Repeats change nothing, also after the worker was forgotten.
+/// Marks a worker as leaving, and drains it. Repeats change nothing, also after the worker was forgotten.
 fn remove(state: &State, node: NodeId, revoke: bool, lose_volumes: bool) -> Result<Vec<Event>, Rejection> {
     if state.is_gone(node) {
         return Ok(vec![]);

@@ -152,6 +152,7 @@ impl Workers {
     }
 }
 
+/// The entry of a worker in the index `unsettled`; `None` if it is live and stays.
 fn unsettled(node: NodeId, worker: &Worker) -> Option<(ForgetReason, Timestamp, NodeId)> {
     if worker.is_leaving {
         return Some((ForgetReason::Leaving, Timestamp::ZERO, node));

@@ -23,7 +23,7 @@ where
         self.contained(opened)
     }
 
-    /// Commands of the cluster itself have no author and are always allowed.
+    /// Checks the author's permission. Commands of the cluster itself have no author and are always allowed.
     pub(super) fn authorise(&self, opened: &DecodedCommand) -> Result<(), Rejection> {
         let Some(author) = &opened.author else { return Ok(()) };
         mutant!("author-not-checked-in-apply", return Ok(()));

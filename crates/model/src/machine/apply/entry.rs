@@ -49,7 +49,7 @@ where
         Self { state, events, sink, containment, changed_requests, index, decide }
     }
 
-    /// `before` is a copy of the state, from which the changed rows follow.
+    /// Applies one entry. `before` is a copy of the state, from which the changed rows follow.
     pub(super) fn entry(mut self, entry: &Entry, before: &State) -> ApplyOutput {
         let (Entry::V1 { time, .. } | Entry::V2 { time, .. }) = entry;
         self.state.index = self.index;
@@ -113,7 +113,8 @@ where
         if let Some(attempt) = attempt {
             compose::run::admit(self.state, attempt, command)?;
         }
-        if !attempt.is_some_and(|attempt| self.state.compose.is_going_back(attempt)) {
+        let is_going_back = attempt.is_some_and(|attempt| self.state.compose.is_going_back(attempt));
+        if !is_going_back {
             budget::admit(self.state, self.state.usage + self.sink.usage(), command, &events)?;
         }
         // A removal frees the name of its machine.
@@ -127,7 +128,7 @@ where
         {
             self.state.auth.record_denial(at, denial, &mut self.sink);
         } else if let Some(author) = author.or(implied_author(command, &response).as_ref()) {
-            let request = auth::request_of(command).filter(|_| self.state.allows(versions::V6));
+            let request = if self.state.allows(versions::V6) { auth::request_of(command) } else { None };
             self.state.auth.record(at, author, command, &names, request, &mut self.sink);
         }
         Ok(response)
@@ -151,6 +152,7 @@ where
         }
     }
 
+    /// Applies and records an event, and then those of the triggers that it fires. It has no other consequences.
     fn evolve(&mut self, event: Event) {
         let triggered = triggers::follow(self.state, &event);
         self.change(&event);

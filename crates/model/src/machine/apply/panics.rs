@@ -72,7 +72,7 @@ where
     }
 }
 
-/// Replies store this message. So a released text of a panic in apply must never change: replicas of two
+/// The message of a panic. Replies store it, so a released text of a panic in apply must never change: replicas of two
 /// versions would differ.
 fn message_of(panic: &(dyn Any + Send)) -> String {
     let message =

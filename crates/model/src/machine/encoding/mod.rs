@@ -35,6 +35,7 @@ pub fn encode<V: Serialize>(value: &V) -> Vec<u8> {
 /// As [`encode`], but replaces the content of a buffer.
 pub(crate) fn encode_into<V: Serialize>(buffer: &mut Vec<u8>, value: &V) {
     buffer.clear();
+    // The positional encoding fails if an added field is set.
     if postcard::serialize_with_flavor(value, VecAppender(&mut *buffer)).is_err() {
         *buffer = tagged(value);
     }

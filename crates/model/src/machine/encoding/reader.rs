@@ -188,8 +188,10 @@ impl<'de> SeqAccess<'de> for Elements<'_, 'de> {
     type Error = DecodeError;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>> {
-        let Some(left) = self.left.checked_sub(1) else { return Ok(None) };
-        self.left = left;
+        if self.left == 0 {
+            return Ok(None);
+        }
+        self.left -= 1;
         seed.deserialize(&mut *self.reader).map(Some)
     }
 }
@@ -212,6 +214,7 @@ struct Variant<'a, 'de> {
 }
 
 impl<'a, 'de> Variant<'a, 'de> {
+    /// Returns the reader, or fails unless the variant has content exactly if that `is_expected`.
     fn with_content(self, is_expected: bool) -> Result<&'a mut Reader<'de>> {
         if self.has_content != is_expected {
             return Err(DecodeError::of("a variant has another form"));

@@ -407,8 +407,10 @@ pub fn decode_archive_head<V: DeserializeOwned>(key: &[u8], value: &[u8]) -> Res
 pub fn decode_archive_if_any<V: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<Option<V>, LoadError> {
     let (ArchiveRow::V1 { index: _, row: () }, row) =
         postcard::take_from_bytes(value).map_err(|e| undecodable(key, e))?;
-    let row = (!row.is_empty()).then(|| postcard::from_bytes(row)).transpose();
-    row.map_err(|e| undecodable(key, e))
+    if row.is_empty() {
+        return Ok(None);
+    }
+    postcard::from_bytes(row).map(Some).map_err(|e| undecodable(key, e))
 }
 
 /// The log index that wrote an archive row. Does not decode the row.

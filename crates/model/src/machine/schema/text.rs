@@ -48,6 +48,7 @@ impl FromStr for Schema {
 }
 
 impl Schema {
+    /// Adds a section to the schema; `None` if its syntax is wrong.
     fn read_section(&mut self, section: &str) -> Option<()> {
         let mut lines = section.lines();
         let heading = lines.next()?;
@@ -120,8 +121,9 @@ impl Display for Shape {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::Scalar(scalar) => {
-                let named = SCALARS.iter().find(|(known, _)| known == scalar);
-                f.write_str(named.expect("every scalar has a name").1)
+                let entry = SCALARS.iter().find(|(known, _)| known == scalar);
+                let (_, name) = entry.expect("every scalar has a name");
+                f.write_str(name)
             }
             Self::Option(inner) => write!(f, "option {inner}"),
             Self::List(item) => write!(f, "list {item}"),

@@ -127,6 +127,7 @@ pub fn plan(
 }
 
 impl PlanInput<'_> {
+    /// The step that adds new members as learners, or else drops the learners that were removed.
     fn change_learners(&self) -> Option<MembershipChange> {
         let is_new = |node: &NodeId| !self.voters.contains(node) && !self.learners.contains(node);
         let members = self.state.members.present();
@@ -154,13 +155,16 @@ impl PlanInput<'_> {
         let mut members = self.state.members.present().filter(|(node, _)| !self.voters.contains(node));
         members.find_map(|(node, member)| {
             let stays = member.role != Role::Leaving;
-            let change = if stays && self.has_successor(node) {
-                Some(MembershipChange::Dismiss(node))
-            } else {
-                self.is_over(node, member).then_some(MembershipChange::Forget(node))
-            };
             // Only an operator gives up volumes.
-            change.filter(|_| !stays || self.state.volumes.kept_on(node).next().is_none())
+            if stays && self.state.volumes.kept_on(node).next().is_some() {
+                None
+            } else if stays && self.has_successor(node) {
+                Some(MembershipChange::Dismiss(node))
+            } else if self.is_over(node, member) {
+                Some(MembershipChange::Forget(node))
+            } else {
+                None
+            }
         })
     }
 

@@ -20,6 +20,7 @@ use crate::{
 type Nodes = BTreeSet<NodeId>;
 
 impl PlanInput<'_> {
+    /// The next step towards the wanted voters; `Ok(None)` if they are the present ones.
     pub(super) fn change_votes(&self) -> Result<Option<MembershipChange>, MembershipObstacle> {
         let mut free = self.fit_learners();
         let mut wanted = self.voters.clone();
@@ -49,6 +50,8 @@ impl PlanInput<'_> {
         learners.filter(|node| self.may_vote(*node) && self.check_fit(*node).is_ok()).collect()
     }
 
+    /// Moves the votes of replaced, leaving and unreachable nodes to `free` learners. Without such a learner, an
+    /// unreachable node keeps its vote, and so does the last voter.
     fn move_votes(&self, wanted: &mut Nodes, free: &mut Nodes) {
         for heir in free.clone() {
             if let Some(replaced) = self.replaces(heir)
@@ -73,6 +76,7 @@ impl PlanInput<'_> {
         }
     }
 
+    /// Adds `free` learners up to the next odd number of voters, or else removes the surplus voters.
     fn make_odd(&self, wanted: &mut Nodes, free: &mut Nodes) {
         let votes_max = self.state.settings.voters_max();
         let more = next_odd(wanted.len());
@@ -93,9 +97,11 @@ impl PlanInput<'_> {
         };
         while wanted.len() > votes {
             let others = wanted.iter().copied().filter(|node| *node != self.me);
-            let crowd = |node| (self.check_able(node).is_err(), self.votes_in_zone_of(node, wanted), node);
-            let Some(least) = others.max_by_key(|node| crowd(*node)) else { return };
-            wanted.remove(&least);
+            // A voter that cannot lead goes first, and then one whose zone has the most votes.
+            let dispensability =
+                |node| (self.check_able(node).is_err(), self.votes_in_zone_of(node, wanted), node);
+            let Some(surplus) = others.max_by_key(|node| dispensability(*node)) else { return };
+            wanted.remove(&surplus);
         }
     }
 
@@ -183,11 +189,10 @@ impl PlanInput<'_> {
         }
         let learners: Vec<NodeId> =
             self.learners.iter().copied().filter(|node| self.may_vote(*node)).collect();
-        if voters + learners.len() >= more
-            && let Some((node, reason)) =
-                learners.into_iter().find_map(|node| Some((node, self.check_fit(node).err()?)))
-        {
-            return Err(MembershipObstacle::NotFit { node, reason });
+        if voters + learners.len() >= more {
+            for node in learners {
+                self.check_fit(node).map_err(|reason| MembershipObstacle::NotFit { node, reason })?;
+            }
         }
         let is_alone = self.state.members.present().count() == 1;
         if voters < 3 && !is_alone { Err(MembershipObstacle::TooFew { voters }) } else { Ok(()) }
