@@ -12,8 +12,8 @@ use crate::{
     requests::steps::url_of_request,
 };
 
-/// At least the workers whose assignments differ in more than their index and their networks. Without workers it
-/// compares nothing.
+/// The workers whose assignments differ in more than their index and their networks, and maybe others. Without workers
+/// it compares nothing.
 pub fn changed(before: &State, after: &State) -> BTreeSet<NodeId> {
     if has_no_workers(before, after) {
         return BTreeSet::new();
@@ -30,7 +30,7 @@ pub fn changed(before: &State, after: &State) -> BTreeSet<NodeId> {
     if before.version() != after.version() || has_other_policy || has_other_collector {
         nodes.extend(after.records().map(|record| record.incarnation.node));
     }
-    // This takes the loss, the drain or the return of a server.
+    // The URLs change with the loss, the drain or the return of a server.
     if has_other_urls(before, after) {
         let hosts = after.records().filter(|record| after.placed_under(record.incarnation).next().is_some());
         nodes.extend(hosts.map(|record| record.incarnation.node));

@@ -58,7 +58,8 @@ impl Difference {
 }
 
 impl Assignment {
-    /// Skips the parts that both share, so it is cheap after [`Self::refreshed`].
+    /// The changes from this assignment to a newer one. Skips the parts that both share, so it is cheap after
+    /// [`Self::refreshed`].
     pub fn difference(&self, newer: &Self) -> Difference {
         let mut difference = Difference {
             index: newer.index,
@@ -84,7 +85,7 @@ impl Assignment {
         difference
     }
 
-    /// Takes a difference from this assignment to a later one.
+    /// Applies a difference, which turns this assignment into the later one.
     pub fn apply(&mut self, difference: Difference) {
         self.index = difference.index;
         self.status = difference.status.unwrap_or(self.status);

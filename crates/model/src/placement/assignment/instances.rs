@@ -63,7 +63,7 @@ pub enum Address {
 }
 
 impl AssignedInstance {
-    /// With the guid of the instance. `None` if the cell has nothing to do for the record.
+    /// The guid of a record's instance, and what its cell has to do for it; `None` if that is nothing.
     pub(super) fn of(
         state: &State,
         KeyedRecord { key, actual, .. }: KeyedRecord<'_>,
@@ -92,7 +92,7 @@ impl AssignedInstance {
             None if knows_v5 && desired == DesiredState::Run && is_member() => Address::Missing,
             _ => Address::None,
         };
-        let given = Self {
+        let assigned = Self {
             key: key.clone(),
             version: actual.version,
             desired,
@@ -104,7 +104,7 @@ impl AssignedInstance {
             crash_count: state.allows_on(instance.cell.node, versions::V6).then_some(actual.crash_count),
             upcoming: rollout::upcoming(state, key, actual).filter(|_| is_ordinary()),
         };
-        Some((instance.instance_guid, given))
+        Some((instance.instance_guid, assigned))
     }
 
     /// Its key in [`super::Assignment::programs`].

@@ -136,6 +136,7 @@ impl Assignment {
         now
     }
 
+    /// Refreshes the instances, their programs, and the tasks.
     fn refresh_cell(&mut self, state: &State, me: Incarnation) {
         let stranded = state
             .lrps
@@ -157,13 +158,14 @@ impl Assignment {
         set_all(&mut self.tasks, state.tasks.on_cell(me).map(|task| (task.guid.clone(), task.clone())));
     }
 
+    /// Refreshes all that [`Self::refresh_cell`] does not.
     fn refresh_rest(&mut self, state: &State, me: Incarnation) {
         self.index = state.index();
         self.status = IncarnationStatus::of(state, me);
         self.name = state.name(me.node);
         // Without a record, this may be an old worker whose admission the state lacks.
         let can_forward = state.record(me.node).is_some() && state.allows_on(me.node, versions::V7);
-        self.log_collector = state.settings.log_collector().filter(|_| can_forward).cloned();
+        self.log_collector = if can_forward { state.settings.log_collector().cloned() } else { None };
         let known = self.tries.clone();
         let tries = state.placed_under(me).map(|running| {
             let key = (running.id.request, running.id.job);
@@ -218,12 +220,14 @@ impl Assignment {
         let of_tasks = self.tasks.values().map(|it| (&it.definition.rootfs, &it.definition.sandbox));
         let named =
             of_instances.chain(of_tasks).flat_map(|(rootfs, sandbox)| image_users::named_by(rootfs, sandbox));
-        named.flatten().any(|named| named == *image)
-            || self.tries.values().any(|given| {
-                given.job.pushes_images()
-                    || image_users::hashes_in(&encoding::encode(&given.job.input))
-                        .any(|hash| hash == image.sha256)
-            })
+        if named.flatten().any(|named| named == *image) {
+            return true;
+        }
+        let has_hash = |job: &AssignedJob| {
+            let input = encoding::encode(&job.input);
+            image_users::hashes_in(&input).any(|hash| hash == image.sha256)
+        };
+        self.tries.values().any(|assigned| assigned.job.pushes_images() || has_hash(&assigned.job))
     }
 
     /// A hash of everything but the index.

@@ -187,8 +187,9 @@ impl HostReport {
             sender(from, holder).map(|cell| InstanceKey { instance_guid, cell })
         };
         let volume = |name: &VolumeName| {
-            let is_own = state.volumes.get(name.as_str()).is_some_and(|volume| volume.node == from.node);
-            is_own.then(|| name.clone()).ok_or(ForeignReport::NotOwn)
+            let is_on_sender =
+                state.volumes.get(name.as_str()).is_some_and(|volume| volume.node == from.node);
+            if is_on_sender { Ok(name.clone()) } else { Err(ForeignReport::NotOwn) }
         };
         Ok(match self {
             Self::Announce { zone, capacity, rootfs, isolation, kept, network } => {
@@ -286,7 +287,8 @@ impl HostReport {
     }
 }
 
-/// Cuts output that apply would refuse. Bytes that are not UTF-8 grow after the host has cut them.
+/// The command for the end of a try. It cuts output that apply would refuse: bytes that are not UTF-8 grow after the host
+/// has cut them.
 fn try_ended(state: &State, mut id: TryId, mut report: TryReport) -> Result<Command, ForeignReport> {
     check_size(report.error.len(), ERROR_BYTES_MAX)?;
     check_size(json::size(&report.job_data), REPORT_BYTES_MAX)?;
@@ -296,13 +298,15 @@ fn try_ended(state: &State, mut id: TryId, mut report: TryReport) -> Result<Comm
     let live = state.requests.get(&id.request);
     let holder = live.and_then(|live| {
         let is_this_try = |job: &Job| job.try_no == id.try_no && job.phase.runs();
-        live.runs_on(live.chain().place(id.job).filter(|place| is_this_try(live.job_at(*place)))?)
+        let place = live.chain().place(id.job).filter(|place| is_this_try(live.job_at(*place)))?;
+        live.runs_on(place)
     });
     id.incarnation = sender(id.incarnation, holder)?;
     if let Some(step) = live.and_then(|live| live.step(live.chain().place(id.job)?)) {
-        // Later steps would take other keys for the outputs of other steps, or for an artifact.
-        let own = step.output_key("");
-        report.job_data.retain(|key, _| key.strip_prefix(&*own).is_some_and(|name| name != ARTIFACT));
+        // Keep only the outputs of this step. Later steps would take other keys for the outputs of other steps, or for
+        // an artifact.
+        let prefix = step.output_key("");
+        report.job_data.retain(|key, _| key.strip_prefix(&*prefix).is_some_and(|name| name != ARTIFACT));
     }
     let bytes_max = output::stream_bytes_max(live.map_or(0, |live| live.tally().output_bytes));
     report.stdout.cut_to(bytes_max);

@@ -93,22 +93,25 @@ impl AssignedJob {
         };
         let projects = &state.auth.policy().projects;
         let project = running.live.policy.project.as_ref();
-        if let Some(Err(reason)) = project.map(|project| check_try(state, project, spec, &input)) {
+        if let Some(project) = project
+            && let Err(reason) = check_try(state, project, spec, &input)
+        {
             input = JobInput::Step(Box::new(StepRun::refused(spec.name.clone(), &reason)));
         }
-        let name = project.map_or(NO_PROJECT, |project| project);
+        let project_name = project.map_or(NO_PROJECT, |project| project);
         let runs_container = match &input {
             JobInput::Step(run) => run.runs_containers(),
             JobInput::Job { .. } | JobInput::Child => *spec.job_type == *CONTAINER_JOB,
         };
         // Its project may have got the rules after the request has begun.
         if runs_container
-            && network_policy::scope(state, name).restricts(false)
+            && network_policy::scope(state, project_name).restricts(false)
             && !state.allows_on(running.id.incarnation.node, versions::V7)
         {
             input = JobInput::Step(Box::new(StepRun::refused(spec.name.clone(), &StepError::NoFilter)));
         }
-        let base_images = project.filter(|_| *spec.job_type == *BUILD).map(|project| {
+        let building_project = if *spec.job_type == *BUILD { project } else { None };
+        let base_images = building_project.map(|project| {
             let names = state.blobs.images().map(|(id, _)| id.name.to_string());
             names
                 .filter(|name| projects.check_read(project, &ObjectKind::Image.named(&**name)).is_ok())

@@ -83,7 +83,8 @@ impl Auction {
         changed.extend(state.lrps.cells_changed_since(&before.lrps));
         changed.extend(state.tasks.cells_changed_since(&before.tasks));
         changed.extend(&relabelled);
-        if std::mem::replace(&mut self.is_braked, is_braked) != is_braked {
+        if self.is_braked != is_braked {
+            self.is_braked = is_braked;
             changed.extend(self.cells.keys());
         }
         // A volume that has moved, or is no longer held, lets its work start.
@@ -136,7 +137,7 @@ impl Auction {
             self.avoided.extend(avoided.map(|node| (key.clone(), node)));
             let version = group.instance.as_ref().map(|actual| actual.version);
             let stays = |actual: &ActualRecord| version.is_none_or(|version| actual.version == version);
-            let mut counted = None;
+            let mut last_cell = None;
             for (_, actual) in group.records() {
                 let Some(cell) = actual.instance().and_then(|instance| open(&self.cells, instance.cell))
                 else {
@@ -145,9 +146,11 @@ impl Auction {
                 if stays(actual) {
                     spread.add(cell);
                 }
-                if counted.replace(cell.incarnation) != Some(cell.incarnation) {
+                // Two copies on one cell count as one index.
+                if last_cell != Some(cell.incarnation) {
                     spread.add_index(cell.incarnation.node);
                 }
+                last_cell = Some(cell.incarnation);
             }
         }
         self.instances.insert(guid.clone(), spread);
@@ -159,7 +162,7 @@ impl Auction {
         }
     }
 
-    /// `None` for a task.
+    /// How the instances of the work's LRP are spread; `None` for a task.
     pub(super) fn spread(&self, work: &AuctionWork) -> Option<&Spread> {
         match &work.item {
             Item::Instance { key, .. } => self.instances.get(&key.guid),
@@ -181,9 +184,11 @@ impl Auction {
             return false;
         };
         let indexes = self.instances.get(&limit.guid).and_then(|spread| spread.indexes.get(&node));
-        indexes.is_some_and(|indexes| *indexes >= limit.indexes_max + u32::from(limit.own == Some(node)))
+        let has_copy_of_index = limit.own == Some(node);
+        indexes.is_some_and(|indexes| *indexes >= limit.indexes_max + u32::from(has_copy_of_index))
     }
 
+    /// Plans the work on a cell: takes its resources and ports, and counts it in the spread of its LRP.
     pub(super) fn give(&mut self, node: NodeId, work: &AuctionWork) {
         self.change(node, |cell| {
             cell.used.take(work.needs);

@@ -52,6 +52,7 @@ pub enum Pin {
     Nowhere(Arc<str>),
 }
 
+/// The version that a worker must know for this rootfs and sandbox.
 fn since(rootfs: &str, sandbox: &Sandbox) -> u32 {
     let has_stored_image = !image_users::named_by(rootfs, sandbox).is_empty();
     sandbox.since().max(if has_stored_image { versions::V5 } else { versions::FIRST })
@@ -61,10 +62,10 @@ impl Constraints {
     pub fn of(state: &State, bindings: Option<&Bindings>) -> Self {
         let Some(bindings) = bindings else { return Self::default() };
         let held = bindings.volumes.iter().find(|name| state.volumes.is_held(name));
-        let pin = held.map_or_else(
-            || volumes::pin(&state.volumes, bindings),
-            |name| Err(TransferRefusal::Busy.of(name)),
-        );
+        let pin = match held {
+            Some(name) => Err(TransferRefusal::Busy.of(name)),
+            None => volumes::pin(&state.volumes, bindings),
+        };
         let pin = match pin {
             Ok(node) => node.map_or(Pin::Anywhere, Pin::To),
             Err(rejection) => Pin::Nowhere(rejection.message(&state.names_to_store()).into()),
@@ -83,7 +84,7 @@ impl Constraints {
         constraints
     }
 
-    /// No rule may lose its effect on a node that cannot enforce it.
+    /// Rules out the nodes that cannot enforce the egress rules or the disk limit of the work.
     fn add_policy(
         &mut self,
         state: &State,
@@ -101,7 +102,7 @@ impl Constraints {
         }
     }
 
-    /// `definition` is that of the index's version.
+    /// The constraints of one index of an LRP. `definition` is that of the index's version.
     pub fn of_instance(state: &State, key: &ActualKey, definition: &Definition) -> Self {
         let mut constraints = Self::of(state, definition.bindings().as_deref());
         // Commands refuse more instances, but an update that has added some may fail, and return to a version with
@@ -141,11 +142,9 @@ impl Constraints {
             constraints.pin = Pin::Nowhere(TransferRefusal::Busy.of(name).to_string().into());
         }
         constraints.per_cell = definition.per_cell.map(|indexes_max| {
-            let own = state
-                .lrps
-                .group(key)
-                .and_then(|group| group.records().find_map(|(_, actual)| actual.instance()));
-            PerCell { guid: key.guid.clone(), indexes_max, own: own.map(|instance| instance.cell.node) }
+            let group = state.lrps.group(key);
+            let copy = group.and_then(|group| group.records().find_map(|(_, actual)| actual.instance()));
+            PerCell { guid: key.guid.clone(), indexes_max, own: copy.map(|instance| instance.cell.node) }
         });
         mutant!("per-cell-ignored", constraints.per_cell = None);
         constraints

@@ -60,6 +60,7 @@ pub fn plan(state: &State, is_late: &dyn Fn(Incarnation) -> bool) -> Vec<PartPla
     let mut bidders = Bidders { state, is_late, by_needs, planned, parts, undecided };
     // Each with whether one of its waiters cannot run.
     let mut queues: Vec<_> = state.requests.wait_queues().map(|queue| (queue, false)).collect();
+    // The turn of each queue's first waiter, with the index of the queue. The heap merges the queues by turn.
     let firsts = queues
         .iter_mut()
         .enumerate()
@@ -70,18 +71,16 @@ pub fn plan(state: &State, is_late: &dyn Fn(Incarnation) -> bool) -> Vec<PartPla
     let mut placements = Vec::new();
     while let Some(Reverse(((_, request, job), at))) = firsts.pop() {
         let (WaitQueue { waiters, holders }, overtakes) = &mut queues[at];
-        let Some(waiter) = waiters.next().filter(|waiter| holders.is_none() || *holders < waiter.holders_max)
-        else {
+        let Some(waiter) = waiters.next() else { continue };
+        let is_lock_full = holders.is_some() && *holders >= waiter.holders_max;
+        if is_lock_full {
             continue;
-        };
+        }
         match bidders.award(waiter, *overtakes) {
             WaiterPlacement::Start(host) => {
-                placements.extend(host.map(|host| PartPlacement {
-                    request,
-                    job,
-                    host,
-                    overtakes: *overtakes,
-                }));
+                if let Some(host) = host {
+                    placements.push(PartPlacement { request, job, host, overtakes: *overtakes });
+                }
                 *holders = holders.map(|holders| holders + 1);
             }
             WaiterPlacement::NoRoom if holders.is_some() && may_overtake => *overtakes = true,
@@ -93,12 +92,14 @@ pub fn plan(state: &State, is_late: &dyn Fn(Incarnation) -> bool) -> Vec<PartPla
 }
 
 impl<'a> Bidders<'a> {
+    /// Decides whether a waiter starts, and where. It `overtakes` if an earlier waiter for its lock cannot run.
     fn award(&mut self, Waiter { turn, needs, shared, .. }: Waiter<'a>, overtakes: bool) -> WaiterPlacement {
         let Some(needs) = needs else {
-            let runner = self.state.requests.free_runner(self.state, turn);
-            return runner.map_or(WaiterPlacement::NoRoom, |runner| {
-                WaiterPlacement::Start(overtakes.then_some(runner))
-            });
+            return match self.state.requests.free_runner(self.state, turn) {
+                Some(runner) if overtakes => WaiterPlacement::Start(Some(runner)),
+                Some(_) => WaiterPlacement::Start(None),
+                None => WaiterPlacement::NoRoom,
+            };
         };
         if shared.is_some_and(|part| self.parts.contains(&part)) {
             return WaiterPlacement::Start(None);
@@ -113,6 +114,7 @@ impl<'a> Bidders<'a> {
         }
     }
 
+    /// Takes a slot of the least used machine that meets the needs; `None` if none has room.
     fn take_slot(&mut self, turn: SlotOrder, needs: &'a HostNeeds) -> Option<Incarnation> {
         let state = self.state;
         let is_late = self.is_late;
@@ -127,16 +129,21 @@ impl<'a> Bidders<'a> {
                     turn,
                     planned.memory_mb.saturating_add(needs.peak_mb()),
                 );
-            let share = || (u64::from(taken) << 32) / u64::from(slots);
-            (taken < slots && has_memory)
-                .then(|| Reverse((share(), !state.is_worker(host.node), host, slots)))
+            if taken >= slots || !has_memory {
+                return None;
+            }
+            let taken_share = (u64::from(taken) << 32) / u64::from(slots);
+            let is_server = !state.is_worker(host.node);
+            Some(Reverse((taken_share, is_server, host, slots)))
         };
         let bids = self.by_needs.entry(needs).or_insert_with(|| {
             let bids = candidates(state, needs)
                 .filter_map(|record| bid(planned, record.incarnation, record.usable_slots()));
             let (late, punctual): (Vec<_>, Vec<_>) =
                 bids.partition(|Reverse((_, _, host, _))| is_late(*host));
-            self.undecided.extend(late.first().map(|_| needs));
+            if !late.is_empty() {
+                self.undecided.insert(needs);
+            }
             punctual.into()
         });
         loop {
@@ -156,7 +163,8 @@ impl<'a> Bidders<'a> {
     }
 }
 
-/// Jobs fail fast on an impaired machine, so it would always have free slots. It counts only if no other matches.
+/// The machines that meet the needs. An impaired one counts only if no other does: jobs fail fast there, so it would
+/// always have free slots.
 fn candidates<'a>(state: &'a State, needs: &'a HostNeeds) -> impl Iterator<Item = &'a NodeRecord> {
     let are_all_impaired = state.hosts_for(needs).all(|record| record.is_impaired);
     state.hosts_for(needs).filter(move |record| are_all_impaired || !record.is_impaired)
@@ -168,6 +176,8 @@ pub fn unmatched(state: &State) -> impl Iterator<Item = WaitingTry> {
     jobs.map(|Waiter { turn: (_, request, job), try_no, .. }| WaitingTry { request, job, after: try_no })
 }
 
+/// The waiters of a queue that no available machine can host. All waiters of a queue without a lock have equal needs, so
+/// there the search ends at the first one with a host.
 fn unmatched_in<'a>(
     state: &'a State,
     WaitQueue { waiters, holders }: WaitQueue<'a>,
@@ -187,7 +197,10 @@ impl State {
     pub fn unmatched_parts(&self) -> impl Iterator<Item = (RequestId, String)> {
         self.requests.wait_queues().filter_map(|queue| {
             let first = unmatched_in(self, queue).next()?;
-            Some((self.requests.get(&first.turn.1)?.root(), self.why_no_host(first.needs?)?))
+            let (_, request, _) = first.turn;
+            let root = self.requests.get(&request)?.root();
+            let reason = self.why_no_host(first.needs?)?;
+            Some((root, reason))
         })
     }
 }

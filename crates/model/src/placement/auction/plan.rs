@@ -67,6 +67,7 @@ pub fn plan(auction: &mut Auction, work: Vec<AuctionWork>) -> Vec<AuctionResult>
     outcomes.collect()
 }
 
+/// Sorts the work in the order of [`plan`], and drops duplicates.
 fn in_order(mut work: Vec<AuctionWork>) -> Vec<AuctionWork> {
     work.sort_by_cached_key(|work| (rank(&work.item), Reverse(work.needs.memory_mb), work.item.clone()));
     let mut seen = BTreeSet::new();
@@ -95,11 +96,9 @@ impl Auction {
         match &work.constraints.pin {
             Pin::Nowhere(reason) => return Err(self.no_cell(Other, &[], reason)),
             Pin::To(node) => {
-                let pinned = |obstacle| {
-                    let cell = self.state.names_to_store().bare(*node);
-                    Err(self.no_cell(Other, &[], &format!("pinned to {cell}, which {obstacle}")))
-                };
-                return self.obstacle_on(*node, work).map_or(Ok(*node), pinned);
+                let Some(obstacle) = self.obstacle_on(*node, work) else { return Ok(*node) };
+                let cell = self.state.names_to_store().bare(*node);
+                return Err(self.no_cell(Other, &[], &format!("pinned to {cell}, which {obstacle}")));
             }
             Pin::Anywhere => {}
         }
@@ -110,11 +109,12 @@ impl Auction {
             return Err(reason.clone());
         }
         self.pools.select(&self.state, &self.cells, work);
-        self.best(work).ok_or_else(|| {
-            let reason = self.why_not(work);
-            self.refused.push((work.clone(), reason.clone()));
-            reason
-        })
+        if let Some(node) = self.best(work) {
+            return Ok(node);
+        }
+        let reason = self.why_not(work);
+        self.refused.push((work.clone(), reason.clone()));
+        Err(reason)
     }
 
     /// An instance goes to the zone with the fewest of its LRP that has room at all; among several such zones,
@@ -127,7 +127,8 @@ impl Auction {
             self.pools.zones().map(|(zone, nodes)| (in_zone(zone), nodes)).collect();
         zones.sort_by_key(|(count, _)| *count);
         let best_without = |avoided: Option<NodeId>| {
-            zones.chunk_by(|left, right| left.0 == right.0).find_map(|tied| {
+            let mut ties = zones.chunk_by(|(left_count, _), (right_count, _)| left_count == right_count);
+            ties.find_map(|tied| {
                 let enough = if self.cells.len() > CANDIDATES { CANDIDATES / tied.len() } else { CANDIDATES };
                 tied.iter().filter_map(|zone| self.best_in(*zone, work, spread, avoided, enough)).min()
             })
@@ -205,17 +206,20 @@ impl Auction {
         NoCell { message: message[..message.floor_char_boundary(ERROR_BYTES_MAX)].into(), cause }
     }
 
+    /// Why no open cell has both the rootfs and the labels of the work.
     fn why_no_pool(&self, selector: &Selector) -> NoCell {
         let open = || self.cells().filter(|cell| cell.availability == CellAvailability::Open);
         let matches = |cell: &Bidder| self.state.matches(cell.incarnation.node, selector);
-        let (kind, message) = match selector.is_empty() {
-            _ if open().any(matches) => (Other, NO_ROOTFS.to_owned()),
-            true if open().next().is_none() => (Other, NO_CELL.to_owned()),
-            true => (Other, format!("{NO_CELL}: all open cells are reserved")),
-            false if self.state.matching(selector).next().is_none() => {
-                (Labels, format!("{NO_CELL}: {}", self.state.why_unmatched(selector)))
-            }
-            false => (Labels, format!("{NO_CELL}: no machine that matches {selector} has an open cell")),
+        let (kind, message) = if open().any(matches) {
+            (Other, NO_ROOTFS.to_owned())
+        } else if selector.is_empty() && open().next().is_none() {
+            (Other, NO_CELL.to_owned())
+        } else if selector.is_empty() {
+            (Other, format!("{NO_CELL}: all open cells are reserved"))
+        } else if self.state.matching(selector).next().is_none() {
+            (Labels, format!("{NO_CELL}: {}", self.state.why_unmatched(selector)))
+        } else {
+            (Labels, format!("{NO_CELL}: no machine that matches {selector} has an open cell"))
         };
         self.no_cell(kind, &[], &message)
     }

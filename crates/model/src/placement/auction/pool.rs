@@ -39,7 +39,9 @@ impl Pools {
         if let Some(place) =
             self.0.iter().rposition(|pool| *pool.rootfs == *rootfs && pool.selector == *selector)
         {
-            return self.0[place..].rotate_left(1);
+            // This moves the pool to the end, where the current one is.
+            self.0[place..].rotate_left(1);
+            return;
         }
         let mut pool = Pool { rootfs: rootfs.into(), selector: selector.clone(), zones: BTreeMap::new() };
         if selector.is_empty() {
@@ -47,10 +49,9 @@ impl Pools {
                 pool.add(state, cell);
             }
         } else {
-            state
-                .matching(selector)
-                .filter_map(|node| cells.get(&node))
-                .for_each(|cell| pool.add(state, cell));
+            for cell in state.matching(selector).filter_map(|node| cells.get(&node)) {
+                pool.add(state, cell);
+            }
         }
         if self.0.len() == POOLS_KEPT {
             self.0.remove(0);
@@ -72,7 +73,9 @@ impl Pools {
     pub(super) fn remove(&mut self, cell: &Bidder) {
         let entry = (load(cell), cell.incarnation.node);
         for Pool { zones, .. } in &mut self.0 {
-            if zones.get_mut(&cell.zone).is_some_and(|nodes| nodes.remove(&entry) && nodes.is_empty()) {
+            let Some(nodes) = zones.get_mut(&cell.zone) else { continue };
+            let was_listed = nodes.remove(&entry);
+            if was_listed && nodes.is_empty() {
                 zones.remove(&cell.zone);
             }
         }

@@ -49,7 +49,8 @@ pub fn rebalance(state: &State, only: Option<&ProcessGuid>) -> Vec<Move> {
     moves.take(PLACED_MAX).collect()
 }
 
-/// The instances that may move. Those on the most crowded cells come first, which keeps the moves few.
+/// The instances that may move, each with its tag and its node. Those on the most crowded cells come first, which keeps
+/// the moves few.
 fn candidates<'a>(
     state: &'a State,
     only: Option<&ProcessGuid>,
@@ -58,6 +59,7 @@ fn candidates<'a>(
     for (node, cell) in state.lrps.cells().filter(|(_, cell)| cell.is_available()) {
         let records: Vec<_> = state.lrps.on_cell(cell.incarnation).collect();
         let by_lrp = records.chunk_by(|left, right| left.key.guid == right.key.guid);
+        // `others` counts the earlier records of the cell, and `mates` those of the same LRP.
         for (others, (mates, record)) in by_lrp.flat_map(|records| records.iter().enumerate()).enumerate() {
             let is_named =
                 record.presence == Presence::Ordinary && only.is_none_or(|guid| *guid == record.key.guid);
@@ -71,7 +73,7 @@ fn candidates<'a>(
 }
 
 impl Auction {
-    /// Compares two cells for an instance that neither has.
+    /// Whether `to` suits an instance better than `from`. The auction must count the instance on neither.
     fn is_better(&self, to: NodeId, from: NodeId, work: &AuctionWork) -> bool {
         let spread = self.spread(work);
         let rank = |node: NodeId, percent: u64| {

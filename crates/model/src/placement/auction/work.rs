@@ -74,7 +74,7 @@ pub fn next_again(state: &State) -> Option<Timestamp> {
     if state.is_held() {
         return None;
     }
-    // Strictly older, as in Diego.
+    // The failure must be strictly older than `AGAIN_AFTER`, as in Diego.
     state.lrps.first_unplaced().map(|since| since.after(AGAIN_AFTER + Duration::from_nanos(1)))
 }
 

@@ -99,7 +99,7 @@ pub struct Report {
 }
 
 impl StackCommand {
-    /// `None` if only the leader proposes it.
+    /// The permission that a caller needs for it; `None` if only the leader proposes it.
     pub(crate) fn operation(&self) -> Option<Operation> {
         let is_of_leader = matches!(self.action, StackAction::Claim { .. } | StackAction::Report(_));
         (!is_of_leader).then_some(Operation::WriteLrps)
@@ -132,10 +132,11 @@ impl StackCommand {
         };
         let stored = state.compose.get(&self.stack).into_iter().flat_map(Stack::manifests);
         let versions = state.lrps.versions_of(&manifest.guid).map(|(_, version)| &version.definition);
-        !stored.map(|it| &it.definition).chain(versions).any(|known| *known == manifest.definition)
+        let mut known_definitions = stored.map(|it| &it.definition).chain(versions);
+        !known_definitions.any(|known| *known == manifest.definition)
     }
 
-    /// The leader gives its plan to a rollback that has begun.
+    /// Whether the release is a rollback. If it has begun, as when the leader adds its plan, the stored entry decides.
     fn rolls_back(&self, state: &State, begin: &Begin) -> bool {
         let begun = state.compose.get(&self.stack).and_then(|stack| stack.release_of(&begin.ticket));
         begun.map_or(&begin.entry, Release::entry).rollback_to.is_some()

@@ -47,6 +47,7 @@ impl Release {
         &self.lines
     }
 
+    /// Appends lines to the log, and drops the oldest beyond [`LOG_BYTES_MAX`].
     pub(super) fn log(&mut self, lines: &[ReleaseLine]) {
         self.lines.extend_from_slice(lines);
         let mut bytes = 0;
@@ -67,10 +68,10 @@ impl Stack {
 
     /// The release that was submitted under a lock.
     pub fn release_of(&self, ticket: &str) -> Option<&Release> {
-        self.releases
-            .values()
-            .map(|release| &**release)
-            .find(|it| !ticket.is_empty() && *it.ticket == *ticket)
+        if ticket.is_empty() {
+            return None;
+        }
+        self.releases.values().map(|release| &**release).find(|release| *release.ticket == *ticket)
     }
 
     pub(super) fn release_mut(&mut self, number: u32) -> Option<&mut Release> {
@@ -148,7 +149,7 @@ impl Stack {
         self.drop_old_releases(state.index());
     }
 
-    /// Call it when no release is running.
+    /// Drops the releases that are no longer kept, and their manifests. Call it when no release is running.
     pub(super) fn drop_old_releases(&mut self, index: u64) {
         let kept = self.kept_releases();
         self.releases =
@@ -157,6 +158,8 @@ impl Stack {
         self.drop_unused_manifests();
     }
 
+    /// The numbers of the releases that stay: the newest, the default target of a rollback, and as many good and recent
+    /// ones as fit into [`HISTORY_BYTES_MAX`].
     fn kept_releases(&self) -> BTreeSet<u32> {
         let mut all = ComposeRecord::default();
         all.releases = self.entries().into_iter().cloned().collect();
@@ -174,9 +177,14 @@ impl Stack {
             }
             for id in release.services.values().map(|service| &*service.manifest) {
                 // Clients get the hosts once for each release.
-                let hosts = self.manifest(id).and_then(|it| it.hosts()).map_or(0, str::len);
-                let new = self.manifests.get(id).filter(|_| counted.insert(id)).map_or(0, |it| it.bytes);
-                bytes += hosts as u64 + new;
+                let hosts_bytes = self.manifest(id).and_then(|it| it.hosts()).map_or(0, str::len);
+                bytes += hosts_bytes as u64;
+                if let Some(manifest) = self.manifests.get(id) {
+                    let is_first_use = counted.insert(id);
+                    if is_first_use {
+                        bytes += manifest.bytes;
+                    }
+                }
             }
             if is_needed || bytes <= HISTORY_BYTES_MAX {
                 kept.insert(release.number);

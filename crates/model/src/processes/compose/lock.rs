@@ -44,6 +44,7 @@ impl Holder {
         self.run.is_some() || at < self.expires_at
     }
 
+    /// Checks that a new lock may displace this holder.
     fn check_yields(&self, lock: &Lock, at: Timestamp) -> Result<(), ComposeRefusal> {
         mutant!("stack-lock-ignored", return Ok(()));
         let by = Arc::clone(&self.by);
@@ -120,10 +121,11 @@ pub(super) fn renew(
     Ok(events)
 }
 
-/// Changes nothing if the lock is lost, or has passed to a release.
+/// Releases the lock. Changes nothing if the lock is lost, or has passed to a release.
 pub(super) fn unlock(state: &State, name: &Arc<str>, ticket: &str) -> Vec<Event> {
     let stack = state.compose.draft(name);
-    if !stack.holder().is_some_and(|holder| *holder.ticket == *ticket && holder.run.is_none()) {
+    let holds_lock = stack.holder().is_some_and(|holder| *holder.ticket == *ticket && holder.run.is_none());
+    if !holds_lock {
         return Vec::new();
     }
     let stack = stack.unlocked(state);

@@ -45,7 +45,8 @@ impl From<ValidManifest> for Manifest {
 }
 
 impl Manifest {
-    /// Ids are local to a stack, so a forged collision could harm only the stack of its author.
+    /// The hash of its content. Ids are local to a stack, so a forged collision could harm only the stack of its
+    /// author.
     pub fn id(&self) -> String {
         id_of(&encoding::encode(self))
     }
@@ -61,7 +62,7 @@ impl Manifest {
     }
 }
 
-/// A value has the same encoding in every later binary (ADR 34).
+/// Hashes an encoded manifest. A value has the same encoding in every later binary (ADR 34).
 fn id_of(encoded: &[u8]) -> String {
     format!("{:032x}", xxh3_128(encoded))
 }
@@ -75,7 +76,7 @@ impl Stack {
         self.manifests.values().map(|stored| &stored.manifest)
     }
 
-    /// Returns its id.
+    /// Stores a manifest unless the stack has it already, and returns its id.
     pub(super) fn store(&mut self, manifest: Manifest) -> String {
         let encoded = encoding::encode(&manifest);
         let id = id_of(&encoded);
@@ -86,7 +87,8 @@ impl Stack {
         id
     }
 
-    /// Only a plan names uploaded manifests. So call this only when no upload or release is in progress.
+    /// Drops the manifests that no release names. Only a plan names uploaded manifests, so call this only when no upload
+    /// or release is in progress.
     pub(super) fn drop_unused_manifests(&mut self) {
         let services = self.releases.values().flat_map(|release| release.entry.services.values());
         let used = BTreeSet::from_iter(services.map(|service| &*service.manifest));

@@ -66,7 +66,8 @@ impl PutCompose {
         put
     }
 
-    /// Each round encodes the record, so a hopeless number of releases is left to apply.
+    /// Whether the encoded command exceeds its limit. Each call encodes the record, so it returns `false` for one with
+    /// too many releases, which apply refuses anyway.
     fn is_too_large(&self) -> bool {
         self.record.releases.len() <= ComposeRecord::RELEASES_MAX
             && encoding::encode(self).len() > COMPOSE_RECORD_BYTES_MAX
@@ -100,8 +101,9 @@ pub(crate) fn put(state: &State, at: Timestamp, put: &PutCompose) -> Result<Vec<
         }
     });
     let newest = stack.releases.get_max().map(|(number, _)| *number);
-    if let Some(release) =
-        newest.filter(|_| put.found_by.is_some()).and_then(|number| stack.release_mut(number))
+    if put.found_by.is_some()
+        && let Some(number) = newest
+        && let Some(release) = stack.release_mut(number)
     {
         release.entry.request.clone_from(&put.found_by);
     }
@@ -125,7 +127,7 @@ fn check_bounds(state: &State, put: &PutCompose) -> Result<(), Rejection> {
     state.compose.check_room_for(&put.project)
 }
 
-/// Two projects list a volume only if the second has chosen its name, or mounts it already.
+/// Refuses a volume that another stack lists, unless this stack has chosen its name or mounts it already.
 fn check_claim(state: &State, put: &PutCompose, name: &str) -> Result<(), ComposeRefusal> {
     let volume: VolumeName = name.parse().map_err(|_| ComposeRefusal::Invalid)?;
     let is_mounted = state
@@ -159,7 +161,8 @@ pub(super) fn follow_volume(state: &State, VolumeEvent { name, now }: &VolumeEve
     if !is_deleted && !is_created {
         return Vec::new();
     }
-    let concerned = listing(state, name.as_str()).filter(|(_, stack)| stack.is_going_down() == is_created);
+    let forgets_now = |stack: &Stack| if stack.is_going_down() { is_created } else { is_deleted };
+    let concerned = listing(state, name.as_str()).filter(|(_, stack)| forgets_now(stack));
     let without = concerned.map(|(project, stack)| {
         let mut stack = stack.clone();
         stack.edit_record(state.index(), |record| record.forget_volumes(|other| other == name.as_str()));
@@ -173,7 +176,7 @@ impl Stack {
         self.holder().is_some_and(|holder| holder.operation == StackOperation::Down)
     }
 
-    /// Call it before a lock ends.
+    /// Takes the volumes that `down` has deleted out of the record. Call it before a lock ends.
     pub(super) fn forget_deleted_volumes(&mut self, state: &State) {
         if !self.is_going_down() {
             return;

@@ -67,13 +67,15 @@ pub fn progress(
         progress.atomic = release.is_atomic;
         progress.status.clone_from(&release.status);
         progress.undo.clone_from(&release.undo);
-        for (name, service) in entry.services.iter().filter(|_| entry.failure.is_some()) {
-            let group = match &entry.changed {
-                _ if service.instances == Some(0) => &mut progress.stopped,
-                Some(changed) if changed.contains(name) => &mut progress.changed,
-                _ => &mut progress.unchanged,
-            };
-            group.insert(name.clone());
+        if entry.failure.is_some() {
+            for (name, service) in &entry.services {
+                let group = match &entry.changed {
+                    _ if service.instances == Some(0) => &mut progress.stopped,
+                    Some(changed) if changed.contains(name) => &mut progress.changed,
+                    _ => &mut progress.unchanged,
+                };
+                group.insert(name.clone());
+            }
         }
     }
     Ok(progress)
@@ -85,7 +87,7 @@ impl Project<'_> {
         self.services.is_empty() && self.stack.is_removed()
     }
 
-    /// With only the newest release, and without the plans of rollbacks.
+    /// The stack as clients see it, with only the newest release, and without the plans of rollbacks.
     pub fn summary(&self) -> ComposeProject {
         self.with_releases(1)
     }
@@ -96,7 +98,7 @@ impl Project<'_> {
         shown
     }
 
-    /// With so many of the newest releases.
+    /// The stack as clients see it, with the newest `count` releases.
     pub fn with_releases(&self, count: usize) -> ComposeProject {
         let names_where = |predicate: fn(&Service<'_>) -> bool| {
             let matching = self.services.iter().filter(|(_, service)| predicate(service));
@@ -131,7 +133,8 @@ impl Project<'_> {
         shown
     }
 
-    /// Nobody may wait for a rollback of cluster version 6. The next write of the record stores this result.
+    /// The result of the last release. For a rollback of cluster version 6, it follows from the `open` services, which
+    /// differ or are not ready, because no client may be waiting for it. The next write of the record stores this result.
     fn result_of(&self, last: &ComposeRelease, open: &BTreeSet<String>) -> ReleaseResult {
         let is_unwatched = last.rollback_to.is_some() && self.stack.release(last.number).is_none();
         let has_failed = |name: &String| self.services.get(name).is_some_and(Service::has_failed);

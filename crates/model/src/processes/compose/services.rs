@@ -63,23 +63,25 @@ pub fn fingerprint(definition: &Definition, health: Option<&Health>) -> String {
 }
 
 impl<'a> Service<'a> {
-    /// With its name.
+    /// The name of the service that an LRP runs, and that service; `None` for another LRP.
     pub(super) fn of(state: &'a State, lrp: &'a Arc<DesiredRecord>) -> Option<(String, Self)> {
         let Marker { compose_service, stopped, .. } = marker(lrp)?;
-        Some((compose_service, Self { state, lrp, stopped: stopped.filter(|_| lrp.instances() == 0) }))
+        let stopped = if lrp.instances() == 0 { stopped } else { None };
+        Some((compose_service, Self { state, lrp, stopped }))
     }
 
     /// The services of one stack, by name.
     pub(super) fn all(state: &'a State, stack: &str) -> BTreeMap<String, Self> {
-        let own = state.lrps.all_desired().filter(|lrp| *lrp.definition.domain == *stack);
-        own.filter_map(|lrp| Self::of(state, lrp)).collect()
+        let lrps = state.lrps.all_desired().filter(|lrp| *lrp.definition.domain == *stack);
+        lrps.filter_map(|lrp| Self::of(state, lrp)).collect()
     }
 
+    /// The number of the target version of its LRP.
     pub(super) fn target(&self) -> u32 {
         self.state.lrps.rollout(self.lrp.guid.as_str()).map_or(version::FIRST, |rollout| rollout.wanted)
     }
 
-    /// Without the id of a manifest.
+    /// The service as a release records it, without the id of a manifest.
     pub(super) fn released(&self) -> ReleasedService {
         let lrp = self.lrp;
         let stored = self.state.lrps.versions_of(&lrp.guid).find(|(number, _)| *number == self.target());

@@ -97,7 +97,7 @@ impl Stacks {
         })
     }
 
-    /// Compares only pointers.
+    /// Whether no stack has changed between two states. Compares only pointers.
     pub fn is_unchanged(&self, before: &Self) -> bool {
         self.by_name.ptr_eq(&before.by_name)
     }
@@ -119,6 +119,7 @@ impl Stacks {
         before.replace_with(now, project, sink);
     }
 
+    /// Replaces a stack, or removes it if it is empty. Returns the old one.
     fn set(&mut self, name: &Arc<str>, now: Stack) -> Stack {
         if now.run().is_some() {
             self.running.insert(Arc::clone(name));
@@ -156,7 +157,7 @@ impl Stacks {
 }
 
 impl Stack {
-    /// Without the releases that the cluster has executed.
+    /// The record that clients write. It lacks the releases that the cluster has executed.
     pub fn record(&self) -> Option<&ComposeRecord> {
         self.record.as_deref()
     }
@@ -173,13 +174,15 @@ impl Stack {
         Arc::make_mut(self.holder.as_mut()?).run.as_mut()
     }
 
-    /// Gives the record a new revision, so that a client which has read the earlier releases cannot write it.
+    /// Edits the record, and gives it a new revision, so that a client which has read the earlier releases cannot
+    /// write it.
     pub(super) fn edit_record(&mut self, index: u64, edit: impl FnOnce(&mut ComposeRecord)) {
         let record = Arc::make_mut(self.record.get_or_insert_default());
         edit(record);
         record.revision = index;
     }
 
+    /// The event that stores this stack. It drops an empty record if nothing else is left.
     pub(super) fn into_event(mut self, name: &Arc<str>) -> Event {
         let has_content = |record: &ComposeRecord| {
             !record.volumes.is_empty()

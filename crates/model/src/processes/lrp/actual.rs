@@ -248,10 +248,13 @@ impl ActualRecord {
     pub fn placement_error(&self) -> Option<PlacementError> {
         let InstancePhase::Unclaimed { placement_error: message } = &self.phase else { return None };
         let stored = self.placement_cause.as_deref().cloned();
-        stored.or_else(|| (!message.is_empty()).then(|| legacy::placement_error(message)))
+        if stored.is_some() || message.is_empty() {
+            return stored;
+        }
+        Some(legacy::placement_error(message))
     }
 
-    /// `None` while the index waits for a cell.
+    /// The instance of the record; `None` while the index waits for a cell or for its restart.
     pub fn instance(&self) -> Option<InstanceKey> {
         match self.phase {
             InstancePhase::Claimed { instance, .. } | InstancePhase::Running { instance, .. } => {

@@ -47,7 +47,7 @@ pub(crate) fn are_known_to(state: &State, node: NodeId) -> bool {
     state.allows_on(node, versions::V5)
 }
 
-/// Nothing changes if the instance has an address, already runs, or has to stop.
+/// Gives an instance an address. Nothing changes if it has one, already runs, or has to stop.
 pub(super) fn attach(state: &State, key: &ActualKey, instance: InstanceKey, attach: &Attach) -> LrpDecision {
     let (_, actual) = report::find(state, key, instance)?;
     if actual.attachment.is_some() || !matches!(actual.phase, InstancePhase::Claimed { stopping: None, .. }) {
@@ -70,9 +70,13 @@ impl Lrps {
     }
 }
 
+/// The first free address from the hash of the index on; `None` if there is none, or if that one is not private.
 fn find_free(lrps: &Lrps, key: &ActualKey, pool: &Range<u32>) -> Option<u32> {
+    if pool.is_empty() {
+        return None;
+    }
     let hash = xxh3_64_with_seed(key.guid.as_str().as_bytes(), key.index.into());
-    let first = pool.start + hash.checked_rem(pool.len() as u64)? as u32;
+    let first = pool.start + (hash % pool.len() as u64) as u32;
     let is_taken = |address: u32| {
         mutant!("address-given-twice", return false);
         lrps.has_address(address)

@@ -37,7 +37,7 @@ pub struct Bindings {
 }
 
 impl Bindings {
-    /// `None` if there are none.
+    /// The bindings of work with this sandbox and these fixed ports; `None` if it has none.
     pub(crate) fn of(sandbox: &Sandbox, publish: &[Publish]) -> Option<Arc<Self>> {
         let volumes = sandbox.volume_names().cloned().collect();
         let mut bindings = Self { cell: sandbox.cell, volumes, ports: publish.to_vec(), ..Self::default() };

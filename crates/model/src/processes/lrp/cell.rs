@@ -170,7 +170,7 @@ pub fn assume_known(cell: &mut String) {
     }
 }
 
-/// Only the newest incarnation of a node that is not lost may announce a cell. A repeat changes nothing, even
+/// Adds a cell. Only the newest incarnation of a node that is not lost may announce one. A repeat changes nothing, even
 /// if the node has announced its restart since.
 pub(super) fn announce(state: &State, announced: &Announcement) -> Result<Vec<LrpEvent>, Rejection> {
     let incarnation = announced.incarnation;
@@ -192,8 +192,8 @@ pub(super) fn announce(state: &State, announced: &Announcement) -> Result<Vec<Lr
     Ok(vec![LrpEvent::CellChanged(Arc::new(cell))])
 }
 
-/// Refuses the report of a leader of another term, as for the loss of a node. An older incarnation changes
-/// nothing.
+/// Marks a cell as unreachable. Refuses the report of a leader of another term, as for the loss of a node. An older
+/// incarnation changes nothing.
 pub(super) fn silent(state: &State, incarnation: Incarnation, term: u64) -> Result<Vec<LrpEvent>, Rejection> {
     if term != state.term() {
         return Err(Rejection::OtherTerm { given: term, now: state.term() });
@@ -201,7 +201,7 @@ pub(super) fn silent(state: &State, incarnation: Incarnation, term: u64) -> Resu
     Ok(changed(&state.lrps, incarnation, |cell| cell.silent = true))
 }
 
-/// An older incarnation changes nothing.
+/// Marks a cell as reachable again. An older incarnation changes nothing.
 pub(super) fn heard(state: &State, incarnation: Incarnation) -> Vec<LrpEvent> {
     let is_silent = state.lrps.cell_of(incarnation).is_some_and(|cell| cell.silent);
     let has_any = state.lrps.on_cell(incarnation).next().is_some();
@@ -213,7 +213,7 @@ pub(super) fn heard(state: &State, incarnation: Incarnation) -> Vec<LrpEvent> {
     changed(&state.lrps, incarnation, |cell| cell.silent = false)
 }
 
-/// An older incarnation changes nothing.
+/// Replaces what the network policy knows of a cell. An older incarnation changes nothing.
 pub(super) fn set_network(
     lrps: &Lrps,
     incarnation: Incarnation,
@@ -224,8 +224,8 @@ pub(super) fn set_network(
 
 /// Follows the end of an incarnation whose instances are lost.
 pub(super) fn ended(lrps: &Lrps, node: NodeId) -> Vec<LrpEvent> {
-    let known = lrps.cells.get(&node);
-    known.map(|cell| LrpEvent::CellEnded { incarnation: cell.incarnation }).into_iter().collect()
+    let Some(cell) = lrps.cells.get(&node) else { return vec![] };
+    vec![LrpEvent::CellEnded { incarnation: cell.incarnation }]
 }
 
 /// Follows a node that is drained, leaving, or no longer drained.

@@ -11,7 +11,7 @@ use super::{
 use crate::{ids::NodeId, machine::maps::diff};
 
 impl Lrps {
-    /// At least the nodes whose cells, records, programs or stop rules differ. A node may come several times.
+    /// The nodes whose cells, records, programs or stop rules differ, and maybe others. A node may come several times.
     pub(crate) fn cells_changed_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = NodeId> {
         let cells = diff(&before.cells, &self.cells).map(|(node, ..)| *node);
         let restarts = diff(&before.restarts, &self.restarts).map(|(node, ..)| *node);
@@ -35,7 +35,7 @@ impl Lrps {
             .chain(stranded.filter_map(node_of))
     }
 
-    /// At least the LRPs whose programs or stop rules differ. Scaling and the steps of an update change neither.
+    /// The LRPs whose programs or stop rules differ, and maybe others. Scaling and the steps of an update change neither.
     pub(super) fn redefined_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = &'a ProcessGuid> {
         let desired = diff(&before.desired, &self.desired)
             .filter(|(_, then, now)| then.map(|it| &it.definition) != now.map(|it| &it.definition));

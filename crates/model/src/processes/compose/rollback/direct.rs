@@ -63,7 +63,8 @@ impl Project<'_> {
 }
 
 impl Planner<'_> {
-    /// Fails if the version is gone, or if a volume would change hands: nothing here could wait for its old writer.
+    /// Returns `wanted` with the number of its stored version. Fails if the version is gone, or if a volume would change
+    /// hands: nothing here could wait for its old writer.
     fn with_version(
         &self,
         name: &str,
@@ -73,8 +74,10 @@ impl Planner<'_> {
     ) -> Result<ReleasedService, String> {
         let (version, definition) = self.find_version(name, wanted)?;
         let running = || self.project.services.iter().filter(|(_, service)| service.lrp.instances() > 0);
-        for (volume, _) in written(definition).filter(|_| wanted.instances != Some(0)) {
-            let keeps = |other: &String| {
+        let will_run = wanted.instances != Some(0);
+        let volumes = if will_run { Vec::from_iter(written(definition)) } else { Vec::new() };
+        for (volume, _) in volumes {
+            let keeps_writing = |other: &String| {
                 let later = target.services.get(other).filter(|service| service.instances != Some(0));
                 let later = later.and_then(|service| self.find_version(other, service).ok());
                 !plan.changes.contains(other)
@@ -82,8 +85,8 @@ impl Planner<'_> {
             };
             let writing = running().filter(|(_, service)| writes(&service.lrp.definition, volume));
             let writers = Vec::from_iter(writing.map(|(writer, _)| writer));
-            let is_new = writers.iter().all(|writer| *writer != name);
-            if let Some(giver) = writers.into_iter().find(|writer| is_new && !keeps(writer)) {
+            let is_new_writer = writers.iter().all(|writer| *writer != name);
+            if is_new_writer && let Some(giver) = writers.into_iter().find(|writer| !keeps_writing(writer)) {
                 return Err(format!("{name} would start while {giver} still writes to the volume {volume}"));
             }
         }
@@ -101,6 +104,7 @@ fn stopped(running: &ReleasedService) -> ReleasedService {
     stopped
 }
 
+/// The commands that give the LRP of a service the wanted version, instances and hosts.
 fn change_to(
     service: &Service<'_>,
     wanted: &ReleasedService,
@@ -121,10 +125,15 @@ fn change_to(
         }))
     };
     let of = OfVersion { guid: lrp.guid.clone(), if_version: None, by: Arc::clone(by), draw: draw() };
-    let revert =
-        (wanted.version != service.target()).then_some(LrpCommand::Revert { of, to: Some(wanted.version) });
-    // A version with a volume allows only one instance.
-    let instances = wanted.instances.filter(|_| service.stopped.is_none());
-    let shrink = instances.filter(|count| *count < lrp.instances()).map(|count| update(Some(count), None));
-    shrink.into_iter().chain(revert).chain([update(instances, Some(routes))]).collect()
+    let instances = if service.stopped.is_some() { None } else { wanted.instances };
+    let mut commands = Vec::new();
+    // Shrink first, because a version with a volume allows only one instance.
+    if instances.is_some_and(|count| count < lrp.instances()) {
+        commands.push(update(instances, None));
+    }
+    if wanted.version != service.target() {
+        commands.push(LrpCommand::Revert { of, to: Some(wanted.version) });
+    }
+    commands.push(update(instances, Some(routes)));
+    commands
 }

@@ -62,7 +62,11 @@ impl<'a> Planner<'a> {
         let mut released = shown.record.releases.iter().flat_map(|release| release.services.values());
         let needs_versions = needs_versions || released.any(|service| service.manifest.is_empty());
         let services = project.services.iter().map(|(name, service)| (&**name, service));
-        let versions = services.clone().filter(|_| needs_versions).map(|(name, it)| (name, versions_of(it)));
+        let versions = if needs_versions {
+            services.clone().map(|(name, service)| (name, versions_of(service))).collect()
+        } else {
+            BTreeMap::new()
+        };
 
         let is_in_use = |service: &Service<'_>| service.lrp.instances() > 0 || service.stopped.is_some();
         let in_use = services.filter(|(_, service)| is_in_use(service));
@@ -74,13 +78,7 @@ impl<'a> Planner<'a> {
                 last_run.insert(&**name, &*manifest.definition);
             }
         }
-        Self {
-            project,
-            shown,
-            versions: versions.collect(),
-            last_run,
-            last_writers: last_writers(project, shown),
-        }
+        Self { project, shown, versions, last_run, last_writers: last_writers(project, shown) }
     }
 
     fn check(
@@ -96,9 +94,10 @@ impl<'a> Planner<'a> {
         let target =
             target.ok_or_else(|| refused("it has not succeeded, or is no longer kept".to_owned()))?;
         let plan = self.plan(target);
+        let has_consent = rollback.confirmed || plan.warnings.iter().all(|it| rollback.accepted.contains(it));
         if !plan.obstacles.is_empty() {
             Err(refused(plan.obstacles.join("; ")))
-        } else if !rollback.confirmed && plan.warnings.iter().any(|it| !rollback.accepted.contains(it)) {
+        } else if !has_consent {
             Err(refused(format!("{}; set confirmed to accept that", plan.warnings.join("; "))))
         } else {
             Ok((target, plan))
@@ -112,7 +111,9 @@ impl<'a> Planner<'a> {
         plan.to = release.number;
         plan.migrations = later.flat_map(|it| it.tasks.clone()).collect();
         plan.secrets = self.secrets_changed_since(self.shown.record.release(origin).unwrap_or(release));
-        for name in &release.differences(&self.shown.running) | &self.with_other_rules(release) {
+        let mut differing = release.differences(&self.shown.running);
+        differing.extend(self.with_other_rules(release));
+        for name in differing {
             let running = self.shown.running.get(&name);
             let wanted = release.services.get(&name);
             match (running, wanted) {
@@ -137,7 +138,7 @@ impl<'a> Planner<'a> {
         plan
     }
 
-    /// `up` sets secrets before its release begins.
+    /// The secrets of a release's services that have changed since it began. `up` sets its own secrets before that.
     fn secrets_changed_since(&self, release: &ComposeRelease) -> BTreeSet<String> {
         let Project { state, stack, services, .. } = self.project;
         let mut changed = BTreeSet::new();
@@ -181,18 +182,18 @@ impl<'a> Planner<'a> {
         let guid =
             wanted.process_guid.parse().map_err(|_| of_service("the release has no guid".to_owned()))?;
         // A rollback creates a missing volume, with consent.
-        let checked = match definition
-            .sandbox
-            .volume_names()
-            .all(|volume| state.volumes.get(volume.as_str()).is_some())
-        {
-            true => lrp::check_definition(state, &guid, definition, wanted.instances.unwrap_or(0)),
-            false => state.secrets.require(&definition.secret_refs()),
+        let has_all_volumes =
+            definition.sandbox.volume_names().all(|volume| state.volumes.get(volume.as_str()).is_some());
+        let checked = if has_all_volumes {
+            lrp::check_definition(state, &guid, definition, wanted.instances.unwrap_or(0))
+        } else {
+            state.secrets.require(&definition.secret_refs())
         };
         checked.map_err(|rejection| of_service(rejection.message(&state.names())))?;
         Ok(definition)
     }
 
+    /// The number and the definition of the stored version with the wanted fingerprint, or why there is none.
     fn find_version(&self, name: &str, wanted: &ReleasedService) -> Result<(u32, &'a Definition), String> {
         let versions =
             self.versions.get(name).ok_or_else(|| format!("{name} was removed with its versions"))?;
@@ -207,7 +208,8 @@ impl<'a> Planner<'a> {
         found.ok_or_else(|| format!("{name}: its manifest is no longer kept"))
     }
 
-    /// A member of the project may have written the record, and the caller of a rollback may have more rights.
+    /// The first of these hosts that the stack's project may not use. A member of the project may have written the
+    /// record, and the caller of a rollback may have more rights.
     fn foreign_host(&self, json: &str) -> Option<String> {
         let projects = &self.project.state.auth.policy().projects;
         let owner = projects.owner(&ObjectKind::Domain.named(&**self.project.name))?;
@@ -242,7 +244,8 @@ impl<'a> Planner<'a> {
         risks
     }
 
-    /// The service itself, or else those from which it would take the volume over, or else one that has left it.
+    /// The definitions that have written to a volume last: that of the service itself, or else those from which it would
+    /// take the volume over, or else one that has left it.
     fn earlier_writers<'b>(
         &'b self,
         name: &'b str,
@@ -251,15 +254,15 @@ impl<'a> Planner<'a> {
         let is_own = self.last_run.get(name).is_some_and(|present| writes(present, volume));
         let writers =
             self.last_run.iter().filter(move |(other, it)| writes(it, volume) && (**other == name) == is_own);
-        let is_left = !self.last_run.values().any(|it| writes(it, volume));
-        let former = self.last_writers.get(volume).filter(|_| is_left);
+        let has_writer = self.last_run.values().any(|it| writes(it, volume));
+        let former = if has_writer { None } else { self.last_writers.get(volume) };
         writers.map(|(_, definition)| definition).chain(former).copied()
     }
 
     /// The data that a service would lose sight of, and the other image on its own volumes.
     fn risks_of_update(&self, name: &str, present: &Definition, wanted: &Definition) -> Vec<String> {
-        let subpath = |of: &Definition, path: &str| {
-            of.sandbox.to_extras().paths.remove(path).unwrap_or_default().subpath
+        let subpath = |definition: &Definition, path: &str| {
+            definition.sandbox.to_extras().paths.remove(path).unwrap_or_default().subpath
         };
         let mut risks = Vec::new();
         for (volume, path) in written(present) {
@@ -268,11 +271,12 @@ impl<'a> Planner<'a> {
                 risks.push(format!("{name} would no longer see the volume {volume} at {path}"));
             }
         }
+        if !self.project.services.contains_key(name) {
+            return risks;
+        }
         let is_same_place =
             wanted.sandbox.cell == present.sandbox.cell && wanted.selector() == present.selector();
-        for path in
-            present.sandbox.kept_paths().into_iter().filter(|_| self.project.services.contains_key(name))
-        {
+        for path in present.sandbox.kept_paths() {
             if !is_same_place || !wanted.sandbox.kept_paths().contains(&path) {
                 risks.push(format!("{name} would no longer see its own volume at {path}"));
             } else if wanted.rootfs != present.rootfs && !overlaps(wanted) {
@@ -283,11 +287,12 @@ impl<'a> Planner<'a> {
     }
 }
 
+/// For each volume, the definition that writes to it in the newest release in which any does.
 fn last_writers<'a>(
     project: &'a Project<'a>,
     shown: &ComposeProject,
 ) -> BTreeMap<&'a VolumeName, &'a Definition> {
-    // They count only for releases without stored manifests.
+    // The deployed definitions count only for releases without stored manifests.
     let deployed = project.services.values().map(|service| &*service.lrp.definition);
     let released = shown.record.releases.iter().flat_map(|release| release.services.values());
     let running = released.filter(|service| service.instances != Some(0));
@@ -295,7 +300,7 @@ fn last_writers<'a>(
     deployed.chain(stored).flat_map(|it| written(it).map(move |(volume, _)| (volume, it))).collect()
 }
 
-/// Of equal versions it has the target version, or else the newest.
+/// The stored versions of a service by fingerprint. Of equal versions, it keeps the target version, or else the newest.
 fn versions_of<'a>(service: &Service<'a>) -> BTreeMap<String, (u32, &'a Definition)> {
     let mut all = Vec::from_iter(service.state.lrps.versions_of(&service.lrp.guid));
     all.sort_by_key(|(number, _)| (*number == service.target(), *number));

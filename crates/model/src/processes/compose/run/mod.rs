@@ -56,17 +56,18 @@ pub struct Run {
 }
 
 impl Run {
-    /// As it was when it submitted the release.
+    /// The caller, with the roles that it had when it submitted the release.
     pub fn caller(&self) -> Caller {
         Caller { name: Arc::clone(&self.caller), roles: self.roles.clone().into() }
     }
 
-    /// Whether it comes from a backup. It may have gone further than that says.
+    /// Whether it comes from a backup of the cluster. Then the release may have gone further than its progress says.
     pub fn is_restored(&self, state: &State) -> bool {
         state.waits_from().is_none_or(|from| self.began_at < from)
     }
 }
 
+/// Begins a release, or gives a plan to one that waits for it. Other repeats change nothing.
 pub(super) fn begin(state: &State, name: &Arc<str>, begin: &Begin) -> Result<Stack, ComposeRefusal> {
     let mut stack = state.compose.draft(name);
     let awaits_plan = stack.run().is_some_and(|run| run.stage == ReleaseStage::Planning);
@@ -114,7 +115,10 @@ fn with_release(state: &State, name: &str, number: u32) -> Result<Stack, Compose
 
 pub(super) fn claim(state: &State, name: &str, attempt: u128, term: u64) -> Result<Stack, ComposeRefusal> {
     let mut stack = state.compose.draft(name);
-    let run = stack.run_mut().filter(|_| term == state.term()).ok_or(ComposeRefusal::StaleAttempt)?;
+    if term != state.term() {
+        return Err(ComposeRefusal::StaleAttempt);
+    }
+    let run = stack.run_mut().ok_or(ComposeRefusal::StaleAttempt)?;
     sometimes!("an attempt continues a release that another one has begun", run.progress.has_begun);
     run.attempt = Some(attempt);
     Ok(stack)
@@ -182,8 +186,8 @@ impl Stack {
                 None if step.manifest.is_empty() => step.action != ReleaseAction::Run,
                 None => return Err(ComposeRefusal::NoSuchManifest((*step.manifest).into())),
             };
-            let is_known = self.run().and_then(|run| run.before.get(&step.service));
-            let guid = is_known.map_or_else(|| guid_of(name, &step.service), |it| it.process_guid.clone());
+            let deployed = self.run().and_then(|run| run.before.get(&step.service));
+            let guid = deployed.map_or_else(|| guid_of(name, &step.service), |it| it.process_guid.clone());
             if !is_valid || step.guid != guid {
                 return Err(ComposeRefusal::InvalidStep((*step.service).into()));
             }
@@ -204,7 +208,8 @@ impl Stack {
         Ok(())
     }
 
-    /// Each service has one step. Those of a rollback are in its target, because it may fill a full State further.
+    /// Checks that each service has one step. A rollback may name only the services of its target, because it may fill a
+    /// full State further.
     fn check_steps(&self, plan: &ReleasePlan) -> Result<(), ComposeRefusal> {
         let services = BTreeSet::from_iter(plan.steps.iter().map(|step| &step.service));
         if services.len() < plan.steps.len() || services.len() > STEPS_MAX {
@@ -245,12 +250,15 @@ impl Stack {
         self.edit_record(state.index(), |_| ());
     }
 
-    /// The history shows an undo as a rollback to the release that ran before.
+    /// Adds an undo to the history, as a rollback to the release that ran before. Without such a release it adds nothing.
     fn add_undo(&mut self, state: &State, run: &Run) -> ReleaseUndo {
         let mut undo = ReleaseUndo::default();
+        if run.before.is_empty() {
+            return undo;
+        }
         let ran_before =
             |it: &&ComposeRelease| it.result == ReleaseResult::Succeeded && it.has_versions(&run.before);
-        let origin = self.entries().into_iter().rfind(ran_before).filter(|_| !run.before.is_empty());
+        let origin = self.entries().into_iter().rfind(ran_before);
         let Some((origin, failed)) = origin.zip(self.release(run.number)) else { return undo };
         let mut entry = ComposeRelease::default();
         entry.at = Some(UtcTime::from_unix_nanos(state.log_time().0));
@@ -295,10 +303,14 @@ impl Stack {
     }
 }
 
-/// A restart for a new secret changes only the number of a version. So does a failed update that has gone back.
+/// The services that a release has changed. A new version number counts, as after a restart for a new secret. It does not
+/// count after a failure, because a failed update that has gone back changes the number too.
 fn changed_services(entry: &ComposeRelease, before: &BTreeMap<String, ReleasedService>) -> BTreeSet<String> {
     let mut changed = entry.differences(before);
-    for (name, now) in entry.services.iter().filter(|_| entry.failure.is_none()) {
+    if entry.failure.is_some() {
+        return changed;
+    }
+    for (name, now) in &entry.services {
         if before.get(name).is_some_and(|old| old.version != now.version) {
             changed.insert(name.clone());
         }
