@@ -64,7 +64,8 @@ fn check_all(state: &State) -> Result<(), String> {
         }
     }
     for (key, actual) in &lrps.stranded {
-        if !actual.is_serving() || !lrps.is_desired(key) && !lrps.is_system(&key.guid) {
+        let may_be_stranded = lrps.is_desired(key) || lrps.is_system(&key.guid);
+        if !actual.is_serving() || !may_be_stranded {
             return Err(format!("{key} is stranded, but was not healthy or is not desired"));
         }
     }
@@ -108,7 +109,8 @@ fn check_group(lrps: &Lrps, key: &ActualKey, group: &Group) -> Result<(), String
                     && !next.overlaps()
                     && next.volumes().iter().any(|it| actual.volumes().contains(it))
             });
-        if (key.index > 0 || is_shared) && actual.instance().is_some() && !actual.volumes().is_empty() {
+        let mounts_volumes = actual.instance().is_some() && !actual.volumes().is_empty();
+        if mounts_volumes && (key.index > 0 || is_shared) {
             return Err(format!("{presence:?}: it is a second instance with volumes"));
         }
     }
@@ -124,6 +126,7 @@ fn check_group(lrps: &Lrps, key: &ActualKey, group: &Group) -> Result<(), String
     }
 }
 
+/// Checks that a record is only `Crashed` after enough crashes for a backoff, or without restarts left.
 fn check_phase(actual: &ActualRecord) -> Result<(), String> {
     match actual.phase {
         InstancePhase::Crashed if crash::Restarts::of(actual).are_used_up(actual.crash_count) => Ok(()),
@@ -140,7 +143,8 @@ fn check_addresses(lrps: &Lrps) -> Result<(), String> {
     for (key, group) in lrps.groups() {
         for (_, actual) in group.records() {
             let Some(attachment) = &actual.attachment else { continue };
-            if actual.instance().is_none() || !seen.insert(attachment.address) {
+            let is_duplicate = !seen.insert(attachment.address);
+            if actual.instance().is_none() || is_duplicate {
                 return Err(format!(
                     "{key} must not have the address {}",
                     Ipv4Addr::from_bits(attachment.address)

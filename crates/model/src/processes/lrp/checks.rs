@@ -35,8 +35,13 @@ impl PortCall {
             }
             _ => return None,
         };
-        let or =
+        let millis_or =
             |millis, default| if millis == 0 { default } else { Duration::from_millis(millis).min(LONGEST) };
-        Some(Self { port, path, timeout: or(timeout_ms, TIMEOUT), interval: or(interval_ms, INTERVAL) })
+        Some(Self {
+            port,
+            path,
+            timeout: millis_or(timeout_ms, TIMEOUT),
+            interval: millis_or(interval_ms, INTERVAL),
+        })
     }
 }

@@ -88,6 +88,7 @@ impl AffectedPlaces {
         }
     }
 
+    /// Creates, retires and evacuates instances at the affected places. Returns all events of `draft`.
     fn settle(self, state: &State, mut draft: LrpDraft) -> Vec<LrpEvent> {
         for guid in &self.selectors {
             system::follow_all(state, &mut draft, guid);
@@ -109,12 +110,12 @@ pub(super) fn evacuate_unmatched(state: &State, draft: &mut LrpDraft, node: Node
     for record in convergence::to_move(&lrps, cell.incarnation) {
         let ActualRecord { version, tag, .. } = **record.actual;
         let Some(program) = lrps.program(&record.key.guid, version) else { continue };
-        if !state.matches(node, program.definition.selector())
-            && !instance::is_at_home(state, record.key, record.actual)
-        {
+        let matches_selector = state.matches(node, program.definition.selector());
+        if !matches_selector && !instance::is_at_home(state, record.key, record.actual) {
             sometimes!("an instance leaves a cell whose labels have changed");
-            // The evacuation raises the tag, so this number is new.
-            convergence::evacuate(draft, record.key, tag.epoch.wrapping_add(tag.index.into()));
+            // This stands in for a random number. It is new, because the evacuation raises the tag.
+            let draw = tag.epoch.wrapping_add(tag.index.into());
+            convergence::evacuate(draft, record.key, draw);
         }
     }
 }

@@ -53,9 +53,9 @@ pub enum ConvergenceStep {
 
 /// The steps that are due, most urgent first.
 pub fn steps(state: &State, at: Timestamp) -> impl Iterator<Item = ConvergenceStep> {
-    let is_calm = urgent(state, at).next().is_none();
-    let updates = is_calm.then(|| rollout::steps::due(state, at).map(ConvergenceStep::Update));
-    urgent(state, at).chain(updates.into_iter().flatten())
+    let nothing_is_urgent = urgent(state, at).next().is_none();
+    let update_steps = if nothing_is_urgent { Some(rollout::steps::due(state, at)) } else { None };
+    urgent(state, at).chain(update_steps.into_iter().flatten().map(ConvergenceStep::Update))
 }
 
 fn urgent(state: &State, at: Timestamp) -> impl Iterator<Item = ConvergenceStep> {
@@ -88,11 +88,12 @@ fn to_evacuate(state: &State) -> impl Iterator<Item = ConvergenceStep> {
     let drained = closed.filter(|cell| cell.evacuating && !cell.silent).map(|cell| cell.incarnation);
     drained.flat_map(move |cell| {
         // System instances stop last, because they may collect the logs and metrics of the others.
-        let is_other = |record: KeyedRecord<'_>| {
+        let leaves_first = |record: KeyedRecord<'_>| {
             !outlasts_drain(state, record.key, record.actual) && !lrps.is_system(&record.key.guid)
         };
-        let is_busy = state.tasks.count_on(cell) > 0 || lrps.on_cell(cell).any(is_other);
-        let records = lrps.on_cell(cell).filter(move |record| !is_busy || !lrps.is_system(&record.key.guid));
+        let has_other_work = state.tasks.count_on(cell) > 0 || lrps.on_cell(cell).any(leaves_first);
+        let records =
+            lrps.on_cell(cell).filter(move |record| !has_other_work || !lrps.is_system(&record.key.guid));
         records.filter_map(move |record| leave(state, &record))
     })
 }
@@ -120,11 +121,12 @@ fn leave(state: &State, record: &KeyedRecord<'_>) -> Option<ConvergenceStep> {
 
 /// Whether an instance stays on a cell that is drained or shuts down, unless its node leaves the cluster.
 pub fn outlasts_drain(state: &State, key: &ActualKey, actual: &ActualRecord) -> bool {
-    let is_stopping =
-        actual.instance().and_then(|it| state.record(it.cell.node)).is_some_and(|node| node.leaving);
+    let node = actual.instance().and_then(|instance| state.record(instance.cell.node));
+    let is_shutting_down = node.is_some_and(|node| node.leaving);
     let mut is_proxy = ingress::is_proxy(state, &key.guid);
     mutant!("drain-stops-proxy", is_proxy = false);
-    actual.is_pinned() || (is_stopping && instance::is_at_home(state, key, actual)) || is_proxy
+    let stays_with_data = is_shutting_down && instance::is_at_home(state, key, actual);
+    actual.is_pinned() || stays_with_data || is_proxy
 }
 
 /// The instances of a cell that get another place when the cell is drained.
@@ -171,6 +173,8 @@ pub(super) fn converge(state: &State, at: Timestamp, draw: u128) -> Vec<LrpEvent
     draft.into_events()
 }
 
+/// Replaces a record whose cell is lost, and keeps it as stranded if its instance may return. If it was the
+/// old copy of an update, the index may return to the good version.
 pub(super) fn replace_lost(
     state: &State,
     draft: &mut LrpDraft,
@@ -178,22 +182,26 @@ pub(super) fn replace_lost(
     presence: Presence,
     draw: u128,
 ) {
-    let copy = draft.actual(key, presence).filter(|_| presence == Presence::Evacuating);
+    let old_copy = if presence == Presence::Evacuating { draft.actual(key, presence) } else { None };
     stranded::keep(state, draft, key, presence);
     without_second_run(draft, key, |draft| draft.replace(key, presence, draw));
-    if let Some(copy) = copy.filter(|copy| !copy.is_idle()) {
+    if let Some(copy) = old_copy.filter(|copy| !copy.is_idle()) {
         rollout::restore_lost_copy(draft, key, &copy);
     }
 }
 
-/// Takes an index from its cell. If it runs only once and has done so, its next record says that.
+/// Calls `take`, which takes an index from its cell. If the index runs only once and has done so, marks its
+/// next record with `has_run`, so that it does not run again.
 fn without_second_run(draft: &mut LrpDraft, key: &ActualKey, take: impl FnOnce(&mut LrpDraft)) {
     let done = draft.actual(key, Presence::Ordinary).filter(|actual| {
         let Restarts { count_max, has_run, .. } = Restarts::of(actual);
-        count_max == Some(0) && (has_run || actual.is_idle()) && actual.stopping().is_none()
+        let runs_once = count_max == Some(0);
+        let has_finished = has_run || actual.is_idle();
+        runs_once && has_finished && actual.stopping().is_none()
     });
     take(draft);
-    if let Some((done, next)) = done.zip(draft.actual(key, Presence::Ordinary))
+    if let Some(done) = done
+        && let Some(next) = draft.actual(key, Presence::Ordinary)
         && matches!(next.phase, InstancePhase::Unclaimed { .. })
         && next.version == done.version
         && !Restarts::of(&next).has_run

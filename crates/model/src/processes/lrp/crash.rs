@@ -53,7 +53,10 @@ impl Restarts {
     pub fn wait(self, count: u32) -> Option<Duration> {
         match count {
             _ if self.are_used_up(count) => None,
-            WAITS_FROM..20 if self.are_quick => Some(Duration::from_secs(1 << (count - WAITS_FROM).min(3))),
+            WAITS_FROM..20 if self.are_quick => {
+                let doublings = (count - WAITS_FROM).min(3);
+                Some(Duration::from_secs(1 << doublings))
+            }
             20.. if self.are_quick => Some(Duration::from_secs(60)),
             _ => wait(count),
         }

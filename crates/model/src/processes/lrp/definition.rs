@@ -139,9 +139,10 @@ impl Definition {
 }
 
 impl MutableFields {
-    /// The part of a new LRP before its first manifest changes it.
+    /// The mutable fields of a new LRP, before its first manifest changes them.
     pub(super) fn of_new(definition: &Definition) -> Self {
-        Self { instances: definition.everywhere.is_none().into(), ..Self::default() }
+        let is_system = definition.everywhere.is_some();
+        Self { instances: if is_system { 0 } else { 1 }, ..Self::default() }
     }
 
     /// The part after a change.

@@ -75,9 +75,11 @@ impl Domains {
     }
 
     pub(super) fn index_matches(&self) -> bool {
-        let mut again = Self::default();
-        self.iter().for_each(|(name, until)| _ = again.set(name, *until));
-        again == *self
+        let mut rebuilt = Self::default();
+        for (name, until) in self.iter() {
+            rebuilt.set(name, *until);
+        }
+        rebuilt == *self
     }
 }
 

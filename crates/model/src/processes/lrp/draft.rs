@@ -42,6 +42,8 @@ impl LrpDraft {
         self.events
     }
 
+    /// Applies an event to the copy, and appends it. First sets the fields of a desired LRP that the cluster
+    /// derives.
     pub(super) fn record(&mut self, mut event: LrpEvent) {
         if let LrpEvent::DesiredCreated(after) | LrpEvent::DesiredChanged { after, .. } = &mut event
             && self.allows(versions::V5)
@@ -95,9 +97,10 @@ impl LrpDraft {
         let purpose = Purpose::Record { index: key.index, presence: Presence::Ordinary };
         let tag = ModificationTag::drawn(draw, &key.guid, purpose);
         let mut actual = waiting(&definition, version, self.at, tag);
-        // The count begins again. The reason stays, so that no deployment takes the next start for a recovery.
-        if let Some(crashed) =
-            before.filter(|before| before.phase == InstancePhase::Crashed && before.version == version)
+        // The crash count restarts. The reason stays, so that no deployment mistakes the next start for a recovery.
+        if let Some(crashed) = before
+            && crashed.phase == InstancePhase::Crashed
+            && crashed.version == version
             && self.allows(versions::V6)
             && self.lrps.rollout(key.guid.as_str()).is_some()
         {
@@ -138,8 +141,8 @@ impl LrpDraft {
         let before = self.actual(key, Presence::Ordinary).expect("only a record that exists changes");
         let mut after = ActualRecord { tag: before.tag.next(), ..(*before).clone() };
         change(&mut after);
-        if !matches!(&after.phase, InstancePhase::Unclaimed { placement_error } if !placement_error.is_empty())
-        {
+        let found_no_cell = matches!(&after.phase, InstancePhase::Unclaimed { placement_error } if !placement_error.is_empty());
+        if !found_no_cell {
             after.placement_cause = None;
         }
         if after.instance().is_none() || after.is_idle() {
@@ -194,7 +197,7 @@ impl LrpDraft {
         self.change(key, |actual| {
             actual.phase = InstancePhase::Running { instance, net: net.clone(), stopping: None };
             // The node may have restarted with another address.
-            if let Some(attachment) = actual.attachment.as_mut().filter(|_| follows_address) {
+            if follows_address && let Some(attachment) = &mut actual.attachment {
                 Arc::make_mut(attachment).cell = net.address.clone();
             }
             actual.since = at;

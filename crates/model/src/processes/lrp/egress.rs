@@ -68,12 +68,18 @@ pub struct IcmpInfo {
 }
 
 impl EgressRule {
-    /// The same for the filter of a launcher. Containers call no IPv6 addresses, so those are left out.
+    /// Converts it to a rule for the filter of a launcher. Containers call no IPv6 addresses, so those are
+    /// left out.
     pub fn to_rule(&self) -> Rule {
         let range = self.port_range.map(|range| (range.start, range.end));
-        let ends = self.ports.iter().map(|port| (*port, *port)).chain(range);
-        let ports =
-            ends.filter_map(|(first, last)| Some(first.try_into().ok()?..=last.try_into().ok()?)).collect();
+        let port_ranges = self.ports.iter().map(|port| (*port, *port)).chain(range);
+        let ports = port_ranges
+            .filter_map(|(first, last)| {
+                let first = first.try_into().ok()?;
+                let last = last.try_into().ok()?;
+                Some(first..=last)
+            })
+            .collect();
         let unless_all = |value: Option<i32>| value.filter(|value| *value != -1);
         let services = match &*self.protocol {
             "all" => Services::All,

@@ -81,15 +81,21 @@ impl DiegoFields {
         dropped: &'a [Arc<str>],
     ) -> Vec<(&'a str, Reason)> {
         let needs_setting = self.has_disk_mb || self.has_egress_rules;
-        let unless_on = (needs_setting && !is_on(state, guid)).then_some(Reason::SettingOff);
-        let of_rules = if self.has_own_network { unless_on } else { Some(Reason::NoOwnNetwork) };
-        let stored = [
-            ("disk_mb", unless_on.filter(|_| self.has_disk_mb)),
-            ("egress_rules", of_rules.filter(|_| self.has_egress_rules)),
-            ("privileged", self.is_privileged.then_some(Reason::Unsupported)),
-        ];
-        let stored = stored.into_iter().filter_map(|(field, reason)| Some((field, reason?)));
-        stored.chain(dropped.iter().map(|field| (&**field, self.why_dropped(field)))).collect()
+        let lacks_setting = needs_setting && !is_on(state, guid);
+        let mut fields: Vec<(&'a str, Reason)> = Vec::new();
+        if self.has_disk_mb && lacks_setting {
+            fields.push(("disk_mb", Reason::SettingOff));
+        }
+        if self.has_egress_rules && !self.has_own_network {
+            fields.push(("egress_rules", Reason::NoOwnNetwork));
+        } else if self.has_egress_rules && lacks_setting {
+            fields.push(("egress_rules", Reason::SettingOff));
+        }
+        if self.is_privileged {
+            fields.push(("privileged", Reason::Unsupported));
+        }
+        fields.extend(dropped.iter().map(|field| (&**field, self.why_dropped(field))));
+        fields
     }
 
     fn why_dropped(self, field: &str) -> Reason {

@@ -30,27 +30,37 @@ pub enum Protection {
     Filter,
 }
 
-/// Those that its manifest asks for, and then [`lacking`].
+/// Lists the exposures of an LRP: first those that its manifest asks for, then those from [`lacking`].
 pub fn all(state: &State, desired: &DesiredRecord) -> Vec<Exposure> {
     let definition = &desired.definition;
     let is_container = has_own_network(&definition.rootfs, &definition.sandbox);
     let lacking = lacking(state, desired);
     // An older launcher closes no port.
-    let closes = is_container && lacking.iter().all(|(protection, _)| *protection != Protection::IngressTls);
-    let closed = if closes { plain_ports::closed(state, desired) } else { BTreeSet::new() };
+    let lacks_ingress_tls = lacking.iter().any(|(protection, _)| *protection == Protection::IngressTls);
+    let closed = if is_container && !lacks_ingress_tls {
+        plain_ports::closed(state, desired)
+    } else {
+        BTreeSet::new()
+    };
     let mapped =
         Vec::from_iter(definition.ports.iter().filter(|port| !closed.contains(port)).map(u16::to_string));
     let fixed = Vec::from_iter(definition.publish.iter().map(|port| port.host_side().to_string()));
-    let of_manifest = [
-        (!mapped.is_empty()).then_some(Exposure::MappedPorts(mapped)),
-        (!fixed.is_empty()).then_some(Exposure::FixedPorts(fixed)),
-        (!is_container).then_some(Exposure::HostNetwork),
-    ];
-    let lacking = lacking.into_iter().map(|(protection, indexes)| Exposure::Lacks(protection, indexes));
-    of_manifest.into_iter().flatten().chain(lacking).collect()
+    let mut exposures = Vec::new();
+    if !mapped.is_empty() {
+        exposures.push(Exposure::MappedPorts(mapped));
+    }
+    if !fixed.is_empty() {
+        exposures.push(Exposure::FixedPorts(fixed));
+    }
+    if !is_container {
+        exposures.push(Exposure::HostNetwork);
+    }
+    exposures.extend(lacking.into_iter().map(|(protection, indexes)| Exposure::Lacks(protection, indexes)));
+    exposures
 }
 
-/// What the instances of an LRP would get from a restart, with their indexes.
+/// Lists the protections that running instances of an LRP lack until a restart, each with the affected
+/// indexes.
 pub fn lacking(state: &State, desired: &DesiredRecord) -> Vec<(Protection, BTreeSet<u32>)> {
     let definition = &desired.definition;
     if !has_own_network(&definition.rootfs, &definition.sandbox) {
@@ -69,17 +79,17 @@ pub fn lacking(state: &State, desired: &DesiredRecord) -> Vec<(Protection, BTree
         Protection::IngressTls => is_routed && net_of(actual).is_some_and(|net| net.proxy_port.is_none()),
         Protection::Filter => needs_filter && net_of(actual).is_some_and(|net| !net.has_filter),
     };
-    let with_indexes = |protection| {
+    let mut missing = Vec::new();
+    for protection in [Protection::TunnelTls, Protection::IngressTls, Protection::Filter] {
         let groups = state.lrps.groups_of(&desired.guid);
-        let lacking =
+        let affected =
             groups.filter(|(_, group)| group.records().any(|(_, actual)| lacks(protection, actual)));
-        let indexes = BTreeSet::from_iter(lacking.map(|(key, _)| key.index));
-        (!indexes.is_empty()).then_some((protection, indexes))
-    };
-    [Protection::TunnelTls, Protection::IngressTls, Protection::Filter]
-        .into_iter()
-        .filter_map(with_indexes)
-        .collect()
+        let indexes = BTreeSet::from_iter(affected.map(|(key, _)| key.index));
+        if !indexes.is_empty() {
+            missing.push((protection, indexes));
+        }
+    }
+    missing
 }
 
 /// `None` unless it is healthy and has a process.

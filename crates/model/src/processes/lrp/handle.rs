@@ -151,7 +151,7 @@ fn update(state: &State, at: Timestamp, update: &UpdateDesired) -> LrpDecision {
     Ok(draft.into_events())
 }
 
-/// Creates or retires indices after the number of instances has changed.
+/// Creates or retires indices after the number of instances has changed from `had` to `has`.
 pub(super) fn scale(draft: &mut LrpDraft, guid: &ProcessGuid, had: u32, has: u32, draw: u128) {
     if draft.lrps.is_system(guid) {
         return;
@@ -180,7 +180,7 @@ fn remove(state: &State, at: Timestamp, guid: &ProcessGuid, if_tag: Option<Modif
     Ok(draft.into_events())
 }
 
-/// Retires every index from `first` on. None of them is desired, so no new record needs an epoch.
+/// Retires every index from `first` on. No record is created, because none is desired, so `draw` can be 0.
 fn retire_from(draft: &mut LrpDraft, first: ActualKey) {
     for (key, _) in draft.lrps.clone().stranded_of(&first.guid).filter(|(key, _)| key.index >= first.index) {
         stranded::forget(draft, key);
@@ -219,6 +219,7 @@ fn find<'a>(
     Ok(desired)
 }
 
+/// Checks a change from `had` to `has` instances against the limits. A system LRP cannot be scaled at all.
 pub(super) fn check_instances(
     state: &State,
     guid: &ProcessGuid,
@@ -252,6 +253,7 @@ pub(crate) fn check_definition(
     network::check_names(&state.lrps, guid, definition)
 }
 
+/// Refuses more than one instance of an LRP with volumes.
 fn check_single(guid: &ProcessGuid, definition: &Definition, instances: u32) -> Result<(), Rejection> {
     let is_shared = instances > 1 && definition.sandbox.has_volumes();
     if is_shared { Err(Rejection::OneInstanceOnly { guid: guid.clone() }) } else { Ok(()) }

@@ -147,7 +147,8 @@ impl Indexes {
         }
     }
 
-    /// Follows a change of an incarnation's records, or of `cell`, the present cell of its node.
+    /// Updates `closed` after a change of an incarnation's records, or of `cell`, the current cell of its
+    /// node.
     pub(super) fn note_cell(&mut self, incarnation: Incarnation, cell: Option<&Arc<Cell>>) {
         let is_open = cell.is_some_and(|cell| cell.incarnation == incarnation && cell.is_available());
         if !is_open && self.used.contains_key(&incarnation) {
@@ -185,7 +186,8 @@ impl Indexes {
         self.by_cell.range(from..).take_while(move |(on, _, _)| *on == cell)
     }
 
-    /// The set that holds a record, and the time under which it does.
+    /// Returns the queue in which a record waits, and its time in that queue. `None` if it is on a cell, or
+    /// never restarts.
     fn by_time(&mut self, actual: &ActualRecord) -> Option<(&mut OrdSet<(Timestamp, ActualKey)>, Timestamp)> {
         match &actual.phase {
             InstancePhase::Unclaimed { placement_error } if placement_error.is_empty() => {

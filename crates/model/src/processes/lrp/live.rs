@@ -170,11 +170,12 @@ impl Lrps {
     /// The LRPs whose target version mounts a volume, or whose update may return to one that does.
     pub(crate) fn mounting<'a>(&'a self, volume: &'a VolumeName) -> impl Iterator<Item = &'a ProcessGuid> {
         let from = self.indexes.mounts.range((volume.clone(), Guid::lowest())..);
-        let desired = from.take_while(move |(name, _)| name == volume).map(|(_, guid)| guid);
-        desired.chain(self.indexes.updates.keys().filter(move |guid| {
+        let by_target = from.take_while(move |(name, _)| name == volume).map(|(_, guid)| guid);
+        let by_good_version = self.indexes.updates.keys().filter(move |guid| {
             let good = self.rollout(guid.as_str()).and_then(|rollout| self.program(guid, rollout.good?));
             good.is_some_and(|good| good.definition.sandbox.mounts(volume))
-        }))
+        });
+        by_target.chain(by_good_version)
     }
 
     /// The indices that wait for a cell, oldest first: those that were in no auction yet, then those that
@@ -250,7 +251,9 @@ impl Lrps {
     pub fn versions_of(&self, guid: &ProcessGuid) -> impl Iterator<Item = (u32, &Arc<LrpVersion>)> {
         let guid = guid.clone();
         let versions = self.versions.range((guid.clone(), 0)..);
-        versions.take_while(move |((of, _), _)| *of == guid).map(|((_, number), version)| (*number, version))
+        versions
+            .take_while(move |((lrp, _), _)| *lrp == guid)
+            .map(|((_, number), version)| (*number, version))
     }
 
     /// The parts of a version that a cell needs to run an instance. `None` if the version is gone.
@@ -260,7 +263,10 @@ impl Lrps {
         }
         // An LRP without updates has only its first version, which is not stored.
         let is_only = version == version::FIRST && self.rollout(guid.as_str()).is_none();
-        let desired = self.desired(guid.as_str()).filter(|_| is_only)?;
+        if !is_only {
+            return None;
+        }
+        let desired = self.desired(guid.as_str())?;
         Some(Program { definition: desired.definition.clone(), health: None })
     }
 
@@ -307,10 +313,10 @@ impl Lrps {
     /// The number of other indexes of the same LRP that have an instance on a cell.
     pub(super) fn mates_on(&self, cell: Incarnation, key: &ActualKey) -> usize {
         let first = (cell, ActualKey::new(&key.guid, 0), Presence::Ordinary);
-        let records =
-            self.indexes.by_cell.range(first..).take_while(|(on, of, _)| *on == cell && of.guid == key.guid);
+        let records = self.indexes.by_cell.range(first..);
+        let of_lrp = records.take_while(|(host, mate, _)| *host == cell && mate.guid == key.guid);
         let indexes: BTreeSet<u32> =
-            records.map(|(_, of, _)| of.index).filter(|index| *index != key.index).collect();
+            of_lrp.map(|(_, mate, _)| mate.index).filter(|index| *index != key.index).collect();
         indexes.len()
     }
 
@@ -455,9 +461,12 @@ impl Lrps {
         if let Some(now) = now {
             self.indexes.add(key, presence, now);
         }
-        let [left, entered] = [before.as_ref(), now].map(|actual| Some(actual?.instance()?.cell));
-        for cell in left.into_iter().chain(entered).filter(|_| left != entered) {
-            self.indexes.note_cell(cell, self.cells.get(&cell.node));
+        let old_cell = before.as_ref().and_then(|actual| actual.instance()).map(|instance| instance.cell);
+        let new_cell = now.and_then(|actual| actual.instance()).map(|instance| instance.cell);
+        if old_cell != new_cell {
+            for cell in [old_cell, new_cell].into_iter().flatten() {
+                self.indexes.note_cell(cell, self.cells.get(&cell.node));
+            }
         }
         if let Some(sink) = sink {
             let old = before.as_deref().map(ActualRow::from);
@@ -491,7 +500,8 @@ impl Lrps {
         }
     }
 
-    /// Follows an update that has begun, ended, or leads to another version.
+    /// Rebuilds or drops the [`RolloutCounts`] of an LRP whose update has begun, ended, or got another target
+    /// version.
     fn index_update(&mut self, guid: &ProcessGuid) {
         let active = self.rollouts.get(guid).filter(|rollout| rollout.is_active());
         let wanted = active.map(|rollout| rollout.wanted);
@@ -502,6 +512,7 @@ impl Lrps {
         set_or_remove(&mut self.indexes.updates, guid.clone(), progress);
     }
 
+    /// Calls `change` with the [`RolloutCounts`] of an LRP and the records of one index, if both exist.
     fn index_in_update(&mut self, key: &ActualKey, change: impl FnOnce(&mut RolloutCounts, u32, &Group)) {
         let progress = self.indexes.updates.get_mut(&key.guid);
         if let (Some(progress), Some(group)) = (progress, self.actual.get(key)) {

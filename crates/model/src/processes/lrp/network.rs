@@ -96,7 +96,8 @@ fn host_names(guid: &ProcessGuid, definition: &Definition, network: &str) -> BTr
     names.chain([guid.as_str()]).map(|name| name.to_ascii_lowercase().into()).collect()
 }
 
-/// Reads only the LRPs of this network. The result stays the same while [`Lrps::is_unchanged`].
+/// Returns the members of a network. Reads only its LRPs. The result stays the same while
+/// [`Lrps::is_unchanged`].
 pub fn members(lrps: &Lrps, network: &str) -> Members {
     by_name(lrps, network, |guid| {
         lrps.groups_of(guid)
@@ -118,27 +119,42 @@ pub(crate) fn members_for(state: &State, network: &str, worker: NodeId) -> Membe
     let lrps = &state.lrps;
     let has_addresses = addresses::are_known_to(state, worker);
     let has_tls = state.allows_on(worker, versions::V7);
+    // Leaves out what a worker of an older version does not know.
     let as_known = |mut peer: Peer| {
-        peer.tunnel_port.secret = peer.tunnel_port.secret.filter(|_| has_tls);
-        if has_addresses { Some(peer) } else { peer.is_serving().then_some(Peer { host: None, ..peer }) }
+        if !has_tls {
+            peer.tunnel_port.secret = None;
+        }
+        if has_addresses {
+            Some(peer)
+        } else if peer.is_serving() {
+            Some(Peer { host: None, ..peer })
+        } else {
+            None
+        }
     };
     let offset = xxh3_64(&worker.0.to_le_bytes());
     let mut members = by_name(lrps, network, |guid| {
         let last = lrps.actual.get_prev(&ActualKey::new(guid, u32::MAX)).filter(|(key, _)| key.guid == *guid);
-        let first = (offset % last.map_or(1, |(key, _)| u64::from(key.index) + 1)) as u32;
+        let index_count = last.map_or(1, |(key, _)| u64::from(key.index) + 1);
+        let first = (offset % index_count) as u32;
         let wrapped = lrps.groups_of(guid).take_while(|(key, _)| key.index < first);
         let groups = lrps.groups_from(ActualKey::new(guid, first)).chain(wrapped);
-        let mut window = Vec::new();
+        let mut serving = Vec::new();
         let mut others = Vec::new();
-        let all = groups.flat_map(|(key, group)| peers(lrps, network, key, group));
-        for peer in all.chain(last_resorts(lrps, network, guid)).filter_map(as_known) {
-            if peer.is_serving() { &mut window } else { &mut others }.push(peer);
-            if window.len() == PEERS_MAX {
+        let candidates = groups.flat_map(|(key, group)| peers(lrps, network, key, group));
+        for peer in candidates.chain(last_resorts(lrps, network, guid)).filter_map(as_known) {
+            if peer.is_serving() {
+                serving.push(peer);
+            } else {
+                others.push(peer);
+            }
+            if serving.len() == PEERS_MAX {
                 break;
             }
         }
-        window.into_iter().chain(others).take(PEERS_MAX).collect()
+        serving.into_iter().chain(others).take(PEERS_MAX).collect()
     });
+    // A name that several LRPs share may still have too many.
     for peers in members.values_mut().filter(|peers| peers.len() > PEERS_MAX) {
         let first = (offset % peers.len() as u64) as usize;
         peers.rotate_left(first);
@@ -159,7 +175,7 @@ fn by_name(lrps: &Lrps, network: &str, peers_of: impl Fn(&ProcessGuid) -> Vec<Pe
     members
 }
 
-/// At least the networks whose members differ for any worker.
+/// Returns the networks whose members differ for any worker, and possibly some others.
 pub(crate) fn changed(before: &Lrps, after: &Lrps) -> BTreeSet<Arc<str>> {
     if before.indexes.networks.is_empty() && after.indexes.networks.is_empty() {
         return BTreeSet::new();
@@ -172,7 +188,8 @@ pub(crate) fn changed(before: &Lrps, after: &Lrps) -> BTreeSet<Arc<str>> {
     let guids =
         diff(&before.desired, &after.desired).map(|(guid, ..)| guid).chain(after.redefined_since(before));
     // Any other record may decide whether a stranded instance is a peer, or take its address.
-    let stranded = after.stranded.keys().take_while(|_| !after.actual.ptr_eq(&before.actual));
+    let has_other_records = !after.actual.ptr_eq(&before.actual);
+    let stranded = has_other_records.then(|| after.stranded.keys()).into_iter().flatten();
     let stranded = stranded.chain(diff(&before.stranded, &after.stranded).map(|(key, ..)| key));
     let guids: BTreeSet<_> = guids.chain(stranded.map(|key| &key.guid)).collect();
     let of_lrps =
@@ -180,9 +197,8 @@ pub(crate) fn changed(before: &Lrps, after: &Lrps) -> BTreeSet<Arc<str>> {
     let of_instances = diff(&before.actual, &after.actual).flat_map(|(key, then, now)| {
         networks_of(after, &key.guid).into_iter().filter(move |network| {
             // An index that comes or goes may move the windows.
-            then.zip(now).is_none_or(|(then, now)| {
-                peers(before, network, key, then) != peers(after, network, key, now)
-            })
+            let (Some(then), Some(now)) = (then, now) else { return true };
+            peers(before, network, key, then) != peers(after, network, key, now)
         })
     });
     of_lrps.chain(of_instances).collect()
@@ -190,9 +206,12 @@ pub(crate) fn changed(before: &Lrps, after: &Lrps) -> BTreeSet<Arc<str>> {
 
 /// The copies of an index that need not stop. During an update, one may still be in another network.
 fn peers(lrps: &Lrps, network: &str, key: &ActualKey, group: &Group) -> Vec<Peer> {
+    if !lrps.is_desired(key) {
+        return Vec::new();
+    }
     let chosen = group.resolved(None).map(|(presence, _)| presence);
-    let records = group.records().filter(|_| lrps.is_desired(key));
-    records
+    group
+        .records()
         .filter_map(|(presence, actual)| peer(lrps, network, key, actual, chosen == Some(presence)))
         .collect()
 }
@@ -205,10 +224,17 @@ fn last_resorts<'a>(lrps: &'a Lrps, network: &'a str, guid: &'a ProcessGuid) -> 
     })
 }
 
+/// Returns an instance as a peer of `network`, or `None` if it is not one. `is_chosen` tells whether it is
+/// the copy of its index that callers should use.
 fn peer(lrps: &Lrps, network: &str, key: &ActualKey, actual: &ActualRecord, is_chosen: bool) -> Option<Peer> {
-    let program = lrps.program(&key.guid, actual.version).filter(|_| actual.stopping().is_none())?;
+    if actual.stopping().is_some() {
+        return None;
+    }
+    let program = lrps.program(&key.guid, actual.version)?;
     let sandbox = &program.definition.sandbox;
-    sandbox.networks().find(|(name, _)| *name == network)?;
+    if !sandbox.networks().any(|(name, _)| name == network) {
+        return None;
+    }
     let is_serving = is_chosen && actual.is_running();
     match (&actual.attachment, &actual.phase) {
         (Some(attachment), _) => {

@@ -57,12 +57,13 @@ pub fn project_of<'a>(state: &'a State, guid: &str) -> &'a str {
 
 /// The stricter of the settings of a project and of the cluster, without its endpoints.
 pub fn scope(state: &State, project: &str) -> ScopePolicy {
-    let own = state.auth.policy().projects.get(project);
+    let project = state.auth.policy().projects.get(project);
+    let mapped_ports = project.map(|project| project.mapped_ports).unwrap_or_default();
     ScopePolicy {
-        ceiling: own.and_then(|project| project.egress.clone()),
+        ceiling: project.and_then(|project| project.egress.clone()),
         enforces_diego_fields: state.settings.diego_fields() == DiegoFields::Enforce
-            || own.is_some_and(|project| project.enforces_diego_fields),
-        mapped_ports: state.settings.mapped_ports().max(own.map(|it| it.mapped_ports).unwrap_or_default()),
+            || project.is_some_and(|project| project.enforces_diego_fields),
+        mapped_ports: state.settings.mapped_ports().max(mapped_ports),
         own_endpoints: BTreeSet::new(),
     }
 }
@@ -154,19 +155,20 @@ fn scope_with_endpoints(state: &State, project: &str) -> ScopePolicy {
     scope
 }
 
-/// The mapped ports of a healthy instance.
+/// The mapped ports of a healthy instance, each as the bits of an IPv4 address and a host port.
 fn endpoints(actual: &ActualRecord) -> Vec<(u32, u16)> {
     let InstancePhase::Running { net, .. } = &actual.phase else { return Vec::new() };
     let Ok(address) = net.address.parse::<Ipv4Addr>() else { return Vec::new() };
     net.ports.iter().map(|port| (address.to_bits(), port.host_port)).collect()
 }
 
-/// Also those whose nodes restart.
+/// All cells, including those whose nodes are restarting.
 fn cells(state: &State) -> impl Iterator<Item = &Cell> {
     let away = state.lrps.indexes.awaited.keys().filter_map(|node| state.lrps.cell_on(*node));
     state.lrps.cells().map(|(_, cell)| cell).chain(away)
 }
 
+/// Lists the addresses and the range of mapped ports of each cell, with the fixed ports in that range.
 fn cell_ports(state: &State) -> Vec<CellPorts> {
     let mut all = Vec::new();
     for cell in cells(state) {
@@ -179,7 +181,7 @@ fn cell_ports(state: &State) -> Vec<CellPorts> {
             add(network.addresses.clone(), network.ports);
             continue;
         }
-        // An older binary tells no range.
+        // An older binary announces no range, so each port in use becomes a range of its own.
         for (address, port) in
             state.lrps.on_cell(cell.incarnation).flat_map(|record| endpoints(record.actual))
         {

@@ -19,8 +19,8 @@ use crate::{
     time::Timestamp,
 };
 
-/// Leaves out indices that have changed since the auction, and those that no longer fit. The next auction
-/// takes them.
+/// Claims cells for the placed indices, and records the failures. Leaves out indices that have changed since
+/// the auction, and those that no longer fit. The next auction takes them.
 pub(super) fn place(state: &State, at: Timestamp, place: &AuctionResults) -> LrpDecision {
     check_placed_count(place.placements.len() + place.failures.len())?;
     for failure in &place.failures {
@@ -53,16 +53,15 @@ pub(super) fn place(state: &State, at: Timestamp, place: &AuctionResults) -> Lrp
     Ok(draft.into_events())
 }
 
-/// After an undrain, an index may return to the cell of its evacuating copy. If they share data, the new instance
-/// waits for the end of that copy, which therefore cannot wait for the new one.
+/// Removes the evacuating copy of an index that returns to the node of that copy, as after an undrain, if
+/// both share data. The new instance then waits for the end of the copy, so the copy cannot wait for the new
+/// instance.
 fn make_way(draft: &mut LrpDraft, placement: &Placement, new: &ActualRecord) {
     let Some(copy) = draft.actual(&placement.key, Presence::Evacuating) else { return };
     let shares_data = new.bindings.iter().chain(&copy.bindings).any(|bindings| bindings.has_local_data())
         || !copy.volumes().is_empty();
-    if shares_data
-        && !new.overlaps()
-        && copy.instance().is_some_and(|old| old.cell.node == placement.instance.cell.node)
-    {
+    let is_on_same_node = copy.instance().is_some_and(|old| old.cell.node == placement.instance.cell.node);
+    if shares_data && !new.overlaps() && is_on_same_node {
         draft.remove(&placement.key, Presence::Evacuating);
     }
 }

@@ -30,8 +30,12 @@ impl Publish {
     /// Whether one cell cannot listen for both.
     pub fn collides_with(&self, other: &Self) -> bool {
         let specific = |publish: &Self| publish.address.filter(|address| !address.is_unspecified());
-        let overlap = specific(self).zip(specific(other)).is_none_or(|(one, other)| one == other);
-        overlap && (self.host_port, self.is_udp) == (other.host_port, other.is_udp)
+        let addresses_overlap = match (specific(self), specific(other)) {
+            (Some(address), Some(other_address)) => address == other_address,
+            // One of them listens on all addresses.
+            _ => true,
+        };
+        addresses_overlap && self.host_port == other.host_port && self.is_udp == other.is_udp
     }
 
     /// Whether the [endpoints](super::endpoints) list it. They are TCP ports at the address of the cell.

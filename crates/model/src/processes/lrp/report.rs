@@ -33,7 +33,7 @@ pub(super) struct EndedInstance<'a> {
     pub(super) draw: u128,
 }
 
-/// Nothing changes if the instance is known to run, or has to stop.
+/// Records that an instance is healthy. Nothing changes if it is known to run, is evacuating, or has to stop.
 pub(super) fn running(
     state: &State,
     at: Timestamp,
@@ -51,8 +51,8 @@ pub(super) fn running(
     Ok(draft.into_events())
 }
 
-/// An instance that had to stop counts as stopped, even if it crashed. The same holds for an evacuating one,
-/// since another record has its place already.
+/// Records the crash of an instance. One that had to stop counts as stopped instead. So does an evacuating
+/// one, since another record has its place already.
 pub(super) fn crashed(
     state: &State,
     at: Timestamp,

@@ -180,8 +180,8 @@ pub(super) fn announce_kept(
 pub(crate) fn adopted_tasks(state: &State, command: &LrpCommand) -> Vec<TaskEvent> {
     let LrpCommand::AnnounceKept { announcement, kept } = command else { return vec![] };
     let cell = announcement.incarnation;
-    let tasks = ReturnedWork::new(state, announcement, kept).into_iter().flat_map(|returned| returned.tasks);
-    tasks.map(|task| TaskEvent::Adopted { guid: task.guid.clone(), cell }).collect()
+    let Some(returned) = ReturnedWork::new(state, announcement, kept) else { return vec![] };
+    returned.tasks.into_iter().map(|task| TaskEvent::Adopted { guid: task.guid.clone(), cell }).collect()
 }
 
 /// The work of a cell whose node has restarted.
@@ -195,8 +195,9 @@ struct ReturnedWork<'a> {
 }
 
 impl<'a> ReturnedWork<'a> {
-    /// The guardian has `kept` these guids. The cell may have less room than before. `None` if the cluster
-    /// does not wait for this announcement.
+    /// Decides which instances and tasks continue: those whose guids the guardian has `kept`, as far as they
+    /// fit, since the cell may have less room than before. `None` if the cluster does not wait for this
+    /// announcement.
     fn new(state: &'a State, announcement: &Announcement, kept: &[u128]) -> Option<Self> {
         let incarnation = announcement.incarnation;
         let before = match state.lrps.restart_of(incarnation.node)? {
@@ -205,13 +206,14 @@ impl<'a> ReturnedWork<'a> {
         };
         let kept: BTreeSet<u128> = kept.iter().copied().collect();
         let mut used = UsedResources::default();
+        // Returns whether an instance or a task continues, and if so reserves its resources.
         let mut continues = |is_kept: bool, needs: ResourceNeeds| {
-            let mut with_it = used;
-            with_it.take(needs);
-            let fits = with_it.is_within(announcement.capacity);
+            let mut used_after = used;
+            used_after.take(needs);
+            let fits = used_after.is_within(announcement.capacity);
             sometimes!("a node has no room for a kept instance", is_kept && !fits);
             if is_kept && fits {
-                used = with_it;
+                used = used_after;
             }
             is_kept && fits
         };

@@ -83,7 +83,7 @@ pub struct File {
 
 impl Sandbox {
     pub fn set_extras(&mut self, extras: &Extras) {
-        self.extras = (!extras.is_empty()).then(|| Arc::new(extras.clone()));
+        self.extras = if extras.is_empty() { None } else { Some(Arc::new(extras.clone())) };
     }
 
     /// The version that the cluster and a worker need for its further fields.
@@ -103,12 +103,13 @@ impl Sandbox {
         let Some(extras) = &self.extras else { return Vec::new() };
         let mounts: Vec<wire::Mount> = self.volumes.convert();
         let mut kept = extras.kept_paths(&mounts, self.container.as_deref());
-        let writable =
-            extras.paths.iter().filter(|(_, it)| it.mount == "rw" && extras.image_volumes.is_some());
         // A mounted file replaces a `VOLUME` at its path.
         kept.retain(|path| !self.files.iter().any(|file| *file.path == **path));
         kept.retain(|path| extras.paths.get(*path).is_none_or(|options| options.image.is_empty()));
-        kept.extend(writable.map(|(path, _)| &**path));
+        if extras.image_volumes.is_some() {
+            let writable = extras.paths.iter().filter(|(_, options)| options.mount == "rw");
+            kept.extend(writable.map(|(path, _)| &**path));
+        }
         kept
     }
 

@@ -110,7 +110,9 @@ pub(super) fn after(
         return draft.into_events();
     };
     let still_runs = |actual: &ActualRecord| {
-        actual.instance().is_some_and(|it| it.cell == me || kept.contains(&it.instance_guid))
+        actual
+            .instance()
+            .is_some_and(|instance| instance.cell == me || kept.contains(&instance.instance_guid))
     };
     for (key, actual) in take_all(state, &mut draft, me, still_runs) {
         mutant!("stranded-not-restored", continue);
@@ -132,18 +134,19 @@ fn take_all(
     let lrps = draft.lrps.clone();
     let earlier = lrps.closed_cells().filter(|cell| cell.node == me.node && *cell != me);
     let lost = earlier.flat_map(|cell| lrps.on_cell(cell));
-    let mut all = Vec::new();
-    for KeyedRecord { key, presence, actual } in
-        lost.filter(|it| it.actual.is_serving() && still_runs(it.actual))
-    {
-        convergence::replace_lost(state, draft, key, presence, !actual.tag.epoch);
-        all.push((key.clone(), actual.clone()));
+    let survivors = lost.filter(|record| record.actual.is_serving() && still_runs(record.actual));
+    let mut taken = Vec::new();
+    for KeyedRecord { key, presence, actual } in survivors {
+        // The command has no random number, so the inverted epoch stands in for one.
+        let draw = !actual.tag.epoch;
+        convergence::replace_lost(state, draft, key, presence, draw);
+        taken.push((key.clone(), actual.clone()));
     }
     for KeyedRecord { key, actual, .. } in lrps.stranded_on(me.node) {
         forget(draft, key);
-        all.push((key.clone(), actual.clone()));
+        taken.push((key.clone(), actual.clone()));
     }
-    all
+    taken
 }
 
 /// Gives an instance its record back. If its replacement is on its way, it serves as an evacuating copy until then.
@@ -166,7 +169,9 @@ fn restore(state: &State, draft: &mut LrpDraft, cell: &Cell, key: &ActualKey, ac
     let has_address = !draft.lrps.is_address_taken(actual);
     let mut actual = actual.adopted_by(cell.incarnation);
     // Its replacement usually gets the same address. Callers still reach it by the name of its LRP.
-    actual.attachment.take_if(|_| !has_address);
+    if !has_address {
+        actual.attachment = None;
+    }
     if matches!(next.phase, InstancePhase::Claimed { .. }) {
         if !actual.has_data_or_pin() {
             draft.keep_evacuating(key, &actual, actual.since, draw);

@@ -30,7 +30,9 @@ pub(super) fn follow(
     let Some(before) = draft.lrps.desired(guid.as_str()).cloned() else { return };
     let mut missing = vec![];
     let mut surplus = vec![];
-    for key in nodes.filter_map(|node| Some(ActualKey::new(guid, u32::try_from(node.0).ok()?))) {
+    for node in nodes {
+        let Ok(index) = u32::try_from(node.0) else { continue };
+        let key = ActualKey::new(guid, index);
         match (belongs(state, draft, &before, &key), draft.lrps.is_desired(&key)) {
             // A retired instance has to end before its index begins again.
             (true, false) if draft.actual(&key, Presence::Ordinary).is_none() => missing.push(key),
@@ -44,7 +46,7 @@ pub(super) fn follow(
     }
     sometimes!("a system LRP follows a new cell", !missing.is_empty());
     sometimes!("a system LRP leaves a cell", !surplus.is_empty());
-    // Each pass raises the tag, so this number is new.
+    // This stands in for a random number. It is new, because each pass raises the tag.
     let draw = before.tag.epoch.wrapping_add(before.tag.index.into());
     for key in &surplus {
         retire(state, draft, key);
@@ -107,7 +109,7 @@ fn retire(state: &State, draft: &mut LrpDraft, key: &ActualKey) {
     // During an update, the old copy may be the only one that serves.
     stranded::keep(state, draft, key, Presence::Evacuating);
     match draft.actual(key, presence).filter(|actual| draft.lrps.is_hosted(actual)) {
-        // With its earlier cause, the index would get a new record.
+        // Replaces the cause of the stop, because with the earlier one the index would get a new record.
         Some(actual) if actual.stopping().is_some() => {
             draft.record(LrpEvent::StopAsked { key: key.clone(), presence, cause });
         }

@@ -45,7 +45,9 @@ impl ModificationTag {
 
 /// Sets the bits that mark a random UUID (RFC 9562, 5.4).
 pub fn as_uuid_v4(random: u128) -> u128 {
-    random & !(0xf << 76) & !(0b11 << 62) | 0x4 << 76 | 0b10 << 62
+    let version_and_variant_mask: u128 = (0xf << 76) | (0b11 << 62);
+    let version_and_variant: u128 = (0x4 << 76) | (0b10 << 62);
+    (random & !version_and_variant_mask) | version_and_variant
 }
 
 #[cfg(test)]

@@ -68,7 +68,7 @@ pub struct Program {
 }
 
 impl Program {
-    /// The sort is stable, because the last value of a repeated name counts.
+    /// Sorts the environment by name. The sort is stable, because the last value of a repeated name counts.
     pub(super) fn with_sorted_env(mut self) -> Self {
         Arc::make_mut(&mut self.definition).env.sort_by(|a, b| a.name.cmp(&b.name));
         self

@@ -64,8 +64,8 @@ fn desire(state: &State, at: Timestamp, desire: &DesireTask) -> Decision {
     }))])
 }
 
-/// Leaves out tasks that have changed since the auction, and those that no longer fit. The next auction takes
-/// them.
+/// Starts the placed tasks, and fails those without a cell. Leaves out tasks that have changed since the
+/// auction, and those that no longer fit. The next auction takes them.
 fn place(state: &State, at: Timestamp, place: &PlaceTasks) -> Decision {
     check_placed_count(place.placements.len() + place.failures.len())?;
     let mut draft = TaskDraft::new(state, at);

@@ -183,7 +183,7 @@ impl Tasks {
         self.by_guid.ptr_eq(&before.by_guid)
     }
 
-    /// At least the nodes whose running tasks differ. A node may come several times.
+    /// Returns the nodes whose running tasks differ, and possibly others. A node may come several times.
     pub(crate) fn cells_changed_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = NodeId> {
         let tasks =
             diff(&before.by_guid, &self.by_guid).flat_map(|(_, then, now)| then.into_iter().chain(now));
@@ -224,7 +224,8 @@ impl Tasks {
         cells.take_while(move |cell| cell.node == node)
     }
 
-    /// Follows the end of a cell, or of the wait for its node. `lrps` includes the event.
+    /// Updates `ended_cells` after an event about a cell or the restart of its node. `lrps` includes the
+    /// event.
     pub(crate) fn follow(&mut self, lrps: &Lrps, event: &LrpEvent) {
         let node = match event {
             LrpEvent::CellChanged(cell) => cell.incarnation.node,

@@ -11,7 +11,8 @@ use crate::{
     processes::lrp::{Lrps, guid::Guid},
 };
 
-/// The definition never changes and may be large, so it is written once.
+/// Writes the rows of a task that was created, changed or removed. The definition never changes and may be
+/// large, so it is written once.
 pub(super) fn replace(guid: &Guid, before: Option<&Task>, now: Option<&Task>, sink: &mut RowSink) {
     if before.is_some() != now.is_some() {
         let definition = |task: &'_ Task| task.definition.clone();

@@ -94,6 +94,7 @@ pub(crate) fn handle(state: &State, command: &VolumeCommand) -> Result<Vec<Volum
     Ok(set_aside.into_iter().chain(change(state, command)?).collect())
 }
 
+/// Returns the change of the volume that a command names; `None` if its record stays the same.
 fn change(state: &State, command: &VolumeCommand) -> Result<Option<VolumeEvent>, Rejection> {
     let name = command.name();
     let before = state.volumes.get(name.as_str()).copied();
@@ -102,7 +103,9 @@ fn change(state: &State, command: &VolumeCommand) -> Result<Option<VolumeEvent>,
         VolumeCommand::Create { node, .. } => Some(create(state, name, node)?),
         VolumeCommand::MarkUsed { revision, .. } => {
             let volume = state.volumes.usable(name)?;
-            (volume.revision == revision).then_some(()).ok_or_else(missing)?;
+            if volume.revision != revision {
+                return Err(missing());
+            }
             Some(Volume { was_used: true, ..*volume })
         }
         VolumeCommand::Remove { .. } => {
@@ -111,14 +114,15 @@ fn change(state: &State, command: &VolumeCommand) -> Result<Option<VolumeEvent>,
             if let Some(user) = first(&users(state, name)) {
                 return Err(Rejection::VolumeInUse { name: name.clone(), user });
             }
-            (!state.is_gone(volume.node)).then_some(Volume {
-                is_removing: true,
-                is_attached: false,
-                ..volume
-            })
+            if state.is_gone(volume.node) {
+                None
+            } else {
+                Some(Volume { is_removing: true, is_attached: false, ..volume })
+            }
         }
         VolumeCommand::Removed { revision, .. } => {
-            before.filter(|volume| !volume.is_removing || volume.revision != revision)
+            let ends_removal = before.is_some_and(|volume| volume.is_removing && volume.revision == revision);
+            if ends_removal { None } else { before }
         }
         VolumeCommand::Move { to, .. } => Some(move_to(state, name, to)?),
         VolumeCommand::BeginTransfer { kind, ticket, is_for_host, .. } => {
@@ -128,7 +132,10 @@ fn change(state: &State, command: &VolumeCommand) -> Result<Option<VolumeEvent>,
             before.and_then(|volume| transfer::advance(state, name, volume, revision, node, progress))
         }
     };
-    Ok((now != before).then(|| VolumeEvent { name: name.clone(), now }))
+    if now == before {
+        return Ok(None);
+    }
+    Ok(Some(VolumeEvent { name: name.clone(), now }))
 }
 
 pub(super) fn create(state: &State, name: &VolumeName, node: NodeId) -> Result<Volume, Rejection> {
@@ -166,10 +173,11 @@ fn move_to(state: &State, name: &VolumeName, to: NodeId) -> Result<Volume, Rejec
 }
 
 pub(super) fn check_idle(name: &VolumeName, volume: &Volume) -> Result<(), Rejection> {
-    volume.transfer.map_or(Ok(()), |_| Err(TransferRefusal::Busy.of(name)))
+    if volume.transfer.is_some() { Err(TransferRefusal::Busy.of(name)) } else { Ok(()) }
 }
 
-/// An unreachable cell may still run an instance that State has given up.
+/// Fails if a volume is mounted, or its cell is unreachable. Such a cell may still run an instance that State
+/// has given up.
 pub(super) fn check_unmounted(state: &State, name: &VolumeName, volume: &Volume) -> Result<(), Rejection> {
     let mut is_reachable = state.lrps.cell_on(volume.node).is_some_and(|cell| !cell.silent);
     mutant!("volume-leaves-unreachable-cell", is_reachable = true);
@@ -182,12 +190,14 @@ pub(super) fn check_unmounted(state: &State, name: &VolumeName, volume: &Volume)
     Ok(())
 }
 
-/// A node that is leaving would take a new volume with it.
+/// Fails unless a node has a cell and stays in the cluster. A node that is leaving would take a new volume
+/// with it.
 pub(super) fn check_cell(state: &State, node: NodeId) -> Result<(), Rejection> {
     let stays = state.lrps.cell_on(node).is_some() && !state.is_leaving(node);
     if stays { Ok(()) } else { Err(Rejection::NoSuchCell { node }) }
 }
 
+/// Names the first user of a volume, for an error message.
 fn first(users: &Users) -> Option<String> {
     let lrp = users.lrps.first().map(|guid| format!("LRP {guid}"));
     lrp.or_else(|| users.tasks.first().map(|guid| format!("task {guid}")))

@@ -64,7 +64,8 @@ pub fn home(state: &State, key: &ActualKey, definition: &Definition) -> Option<N
     };
     mutant!("own-volume-not-awaited", is_awaited = false);
     let is_open = state.lrps.cell_on(node).is_some_and(|cell| !cell.evacuating);
-    (!is_released && (is_open || is_awaited)).then_some(node)
+    let stays = !is_released && (is_open || is_awaited);
+    stays.then_some(node)
 }
 
 /// Whether an update or its revert leads from another selector to that of `definition`.
@@ -72,9 +73,10 @@ fn changes_selector(state: &State, key: &ActualKey, definition: &Definition) -> 
     let Some(rollout) = state.lrps.rollout(key.guid.as_str()).filter(|it| it.is_active()) else {
         return false;
     };
-    let earlier =
-        rollout.failed.as_ref().map(|failed| failed.version).or(rollout.good).unwrap_or(rollout.wanted - 1);
-    state.lrps.program(&key.guid, earlier).is_some_and(|it| it.definition.selector() != definition.selector())
+    let failed = rollout.failed.as_ref().map(|failed| failed.version);
+    let earlier_version = failed.or(rollout.good).unwrap_or(rollout.wanted - 1);
+    let earlier = state.lrps.program(&key.guid, earlier_version);
+    earlier.is_some_and(|program| program.definition.selector() != definition.selector())
 }
 
 fn is_single(state: &State, key: &ActualKey) -> bool {
@@ -83,9 +85,9 @@ fn is_single(state: &State, key: &ActualKey) -> bool {
 
 /// Whether an instance is on its [`home`].
 pub(crate) fn is_at_home(state: &State, key: &ActualKey, actual: &ActualRecord) -> bool {
-    let placed = actual.instance().zip(state.lrps.program(&key.guid, actual.version));
-    placed
-        .is_some_and(|(instance, program)| home(state, key, &program.definition) == Some(instance.cell.node))
+    let Some(instance) = actual.instance() else { return false };
+    let Some(program) = state.lrps.program(&key.guid, actual.version) else { return false };
+    home(state, key, &program.definition) == Some(instance.cell.node)
 }
 
 /// The index that has just moved away from this volume. It gets its next one with the following event.
@@ -110,8 +112,8 @@ pub fn in_use<'a>(
     key: &ActualKey,
 ) -> Option<(&'a VolumeName, &'a Volume)> {
     let prefix = format!("{}.{}.", key.guid, key.index);
-    let own = of_cell.filter(|(name, _)| name.0.starts_with(&prefix));
-    own.max_by_key(|(_, volume)| (volume.is_attached, volume.revision))
+    let of_index = of_cell.filter(|(name, _)| name.0.starts_with(&prefix));
+    of_index.max_by_key(|(_, volume)| (volume.is_attached, volume.revision))
 }
 
 /// The definition as a cell runs it: each kept path is a directory or a file in the volume.
@@ -144,7 +146,8 @@ pub(crate) fn follow(state: &State, event: &Event) -> Vec<VolumeEvent> {
     }
 }
 
-/// At the limit of volumes, the cell finds none, and reports a crash.
+/// Gives an index a new volume on `node` and detaches its old one, unless that is there already. At the limit
+/// of volumes it does nothing: the cell then finds no volume, and reports a crash.
 fn attach(state: &State, key: &ActualKey, node: NodeId) -> Vec<VolumeEvent> {
     let volumes = &state.volumes;
     let revision = state.index();

@@ -25,7 +25,7 @@ use crate::{
         rows::{self, Key, KeyReader, LoadError, RowSink, Table},
         state::State,
     },
-    processes::lrp::{actual::Group, bindings::Bindings, guid::Guid},
+    processes::lrp::{bindings::Bindings, guid::Guid},
 };
 
 pub const VOLUMES_MAX: usize = 10_000;
@@ -117,7 +117,7 @@ impl Volumes {
         self.assigned_to(node).filter(move |(_, volume)| volume.node == node)
     }
 
-    /// Also those in whose transfer the node has work.
+    /// The volumes of a node, and those in whose transfer it has work.
     pub fn assigned_to(&self, node: NodeId) -> impl Iterator<Item = (&VolumeName, &Volume)> {
         let from = self.by_node.range((node, VolumeName(Arc::default()))..);
         from.take_while(move |(on, _)| *on == node).filter_map(|(_, name)| self.by_name.get_key_value(name))
@@ -222,8 +222,10 @@ pub fn placed_users(state: &State, name: &VolumeName) -> Users {
     let records = state.lrps.bound_to(volume.node).filter(|record| record.actual.volumes().contains(name));
     let tasks = state.tasks.on_node(volume.node).filter(|task| task.definition.sandbox.mounts(name));
     let owner = instance::owner(name.as_str()).filter(|key| {
-        let copies = state.lrps.group(key).into_iter().flat_map(Group::records);
-        copies.filter_map(|(_, actual)| actual.instance()).any(|instance| instance.cell.node == volume.node)
+        let Some(group) = state.lrps.group(key) else { return false };
+        let mut instances = group.records().filter_map(|(_, actual)| actual.instance());
+        let runs_on_node = instances.any(|instance| instance.cell.node == volume.node);
+        runs_on_node
             && instance::in_use(state.volumes.on_node(volume.node), key).is_some_and(|(used, _)| used == name)
     });
     Users {
@@ -251,9 +253,12 @@ fn check_all(state: &State) -> Result<(), String> {
             return Err(format!("{guid} is pinned to node {node}, and runs on {cell}"));
         }
     }
-    let mut held = state.volumes.iter().filter(|(_, volume)| volume.is_held());
-    let used = held.find(|(name, _)| placed_users(state, name) != Users::default());
-    used.map_or(Ok(()), |(name, _)| Err(format!("{name} is mounted during its transfer")))
+    for (name, volume) in state.volumes.iter() {
+        if volume.is_held() && placed_users(state, name) != Users::default() {
+            return Err(format!("{name} is mounted during its transfer"));
+        }
+    }
+    Ok(())
 }
 
 impl VolumeName {

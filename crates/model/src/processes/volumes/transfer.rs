@@ -203,8 +203,10 @@ pub(super) fn begin(
         check_unmounted(state, name, &volume)?;
     }
     let lrps = state.lrps.mounting(name).filter_map(|guid| state.lrps.desired(guid.as_str()));
-    let has_image = lrps.map(|lrp| Image::from_rootfs(&lrp.definition.rootfs).is_some()).max();
-    let is_for_host = is_for_host || has_image == Some(false);
+    // `None` if no LRP mounts the volume.
+    let any_has_image = lrps.map(|lrp| Image::from_rootfs(&lrp.definition.rootfs).is_some()).max();
+    let has_only_host_processes = any_has_image == Some(false);
+    let is_for_host = is_for_host || has_only_host_processes;
     // A directory of an unused volume has data that the cluster does not know, as after a restore.
     let is_first = kind == TransferKind::Import && !volume.was_used;
     let kind = if is_first { TransferKind::Recover { to: volume.node } } else { kind };
@@ -226,7 +228,9 @@ fn check_actors(
     transfer: &Transfer,
     version: u32,
 ) -> Result<(), Rejection> {
-    transfer.receiver().map_or(Ok(()), |node| check_cell(state, node))?;
+    if let Some(receiver) = transfer.receiver() {
+        check_cell(state, receiver)?;
+    }
     for node in transfer.actors() {
         if state.lrps.cell_on(node).is_none_or(|cell| cell.silent) {
             return Err(Rejection::NoSuchCell { node });
@@ -259,7 +263,9 @@ pub(crate) fn begin_restore(
         Some(_) => {
             let volume = *state.volumes.usable(name)?;
             match volume.transfer.map(|transfer| transfer.kind) {
-                Some(TransferKind::Restore { job: own, is_new, .. }) if own == job => (volume, is_new),
+                Some(TransferKind::Restore { job: running_job, is_new, .. }) if running_job == job => {
+                    (volume, is_new)
+                }
                 Some(_) => return Err(TransferRefusal::Busy.of(name)),
                 None => (volume, false),
             }
@@ -329,7 +335,8 @@ pub(super) fn set_aside(
     Some(VolumeEvent { name, now })
 }
 
-/// A late report changes nothing, nor does that of another node.
+/// Returns the volume after a node's report on its transfer; `None` if its record is removed. A late report
+/// changes nothing, nor does that of another node.
 pub(super) fn advance(
     state: &State,
     name: &VolumeName,
@@ -339,7 +346,8 @@ pub(super) fn advance(
     progress: TransferProgress,
 ) -> Option<Volume> {
     use TransferPhase::{Copying, Discarding, Installing};
-    let is_meant = |it: &Transfer| it.revision == revision && it.actors().any(|actor| actor == node);
+    let is_meant =
+        |transfer: &Transfer| transfer.revision == revision && transfer.actors().any(|actor| actor == node);
     let Some(transfer) = volume.transfer.filter(is_meant) else { return Some(volume) };
     let next = |phase| Volume { transfer: Some(Transfer { phase, ..transfer }), ..volume };
     match (transfer.phase, progress) {
@@ -361,7 +369,8 @@ pub(super) fn advance(
     }
 }
 
-/// The volume after its transfer. Unlike `volume rm`, `None` asks no cell to delete a directory.
+/// Returns the volume without its transfer, or `None` if the transfer has added it and nothing uses it.
+/// Unlike `volume rm`, that asks no cell to delete a directory.
 fn end(state: &State, name: &VolumeName, volume: Volume) -> Option<Volume> {
     let is_new = volume.transfer.is_some_and(|it| {
         matches!(it.kind, TransferKind::Create { .. } | TransferKind::Restore { is_new: true, .. })

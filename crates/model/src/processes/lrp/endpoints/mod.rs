@@ -126,7 +126,10 @@ fn place(list: &List, key: &ActualKey) -> (Arc<str>, ActualKey) {
 /// The instance of an index, if callers may use it: the copy that clients see is healthy, has a port, and
 /// does not have to stop.
 pub(crate) fn listed(lrps: &Lrps, key: &ActualKey) -> Option<Instance> {
-    let (_, actual) = lrps.group(key).filter(|_| lrps.is_desired(key))?.resolved(None)?;
+    if !lrps.is_desired(key) {
+        return None;
+    }
+    let (_, actual) = lrps.group(key)?.resolved(None)?;
     reachable(actual)
 }
 
@@ -138,6 +141,8 @@ pub(crate) fn last_resorts<'a>(
     lrps.last_resorts(guid).filter_map(|(key, actual)| Some((key, reachable(actual)?)))
 }
 
+/// Returns the addresses of a healthy instance, with its fixed ports. `None` if it is stopping, idle or has
+/// no port.
 fn reachable(actual: &ActualRecord) -> Option<Instance> {
     let InstancePhase::Running { instance, net, stopping: None } = &actual.phase else { return None };
     let mut net = net.clone();
@@ -148,7 +153,10 @@ fn reachable(actual: &ActualRecord) -> Option<Instance> {
             Arc::make_mut(&mut net).ports.push(port);
         }
     }
-    (!net.is_idle && !net.ports.is_empty()).then_some(Instance { net, node: instance.cell.node })
+    if net.is_idle || net.ports.is_empty() {
+        return None;
+    }
+    Some(Instance { net, node: instance.cell.node })
 }
 
 impl Endpoints {
@@ -166,7 +174,9 @@ impl Endpoints {
     pub fn follow(&mut self, state: &State) -> bool {
         let seen = std::mem::replace(&mut self.seen, state.lrps.clone());
         for (node, _, now) in diff(&seen.cells, &state.lrps.cells) {
-            self.table.zones.extend(now.map(|cell| (*node, cell.zone.clone())));
+            if let Some(cell) = now {
+                self.table.zones.insert(*node, cell.zone.clone());
+            }
         }
         let before = self.table.index;
         if before == 0 {
@@ -176,9 +186,10 @@ impl Endpoints {
         for (guid, then, now) in diff(&seen.desired, &state.lrps.desired) {
             changes.lrp(guid, then, now);
         }
-        let keys = diff(&seen.actual, &state.lrps.actual).map(|(key, ..)| key);
+        let changed_records = diff(&seen.actual, &state.lrps.actual).map(|(key, ..)| key);
+        let changed_stranded = diff(&seen.stranded, &state.lrps.stranded).map(|(key, ..)| key);
         let mut guids = BTreeSet::from_iter(diff(&seen.desired, &state.lrps.desired).map(|(guid, ..)| guid));
-        for key in keys.chain(diff(&seen.stranded, &state.lrps.stranded).map(|(key, ..)| key)) {
+        for key in changed_records.chain(changed_stranded) {
             changes.instance(key);
             guids.insert(&key.guid);
         }
@@ -201,21 +212,21 @@ impl Changes<'_> {
         let names = |desired: Option<&Arc<DesiredRecord>>| {
             desired.map(|desired| names_of(desired)).unwrap_or_default()
         };
-        let had = names(before);
-        let has = names(now);
-        for name in had.difference(&has) {
+        let old_names = names(before);
+        let new_names = names(now);
+        for name in old_names.difference(&new_names) {
             self.leave(name, guid);
         }
-        for name in has.difference(&had) {
+        for name in new_names.difference(&old_names) {
             self.join(name, guid);
         }
         let count = |desired: Option<&Arc<DesiredRecord>>| desired.map_or(0, |desired| desired.instances());
-        let had = count(before);
-        let has = count(now);
+        let old_count = count(before);
+        let new_count = count(now);
         // The records of a system LRP change whenever its number does.
-        if had != has && !self.lrps.is_system(guid) {
+        if old_count != new_count && !self.lrps.is_system(guid) {
             let lrps = self.lrps;
-            let from = ActualKey::new(guid, had.min(has));
+            let from = ActualKey::new(guid, old_count.min(new_count));
             for (key, _) in lrps.groups_from(from) {
                 self.instance(key);
             }
@@ -232,14 +243,15 @@ impl Changes<'_> {
         }
     }
 
+    /// Removes an LRP and its instances from the list of a name, and removes the list with its last LRP.
     fn leave(&mut self, name: &str, guid: &ProcessGuid) {
         let Some(list) = self.table.lists.get_mut(name) else { return };
         list.lrps -= 1;
         let is_over = list.lrps == 0;
         let first = place(list, &ActualKey::new(guid, 0));
         let from = self.table.instances.range(first..).map(|(place, _)| place);
-        let own = from.take_while(|(of, key)| **of == *name && key.guid == *guid);
-        for place in own.cloned().collect::<Vec<_>>() {
+        let of_lrp = from.take_while(|(list_name, key)| **list_name == *name && key.guid == *guid);
+        for place in of_lrp.cloned().collect::<Vec<_>>() {
             self.table.instances.remove(&place);
         }
         self.note(name);
@@ -255,12 +267,14 @@ impl Changes<'_> {
         }
     }
 
-    /// The same for the indexes with a stranded instance, which depend on all others of their LRP.
+    /// Updates the lists for the indexes with a stranded instance, which depend on all other instances of
+    /// their LRP.
     fn stranded(&mut self, guid: &ProcessGuid) {
         let lrps = self.lrps;
         let mut resorts: BTreeMap<_, _> = last_resorts(lrps, guid).collect();
         for (key, _) in lrps.stranded_of(guid) {
-            self.list(key, resorts.remove(key).or_else(|| listed(lrps, key)).as_ref());
+            let instance = resorts.remove(key).or_else(|| listed(lrps, key));
+            self.list(key, instance.as_ref());
         }
     }
 
@@ -314,10 +328,10 @@ impl EndpointTable {
         let mut window = Self { index: self.index, ..Self::default() };
         let Some(list) = self.list(name) else { return window };
         window.lists.insert(list.name.clone(), list.clone());
-        let is_own = |((name, _), _): &(&(Arc<str>, ActualKey), &Instance)| *name == list.name;
-        let from = |key: &ActualKey| self.instances.range(place(list, key)..).take_while(is_own);
+        let is_in_list = |((name, _), _): &(&(Arc<str>, ActualKey), &Instance)| *name == list.name;
+        let from = |key: &ActualKey| self.instances.range(place(list, key)..).take_while(is_in_list);
         let lowest = ActualKey::new(&ProcessGuid::lowest(), 0);
-        // The range of indexes of each LRP with this name.
+        // For each LRP with this name: its first listed index, and the length of the range up to its last one.
         let mut spans = Vec::new();
         let mut next = from(&lowest).next();
         while let Some(((_, first), _)) = next {
@@ -327,14 +341,17 @@ impl EndpointTable {
             spans.push((first, u64::from(last - first.index) + 1));
             next = from(&end).find(|((_, key), _)| key.guid != first.guid);
         }
-        let mut offset = seed % spans.iter().map(|(_, len)| len).sum::<u64>().max(1);
-        let start = spans.into_iter().find_map(|(first, len)| match offset.checked_sub(len) {
-            Some(rest) => {
-                offset = rest;
-                None
+        // The seed selects one index in all these ranges. The window begins there, and wraps around.
+        let total_len: u64 = spans.iter().map(|(_, len)| len).sum();
+        let mut offset = seed % total_len.max(1);
+        let mut start = None;
+        for (first, len) in spans {
+            if offset < len {
+                start = Some(ActualKey::new(&first.guid, first.index + offset as u32));
+                break;
             }
-            None => Some(ActualKey::new(&first.guid, first.index + offset as u32)),
-        });
+            offset -= len;
+        }
         let Some(start) = start else { return window };
         let before = from(&lowest).take_while(|((_, key), _)| *key < start);
         for (place, Instance { net, node }) in from(&start).chain(before).take(count_max) {
@@ -352,8 +369,8 @@ impl EndpointTable {
     /// The endpoints of a list, ordered by guid, index, and place in the definition.
     pub fn endpoints<'a>(&'a self, list: &'a List) -> impl Iterator<Item = Endpoint<'a>> {
         let first = place(list, &ActualKey::new(&ProcessGuid::lowest(), 0));
-        let own = self.instances.range(first..).take_while(move |((name, _), _)| *name == list.name);
-        own.flat_map(move |((_, key), Instance { net, node })| {
+        let instances = self.instances.range(first..).take_while(move |((name, _), _)| *name == list.name);
+        instances.flat_map(move |((_, key), Instance { net, node })| {
             let zone = self.zones.get(node).map_or("", |zone| &**zone);
             net.ports.iter().enumerate().map(move |(place, port)| Endpoint {
                 key,

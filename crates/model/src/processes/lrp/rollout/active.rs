@@ -53,7 +53,7 @@ impl<'a> ActiveRollout<'a> {
 
     /// The service of a compose stack that the LRP runs. Messages name it from cluster version 7 on.
     pub(super) fn service(&self) -> Option<String> {
-        compose::service_of(self.desired).filter(|_| self.state.allows(versions::V7))
+        if self.state.allows(versions::V7) { compose::service_of(self.desired) } else { None }
     }
 
     /// The steps that are due now. A change of the whole update comes alone.
@@ -63,7 +63,7 @@ impl<'a> ActiveRollout<'a> {
         steps
     }
 
-    /// The same if all cells had the next image.
+    /// The steps that would be due now if all cells had the next image.
     pub(super) fn steps_if_prepared(&self) -> Vec<RolloutStep> {
         if let Some(turn) = self.turn() {
             return vec![RolloutStep::Turn { guid: self.desired.guid.clone(), turn }];
@@ -74,8 +74,8 @@ impl<'a> ActiveRollout<'a> {
             .take(STEPS_MAX)
             .collect();
         let at_once = if self.awaits_good_copy() { 0 } else { self.rollout.rules.at_once as usize };
-        let free =
-            at_once.saturating_sub(self.moving().take(at_once).count() + self.recent().take(at_once).count());
+        let in_progress = self.moving().take(at_once).count() + self.recent().take(at_once).count();
+        let free = at_once.saturating_sub(in_progress);
         self.renew(free.min(STEPS_MAX).max(self.hopeless()), &mut steps);
         if steps.is_empty() && self.abandoned().next().is_some() {
             // With `stop-first`, an index that has got the good version is down until that has started.
@@ -94,10 +94,10 @@ impl<'a> ActiveRollout<'a> {
 
     /// Why the update waits, if it waits only for a cell that prepares it.
     fn awaited_preparation(&self) -> Option<String> {
-        let (_, key) = self
-            .outdated()
-            .next()
-            .filter(|_| self.moving().next().is_none() && self.rollout.waits_since.is_none())?;
+        if self.moving().next().is_some() || self.rollout.waits_since.is_some() {
+            return None;
+        }
+        let (_, key) = self.outdated().next()?;
         self.is_preparing(&key).then(|| format!("the cell of {key} does not have the new image yet"))
     }
 
@@ -134,7 +134,7 @@ impl<'a> ActiveRollout<'a> {
 
     /// The indexes that still have the version of an earlier update, which a newer one has replaced.
     fn abandoned(&self) -> impl Iterator<Item = ActualKey> {
-        let good = self.rollout.good.filter(|_| self.restores_others());
+        let good = if self.restores_others() { self.rollout.good } else { None };
         good.into_iter().flat_map(|good| self.progress.outdated_except(good)).map(|index| self.key(index))
     }
 
@@ -157,15 +157,19 @@ impl<'a> ActiveRollout<'a> {
             Motion::Paired { since } | Motion::Torn { since } => Some(since),
             Motion::Crashed | Motion::Starting | Motion::Renewing | Motion::Stopping => None,
         });
-        let healthy = since.chain(self.recent().next()).map(|since| since.after(rules.healthy_for()));
-        let limit = match (stage, waits_since) {
+        let settle_times = since.chain(self.recent().next()).map(|since| since.after(rules.healthy_for()));
+        // The start and the length of the wait for a promotion, or for progress.
+        let timer = match (stage, waits_since) {
             (RolloutStage::Canaries, Some(since)) => rules.promote_after().map(|wait| (*since, wait)),
-            _ => self.rollout.good.map(|_| (*progress_at, self.patience())),
+            _ if self.rollout.good.is_some() => Some((*progress_at, self.patience())),
+            _ => None,
         };
         // As in `State::has_waited`.
-        let limit =
-            limit.zip(self.state.waits_from()).map(|((since, wait), from)| since.max(from).after(wait));
-        healthy.chain(limit).filter(|due| *due > self.at).min()
+        let deadline = match (timer, self.state.waits_from()) {
+            (Some((since, wait)), Some(from)) => Some(since.max(from).after(wait)),
+            _ => None,
+        };
+        settle_times.chain(deadline).filter(|due| *due > self.at).min()
     }
 
     /// The number of indexes with a healthy copy of the wanted version.
@@ -203,6 +207,7 @@ impl<'a> ActiveRollout<'a> {
         since.after(self.rollout.rules.healthy_for()) <= self.at
     }
 
+    /// Returns the transition of the whole update that is due now, if any.
     fn turn(&self) -> Option<RolloutTransition> {
         let Rollout { rules, stage, waits_since, term, .. } = self.rollout;
         // Without a good version to return to, the update keeps trying.
@@ -217,11 +222,10 @@ impl<'a> ActiveRollout<'a> {
         if let Some(since) = waits_since {
             let wait = rules.promote_after();
             let is_due = wait.is_some_and(|wait| self.state.has_waited(*since, wait, self.at));
-            return match (self.canaries() < self.canaries_max(), is_due && is_done) {
-                (true, _) => Some(RolloutTransition::Canaries),
-                (false, true) => Some(RolloutTransition::Promoted),
-                (false, false) => None,
-            };
+            if self.canaries() < self.canaries_max() {
+                return Some(RolloutTransition::Canaries);
+            }
+            return if is_due && is_done { Some(RolloutTransition::Promoted) } else { None };
         }
         if is_done {
             return Some(if *stage == RolloutStage::Canaries {
@@ -233,7 +237,7 @@ impl<'a> ActiveRollout<'a> {
         if *term != self.state.term() {
             return Some(RolloutTransition::Granted);
         }
-        (may_fail && self.is_late()).then(|| self.failed())
+        if may_fail && self.is_late() { Some(self.failed()) } else { None }
     }
 
     /// Whether no further index became healthy within the limit.
@@ -241,13 +245,16 @@ impl<'a> ActiveRollout<'a> {
         self.state.has_waited(self.rollout.progress_at, self.patience(), self.at)
     }
 
+    /// Builds the failure of the update, with its worst obstacle as the reason.
     fn failed(&self) -> RolloutTransition {
         let with_deadline = |(severity, mut reason, cause): (Severity, String, _)| {
             if severity == Severity::Slow && self.state.allows(versions::V6) {
                 let within = duration(self.rollout.rules.within_ms);
-                let key = self
-                    .service()
-                    .map_or("update.within, or healthy_within in compose", |_| "healthy_within");
+                let key = if self.service().is_some() {
+                    "healthy_within"
+                } else {
+                    "update.within, or healthy_within in compose"
+                };
                 reason += &format!(" within {within} ({key})");
             }
             (reason, cause)
@@ -255,7 +262,8 @@ impl<'a> ActiveRollout<'a> {
         let (reason, cause) = obstacle::worst(self).map(with_deadline).unzip();
         let reason = reason.or_else(|| self.awaited_preparation());
         let reason = reason.as_deref().unwrap_or("no further instance became healthy").into();
-        RolloutTransition::Failed { reason, cause: cause.filter(|_| self.state.allows(versions::V5)) }
+        let cause = if self.state.allows(versions::V5) { cause } else { None };
+        RolloutTransition::Failed { reason, cause }
     }
 
     /// Whether all indexes, or all canaries, have the wanted version and have been healthy for long enough.
@@ -297,13 +305,14 @@ impl<'a> ActiveRollout<'a> {
     /// have the good one.
     fn suits(&self, version: u32) -> bool {
         let Rollout { stage, wanted, good, .. } = self.rollout;
-        version == *wanted || (*stage == RolloutStage::Canaries && good.is_none_or(|good| good == version))
+        let suits_non_canary = *stage == RolloutStage::Canaries && good.is_none_or(|good| good == version);
+        version == *wanted || suits_non_canary
     }
 
     /// The version of an index that is not a canary.
     fn others(&self) -> u32 {
         let Rollout { stage, wanted, good, .. } = self.rollout;
-        good.filter(|_| *stage == RolloutStage::Canaries).unwrap_or(*wanted)
+        if *stage == RolloutStage::Canaries { good.unwrap_or(*wanted) } else { *wanted }
     }
 
     fn step_of(&self, motion: Motion, index: u32) -> Option<RolloutStep> {
@@ -329,8 +338,10 @@ impl<'a> ActiveRollout<'a> {
             Some(RolloutStep::TakeBack { key })
         } else if actual.is_running() {
             self.retire(key, since)
+        } else if self.suits(actual.version) {
+            None
         } else {
-            (!self.suits(actual.version)).then(|| RolloutStep::Renew { key, version: self.others() })
+            Some(RolloutStep::Renew { key, version: self.others() })
         }
     }
 
@@ -338,11 +349,12 @@ impl<'a> ActiveRollout<'a> {
     fn renew(&self, free: usize, steps: &mut Vec<RolloutStep>) {
         if self.rollout.stage != RolloutStage::Canaries {
             let version = self.rollout.wanted;
-            return steps
-                .extend(self.outdated().take(free).map(|(_, key)| RolloutStep::Renew { key, version }));
+            steps.extend(self.outdated().take(free).map(|(_, key)| RolloutStep::Renew { key, version }));
+            return;
         }
         let renewing = self.moving().filter(|(motion, _)| *motion == Motion::Renewing).count();
-        let canaries = free.min(self.canaries_max().saturating_sub(self.canaries() + renewing));
+        let missing_canaries = self.canaries_max().saturating_sub(self.canaries() + renewing);
+        let canaries = free.min(missing_canaries);
         let version = self.rollout.wanted;
         steps.extend(self.outdated().take(canaries).map(|(_, key)| RolloutStep::Renew { key, version }));
         // The other indexes keep their versions, unless they do not run and their version was given up.

@@ -56,8 +56,10 @@ impl Change<'_> {
     /// from which the LRP returns. An owner begins without one, even if the same version has failed before.
     pub(super) fn begin(&mut self, to: u32, update: &Update, because: Option<RolloutFailure>) {
         let has_canaries = self.rollout.rules.canaries > 0 && self.is_untried(to);
-        let restored = self.take_good_hosts(to).filter(|_| *update == Update::default());
-        self.redefine(to, restored.as_ref().unwrap_or(update));
+        match self.take_good_hosts(to) {
+            Some(restored) if *update == Update::default() => self.redefine(to, &restored),
+            _ => self.redefine(to, update),
+        }
         self.rollout.failed = because;
         self.rollout.wanted = to;
         self.rollout.stage = if has_canaries { RolloutStage::Canaries } else { RolloutStage::Rolling };
@@ -75,8 +77,10 @@ impl Change<'_> {
     /// The change that brings back the hosts of the good version, if that is `to`.
     fn take_good_hosts(&mut self, to: u32) -> Option<Update> {
         mutant!("revert-keeps-new-hosts", return None);
-        let is_back = self.rollout.good == Some(to);
-        let hosts = self.rollout.good_hosts.take_if(|_| is_back)?;
+        if self.rollout.good != Some(to) {
+            return None;
+        }
+        let hosts = self.rollout.good_hosts.take()?;
         let mut routes = self.draft.lrps.desired(self.guid.as_str())?.changeable.routes.clone();
         routes.insert(HOSTS.into(), hosts);
         // Their return would put options into effect for hosts that nobody has checked the right to.
@@ -118,7 +122,7 @@ impl Change<'_> {
         }
     }
 
-    /// Counts the limit without progress from now on.
+    /// Resets the progress deadline.
     pub(super) fn grant(&mut self) {
         self.rollout.progress_at = self.draft.at;
         self.rollout.term = self.term;
@@ -155,7 +159,7 @@ impl Change<'_> {
             self.rollout.good_hosts = None;
         }
         self.save();
-        if let Some(stored) = untried.filter(|_| has_run) {
+        if has_run && let Some(stored) = untried {
             self.store(wanted, LrpVersion { was_complete: true, ..(*stored).clone() });
         }
         records::drop_old(self.draft, self.guid);
@@ -197,15 +201,14 @@ impl Change<'_> {
         self.save();
     }
 
-    /// The indexes whose motion `is_it` accepts.
-    fn moving(&self, is_it: impl Fn(Motion) -> bool) -> Vec<ActualKey> {
-        let progress = self.draft.lrps.indexes.updates.get(self.guid);
-        let moving = progress.into_iter().flat_map(|progress| progress.moving.iter());
-        let found = moving.filter(|(motion, _)| is_it(*motion));
-        found.map(|(_, index)| ActualKey::new(self.guid, *index)).collect()
+    /// The moving indexes whose motion `accepts` returns true for.
+    fn moving(&self, accepts: impl Fn(Motion) -> bool) -> Vec<ActualKey> {
+        let Some(progress) = self.draft.lrps.indexes.updates.get(self.guid) else { return Vec::new() };
+        let accepted = progress.moving.iter().filter(|(motion, _)| accepts(*motion));
+        accepted.map(|(_, index)| ActualKey::new(self.guid, *index)).collect()
     }
 
-    /// Stores the next form, if it differs from the present one.
+    /// Records `self.rollout`, if it differs from the stored one.
     pub(super) fn save(&mut self) {
         let known = self.draft.lrps.rollout(self.guid.as_str());
         if known.is_none_or(|known| **known != self.rollout) {

@@ -20,8 +20,8 @@ use crate::{
     time::Timestamp,
 };
 
-/// A manifest that is equal to the wanted version creates no new one, and neither does one that is equal to
-/// the good version. So an update that is taken back touches no instance that still has the good version.
+/// Creates an LRP from a manifest, or updates it. A manifest that equals the wanted or the good version
+/// creates no new one. So an update that is taken back touches no instance that still has the good version.
 pub(in crate::processes::lrp) fn apply(state: &State, at: Timestamp, apply: &Apply) -> LrpDecision {
     let Apply { guid, definition, health, changeable, rules, if_version, by, draw, label, request } = apply;
     if state.certificates.config().is_some() {
@@ -45,7 +45,8 @@ pub(in crate::processes::lrp) fn apply(state: &State, at: Timestamp, apply: &App
     change.rollout.request = *request;
     let program = Program { definition: definition.clone(), health: health.clone() };
     let mut known = [Some(change.rollout.wanted), change.rollout.good].into_iter().flatten();
-    let comparable = |it: Program| if state.allows(versions::V5) { it.with_sorted_env() } else { it };
+    let comparable =
+        |program: Program| if state.allows(versions::V5) { program.with_sorted_env() } else { program };
     let given = Some(comparable(program.clone()));
     let equal = known.find(|version| change.program(*version).map(comparable) == given);
     let to = equal.unwrap_or_else(|| change.add_version(program, by, label.clone()));
@@ -142,9 +143,9 @@ pub(in crate::processes::lrp) fn revert(
     Ok(draft.into_events())
 }
 
-/// The good version during an update and after a failure, even if it is the wanted one already. So an owner
-/// need not know whether the LRP has returned by itself. Otherwise the last complete version before the
-/// present one that differs from it.
+/// Returns the version to which a revert goes by default. During an update and after a failure that is the
+/// good version, even if it is the wanted one already, so an owner need not know whether the LRP has returned
+/// by itself. Otherwise it is the last complete version before the present one that differs from it.
 pub(crate) fn earlier(lrps: &Lrps, guid: &ProcessGuid, rollout: &Rollout) -> Option<u32> {
     let is_open = rollout.is_active() || rollout.failed.is_some();
     if let Some(good) = rollout.good.filter(|good| *good != rollout.wanted || is_open) {
@@ -196,8 +197,8 @@ fn check_version(state: &State, guid: &ProcessGuid, if_version: Option<u32>) -> 
     Err(Rejection::LrpVersionChanged { guid: guid.clone(), current, by })
 }
 
-/// The change of an LRP's last update. The present definition of an LRP without versions becomes the first
-/// one. It is good if any instance of it is healthy.
+/// Opens a [`Change`] of an LRP's last update. If the LRP has no versions, stores its definition as the first
+/// one, which is good if any instance is healthy.
 fn changed<'a>(state: &State, draft: &'a mut LrpDraft, desired: &'a DesiredRecord, draw: u128) -> Change<'a> {
     let guid = &desired.guid;
     let term = state.term();

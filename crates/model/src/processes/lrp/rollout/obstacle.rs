@@ -22,19 +22,20 @@ pub(super) enum Severity {
     Slow,
 }
 
-/// The worst obstacle among the indexes that an update is replacing; `None` if there is none. Of equal ones,
-/// those of the wanted version come first.
+/// Returns the severity, description and cause of the worst obstacle among the indexes that an update is
+/// replacing; `None` if there is none. Of equal ones, those of the wanted version come first.
 pub(super) fn worst(active: &ActiveRollout<'_>) -> Option<(Severity, String, UpdateFailure)> {
     let guid = &active.desired.guid;
-    let found = active.moving().filter_map(|(motion, index)| {
+    let obstacles = active.moving().filter_map(|(motion, index)| {
         let key = ActualKey::new(guid, index);
         let actual = active.lrps().group(&key)?.instance.as_ref()?;
         if actual.stopping().is_some() && active.state.allows(versions::V4) {
             return None;
         }
-        Some((severity(actual)?, !motion.is_wanted(), key))
+        let has_other_version = !motion.is_wanted();
+        Some((severity(actual)?, has_other_version, key))
     });
-    let (severity, _, key) = found.min()?;
+    let (severity, _, key) = obstacles.min()?;
     let group = active.lrps().group(&key)?;
     let has_old_copy = group.get(Presence::Evacuating).is_some();
     let actual = group.instance.as_ref()?;

@@ -265,8 +265,8 @@ impl<'a> Trial<'a> {
         self.memory_max_mb = self.memory_max_mb.max(self.memory_mb);
     }
 
-    /// Notes the next need of an ordinary record. `is_new` tells whether the update gives the index another
-    /// instance.
+    /// Queues an ordinary record for what it needs next: a cell or a start. `is_new` tells whether the update
+    /// gives the index another instance.
     fn note(&mut self, key: ActualKey, actual: &ActualRecord, is_new: bool) {
         match &actual.phase {
             InstancePhase::Unclaimed { placement_error } if placement_error.is_empty() => {
@@ -276,8 +276,9 @@ impl<'a> Trial<'a> {
                 self.waiting.push(key);
             }
             InstancePhase::Unclaimed { placement_error } => {
-                self.unplaced
-                    .extend(actual.placement_error().map(|cause| (key, placement_error.clone(), cause)));
+                if let Some(cause) = actual.placement_error() {
+                    self.unplaced.push((key, placement_error.clone(), cause));
+                }
             }
             InstancePhase::Claimed { instance, stopping: None } => {
                 self.cells.insert(instance.cell);

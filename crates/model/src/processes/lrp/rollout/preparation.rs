@@ -27,7 +27,7 @@ use crate::{
 pub(crate) fn upcoming(state: &State, key: &ActualKey, actual: &ActualRecord) -> Option<u32> {
     let rollout = state.lrps.rollout(key.guid.as_str()).filter(|rollout| rollout.is_active())?;
     let wanted = rollout.wanted;
-    let is_due = actual.is_serving() && ![rollout.good?, actual.version].contains(&wanted);
+    let is_due = actual.is_serving() && wanted != rollout.good? && wanted != actual.version;
     mutant!("stopped-before-pull", return None);
     if !is_due || actual.prepared == Some(wanted) {
         return None;
@@ -55,9 +55,10 @@ pub(in crate::processes::lrp) fn prepared(
 ) -> LrpDecision {
     let (presence, actual) = report::find(state, key, instance)?;
     let is_awaited = presence == Presence::Ordinary && upcoming(state, key, actual) == Some(version);
-    let Some(rollout) = state.lrps.rollout(key.guid.as_str()).filter(|_| is_awaited) else {
+    if !is_awaited {
         return Ok(vec![]);
-    };
+    }
+    let Some(rollout) = state.lrps.rollout(key.guid.as_str()) else { return Ok(vec![]) };
     let mut draft = LrpDraft::new(state, at);
     let draw = instance.instance_guid ^ u128::from(state.index());
     let mut change =

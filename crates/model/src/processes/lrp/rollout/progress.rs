@@ -116,8 +116,9 @@ impl RolloutCounts {
 
     /// The outdated indexes that do not have this version.
     pub(super) fn outdated_except(&self, version: u32) -> impl Iterator<Item = u32> {
-        let older = self.by_version.iter().take_while(move |(of, _)| *of < version);
-        older.chain(self.by_version.range((version + 1, 0)..)).map(|(_, index)| *index)
+        let older = self.by_version.iter().take_while(move |(other, _)| *other < version);
+        let newer = self.by_version.range((version + 1, 0)..);
+        older.chain(newer).map(|(_, index)| *index)
     }
 
     /// The number of indexes with a healthy copy of the wanted version.
@@ -131,7 +132,8 @@ impl RolloutCounts {
     }
 }
 
-/// `None` without an ordinary record, because such an index is not desired.
+/// Classifies an index for an update to `wanted`. `None` without an ordinary record, because such an index is
+/// not desired.
 fn index_status(wanted: u32, group: &Group) -> Option<IndexStatus> {
     let actual = group.instance.as_ref()?;
     let copy = group.evacuating.as_ref().filter(|copy| copy.stopping().is_none());
@@ -162,7 +164,7 @@ fn index_status(wanted: u32, group: &Group) -> Option<IndexStatus> {
     Some(IndexStatus::Moving(motion))
 }
 
-/// `actual` is the only record of its index.
+/// Returns the availability of an index whose only record is `actual`.
 fn service(actual: &ActualRecord) -> Service {
     let found_no_cell =
         matches!(&actual.phase, InstancePhase::Unclaimed { placement_error } if !placement_error.is_empty());

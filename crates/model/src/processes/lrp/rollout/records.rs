@@ -51,7 +51,7 @@ fn version_of_new(lrps: &Lrps, desired: &DesiredRecord, rollout: &Rollout) -> u3
         RolloutStage::Halted => true,
         RolloutStage::Rolling | RolloutStage::Complete => false,
     };
-    good.filter(|_| gets_good).unwrap_or(*wanted)
+    if gets_good { good.unwrap_or(*wanted) } else { *wanted }
 }
 
 /// Removes the oldest versions beyond [`version::KEPT`]. The wanted one, the good one, and those that still
@@ -59,13 +59,19 @@ fn version_of_new(lrps: &Lrps, desired: &DesiredRecord, rollout: &Rollout) -> u3
 pub(super) fn drop_old(draft: &mut LrpDraft, guid: &ProcessGuid) {
     let lrps = &draft.lrps;
     let surplus = lrps.versions_of(guid).count().saturating_sub(version::KEPT);
-    let Some(rollout) = lrps.rollout(guid.as_str()).filter(|_| surplus > 0) else { return };
+    if surplus == 0 {
+        return;
+    }
+    let Some(rollout) = lrps.rollout(guid.as_str()) else { return };
     let records = lrps.groups_of(guid).flat_map(|(_, group)| group.records());
     let mut needed: BTreeSet<u32> = records.map(|(_, actual)| actual.version).collect();
-    needed.extend([rollout.wanted].into_iter().chain(rollout.good));
-    let complete = lrps.versions_of(guid).filter(|(_, it)| it.was_complete && draft.allows(versions::V6));
-    needed
-        .extend(Vec::from_iter(complete.map(|(number, _)| number)).iter().rev().take(version::COMPLETE_KEPT));
+    needed.insert(rollout.wanted);
+    needed.extend(rollout.good);
+    if draft.allows(versions::V6) {
+        let complete = lrps.versions_of(guid).filter(|(_, stored)| stored.was_complete);
+        let numbers: Vec<u32> = complete.map(|(number, _)| number).collect();
+        needed.extend(numbers.into_iter().rev().take(version::COMPLETE_KEPT));
+    }
     let oldest = lrps.versions_of(guid).map(|(number, _)| number).take(surplus);
     let dropped: Vec<u32> = oldest.filter(|number| !needed.contains(number)).collect();
     for number in dropped {
@@ -134,11 +140,10 @@ pub(in crate::processes::lrp) fn note_health(draft: &mut LrpDraft, guid: &Proces
     let healthy = u32::try_from(progress.updated()).unwrap_or(u32::MAX);
     let at = draft.at;
     measure_again(draft, guid, |rollout| {
-        (healthy > rollout.healthy_max).then(|| Rollout {
-            healthy_max: healthy,
-            progress_at: at,
-            ..rollout.clone()
-        })
+        if healthy <= rollout.healthy_max {
+            return None;
+        }
+        Some(Rollout { healthy_max: healthy, progress_at: at, ..rollout.clone() })
     });
 }
 
@@ -193,6 +198,8 @@ pub(in crate::processes::lrp) fn restore_lost_copy(
     }
 }
 
+/// Replaces the rollout of an LRP by the result of `next`, unless that is `None`. Callers use it to reset the
+/// progress deadline.
 fn measure_again(draft: &mut LrpDraft, guid: &ProcessGuid, next: impl FnOnce(&Rollout) -> Option<Rollout>) {
     let now = draft.lrps.rollout(guid.as_str()).and_then(|rollout| next(rollout)).map(Arc::new);
     if now.is_some() {

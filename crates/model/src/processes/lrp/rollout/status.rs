@@ -33,8 +33,10 @@ pub struct Status {
 pub fn status(state: &State, desired: &DesiredRecord, at: Timestamp) -> Option<Status> {
     let rollout = state.lrps.rollout(desired.guid.as_str())?;
     let Some(active) = ActiveRollout::find(state, &desired.guid, at) else {
-        let failure = rollout.failed.as_ref().filter(|_| rollout.stage == RolloutStage::Halted);
-        let waits_for = failure.map_or_else(String::new, |failure| failure.reason.to_string());
+        let waits_for = match &rollout.failed {
+            Some(failure) if rollout.stage == RolloutStage::Halted => failure.reason.to_string(),
+            _ => String::new(),
+        };
         let updated = updated(state, desired, rollout.wanted);
         return Some(Status { updated, waits_for, ..Status::default() });
     };

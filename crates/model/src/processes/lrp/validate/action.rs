@@ -41,8 +41,10 @@ pub(super) fn faults(field: &str, action: &Action) -> Vec<Fault> {
 }
 
 fn is_deeper(action: &Action, levels: usize) -> bool {
-    let Some(below) = levels.checked_sub(1) else { return true };
-    let is_too_deep = |inner: &Action| is_deeper(inner, below);
+    if levels == 0 {
+        return true;
+    }
+    let is_too_deep = |inner: &Action| is_deeper(inner, levels - 1);
     match action.kind() {
         Some(ActionKind::Timeout(timeout)) => timeout.action.as_deref().is_some_and(is_too_deep),
         Some(ActionKind::EmitProgress(progress)) => progress.action.as_deref().is_some_and(is_too_deep),

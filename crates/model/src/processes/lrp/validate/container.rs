@@ -80,7 +80,8 @@ impl Faults {
     }
 }
 
-/// Docker accepts these names in any case, with or without their prefix.
+/// Returns a name in upper case and without `prefix`. Docker accepts it in any case, with or without the
+/// prefix.
 fn bare(name: &str, prefix: &str) -> String {
     let name = name.to_ascii_uppercase();
     name.strip_prefix(prefix).unwrap_or(&name).to_owned()

@@ -15,18 +15,22 @@ pub(super) fn faults(destinations: &[Arc<str>]) -> Option<String> {
 }
 
 fn fault(destination: &str) -> Option<String> {
-    let (holds, text) = match destination.find(['-', '/']) {
-        None => (destination.parse::<IpAddr>().is_ok(), None),
+    let is_valid = match destination.find(['-', '/']) {
+        None => destination.parse::<IpAddr>().is_ok(),
         Some(at) if destination.as_bytes()[at] == b'/' => {
-            (is_network(destination, at), Some(format!("invalid CIDR address: {destination}")))
+            if is_network(destination, at) {
+                return None;
+            }
+            return Some(format!("invalid CIDR address: {destination}"));
         }
-        Some(at) => (is_range(&destination[..at], &destination[at + 1..]), None),
+        Some(at) => is_range(&destination[..at], &destination[at + 1..]),
     };
-    if holds { None } else { Some(text.unwrap_or_else(|| "Invalid IP".to_owned())) }
+    if is_valid { None } else { Some("Invalid IP".to_owned()) }
 }
 
 fn is_network(text: &str, slash: usize) -> bool {
-    let (Ok(address), digits) = (text[..slash].parse::<IpAddr>(), &text[slash + 1..]) else { return false };
+    let Ok(address) = text[..slash].parse::<IpAddr>() else { return false };
+    let digits = &text[slash + 1..];
     let bits_max = if address.is_ipv4() { 32 } else { 128 };
     let plain = !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit());
     plain && digits.parse::<u32>().is_ok_and(|bits| bits <= bits_max)

@@ -61,9 +61,9 @@ impl Faults {
         }
         self.entries("the images of paths", &Vec::from_iter(extras.images()), MOUNTS_MAX);
         for (_, (name, value)) in self.entries("sysctls", &Vec::from_iter(&extras.sysctls), MOUNTS_MAX) {
-            let is_own = is_host_name(name) && NAMESPACED.iter().any(|start| name.starts_with(start));
+            let is_namespaced = is_host_name(name) && NAMESPACED.iter().any(|start| name.starts_with(start));
             let form = "a parameter of the container's namespaces such as net.ipv4.tcp_syncookies";
-            self.must(is_own, "a key of sysctls", form, quote(name));
+            self.must(is_namespaced, "a key of sysctls", form, quote(name));
             self.must(
                 !value.is_empty() && !value.contains(['\0', '\n']),
                 "a value of sysctls",
@@ -86,7 +86,8 @@ impl Faults {
         }
     }
 
-    /// The program gets all its fixed ports as sockets, and has no network of its own.
+    /// Checks `sockets`. With them, the program gets all its fixed ports as sockets, and has no network of
+    /// its own.
     pub(super) fn sockets(&mut self, extras: &Extras, definition: &Definition) {
         if extras.sockets.is_empty() {
             return;
@@ -94,6 +95,7 @@ impl Faults {
         for name in extras.sockets.keys() {
             self.must(is_label(name), "a key of sockets", "a name such as web", quote(name));
         }
+        // Both lists have the host port, the port of the instance, and whether it is UDP.
         let mut named = Vec::from_iter(extras.sockets.values().map(|port| (*port, *port, false)));
         let mut fixed =
             Vec::from_iter(definition.publish.iter().map(|it| (it.host_port, it.port, it.is_udp)));
@@ -134,7 +136,7 @@ impl Faults {
         );
     }
 
-    /// Diego's checks call the ports of an LRP.
+    /// Validates Diego's `check_definition`, whose health checks must call `ports` of the LRP.
     pub(super) fn check_definition(&mut self, extras: &Extras, ports: &[u16]) {
         let Some(definition) = &extras.check_definition else { return };
         self.must(!definition.checks.is_empty(), "check_definition.checks", "a list of checks", "empty");

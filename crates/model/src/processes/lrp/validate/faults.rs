@@ -69,6 +69,7 @@ impl Faults {
         }
     }
 
+    /// Adds a fault unless `holds`. For a manifest it reads "`field` must be `form` but is `found`".
     pub(super) fn must(&mut self, holds: bool, field: &str, form: &str, found: impl Display) {
         match self.wording {
             _ if holds => {}
@@ -133,7 +134,7 @@ impl Faults {
         }
     }
 
-    /// An image has a command of its own.
+    /// Checks the field `action`. It may only be missing with an image, which has a command of its own.
     pub(crate) fn required_action(&mut self, action: Option<&Action>, rootfs: &str) {
         match (action, self.wording) {
             (Some(_), _) => self.action("action", action, rootfs),
@@ -143,7 +144,8 @@ impl Faults {
         }
     }
 
-    /// Too many instances are a fault of the caller, not a refusal by the cluster.
+    /// Checks the number of instances, and returns it. Too many are a fault of the caller, not a refusal by
+    /// the cluster.
     pub(super) fn instances(&mut self, given: i64) -> u32 {
         self.number("instances", given, 0..=INSTANCES_MAX.into());
         u32::try_from(given).unwrap_or_default()

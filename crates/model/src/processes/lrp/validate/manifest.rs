@@ -100,8 +100,9 @@ pub fn extended_manifest(manifest: &LrpManifest, extras: &Extras) -> Result<Vali
     let ValidDesired { process_guid, definition, changeable } =
         desired.expect("an LRP without faults has a guid");
     let MutableFields { instances, routes, annotation, .. } = changeable;
+    let sets_instances = own.instances.is_some() && definition.everywhere.is_none();
     let changeable = Update {
-        instances: own.instances.filter(|_| definition.everywhere.is_none()).map(|_| instances),
+        instances: sets_instances.then_some(instances),
         routes: Some(routes),
         annotation: Some(annotation),
     };
@@ -116,7 +117,8 @@ impl Faults {
         }
     }
 
-    /// Diego's clients may have any value under this name of a route.
+    /// Checks that `routes.names` is a list of names. Only manifests are checked: Diego's clients may have
+    /// any value there.
     fn names(&mut self, routes: &Routes) {
         let Some(value) =
             routes.get(endpoints::NAMES).map(|value| value.get()).filter(|value| *value != "null")
@@ -234,9 +236,10 @@ impl Faults {
         rules
     }
 
-    /// A duration in milliseconds; `None` is a fault.
+    /// Parses a duration within `legal`, in milliseconds. Otherwise adds a fault, and returns `None`.
     fn time(&mut self, member: &str, text: &str, legal: RangeInclusive<u64>) -> Option<u64> {
-        let wait = Wait::try_from(Arc::from(text)).ok().filter(|_| !text.starts_with('-'));
+        let is_negative = text.starts_with('-');
+        let wait = if is_negative { None } else { Wait::try_from(Arc::from(text)).ok() };
         let millis = wait.and_then(|wait| u64::try_from(wait.duration().as_millis()).ok());
         let millis = millis.filter(|millis| legal.contains(millis));
         let form = format!("a duration from {} to {}", duration(*legal.start()), duration(*legal.end()));

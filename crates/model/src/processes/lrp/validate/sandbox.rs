@@ -130,6 +130,7 @@ impl Faults {
         self.messages.append(&mut found.messages);
     }
 
+    /// Checks the fields that LRPs and tasks share. Returns their faults, and does not add them to `self`.
     fn sandbox(&self, sent: &SandboxFields<'_>, extras: &Extras, definition: &impl Serialize) -> Self {
         let SandboxFields { rootfs, has_action, container, network, volumes, files, cell, .. } = *sent;
         let mut found = Self::new(MessageStyle::Manifest);
@@ -139,9 +140,8 @@ impl Faults {
             || !files.is_empty()
             || !extras.is_empty();
         // Diego's clients may send any URL.
-        if let Some(Err(fault)) = Image::from_rootfs(rootfs)
-            && (is_used || !has_action || self.wording == MessageStyle::Manifest)
-        {
+        let is_strict = is_used || !has_action || self.wording == MessageStyle::Manifest;
+        if is_strict && let Some(Err(fault)) = Image::from_rootfs(rootfs) {
             found.messages.push(format!("rootfs {} is not a valid image: {fault}", quote(rootfs)));
         }
         let has_image = is_image(rootfs);
@@ -208,7 +208,8 @@ impl Faults {
         }
     }
 
-    /// The command of an image is process 1, so nothing in its container can run before or after it.
+    /// Refuses `field` if the command of the image runs instead of an action. That command is process 1, so
+    /// nothing in its container can run before or after it.
     fn needs_action(&mut self, field: &str, is_set: bool, sent: &SandboxFields<'_>) {
         let is_image_command = is_image(sent.rootfs) && !sent.has_action;
         self.must(!is_set || !is_image_command, field, "left out without an action", "set");
