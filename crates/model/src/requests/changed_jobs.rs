@@ -13,7 +13,9 @@ impl LiveRequest {
         let mut changed = Vec::new();
         let mut first = 0;
         for part in self.jobs.leaves() {
-            if !std::ptr::eq(earlier.chunk_at(first).1, part) {
+            let (_, earlier_part) = earlier.chunk_at(first);
+            let is_shared = std::ptr::eq(earlier_part, part);
+            if !is_shared {
                 for (at, now) in (first..).zip(part) {
                     if differs(earlier.index(at), now) {
                         changed.push(JobPlace(u32::try_from(at).expect("a chain is bounded")));

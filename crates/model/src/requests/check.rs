@@ -29,9 +29,8 @@ fn check_requests(state: &State) -> Result<(), String> {
         let checked = check_request(live, state).and_then(|()| check_family(requests, live));
         checked.map_err(|reason| format!("request {}: {reason}", live.id()))?;
     }
-    if let Some(claim) =
-        requests.indexes.limits.next().chain(requests.lock_takers(state).map(|(claim, _)| claim)).next()
-    {
+    let lock_takers = requests.lock_takers(state).map(|(claim, _)| claim);
+    if let Some(claim) = requests.indexes.limits.next().chain(lock_takers).next() {
         return Err(format!("request {} waits for a lock or a limit that is free", claim.request));
     }
     for record in state.records() {
@@ -49,7 +48,8 @@ fn check_requests(state: &State) -> Result<(), String> {
     Ok(())
 }
 
-/// An incarnation may adopt more tries than it has slots, but starts no other beside them.
+/// Whether `host` may have adopted all its `tries`. It may adopt more tries than it has slots, but starts no
+/// other beside them.
 fn may_have_adopted(state: &State, host: Incarnation, tries: u32) -> bool {
     let surviving = state.placed_under(host).filter(|running| !running.live.grace(running.place).is_zero());
     host.boot > 1 && surviving.count() >= tries as usize

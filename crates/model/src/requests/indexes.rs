@@ -121,7 +121,9 @@ impl Indexes {
         self.children.extend(live.policy.parent.map(|parent| (parent.request, id)));
         if let Some(limit) = live.awaited_limit() {
             self.limits.wait(limit, live.claim(None));
-        } else if let Some(limit) = live.policy.limit.as_ref().filter(|_| live.control.is_admitted) {
+        } else if live.control.is_admitted
+            && let Some(limit) = &live.policy.limit
+        {
             self.limits.hold(limit, live.claim(None));
         }
         self.workspaces.extend(live.hosts.get(&HostOf::Workspace).map(|host| (host.incarnation, id)));
@@ -170,11 +172,13 @@ impl Indexes {
         }
     }
 
-    /// One member of a family has changed its size.
+    /// Updates `family_bytes` after one member of a family has changed its size from `before` to `now`.
     pub(super) fn resize_family(&mut self, root: RequestId, before: u64, now: u64) {
         if before != now {
             let bytes = self.family_bytes.remove(&root).unwrap_or(0) + now - before;
-            self.family_bytes.extend((bytes > 0).then_some((root, bytes)));
+            if bytes > 0 {
+                self.family_bytes.insert(root, bytes);
+            }
         }
     }
 
@@ -193,7 +197,7 @@ impl Indexes {
             .filter(move |types| is_offered(types))
             .flat_map(|types| {
                 let group = self.unowned.range((types.clone(), FIRST_REQUEST)..);
-                group.take_while(move |(of, _)| of == types).map(|(_, id)| *id)
+                group.take_while(move |(other, _)| other == types).map(|(_, id)| *id)
             })
     }
 
@@ -274,7 +278,9 @@ impl Indexes {
         if let Some(lock) = &key.lock {
             self.locks.remove(lock, key.claim);
         }
-        if let Some(part) = key.part.as_ref().filter(|_| job.phase.is_active()) {
+        if job.phase.is_active()
+            && let Some(part) = &key.part
+        {
             self.remove_placed(key, part);
         }
         match (job.phase, key.owner, key.runner) {
@@ -302,7 +308,9 @@ impl Indexes {
         if before_mb != now_mb {
             let taken =
                 self.memory_taken.remove(&node).unwrap_or(0) + u64::from(now_mb) - u64::from(before_mb);
-            self.memory_taken.extend((taken > 0).then_some((node, taken)));
+            if taken > 0 {
+                self.memory_taken.insert(node, taken);
+            }
         }
     }
 
@@ -348,7 +356,10 @@ fn dequeue<K: Ord + Clone>(queues: &mut OrdMap<K, OrdSet<SlotOrder>>, key: &K, t
 impl LiveRequest {
     /// The trigger that has started this root, or the request that it retries.
     pub(crate) fn trigger(&self) -> Option<&Arc<str>> {
-        self.policy.origin.as_ref().filter(|_| self.policy.parent.is_none())?.triggers.last()
+        if self.policy.parent.is_some() {
+            return None;
+        }
+        self.policy.origin.as_ref()?.triggers.last()
     }
 
     /// When the leader has to propose [`super::command::Expire`] for it.

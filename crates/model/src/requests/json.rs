@@ -115,10 +115,13 @@ impl JsonText {
     fn compact(json: &str) -> Self {
         let text = match ShallowJson::of(json) {
             ShallowJson::List(list) => {
-                format!("[{}]", Vec::from_iter(list.into_iter().map(|json| Self::compact(json).0)).join(","))
+                let elements: Vec<Arc<str>> = list.into_iter().map(|json| Self::compact(json).0).collect();
+                format!("[{}]", elements.join(","))
             }
             ShallowJson::Mapping(fields) => {
-                object(&fields.into_iter().map(|(name, field)| (name.into(), Self::compact(field))).collect())
+                let fields: JsonMap =
+                    fields.into_iter().map(|(name, field)| (name.into(), Self::compact(field))).collect();
+                object(&fields)
             }
             ShallowJson::String(text) => return Self::string(&text),
             ShallowJson::Literal(text) => text.to_owned(),
@@ -278,9 +281,10 @@ impl SharedMap {
     /// Adds values. Existing names get the new value.
     pub(super) fn merge(&mut self, more: &Self) {
         let Some(more) = &more.0 else { return };
-        let own = self.0.get_or_insert_with(|| Arc::clone(more));
-        if !Arc::ptr_eq(own, more) {
-            Arc::make_mut(own).extend(more.iter().map(|(name, value)| (name.clone(), value.clone())));
+        // An empty map shares the other one instead of copying it.
+        let map = self.0.get_or_insert_with(|| Arc::clone(more));
+        if !Arc::ptr_eq(map, more) {
+            Arc::make_mut(map).extend(more.iter().map(|(name, value)| (name.clone(), value.clone())));
         }
     }
 }

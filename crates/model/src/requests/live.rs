@@ -68,7 +68,7 @@ impl LiveRequests {
         self.indexes
             .by_owner
             .range(from..)
-            .take_while(move |(of, _)| *of == owner)
+            .take_while(move |(other, _)| *other == owner)
             .filter_map(|(_, id)| self.get(id))
     }
 
@@ -87,14 +87,14 @@ impl LiveRequests {
         self.indexes
             .by_state
             .range(from..)
-            .take_while(move |(of, _)| *of == state)
+            .take_while(move |(other, _)| *other == state)
             .filter_map(|(_, id)| self.get(id))
     }
 
     /// The roots that belong to a trigger, by id.
     pub(crate) fn of_trigger<'a>(&'a self, trigger: &'a Arc<str>) -> impl Iterator<Item = &'a LiveRequest> {
         let from = self.indexes.by_trigger.range((trigger.clone(), FIRST_REQUEST)..);
-        from.take_while(move |(of, _)| of == trigger).filter_map(|(_, id)| self.get(id))
+        from.take_while(move |(other, _)| other == trigger).filter_map(|(_, id)| self.get(id))
     }
 
     /// Newest first, then by id.
@@ -125,7 +125,9 @@ impl LiveRequests {
     /// The jobs without a lock that wait for a slot of this incarnation, in the order in which they get one.
     pub(super) fn ready(&self, owner: Incarnation) -> impl Iterator<Item = (Rank, RequestId, JobId)> {
         let ready = self.indexes.ready.range((owner, Reverse(u8::MAX), FIRST_REQUEST, FIRST_JOB)..);
-        ready.take_while(move |(of, ..)| *of == owner).map(|(_, rank, request, job)| (*rank, *request, *job))
+        ready
+            .take_while(move |(other, ..)| *other == owner)
+            .map(|(_, rank, request, job)| (*rank, *request, *job))
     }
 
     /// Applies one event, and writes its rows in the archive. [`Self::write_changes`] writes the live rows.

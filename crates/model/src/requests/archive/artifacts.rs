@@ -88,6 +88,7 @@ pub fn artifacts(
 }
 
 impl Search<'_> {
+    /// Collects the artifacts of one request, and queues its children and the request that it retries.
     fn visit(&mut self, id: RequestId, visit: &Visit) -> Result<(), LoadError> {
         let policy = policy(self.state, self.rows, id)?;
         let Some(frame) = policy.frame.as_ref().filter(|frame| may_have_artifacts(frame)) else {
@@ -108,14 +109,17 @@ impl Search<'_> {
         let mut kept = BTreeSet::new();
         for (place, last) in chain.places().zip(&detail.jobs).filter(|(job, _)| visit.counts(frame, *job)) {
             let (Some(step), job) = (frame.step(place), chain.job(place).id) else { continue };
-            kept.extend(policy.keeps(place).then_some(place));
+            if policy.keeps(place) {
+                kept.insert(place);
+            }
             for try_no in (1..=last.try_no.0).map(TryNo) {
                 let inner = visit.inside(frame, place, (try_no < last.try_no).then_some(try_no));
-                let row = tries.get(&(job, try_no));
-                self.found.extend(row.and_then(|row| {
+                if let Some(row) = tries.get(&(job, try_no))
+                    && let Some(blob) = row.artifact
+                {
                     let name = format!("{}{}{}", inner.prefix, step.name, inner.suffix);
-                    Some(Artifact {
-                        blob: row.artifact?,
+                    self.found.push(Artifact {
+                        blob,
                         name: name.chars().take(NAME_BYTES).collect(),
                         step: step.name.clone(),
                         request: root,
@@ -123,12 +127,16 @@ impl Search<'_> {
                         try_no,
                         is_superseded: inner.is_superseded,
                         created_at: row.finished_at,
-                    })
-                }));
-                self.left.extend(children.get(&(job, try_no)).map(|child| (*child, inner)));
+                    });
+                }
+                if let Some(child) = children.get(&(job, try_no)) {
+                    self.left.push((*child, inner));
+                }
             }
         }
-        if let Some(retry_of) = policy.retry_of.as_ref().filter(|_| !kept.is_empty()) {
+        if let Some(retry_of) = &policy.retry_of
+            && !kept.is_empty()
+        {
             self.left
                 .push((retry_of.request, Visit { kept_by: Some((frame.clone(), kept)), ..visit.clone() }));
         }
@@ -137,6 +145,7 @@ impl Search<'_> {
 }
 
 impl Visit {
+    /// Whether the artifacts of a job count. In the original of a retry, only those of the kept jobs do.
     fn counts(&self, frame: &Frame, job: JobPlace) -> bool {
         self.kept_by.as_ref().is_none_or(|(retry, kept)| {
             if retry.item(job) == frame.item(job) {
@@ -147,24 +156,34 @@ impl Visit {
         })
     }
 
-    /// The way into a try of a job. `earlier` is its number, unless it is the last one.
+    /// Returns the visit for one try of a job, with the name parts that it adds. `earlier` is the number of
+    /// the try, unless it is the last one.
     fn inside(&self, frame: &Frame, job: JobPlace, earlier: Option<TryNo>) -> Self {
         let mut prefix = self.prefix.clone();
         let mut suffix = self.suffix.clone();
-        let call = frame.step(job).filter(|step| matches!(step.action, Action::Request { .. }));
-        prefix.extend(call.filter(|step| step.each.is_none()).map(|step| format!("{}.", step.name)));
-        if let Some(item) = frame.item(job).filter(|_| matches!(frame.shape, FrameShape::Each { .. })) {
+        if let Some(step) = frame.step(job)
+            && matches!(step.action, Action::Request { .. })
+            && step.each.is_none()
+        {
+            prefix = format!("{prefix}{}.", step.name);
+        }
+        if matches!(frame.shape, FrameShape::Each { .. })
+            && let Some(item) = frame.item(job)
+        {
             let item = item.to_plain().replace(['/', ':', ' '], "_");
             let is_safe = item.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte));
             let label = if is_safe && item.len() <= ITEM_BYTES { item } else { job.0.to_string() };
             suffix = format!("{suffix}-{label}");
         }
-        suffix.extend(earlier.map(|try_no| format!(".try{}", try_no.0)));
+        if let Some(try_no) = earlier {
+            suffix = format!("{suffix}.try{}", try_no.0);
+        }
         Self { prefix, suffix, is_superseded: self.is_superseded || earlier.is_some(), kept_by: None }
     }
 }
 
-/// The archive of a `compose` step does not count, and so is never listed or served.
+/// Whether a step declares artifacts, or starts a request that may. The archive of a `compose` step does not
+/// count, and so is never listed or served.
 fn may_have_artifacts(frame: &Frame) -> bool {
     frame
         .all_steps()

@@ -45,7 +45,8 @@ pub fn extras(state: &State, rows: &dyn RowReader, id: RequestId) -> Result<Extr
     let FinishedTermsRow { policy, mut control } = read(id)?;
     let members = if policy.frame.is_some() { super::family::members(rows, id)? } else { vec![id] };
     // With `finally`, the first child has the timeout.
-    if let Some(guarded) = members.get(1).filter(|_| policy.request_timeout() != policy.timeout.as_ref()) {
+    let child_has_timeout = policy.request_timeout() != policy.timeout.as_ref();
+    if child_has_timeout && let Some(guarded) = members.get(1) {
         control.timed_out_at = read(*guarded)?.control.timed_out_at;
     }
     let decided = members.into_iter().map(|member| decisions(rows, member)).collect::<Result<Vec<_>, _>>()?;

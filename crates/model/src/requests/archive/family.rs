@@ -49,6 +49,7 @@ pub(super) fn members(rows: &dyn RowReader, root: RequestId) -> Result<Vec<Reque
 /// The member of a family whose chain has a job, if any has.
 pub fn holder(rows: &dyn RowReader, root: RequestId, job: JobId) -> Result<RequestId, LoadError> {
     let prefix = finished_key(Table::Child, root);
+    // The key of a child ends with its first job, so this finds the last child that begins at or before `job`.
     let last = rows.scan_back(&prefix, &prefix.clone().fixed(&job.0).u8(0), 1);
     last.first().map_or(Ok(root), |(key, value)| Ok(child(key, value)?.id))
 }
@@ -70,8 +71,12 @@ impl<'a> EarlierChildren<'a> {
         Self { rows, found: BTreeMap::new(), retried: Some(retried), oldest: None, is_incomplete: false }
     }
 
+    /// Returns the child that last ran for a job. Reads ever older requests of the chain of retries until one
+    /// has it.
     pub fn get(&mut self, job: JobPlace) -> Result<Option<ArchivedRequest>, LoadError> {
-        while let Some(retried) = self.retried.take_if(|_| !self.found.contains_key(&job)) {
+        while !self.found.contains_key(&job)
+            && let Some(retried) = self.retried.take()
+        {
             let Some((detail, policy)) = finished_with_policy(self.rows, retried)? else {
                 self.is_incomplete = true;
                 break;
@@ -81,6 +86,7 @@ impl<'a> EarlierChildren<'a> {
                 break;
             }
             let mut older = children(&detail, &newest_children(self.rows, retried, &policy)?);
+            // The children of newer requests win.
             older.append(&mut self.found);
             self.found = older;
             self.retried = policy.retry_of.as_ref().map(|of| of.request);
@@ -129,14 +135,17 @@ pub fn retry_of_child(
     }
 }
 
-/// `finally` and the steps of a workspace run again in any case.
+/// Whether the retry of a child can keep complete steps. `finally` and the steps of a workspace run again in
+/// any case.
 fn may_keep_steps(parent: &LiveRequest, child: &BuiltRequest) -> bool {
-    !has_workspace(&parent.policy)
-        && match child.policy.frame.as_ref().map(|frame| &frame.shape) {
-            Some(FrameShape::Finally) => false,
-            Some(FrameShape::Guarded) => true,
-            _ => !has_workspace(&child.policy),
-        }
+    if has_workspace(&parent.policy) {
+        return false;
+    }
+    match child.policy.frame.as_ref().map(|frame| &frame.shape) {
+        Some(FrameShape::Finally) => false,
+        Some(FrameShape::Guarded) => true,
+        _ => !has_workspace(&child.policy),
+    }
 }
 
 fn has_workspace(policy: &RequestPolicy) -> bool {
@@ -154,6 +163,8 @@ pub(super) fn ends(
     all_ends(rows, detail, policy, &newest, |state| state == JobState::Complete)
 }
 
+/// Collects, by job, the ends of the steps whose state `is_wanted`, and of all steps in their groups. Plain
+/// successes are left out. `newest` is from [`newest_children`].
 fn all_ends(
     rows: &dyn RowReader,
     detail: &RequestDetail,
@@ -230,5 +241,6 @@ pub(super) fn is_key(key: &[u8]) -> bool {
 }
 
 fn child(key: &[u8], value: &[u8]) -> Result<ChildRow, LoadError> {
-    Ok(rows::decode_archive(key, value)?.1)
+    let (_, row) = rows::decode_archive(key, value)?;
+    Ok(row)
 }

@@ -70,9 +70,13 @@ impl Filter {
 
     /// The finished requests that it matches, from its first place on; `None` if there are none.
     pub(super) fn finished<'a>(&self, indexes: Indexes<'a>) -> Option<SortedList<'a>> {
-        let mut all = Vec::new();
-        all.extend(self.request_type.as_deref().map(|wanted| indexes.of(Index::Type(wanted))));
-        all.extend(self.user.as_deref().map(|wanted| indexes.of(Index::User(wanted))));
+        let mut conditions = Vec::new();
+        if let Some(wanted) = self.request_type.as_deref() {
+            conditions.push(indexes.of(Index::Type(wanted)));
+        }
+        if let Some(wanted) = self.user.as_deref() {
+            conditions.push(indexes.of(Index::User(wanted)));
+        }
         let ends = RequestState::ALL.into_iter().filter(|state| state.is_end());
         let (wanted, unwanted): (Vec<_>, Vec<_>) = ends.partition(|state| self.states.contains(state));
         if !self.states.is_empty() && !unwanted.is_empty() {
@@ -80,11 +84,13 @@ impl Filter {
                 return None;
             }
             let of_states = wanted.into_iter().map(|state| indexes.of(Index::State(state)));
-            all.push(SortedList::Any(of_states.collect()));
+            conditions.push(SortedList::Any(of_states.collect()));
         }
-        all.extend(self.args.iter().map(|(name, value)| indexes.with_arg(name, value)));
-        all.extend(self.since.map(|since| indexes.ended_after(since)));
-        Some(if all.is_empty() { indexes.of(Index::Creation) } else { SortedList::All(all) })
+        conditions.extend(self.args.iter().map(|(name, value)| indexes.with_arg(name, value)));
+        if let Some(since) = self.since {
+            conditions.push(indexes.ended_after(since));
+        }
+        Some(if conditions.is_empty() { indexes.of(Index::Creation) } else { SortedList::All(conditions) })
     }
 }
 

@@ -71,7 +71,8 @@ pub fn find(
     let mut rest = page;
     // Nothing after the limit is searched.
     while rest.limit != Some(0) {
-        if rest != page && rows.is_spent() {
+        let has_progressed = rest != page;
+        if has_progressed && rows.is_spent() {
             return Ok(FindResult { requests, rest: Some(rest) });
         }
         let found = match merged.next().transpose()? {
@@ -82,7 +83,7 @@ pub fn find(
             }
             Some(ListEntry::Live(live)) => {
                 rest.after = Some(live.place());
-                (rest.offset == 0).then(|| live.summary())
+                if rest.offset == 0 { Some(live.summary()) } else { None }
             }
             Some(ListEntry::Finished(place)) => {
                 rest.after = Some(place);
@@ -92,8 +93,10 @@ pub fn find(
             }
         };
         rest.offset = rest.offset.saturating_sub(1);
-        rest.limit = rest.limit.map(|limit| limit - usize::from(found.is_some()));
-        requests.extend(found);
+        if let Some(request) = found {
+            rest.limit = rest.limit.map(|limit| limit - 1);
+            requests.push(request);
+        }
     }
     Ok(FindResult { requests, rest: None })
 }
@@ -130,21 +133,19 @@ impl<'a> FinishedMatches<'a> {
     fn read_next(&mut self) -> Result<Option<ListEntry<'a>>, LoadError> {
         let Some(list) = &mut self.list else { return Ok(None) };
         while let Some(from) = self.from {
-            let next = match list.seek(from)? {
+            match list.seek(from)? {
                 SeekResult::Nothing => break,
-                SeekResult::NotBefore(place) => {
-                    self.from = Some(place);
-                    None
-                }
+                SeekResult::NotBefore(place) => self.from = Some(place),
                 SeekResult::Candidate(candidate) => {
                     self.from = candidate.place.next();
-                    is_match(self.rows, self.filter, candidate)?.then_some(candidate.place)
+                    if is_match(self.rows, self.filter, candidate)? {
+                        return Ok(Some(ListEntry::Finished(candidate.place)));
+                    }
                 }
-            };
-            if let Some(place) = next {
-                return Ok(Some(ListEntry::Finished(place)));
             }
-            if let Some(from) = self.from.filter(|_| self.rows.is_spent()) {
+            if self.rows.is_spent()
+                && let Some(from) = self.from
+            {
                 return Ok(Some(ListEntry::Unread(from)));
             }
         }

@@ -105,7 +105,8 @@ impl<'a> IndexList<'a> {
 
     /// Estimates the rows between the end of the page and a place after it, from the density of the page.
     fn rows_between(&self, read_to: ArchiveCursor, from: ArchiveCursor) -> usize {
-        let (Some(first), gap) = (self.page.first(), read_to.nanos_after(from)) else { return 0 };
+        let Some(first) = self.page.first() else { return 0 };
+        let gap = read_to.nanos_after(from);
         let span = first.place.nanos_after(read_to).max(1);
         let rows = (self.page.len() as u128 * u128::from(gap)) / u128::from(span);
         usize::try_from(rows).unwrap_or(ROWS_MAX).min(ROWS_MAX)

@@ -234,7 +234,8 @@ fn rows_by_try<V: DeserializeOwned>(
 ) -> Result<Vec<(JobId, TryNo, V)>, LoadError> {
     let decode = |(key, value): (Bytes, Bytes)| {
         let (job, try_no) = try_of_key(&key)?;
-        Ok((job, try_no, rows::decode_archive(&key, &value)?.1))
+        let (_, row) = rows::decode_archive(&key, &value)?;
+        Ok((job, try_no, row))
     };
     Scan::new(rows, table, id).map(decode).collect()
 }

@@ -47,6 +47,7 @@ impl SortedList<'_> {
     }
 }
 
+/// Seeks in a union. The earliest candidate wins, unless another list has not been read that far.
 fn seek_any(lists: &mut [SortedList<'_>], from: ArchiveCursor) -> Result<SeekResult, LoadError> {
     let mut first: Option<Candidate> = None;
     let mut not_before: Option<ArchiveCursor> = None;
@@ -74,7 +75,7 @@ fn seek_any(lists: &mut [SortedList<'_>], from: ArchiveCursor) -> Result<SeekRes
 /// Searches each list once, from the place that the lists before it have reached.
 fn seek_all(lists: &mut [SortedList<'_>], from: ArchiveCursor) -> Result<SeekResult, LoadError> {
     let mut common = Candidate { place: from, is_sure: true };
-    // The lists in a row that have it.
+    // The number of consecutive lists that contain `common`.
     let mut agreed = 0;
     for list in &mut *lists {
         match list.seek(common.place)? {

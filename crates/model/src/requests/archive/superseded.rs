@@ -45,15 +45,15 @@ pub fn superseded_by(
         Some(live) => Ok(Some(live.created.args.to_vec())),
         None => created_head(rows, id).map(|head| head.map(|head| head.args.to_vec())),
     };
-    let own = policy(state, rows, request.id)?;
+    let request_policy = policy(state, rows, request.id)?;
     let Some(own_args) = args(request.id)? else { return Ok(None) };
     let group = |policy: &RequestPolicy| {
         policy.limit.clone().filter(|limit| limit.supersede.is_some()).map(|limit| limit.name)
     };
-    let has_group = group(&own).is_some();
+    let has_group = group(&request_policy).is_some();
     // A retry still ships what its original would have.
-    let is_retry = is_awaiting && own.retry_of.is_some();
-    let since = if is_retry { own.scheduled_at(request.created_at) } else { request.created_at };
+    let is_retry = is_awaiting && request_policy.retry_of.is_some();
+    let since = if is_retry { request_policy.scheduled_at(request.created_at) } else { request.created_at };
     let given = own_args.iter().filter(|arg| arg.given && !is_revision(&arg.name) && !has_group);
     let filter = Filter {
         request_type: Some(request.request_type.to_string()),
@@ -70,7 +70,7 @@ pub fn superseded_by(
     };
     for later in candidates.requests.iter().filter(|later| later.created_at > since) {
         let other = policy(state, rows, later.id)?;
-        if source(&other) != source(&own) {
+        if source(&other) != source(&request_policy) {
             continue;
         }
         if is_awaiting && other.scheduled_at(later.created_at) <= since {
@@ -96,7 +96,8 @@ fn target(args: &[RequestArg]) -> JsonMap {
     args
 }
 
-/// Also for `git_commit`, `appVersion` and `IMAGE`.
+/// Whether the name of an arg ends with one of [`REVISIONS`] in any case, as `git_commit`, `appVersion` and
+/// `IMAGE` do.
 fn is_revision(arg: &str) -> bool {
     let arg = arg.to_ascii_lowercase();
     REVISIONS.iter().any(|ending| arg.ends_with(ending))

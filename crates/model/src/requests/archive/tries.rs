@@ -115,14 +115,15 @@ fn of_log(log: &JobLog, created_at: Timestamp) -> Try {
 
 fn running(live: &LiveRequest) -> impl Iterator<Item = Try> {
     live.chain().places().zip(live.jobs()).filter_map(move |(place, (spec, job))| {
-        let runner = live.runs_on(place).map(|runner| runner.node);
+        let runs_on_node = !is_approval(&spec.job_type) && !is_child(&spec.job_type);
+        let node = if runs_on_node { live.runs_on(place).map(|runner| runner.node) } else { None };
         Some(Try {
             job: spec.id,
             try_no: job.try_no,
             state: JobState::Running,
             exit: 0,
             error: Arc::default(),
-            node: runner.filter(|_| !is_approval(&spec.job_type) && !is_child(&spec.job_type)),
+            node,
             started_at: job.phase.since()?,
             finished_at: None,
             outputs: JsonMap::new(),

@@ -115,11 +115,14 @@ impl TrimmedRequest {
         let id = self.indexed.id;
         remove_logs(id, &self.logs, sink);
         self.indexed.remove(sink);
-        let optional = [(self.has_policy, Table::FinishedTerms), (self.has_data, Table::FinishedData)];
-        let optional = optional.into_iter().filter_map(|(is_there, table)| is_there.then_some(table));
-        let always = [Table::FinishedRequest, Table::FinishedChain, Table::FinishedJobs];
-        for table in always.into_iter().chain(optional) {
+        for table in [Table::FinishedRequest, Table::FinishedChain, Table::FinishedJobs] {
             sink.remove_archived(&finished_key(table, id));
+        }
+        if self.has_policy {
+            sink.remove_archived(&finished_key(Table::FinishedTerms, id));
+        }
+        if self.has_data {
+            sink.remove_archived(&finished_key(Table::FinishedData, id));
         }
         if let Some(retry_of) = self.retry_of {
             sink.remove_archived(&retries_key(retry_of).fixed(&id.0));
@@ -174,7 +177,8 @@ pub fn trim_requests_to(
     for number in first..archive.next() {
         let oldest = FinishedEntry::read(rows, number)?;
         let is_old = at.since(oldest.ended_at) >= state.settings.archive_age_max();
-        if !is_old && number - first >= too_many {
+        let is_surplus = number - first < too_many;
+        if !is_old && !is_surplus {
             break;
         }
         let mut trimmed = oldest.all(rows)?;
@@ -190,7 +194,8 @@ pub fn trim_requests_to(
                 break;
             }
         }
-        trimmed.logs.drain(..usize::try_from(logs_removed).unwrap_or(usize::MAX).min(trimmed.logs.len()));
+        let already_removed = usize::try_from(logs_removed).unwrap_or(usize::MAX).min(trimmed.logs.len());
+        trimmed.logs.drain(..already_removed);
         if trimmed.rows() > room {
             // Only a request that is too large for a command of its own is split.
             if trimmed.rows() > TRIMMED_ROWS_MAX && room > 0 {

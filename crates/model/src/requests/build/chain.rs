@@ -301,8 +301,8 @@ impl TryFrom<ChainParts> for ValidChain {
 }
 
 fn job_types_of(jobs: &[JobSpec]) -> JobTypes {
-    let own: BTreeSet<&Arc<str>> = jobs.iter().map(|job| &job.job_type).collect();
-    own.into_iter().filter(|kind| !job::is_noop(kind)).cloned().collect()
+    let job_types: BTreeSet<&Arc<str>> = jobs.iter().map(|job| &job.job_type).collect();
+    job_types.into_iter().filter(|kind| !job::is_noop(kind)).cloned().collect()
 }
 
 /// Encodes a chain like its [`ChainParts`], but does not copy them, because nodes encode each chain several

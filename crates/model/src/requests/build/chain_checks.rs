@@ -17,8 +17,8 @@ pub(super) fn check_sequences(jobs: &[JobSpec], sequences: &[SequenceSpec]) -> R
     if valid { Ok(()) } else { Err(InvalidChain::Sequences) }
 }
 
-/// The only way into a sequence is its first job, and the only way out its last, which leads to the enclosing
-/// sequence. So later jobs wait for all of it, and a reset affects nothing that began outside.
+/// Checks that the only way into a sequence is its first job, and the only way out its last, which leads to
+/// the enclosing sequence. So later jobs wait for all of it, and a reset affects nothing that began outside.
 pub(super) fn check_ways_in_and_out(
     jobs: &[JobSpec],
     sequences: &[SequenceSpec],
@@ -26,8 +26,8 @@ pub(super) fn check_ways_in_and_out(
     let parent = |sequence: SequencePlace| sequences[sequence.at()].parent;
     // The sequence from which other jobs lead to a job.
     let entered_from = |place: JobPlace| {
-        let own = jobs[place.at()].sequence;
-        if sequences[own.at()].begin == place { parent(own) } else { Some(own) }
+        let sequence = jobs[place.at()].sequence;
+        if sequences[sequence.at()].begin == place { parent(sequence) } else { Some(sequence) }
     };
     let mut ends = vec![0_u32; sequences.len()];
     for job in jobs {
@@ -57,6 +57,7 @@ pub(super) fn count_parents(jobs: &[JobSpec]) -> Result<Vec<u32>, InvalidChain> 
     Ok(parents)
 }
 
+/// Checks that a chain has exactly one source and one sink. Returns the source.
 pub(super) fn check_ends(jobs: &[JobSpec], parents: &[u32]) -> Result<JobPlace, InvalidChain> {
     let sources: Vec<usize> = (0..jobs.len()).filter(|at| parents[*at] == 0).collect();
     let sinks = jobs.iter().filter(|job| job.successors.is_empty()).count();
@@ -76,13 +77,13 @@ pub(super) fn check_acyclic(jobs: &[JobSpec], parents: &[u32], source: JobPlace)
 
 /// The jobs, each after its parents (Kahn's algorithm, breadth first). Leaves out a cycle and all jobs behind it.
 pub(super) fn topological_order(jobs: &[JobSpec], parents: &[u32], source: JobPlace) -> Vec<JobPlace> {
-    let mut left = parents.to_vec();
+    let mut parents_left = parents.to_vec();
     let mut order = vec![source];
     for at in 0..jobs.len() {
         let Some(&place) = order.get(at) else { break };
         for next in &jobs[place.at()].successors {
-            left[next.at()] -= 1;
-            if left[next.at()] == 0 {
+            parents_left[next.at()] -= 1;
+            if parents_left[next.at()] == 0 {
                 order.push(*next);
             }
         }

@@ -40,7 +40,7 @@ impl Label {
     /// The label of a job. Jobs of an author have none.
     pub(crate) fn of(spec: &JobSpec) -> Option<Self> {
         let may_have_one = is_noop(&spec.job_type) && !spec.bytes.is_empty();
-        may_have_one.then(|| postcard::from_bytes(&spec.bytes).ok()).flatten()
+        if may_have_one { postcard::from_bytes(&spec.bytes).ok() } else { None }
     }
 }
 

@@ -52,6 +52,7 @@ impl SequenceTree {
     /// Whether a sequence is another, or encloses it.
     pub(crate) fn encloses(&self, outer: SequencePlace, inner: SequencePlace) -> bool {
         let (from, to) = self.numbers[outer.at()];
-        (from..to).contains(&self.numbers[inner.at()].0)
+        let (inner_number, _) = self.numbers[inner.at()];
+        (from..to).contains(&inner_number)
     }
 }

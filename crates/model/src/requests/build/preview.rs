@@ -86,7 +86,7 @@ fn jobs(chain: &ValidChain, policy: &RequestPolicy, args: &[RequestArg], kept: &
     let job = |place: JobPlace| {
         let spec = chain.job(place);
         let frame = policy.frame.as_deref();
-        let item = frame.and_then(|frame| frame.item(place)).filter(|_| written.contains(&place));
+        let item = if written.contains(&place) { frame.and_then(|frame| frame.item(place)) } else { None };
         let suffix = item.map(|item| format!("[{:.100}]", item.to_plain())).unwrap_or_default();
         let backoff = policy.jobs.get(&place).and_then(|policy| policy.backoff.as_ref());
         let mut job = PlannedJob {
@@ -115,7 +115,10 @@ fn jobs(chain: &ValidChain, policy: &RequestPolicy, args: &[RequestArg], kept: &
 
 /// The steps of a group. They have no jobs before it starts. `suffix` names its item.
 fn inside(group: &Step, suffix: &str, args: &JsonMap, outer: &PlannedJob) -> Vec<PlannedJob> {
-    let steps = (0_u32..).zip(group.inner()).filter(|_| group.each.is_none());
+    if group.each.is_some() {
+        return Vec::new();
+    }
+    let steps = (0_u32..).zip(group.inner());
     let job = |(number, step): (u32, &Step)| {
         let job = PlannedJob {
             id: number.to_string(),
@@ -152,7 +155,7 @@ fn job_type(step: &Step) -> &str {
 fn tries(retry: u32, wait: Option<&Wait>, backoff: Option<&Backoff>, timeout: Option<&Wait>) -> PlannedJob {
     PlannedJob {
         retry,
-        retry_wait: wait.filter(|_| retry > 0).map(ToString::to_string),
+        retry_wait: if retry > 0 { wait.map(ToString::to_string) } else { None },
         retry_backoff: backoff.map(|backoff| backoff.factor.to_string()),
         retry_wait_max: backoff.and_then(|backoff| backoff.wait_max.as_ref()).map(ToString::to_string),
         timeout: timeout.map(ToString::to_string),

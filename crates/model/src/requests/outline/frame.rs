@@ -88,9 +88,9 @@ impl<'a> OutlineFrame<'a> {
 
     /// The first job of the group around the step that begins with a job.
     pub(super) fn around(&self, first: JobPlace) -> Option<JobPlace> {
-        let own = self.chain.job(first).sequence;
-        let sequence = self.chain.sequence(own);
-        let outer = if sequence.begin == first { sequence.parent } else { Some(own) };
+        let innermost = self.chain.job(first).sequence;
+        let sequence = self.chain.sequence(innermost);
+        let outer = if sequence.begin == first { sequence.parent } else { Some(innermost) };
         self.lists[first.at()].or_else(|| self.groups[outer?.at()])
     }
 
@@ -119,7 +119,8 @@ impl<'a> OutlineFrame<'a> {
         self.groups.push(group);
     }
 
-    /// The jobs directly inside the first and the last one of a sequence, with the names in both pairs.
+    /// Returns the name stem of the outer pair of `noop`s around a sequence, that of the inner pair, and the
+    /// two inner jobs. `None` if the sequence has no such pairs.
     fn inside(&self, first: JobPlace, last: JobPlace) -> Option<(&'a str, &'a str, [JobPlace; 2])> {
         let [second] = self.chain.job(first).successors[..] else { return None };
         let third = self.before[last.at()]?;
@@ -139,6 +140,8 @@ impl<'a> OutlineFrame<'a> {
         self.parts[first.at()] = Part::Begin(group);
     }
 
+    /// Returns the four jobs around the elements of a list, and its step. `None` unless `second` is the
+    /// second of such jobs.
     fn list(&self, second: JobPlace) -> Option<([JobPlace; 4], Step)> {
         let spec = self.chain.job(second);
         let [element, _, ..] = spec.successors[..] else { return None };
@@ -171,8 +174,8 @@ impl<'a> OutlineFrame<'a> {
 
     /// The last job of the step that begins with a job.
     fn last_of(&self, first: JobPlace) -> JobPlace {
-        let own = self.chain.job(first).sequence;
-        if self.chain.sequence(own).begin == first { self.lasts[own.at()] } else { first }
+        let sequence = self.chain.job(first).sequence;
+        if self.chain.sequence(sequence).begin == first { self.lasts[sequence.at()] } else { first }
     }
 
     /// The common part of the names of two jobs that the builder adds before and behind others; `None` for
@@ -192,10 +195,10 @@ fn lasts(chain: &ValidChain) -> Vec<JobPlace> {
     for place in chain.places() {
         let spec = chain.job(place);
         let stays = spec.successors.first().is_some_and(|next| {
-            let own = chain.job(*next).sequence;
-            let sequence = chain.sequence(own);
+            let innermost = chain.job(*next).sequence;
+            let sequence = chain.sequence(innermost);
             // Only the first job of a sequence is reached from the one around it.
-            let from = if sequence.begin == *next { sequence.parent } else { Some(own) };
+            let from = if sequence.begin == *next { sequence.parent } else { Some(innermost) };
             from == Some(spec.sequence)
         });
         if !stays {

@@ -77,6 +77,7 @@ impl Outline {
         outline
     }
 
+    /// Fills in `after` for each step. `begun` has, by place, the step that begins with a job.
     fn link(&mut self, chain: &ValidChain, begun: &[Option<usize>]) {
         for at in 0..self.steps.len() {
             let group = self.steps[at].group;

@@ -33,7 +33,7 @@ pub(super) fn record_args(sequence: &Sequence, given: &JsonMap) -> Result<Vec<Re
             desc: arg.desc.clone(),
             kind: arg.kind,
             given: given.contains_key(&arg.name),
-            default: arg.default.clone().filter(|_| arg.kind == ArgKind::Optional),
+            default: if arg.kind == ArgKind::Optional { arg.default.clone() } else { None },
             value,
         })
     };

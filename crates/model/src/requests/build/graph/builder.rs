@@ -116,11 +116,15 @@ impl<D: FnMut() -> JobId> Builder<D> {
 
     /// Takes the created jobs, and continues as far as it can. Jobs that it does not wait for are ignored.
     pub fn step(&mut self, created: Vec<CreateResponse>) -> BuildProgress {
-        let progress = match self.steps.as_mut().filter(|_| self.refused.is_none()) {
-            Some(steps) => steps.advance(created),
-            None => self.advance(created).map(|calls| match calls.is_empty() && self.creating.is_empty() {
-                true => BuildProgress::Done(Box::new(self.finish())),
-                false => BuildProgress::Need(calls),
+        let progress = match &mut self.steps {
+            Some(steps) if self.refused.is_none() => steps.advance(created),
+            _ => self.advance(created).map(|calls| {
+                let is_done = calls.is_empty() && self.creating.is_empty();
+                if is_done {
+                    BuildProgress::Done(Box::new(self.finish()))
+                } else {
+                    BuildProgress::Need(calls)
+                }
             }),
         };
         match progress {
@@ -181,6 +185,7 @@ impl<D: FnMut() -> JobId> Builder<D> {
         self.begin_call(&sequence.name, given.clone(), call)
     }
 
+    /// Takes the created jobs, and builds all nodes that become ready. Returns the jobs to create next.
     fn advance(&mut self, mut created: Vec<CreateResponse>) -> Result<Vec<CreateCall>, BuildError> {
         if let Some(refused) = &self.refused {
             return Err(refused.clone());
@@ -190,7 +195,9 @@ impl<D: FnMut() -> JobId> Builder<D> {
         }
         let mut calls = Vec::new();
         loop {
-            created.into_iter().try_for_each(|created| self.take(created))?;
+            for response in created {
+                self.take(response)?;
+            }
             while let Some(at) = self.ready.pop_front() {
                 self.build_node(at, &mut calls)?;
             }
@@ -237,10 +244,12 @@ impl<D: FnMut() -> JobId> Builder<D> {
         let spec = specs.callee(name).expect("loaded specs call only sequences that exist");
         fill_in(spec, &mut args);
         let path = || self.calls.path(caller.map(|at| at.node));
-        let own = spec.selector.as_ref().map(|own| spread::selector(own, &args, path)).transpose()?;
-        let around = caller.and_then(|at| self.calls.list[at.node.call].part);
-        let part =
-            own.or(selector).map(|selector| self.plan().add_part(selector, None)).transpose()?.or(around);
+        let spec_selector =
+            spec.selector.as_ref().map(|data| spread::selector(data, &args, path)).transpose()?;
+        let part = match spec_selector.or(selector) {
+            Some(selector) => Some(self.plan().add_part(selector, None)?),
+            None => caller.and_then(|at| self.calls.list[at.node.call].part),
+        };
         let is_everywhere = caller.is_some_and(|at| self.is_everywhere(at.node));
         let sequence = self.plan().next_sequence();
         let outer = self.plan().add_wrappers(graph_name, sequence)?;
@@ -413,6 +422,8 @@ impl<D: FnMut() -> JobId> Builder<D> {
         self.begin_call(called, args, CallAs { graph_name, retry, wait, backoff, caller: Some(at), selector })
     }
 
+    /// Adds the job of one expansion. Returns the call of its type's `create`; `None` if it needs none, or
+    /// shares that of an equal job.
     fn build_job(
         &mut self,
         at: ExpansionAt,
@@ -445,7 +456,8 @@ impl<D: FnMut() -> JobId> Builder<D> {
                 is_skipped: false,
             },
         )?;
-        if is_noop(job_type) || node.secrets.as_ref().is_some_and(|secrets| !secrets.templates.is_empty()) {
+        let has_secret_templates = node.secrets.as_ref().is_some_and(|secrets| !secrets.templates.is_empty());
+        if is_noop(job_type) || has_secret_templates {
             self.end_expansion(at, Span { first: job, last: job }, args)?;
             return Ok(None);
         }

@@ -122,11 +122,11 @@ pub struct BuiltRequest {
 impl BuiltRequest {
     /// Adds a timeout, unless the request has a shorter one. `finally` ignores it.
     pub fn limit_time(&mut self, timeout: Option<Wait>) {
-        let own = match &mut self.policy.frame {
+        let limit = match &mut self.policy.frame {
             Some(frame) if frame.shape == FrameShape::Guarded => &mut Arc::make_mut(frame).steps[0].timeout,
             _ => &mut self.policy.timeout,
         };
-        *own = own.take().into_iter().chain(timeout).min_by_key(Wait::duration);
+        *limit = [limit.take(), timeout].into_iter().flatten().min_by_key(Wait::duration);
     }
 
     /// The request for a command that contains one.

@@ -153,10 +153,11 @@ impl<D: FnMut() -> JobId> ChainPlan<D> {
     ) -> Result<PartPlace, BuildError> {
         let words = selector.terms().flat_map(|(key, values)| values.iter().chain([key]));
         let bytes = JOB_BYTES + words.map(|word| word.len() + 2).sum::<usize>();
-        let known = self.parts.parts.len();
+        let parts_before = self.parts.parts.len();
         let sharing = if job_type.is_some() { HostSharing::Alone } else { HostSharing::Part };
         let part = self.parts.add(HostNeeds::new(selector, job_type.into_iter().cloned().collect()), sharing);
-        self.add_bytes(if self.parts.parts.len() > known { bytes } else { 0 })?;
+        let is_new = self.parts.parts.len() > parts_before;
+        self.add_bytes(if is_new { bytes } else { 0 })?;
         Ok(part)
     }
 
@@ -178,7 +179,9 @@ impl<D: FnMut() -> JobId> ChainPlan<D> {
             sequence.retry_wait.as_ref().map_or(0, wait_size) + backoff.as_ref().map_or(0, backoff_size),
         )?;
         let place = self.next_sequence();
-        self.backoffs.extend(backoff.map(|backoff| (place, backoff)));
+        if let Some(backoff) = backoff {
+            self.backoffs.insert(place, backoff);
+        }
         self.sequences.push(sequence);
         Ok(())
     }

@@ -31,10 +31,14 @@ impl ArchivedRequest {
         }
     }
 
-    /// Continues it as `built`, which its step has built again.
+    /// Plans the retry of this child as `built`, which its step has built again. `None` if it has to run from
+    /// its beginning.
     pub(crate) fn retry_as(&self, built: &BuiltRequest) -> Option<RequestRetry> {
         let now = built.policy.frame.as_deref();
-        let kept = self.kept_in(now).filter(|_| self.detail.created.args == built.args)?;
+        let kept = self.kept_in(now)?;
+        if self.detail.created.args != built.args {
+            return None;
+        }
         let Some((frame, now)) = self.policy.frame.as_deref().zip(now) else { return self.retry().ok() };
         let places: BTreeMap<_, _> = if frame.shape == now.shape {
             kept.into_iter().map(|job| (job, job)).collect()
@@ -61,7 +65,8 @@ impl ArchivedRequest {
         })
     }
 
-    /// With the job before them. An item that failed runs again, even if the others ran after it.
+    /// Returns the jobs of the complete items of a list, and the first job, which precedes them. An item that
+    /// failed runs again, even if the others ran after it.
     fn complete_items(&self, frame: &Frame) -> Option<BTreeSet<JobPlace>> {
         // Before version 5, such a list ended as complete, and so without its job data.
         let has_outputs = frame.all_steps().any(|step| !step.outputs.is_empty());
@@ -70,6 +75,7 @@ impl ArchivedRequest {
         }
         let jobs = self.detail.created.chain.places().zip(&self.detail.jobs);
         let complete = jobs.filter(|(_, job)| job.real_state() == JobState::Complete).map(|(job, _)| job);
-        Some(complete.filter(|job| job.0 == 0 || frame.step(*job).is_some() && !frame.skips(*job)).collect())
+        let is_item = |job: JobPlace| frame.step(job).is_some() && !frame.skips(job);
+        Some(complete.filter(|job| *job == JobPlace(0) || is_item(*job)).collect())
     }
 }

@@ -214,7 +214,8 @@ impl ArchivedRequest {
         Ok(RequestRetry { request_type, args, chain, policy, data, specs })
     }
 
-    /// `kept` has the old and the new place of each job.
+    /// Builds the link from a retry to this request. `kept` maps the old place of each kept job to its new
+    /// one.
     fn retry_of(&self, kept: &BTreeMap<JobPlace, JobPlace>) -> RetryOf {
         let ends = self.ends.iter().filter_map(|(job, ends)| Some((*kept.get(job)?, ends.clone()))).collect();
         RetryOf { request: self.detail.summary.id, kept: kept.values().copied().collect(), ends }
@@ -228,6 +229,7 @@ impl ArchivedRequest {
         is_needed.then_some(TriggerOrigin { triggers, due, cascade: None })
     }
 
+    /// Returns the complete jobs that a retry keeps. Fails if the whole request is complete.
     fn complete(&self) -> Result<BTreeSet<JobPlace>, RetryRefusal> {
         if self.detail.summary.state == RequestState::Complete {
             return Err(RetryRefusal::Complete(self.detail.summary.id));
@@ -238,7 +240,9 @@ impl ArchivedRequest {
             // The files of a workspace are gone, and `finally` always runs again.
             Some(_) if self.needs_its_workspace() => place.0 == 0,
             Some(frame) if frame.shape == FrameShape::Guarded => {
-                place.0 <= 1 && job.mark < Some(Mark::Stopped)
+                let is_before_finally = place.0 <= 1;
+                let is_really_complete = matches!(job.mark, None | Some(Mark::Skipped));
+                is_before_finally && is_really_complete
             }
             _ => true,
         });
@@ -249,8 +253,9 @@ impl ArchivedRequest {
     /// a second deployment.
     fn needs_its_workspace(&self) -> bool {
         let Some(frame) = self.policy.frame.as_deref() else { return false };
-        let is_complete = || self.detail.jobs[1].real_state() == JobState::Complete;
-        frame.workspace != Workspace::None && !(frame.shape == FrameShape::Guarded && is_complete())
+        let is_only_finally_left =
+            || frame.shape == FrameShape::Guarded && self.detail.jobs[1].real_state() == JobState::Complete;
+        frame.workspace != Workspace::None && !is_only_finally_left()
     }
 
     fn kept_data(&self) -> Result<&JobData, RetryRefusal> {

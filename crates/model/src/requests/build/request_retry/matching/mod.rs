@@ -134,8 +134,9 @@ fn number_sequences<'a>(
         let parent = sequence.parent.map(|parent| of_chain[parent.at()]);
         let begin = &chain.job(sequence.begin).name;
         let count = seen.entry((parent, begin)).or_insert(0);
-        let next = numbers.len();
-        of_chain.push(*numbers.entry((parent, begin, *count)).or_insert(next));
+        let unused_number = numbers.len();
+        let number = *numbers.entry((parent, begin, *count)).or_insert(unused_number);
+        of_chain.push(number);
         *count += 1;
     }
     of_chain
@@ -153,13 +154,11 @@ pub(super) fn path(chain: &ValidChain, job: JobPlace) -> String {
         let name = begin.strip_suffix("_begin").unwrap_or(begin);
         let kinds = ["request_", "sequence_", "conditional_"];
         let name = kinds.iter().find_map(|kind| name.strip_prefix(kind)).unwrap_or(name);
-        match chain.sequences().filter(like_it).count() {
-            1 => name.to_owned(),
-            _ => format!(
-                "{name}[{}]",
-                chain.sequences().take_while(|at| *at < sequence).filter(like_it).count()
-            ),
+        if chain.sequences().filter(like_it).count() == 1 {
+            return name.to_owned();
         }
+        let position = chain.sequences().take_while(|at| *at < sequence).filter(like_it).count();
+        format!("{name}[{position}]")
     };
     let mut parts: Vec<String> = chain.enclosing(job).map(node_of).collect();
     parts.reverse();
