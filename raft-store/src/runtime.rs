@@ -174,6 +174,7 @@ impl TryRng for NodeRng {
     }
 }
 
+/// Generates a random value with the simulator's seeded generator, or else with that of the thread.
 fn draw<T>(
     seeded: impl FnOnce(&mut SmallRng) -> T,
     from_thread: impl FnOnce(&mut rand::rngs::ThreadRng) -> T,

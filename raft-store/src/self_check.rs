@@ -12,7 +12,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Refuses clients and hands leadership over while the disk is nearly full.
 pub(crate) async fn watch_disk(shared: Arc<NodeCore>) {
     loop {
-        // Their snapshots take space.
+        // Transfers to unreachable nodes hold snapshots, which take disk space.
         shared.outgoing.end_silent();
         match shared.store.space() {
             Ok(space) => {
@@ -46,8 +46,8 @@ pub(crate) async fn watch_syncs(shared: Arc<NodeCore>) {
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
         let oldest = shared.store.meter().open_call();
-        open_for =
-            if oldest.is_some() && oldest == watched { open_for + CHECK_EVERY } else { Duration::ZERO };
+        let is_still_open = oldest.is_some() && oldest == watched;
+        open_for = if is_still_open { open_for + CHECK_EVERY } else { Duration::ZERO };
         watched = oldest;
 
         let hangs = open_for >= FSYNC_HANGS_AFTER;

@@ -116,6 +116,7 @@ impl NodeCore {
         let metrics = metrics.borrow_watched();
         let index = |id: Option<u64>| id.unwrap_or(0);
         let membership = metrics.membership_config.membership();
+        let is_leader = metrics.state == ServerState::Leader;
         RaftStatus {
             node_id: self.incarnation.node,
             cluster_id: self.cluster_id(),
@@ -135,7 +136,7 @@ impl NodeCore {
             purged: index(metrics.purged.map(|id| id.index)),
             voters: membership.voter_ids().map(NodeId).collect(),
             learners: membership.non_write_voter_ids().map(NodeId).collect(),
-            quorum_acked_ms: quorum_acked_ms.filter(|_| metrics.state == ServerState::Leader),
+            quorum_acked_ms: if is_leader { quorum_acked_ms } else { None },
             clock_skew_ms: self.heartbeats.verdict().skew_ms,
             checksum: self.store.checksums().last().copied(),
             bugs: self.publisher.bugs(),

@@ -185,7 +185,7 @@ pub struct WorkerTiming {
 }
 
 impl WorkerTiming {
-    /// Without periods that make a loop spin or a sum overflow.
+    /// Clamps the periods, so that no loop spins and no sum overflows.
     pub fn bounded(self) -> Self {
         let heartbeat = self.heartbeat.clamp(PERIOD_MIN * 10, PERIOD_MAX);
         Self { heartbeat, lease: self.lease.min(PERIOD_MAX), ..self }

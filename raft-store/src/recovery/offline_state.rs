@@ -111,9 +111,9 @@ impl<'a> OfflineState<'a> {
             batch.put(rows::RAISED_KEY, rows::encode_raised(&RequiredVersion { version, entry: at.index() }));
         }
         // The history starts anew. Apply may leave older events, and nothing would remove them later.
-        let first = Key::new(Table::Event);
-        let kept = Key::new(Table::Event).u64(self.state.history.first());
-        batch.delete_range(Bytes::copy_from_slice(&first), Bytes::copy_from_slice(&kept));
+        let table_start = Key::new(Table::Event);
+        let first_kept = Key::new(Table::Event).u64(self.state.history.first());
+        batch.delete_range(Bytes::copy_from_slice(&table_start), Bytes::copy_from_slice(&first_kept));
         self.last = Some(at);
         self.write(batch)?;
         Ok(cluster)

@@ -200,6 +200,7 @@ async fn open(disk: &Arc<dyn Disk>) -> Result<OpenStorage, RecoverError> {
     }
 }
 
+/// Replays the log of a stopped node in memory, and summarises what a recovery would keep.
 async fn survey(
     node: NodeId,
     closed: ClosedStore,
@@ -211,14 +212,17 @@ async fn survey(
     let (Some(cluster), Some(last)) = (state.cluster, last) else {
         return Err(RecoverError::NoCluster);
     };
-    if membership.get_joint_config().iter().all(|voters| *voters == BTreeSet::from([node.0])) {
+    let is_only_voter =
+        membership.get_joint_config().iter().all(|voters| *voters == BTreeSet::from([node.0]));
+    if is_only_voter {
         return Err(RecoverError::NotNeeded { node });
     }
     if state.is_gone(node) {
         return Err(RecoverError::Removed { node });
     }
     // This node has everything that was committed when that leader replied.
-    let complete = last_leader.filter(|leader| leader.committed.is_some_and(|index| index <= committed));
+    let caught_up_with =
+        last_leader.filter(|leader| leader.committed.is_some_and(|index| index <= committed));
     let elsewhere = state.requests.iter().filter(|live| live.runners().any(|runner| runner != node));
     let instances = state.lrps.counts();
     Ok(RecoveryPlan {
@@ -235,7 +239,7 @@ async fn survey(
         uncommitted,
         uncommitted_commands,
         last_leader,
-        complete_until: complete.map_or(complete_until, |leader| leader.at.max(complete_until)),
+        complete_until: caught_up_with.map_or(complete_until, |leader| leader.at.max(complete_until)),
         requests: state.requests.len(),
         requests_elsewhere: elsewhere.count(),
         instances: instances.claimed + instances.running,
@@ -262,7 +266,7 @@ async fn look_ahead(closed: ClosedStore) -> io::Result<ReplayedState> {
         Some(log) => log.read_committed().await?.max(applied),
         None => applied,
     };
-    let mut outlook = ReplayedState {
+    let mut replayed = ReplayedState {
         complete_until: loaded.state.log_time(),
         state: loaded.state,
         membership: loaded.membership.membership().clone(),
@@ -271,12 +275,13 @@ async fn look_ahead(closed: ClosedStore) -> io::Result<ReplayedState> {
         uncommitted_commands: 0,
     };
     if let Some(log) = &log {
-        each_entry(log, applied, |entry| outlook.take(&entry))?;
+        each_entry(log, applied, |entry| replayed.take(&entry))?;
     }
-    Ok(outlook)
+    Ok(replayed)
 }
 
 impl ReplayedState {
+    /// Applies the next entry, and counts it if it is not known to be committed.
     fn take(&mut self, entry: &RaftEntry) -> io::Result<()> {
         let logged = logged(entry)?;
         follow(&mut self.state, &logged)?;

@@ -96,6 +96,7 @@ fn newest_state(
     }
 }
 
+/// Loads the state that the pointer names. Without a pointer, returns the empty state.
 fn live_state(
     disk: &Arc<dyn Disk>,
     log: &LogStore,

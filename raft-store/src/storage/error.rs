@@ -104,7 +104,7 @@ pub(crate) struct RepairSnapshot {
 }
 
 impl OpenError {
-    /// `None` if no snapshot helps.
+    /// Returns which snapshot of another node would fix this error; `None` if no snapshot helps.
     pub(crate) fn cure(&self) -> Option<RepairSnapshot> {
         match *self {
             Self::StateDamaged { purged, is_usable, .. } => {

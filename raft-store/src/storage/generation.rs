@@ -140,7 +140,8 @@ pub(crate) fn remove_replaced(live: &Generation) -> io::Result<()> {
 
 fn remove_others(disk: &dyn Disk, live: GenerationPointer) -> io::Result<()> {
     for name in disk.list(DIRECTORY)? {
-        if name.parse().is_ok_and(|number| live != GenerationPointer::Current(number)) {
+        let is_other_generation = name.parse().is_ok_and(|number| live != GenerationPointer::Current(number));
+        if is_other_generation {
             disk.remove_dir_all(&join(DIRECTORY, &name))?;
         }
     }

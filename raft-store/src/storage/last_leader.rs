@@ -44,9 +44,10 @@ pub(crate) async fn keep(shared: Arc<NodeCore>) {
         if shared.sequencer.disk_nearly_full() {
             continue;
         }
-        let Some(last) = shared.heartbeats.last_leader().filter(|last| written != Some(*last)) else {
+        let Some(last) = shared.heartbeats.last_leader() else { continue };
+        if written == Some(last) {
             continue;
-        };
+        }
         let disk = shared.store.disk();
         if let Err(error) = runtime::spawn_blocking(move || write(&*disk, last)).await.flatten() {
             // The failed write has stopped the node, unless the runtime is shutting down.

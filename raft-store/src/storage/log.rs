@@ -230,11 +230,12 @@ impl LogStore {
         Ok(())
     }
 
+    /// Decodes every entry, and fails at a gap. Also finds the last entry, and fills the cache and the meter.
     fn check_all(&self) -> io::Result<()> {
         let mut next = self.purged().map_or(0, |purged| purged.index() + 1);
-        let mut first = true;
+        let mut is_first = true;
         loop {
-            let from = if first { 0 } else { next };
+            let from = if is_first { 0 } else { next };
             let rows = self.shared.engine.scan(
                 &rows::entry_key(from),
                 &rows::entries_end(),
@@ -249,12 +250,12 @@ impl LogStore {
                 let entry = rows::decode_entry(&value)?;
                 let index = entry.index();
                 // A log that was never purged may start at any index: openraft decides where.
-                let starts_here = first && tail.purged.is_none();
+                let starts_here = is_first && tail.purged.is_none();
                 let is_in_sequence = index == next || starts_here;
                 if key != rows::entry_key(index) || !is_in_sequence {
                     return Err(gap(next, index));
                 }
-                first = false;
+                is_first = false;
                 next = index + 1;
                 if !self.shared.snapshot.covers(index) {
                     self.shared.meter.add(value.len());
@@ -294,9 +295,9 @@ impl LogStore {
             for (_, value) in rows {
                 let entry = rows::decode_entry(&value)?;
                 if entry.index() != next {
-                    if self.purged().is_none_or(|purged| purged.index() + 1 < entry.index())
-                        && !entries.is_empty()
-                    {
+                    // If the missing entries were purged meanwhile, the result starts again after them.
+                    let is_gap = self.purged().is_none_or(|purged| purged.index() + 1 < entry.index());
+                    if is_gap && !entries.is_empty() {
                         return Err(gap(next, entry.index()));
                     }
                     entries.clear();
@@ -310,7 +311,8 @@ impl LogStore {
                 entries.push(entry);
             }
         }
-        if next < uncached_end && !entries.is_empty() {
+        let would_leave_gap = next < uncached_end && !entries.is_empty();
+        if would_leave_gap {
             return Ok(entries);
         }
         for entry in cached {
@@ -332,8 +334,9 @@ impl Tail {
     /// Adds the committed log id to a write that happens anyway.
     fn put_committed(&mut self, batch: &mut Batch) {
         if let Some(committed) = self.committed
-            && std::mem::take(&mut self.committed_is_unwritten)
+            && self.committed_is_unwritten
         {
+            self.committed_is_unwritten = false;
             batch.put(rows::COMMITTED_KEY, rows::encode_log_id(committed));
         }
     }

@@ -162,6 +162,7 @@ pub(crate) async fn open_damaged(
     open_as(disk, opening, true).await
 }
 
+/// Implements [`open`] and, with `takes_damaged`, [`open_damaged`].
 async fn open_as(
     disk: Arc<dyn Disk>,
     opening: OpenParameters,
@@ -181,7 +182,8 @@ async fn open_as(
     }
     let snapshots = Arc::new(Snapshots::open(Arc::clone(&disk)).map_err(failed("open the snapshots"))?);
     let log = LogStore::open(log_engine, snapshots.durable()).await.map_err(failed("read the log"))?;
-    if known.is_some_and(|known| known.cluster.is_some()) && log.is_untouched() {
+    let has_met_cluster = known.is_some_and(|known| known.cluster.is_some());
+    if has_met_cluster && log.is_untouched() {
         // A node that has met a cluster has voted or received entries. With an empty log and vote it could
         // vote a second time.
         return Err(OpenError::Incomplete { missing: "the log" });
@@ -199,7 +201,8 @@ async fn open_as(
     if begins_anew {
         generation::remove_replaced(&machine.parts().live.get()).map_err(failed("remove a damaged state"))?;
     }
-    let was_damaged = snapshots.remove_damaged().map_err(failed("remove a damaged snapshot"))? || begins_anew;
+    let had_damaged_snapshot = snapshots.remove_damaged().map_err(failed("remove a damaged snapshot"))?;
+    let was_damaged = had_damaged_snapshot || begins_anew;
 
     let new = Identity { cluster: None, node: opening.node, disk: opening.new_disk, boot: 0 };
     let identity = IdentityFile::new(Arc::clone(&disk), known.unwrap_or(new));
@@ -265,7 +268,8 @@ fn load_state(
     }
 }
 
-/// The error for a state that cannot be read. Only damage has a cure.
+/// Returns the error mapper for a failed read of the state. It tells damage, which a snapshot can fix, from
+/// other disk errors.
 fn unreadable(log: &LogStore, attempted: &'static str) -> impl Fn(io::Error) -> OpenError {
     let purged = purged(log);
     move |source| match is_damage(&source) {

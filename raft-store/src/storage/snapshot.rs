@@ -271,6 +271,7 @@ impl Snapshots {
         Ok(snapshot)
     }
 
+    /// Adds a durable snapshot to the sorted list, which allows purging the log up to its last entry.
     fn keep(&self, snapshot: SnapshotHandle) {
         #[cfg(feature = "simulation")]
         crate::witness::report(&crate::witness::StorageChange::SnapshotKept {
@@ -288,8 +289,8 @@ impl Snapshots {
     fn remove_old(&self) -> io::Result<()> {
         let mut kept = self.lock();
         let old = kept.len().saturating_sub(KEPT_MAX);
-        let (removed, pinned): (Vec<_>, Vec<_>) =
-            kept.drain(..old).partition(|snapshot| Arc::strong_count(snapshot) == 1);
+        let is_unused = |snapshot: &SnapshotHandle| Arc::strong_count(snapshot) == 1;
+        let (removed, pinned): (Vec<_>, Vec<_>) = kept.drain(..old).partition(is_unused);
         kept.splice(0..0, pinned);
         removed.iter().try_for_each(|snapshot| self.remove(&snapshot.path, snapshot.number))
     }

@@ -28,7 +28,8 @@ pub(crate) async fn run(raft: Raft, store: Store, timing: Timing) {
             true => !buggify!("buggify: a snapshot is taken late"),
             false => buggify!("buggify: a snapshot is taken early"),
         };
-        if !due || applied <= snapshot {
+        let has_new_entries = applied > snapshot;
+        if !due || !has_new_entries {
             continue;
         }
         last = now;

@@ -28,7 +28,8 @@ pub(crate) fn coalesce(
     let state = (appends.fuse(), WaitBackoff::default(), is_waiting);
     stream::unfold(state, |(mut appends, mut backoff, is_waiting)| async move {
         let mut append = appends.next().await?;
-        if append.entries.is_empty() && !is_waiting() && !backoff.skips_wait() {
+        let may_delay = append.entries.is_empty() && !is_waiting();
+        if may_delay && !backoff.skips_wait() {
             let next = timeout(DELAY, appends.next()).await.ok().flatten();
             sometimes!("a commit travels with the next entry", next.is_some());
             backoff.record(next.is_some());

@@ -110,6 +110,8 @@ impl Dispatcher {
         self.outbox.put_back(batch);
     }
 
+    /// Sends a batch to the current leader, and returns the index of its entry. If another node becomes the
+    /// leader meanwhile, the outcome is unknown.
     async fn send(&self, batch: &Batch) -> Result<u64, ForwardError> {
         failpoint!("dispatcher: batch not sent");
         let Some(leader) = *self.leader.borrow() else {

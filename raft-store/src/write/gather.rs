@@ -37,10 +37,13 @@ impl WaitBackoff {
     /// Whether to skip this wait, which then counts as skipped.
     pub(crate) fn skips_wait(&mut self) -> bool {
         let skips = self.skips_left > 0;
-        self.skips_left -= u32::from(skips);
+        if skips {
+            self.skips_left -= 1;
+        }
         skips
     }
 
+    /// Records the result of a wait. Each useless one in a row doubles the number of waits to skip.
     pub(crate) fn record(&mut self, was_useful: bool) {
         self.vain = if was_useful { 0 } else { (self.vain + 1).min(VAIN_MAX) };
         self.skips_left = if was_useful { 0 } else { 1 << self.vain };
@@ -54,6 +57,7 @@ impl BatchDelay {
         self.expected = pieces;
     }
 
+    /// Whether so much work is expected that waiting for it would only delay it.
     pub(crate) fn is_crowd(&self) -> bool {
         self.expected > CROWD
     }

@@ -156,7 +156,9 @@ impl StateMachine {
         let mut responders = Vec::new();
         for (entry, responder) in entries {
             self.apply_entry(&entry, &mut batch, &mut effects)?;
-            responders.extend(responder.map(|responder| (responder, AppliedIndex(entry.index()))));
+            if let Some(responder) = responder {
+                responders.push((responder, AppliedIndex(entry.index())));
+            }
         }
         if capstan_model::mutant!("position-written-apart") {
             self.generation.engine().write(std::mem::take(&mut batch))?;
@@ -245,8 +247,8 @@ impl StateMachine {
         Ok(entry)
     }
 
-    /// A newer binary wrote an entry that this one cannot read, or the entry is damaged. Skipping it would
-    /// make this replica differ.
+    /// Stops the node at an entry that is damaged, or that only a newer binary can read. Skipping the entry
+    /// would make this replica differ.
     fn undecodable(&self, index: u64, error: postcard::Error) -> io::Error {
         let error =
             io::Error::new(io::ErrorKind::InvalidData, format!("cannot decode entry {index}: {error}"));

@@ -161,10 +161,10 @@ impl Outbox {
         self.lock().waiting.get(&id.seq).is_some_and(|waiting| waiting.delivery == Delivery::Sent)
     }
 
-    fn enqueue(&self, opened: DecodedCommand, lane: Lane) -> Result<QueuedCommand, ProposeError> {
-        let is_keyed = opened.command.has_natural_key();
+    fn enqueue(&self, decoded: DecodedCommand, lane: Lane) -> Result<QueuedCommand, ProposeError> {
+        let is_keyed = decoded.command.has_natural_key();
         // Sealing encodes, so it happens outside the lock. The number is generated under it.
-        let mut sealed = EncodedCommand::seal(CommandId { incarnation: self.incarnation, seq: 0 }, opened)
+        let mut sealed = EncodedCommand::seal(CommandId { incarnation: self.incarnation, seq: 0 }, decoded)
             .map_err(|error| ProposeError::TooLarge { reason: error.to_string() })?;
         let mut inner = self.lock();
         if inner.closed {
@@ -210,14 +210,18 @@ impl Outbox {
         let is_late = buggify!("buggify: a session is settled late");
         let below = if is_late { 1 } else { inner.settled_below() };
         let inner = &mut *inner;
-        let mut room = BatchCapacity::new();
+        let mut capacity = BatchCapacity::new();
         let gave_way = std::mem::take(&mut inner.client_gave_way);
-        let is_turn = gave_way && travels_alone(&mut inner.client, &inner.waiting);
-        let progress = if is_turn { vec![] } else { room.take(&mut inner.progress, &mut inner.waiting) };
-        let client = room.take(&mut inner.client, &mut inner.waiting);
+        let is_clients_turn = gave_way && travels_alone(&mut inner.client, &inner.waiting);
+        let progress =
+            if is_clients_turn { vec![] } else { capacity.take(&mut inner.progress, &mut inner.waiting) };
+        let client = capacity.take(&mut inner.client, &mut inner.waiting);
         inner.client_gave_way = client.is_empty() && travels_alone(&mut inner.client, &inner.waiting);
         let settled = SettledMark { incarnation: self.incarnation, below };
-        (!progress.is_empty() || !client.is_empty()).then_some(Batch { settled, progress, client })
+        if progress.is_empty() && client.is_empty() {
+            return None;
+        }
+        Some(Batch { settled, progress, client })
     }
 
     /// Records for each command of a failed send whether it may have been appended.
@@ -297,8 +301,10 @@ impl Outbox {
             }
         }
         let inner = &mut *inner;
-        let was_sent = |waiting: &&mut PendingCommand| waiting.delivery != Delivery::NotSent;
-        for waiting in inner.waiting.range_mut(KEYED_FROM..).map(|(_, waiting)| waiting).filter(was_sent) {
+        for (_, waiting) in inner.waiting.range_mut(KEYED_FROM..) {
+            if waiting.delivery == Delivery::NotSent {
+                continue;
+            }
             sometimes!("a report is sent again after a snapshot was installed");
             // Its earlier copy may still be on its way.
             waiting.delivery = Delivery::InDoubt;
@@ -365,6 +371,7 @@ impl Inner {
         }
     }
 
+    /// The lowest number of the session that still waits for a reply, or else the next number.
     fn settled_below(&self) -> u64 {
         capstan_model::mutant!("settled-too-early", return self.next);
         self.waiting.range(..KEYED_FROM).next().map_or(self.next, |(seq, _)| *seq)
@@ -390,6 +397,8 @@ impl BatchCapacity {
         Self { commands: BATCH_COMMANDS_MAX, bytes: BATCH_BYTES_MAX, is_full: false }
     }
 
+    /// Takes as many commands from the front of a queue as fit, and marks them as sent. An empty batch takes a
+    /// command of any size. Drops commands whose caller no longer waits.
     fn take(
         &mut self,
         queue: &mut VecDeque<EncodedCommand>,
@@ -405,9 +414,10 @@ impl BatchCapacity {
                 continue;
             };
             let bytes = next.bytes.len();
-            let empty = self.commands == BATCH_COMMANDS_MAX;
+            let is_empty = self.commands == BATCH_COMMANDS_MAX;
             let fits = self.commands > 0 && bytes <= self.bytes && bytes <= LONE_COMMAND_BYTES;
-            if self.is_full || !(fits || empty) {
+            let has_room = !self.is_full && (fits || is_empty);
+            if !has_room {
                 break;
             }
             if waiter.delivery == Delivery::NotSent {
@@ -429,6 +439,7 @@ struct Withdraw<'a> {
 }
 
 impl Withdraw<'_> {
+    /// Forgets the command after a timeout. The error says whether it was never sent, or may still commit.
     fn give_up(&self, id: CommandId, waited: Duration) -> ProposeError {
         let removed = self.outbox.lock().waiting.remove(&self.seq).map(|waiting| waiting.delivery);
         if capstan_model::mutant!("sent-taken-for-waiting") && removed == Some(Delivery::Sent) {

@@ -159,13 +159,12 @@ impl Sequencer {
     /// Turns waiting batches into entries until the node stops.
     pub(crate) async fn run(self: Arc<Self>, mut writer: Writer) {
         let mut in_flight = FuturesUnordered::new();
-        // The commands in these entries.
-        let mut on_their_way = 0;
+        let mut commands_in_flight = 0;
         let mut gathering = BatchDelay::default();
-        let mut commit_time = Duration::ZERO;
+        let mut average_commit_time = Duration::ZERO;
         loop {
-            // Few commands wait for a quick entry in flight. Then those that follow it can join them.
-            let is_slow = commit_time > SLOW_COMMIT;
+            // With few commands and quick commits, only one entry is in flight, so that later commands share the next.
+            let is_slow = average_commit_time > SLOW_COMMIT;
             let goes_ahead =
                 is_slow || gathering.is_crowd() || buggify!("buggify: entries go ahead of the others");
             let in_flight_max = if goes_ahead { ENTRIES_IN_FLIGHT } else { 1 };
@@ -173,10 +172,10 @@ impl Sequencer {
                 biased;
                 Some((outcome, entry)) = in_flight.next() => {
                     let EntryInFlight { responses, commands, written_at } = entry;
-                    commit_time -= commit_time / COMMITS_AVERAGED;
-                    commit_time += written_at.elapsed() / COMMITS_AVERAGED;
-                    gathering.expect(on_their_way + self.queued());
-                    on_their_way -= commands;
+                    average_commit_time -= average_commit_time / COMMITS_AVERAGED;
+                    average_commit_time += written_at.elapsed() / COMMITS_AVERAGED;
+                    gathering.expect(commands_in_flight + self.queued());
+                    commands_in_flight -= commands;
                     let answer = settle(outcome);
                     for sender in responses {
                         // An error means that the forwarding node does not wait any more.
@@ -194,7 +193,7 @@ impl Sequencer {
                 self.note_proposers(&content, in_flight.is_empty());
                 match writer.write(content).await {
                     Ok(outcome) => {
-                        on_their_way += commands;
+                        commands_in_flight += commands;
                         let entry = EntryInFlight { responses, commands, written_at: Instant::now() };
                         in_flight.push(outcome.map(move |outcome| (outcome, entry)).boxed());
                     }
@@ -208,7 +207,8 @@ impl Sequencer {
         }
     }
 
-    /// An entry carries the commit index, so the proposers of entries that are committed by now wait no longer.
+    /// Records which nodes have commands in the next entry. Forgets the earlier proposers if all earlier entries
+    /// are committed, because this entry carries the commit index to them.
     fn note_proposers(&self, content: &Content, are_all_committed: bool) {
         let Content::Commands(commands) = content else { return };
         let proposers = &mut self.queue.lock().expect("no holder of this lock panics").proposers;
@@ -224,6 +224,7 @@ impl Sequencer {
         queue.batches.iter().map(|(batch, _)| batch.progress.len() + batch.client.len()).sum()
     }
 
+    /// Takes the content of the next entry, with the senders of its replies. A new cluster version goes first.
     fn next_content(&self) -> Option<(Content, Vec<ReplySender>)> {
         let raising = {
             let raises = &mut self.queue.lock().expect("no holder of this lock panics").raises;
@@ -346,6 +347,7 @@ async fn outcome(applied: OneshotReceiverOf<TypeConfig, ClientWriteResult<TypeCo
     applied.await.map_err(|_| "raft dropped the entry's responder".to_owned())
 }
 
+/// Converts Raft's outcome of an entry to its index, or to the error for the forwarding node.
 fn settle(outcome: Outcome) -> Result<u64, ForwardError> {
     if capstan_model::mutant!("dropped-entry-taken-for-refused") && outcome.is_err() {
         return Err(ForwardError::NotLeader { leader: None });

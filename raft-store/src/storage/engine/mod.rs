@@ -133,6 +133,7 @@ pub trait Engine: Send + Sync + 'static {
                 }
             }
             let Some((last, _)) = rows.last() else { return Ok(()) };
+            // Appending a zero byte gives the smallest key after `last`.
             from = [last, &[0_u8][..]].concat().into();
         }
     }
@@ -229,7 +230,8 @@ pub(crate) fn read_file(disk: &dyn Disk, path: &str) -> io::Result<Bytes> {
     disk.read(path, 0, len)
 }
 
-/// Table files never change once they are written, and an engine gives no name to two of them.
+/// Whether this is a table file (SST). Those never change once they are written, and an engine never reuses
+/// their names.
 pub(crate) fn is_table_file(path: &str) -> bool {
     path.ends_with(".sst")
 }

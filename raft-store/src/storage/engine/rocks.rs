@@ -279,19 +279,19 @@ fn flush_until_closed(
 ) {
     let names = kind.fsync_metrics();
     let fsyncs = metrics::counter!(names.fsyncs);
-    let grouped = metrics::counter!(names.writes);
-    let took = metrics::histogram!(names.seconds);
-    let mut warned: Option<Instant> = None;
-    let mut filled = Ok(());
+    let synced_writes = metrics::counter!(names.writes);
+    let fsync_seconds = metrics::histogram!(names.seconds);
+    let mut warned_at: Option<Instant> = None;
+    let mut filler_result = Ok(());
     while let Ok(first) = queue.recv() {
         let drained: Vec<SyncDone> = std::iter::once(first).chain(queue.try_iter()).collect();
         let start = Instant::now();
         // A failed write of the filler counts like any other.
-        let result = filled.clone().and_then(|()| db.flush_wal(true)).map_err(to_io);
+        let result = filler_result.clone().and_then(|()| db.flush_wal(true)).map_err(to_io);
         let fsync = start.elapsed();
-        took.record(fsync);
-        if fsync > SYNC_MAX && warned.is_none_or(|at| at.elapsed() > WARN_EVERY) {
-            warned = Some(start);
+        fsync_seconds.record(fsync);
+        if fsync > SYNC_MAX && warned_at.is_none_or(|at| at.elapsed() > WARN_EVERY) {
+            warned_at = Some(start);
             tracing::warn!(
                 fsync_ms = fsync.as_millis() as u64,
                 "the disk is slow: if an fsync takes more than {} s, the cluster may lose its leader and end jobs",
@@ -299,7 +299,7 @@ fn flush_until_closed(
             );
         }
         fsyncs.increment(1);
-        grouped.increment(drained.len() as u64);
+        synced_writes.increment(drained.len() as u64);
         for done in drained {
             done(match &result {
                 Ok(()) => Ok(()),
@@ -309,7 +309,7 @@ fn flush_until_closed(
         if let Some(filler) = &mut filler
             && result.is_ok()
         {
-            filled = filler.after_sync(db);
+            filler_result = filler.after_sync(db);
         }
     }
 }
@@ -365,7 +365,8 @@ impl Engine for RocksEngine {
         let mut changes = WriteBatch::with_capacity_bytes(SMALL_BATCH_BYTES);
         // A few rows are of different tables, so sorting them gains nothing.
         let is_small = batch.changes.len() <= 16;
-        for change in if is_small { batch.changes.iter().collect() } else { in_key_order(&batch.changes) } {
+        let ordered = if is_small { batch.changes.iter().collect() } else { in_key_order(&batch.changes) };
+        for change in ordered {
             match change {
                 Change::Put(key, value) => changes.put(key, value),
                 Change::Delete(key) => changes.delete(key),
@@ -408,8 +409,10 @@ impl Drop for RocksEngine {
 }
 
 /// The changes in the order in which RocksDB inserts them fastest: it finds the place of a row from that of
-/// its neighbour. Of several changes of one row, only the last is left.
+/// its neighbour. Of several changes of one row, only the last is left. A batch that deletes a range keeps its
+/// order.
 fn in_key_order(changes: &[Change]) -> Vec<&Change> {
+    // Reversed, because the sort is stable and `dedup_by_key` keeps the first change of each key.
     let keyed = changes.iter().rev().map(|change| match change {
         Change::Put(key, _) | Change::Delete(key) => Some((&key[..], change)),
         Change::DeleteRange(..) => None,
@@ -424,7 +427,8 @@ fn get(db: &DB, key: &[u8]) -> io::Result<Option<Bytes>> {
     db.get(key).map(|value| value.map(Bytes::from)).map_err(to_io)
 }
 
-/// RocksDB reports a full disk, a locked directory and a missing file only in the text of an error.
+/// Converts an error of RocksDB, which reports a full disk, a locked directory and a missing file only in the
+/// message.
 fn to_io(error: rocksdb::Error) -> io::Error {
     let text = error.to_string();
     let kind = match error.kind() {

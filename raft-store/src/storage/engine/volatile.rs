@@ -111,6 +111,7 @@ impl<T: StepwiseContent> BufferedContent<T> {
         self.sync(self.pending.len());
     }
 
+    /// Simulates a power cut. `survivors` returns how many of the pending steps become durable.
     fn lose(&mut self, survivors: &mut dyn FnMut(usize) -> usize) {
         if !self.pending.is_empty() {
             self.sync(survivors(self.pending.len()));
@@ -309,7 +310,8 @@ impl Disk for VolatileDisk {
             let store = tree.checkpoint(path)?.unwrap_or_default();
             tree.directory(path)?.engine = Some(store);
         }
-        if std::mem::replace(&mut tree.store(path)?.is_open, true) {
+        let was_open = std::mem::replace(&mut tree.store(path)?.is_open, true);
+        if was_open {
             return Err(io::ErrorKind::ResourceBusy.into());
         }
         Ok(Arc::new(VolatileEngine { disk: self.clone(), path: path.to_owned() }))
@@ -354,7 +356,8 @@ impl Disk for VolatileDisk {
         let mut tree = self.tree();
         let content = &tree.file(path)?.visible;
         let from = usize::try_from(offset).map_or(content.len(), |offset| offset.min(content.len()));
-        Ok(Bytes::copy_from_slice(&content[from..content.len().min(from.saturating_add(len))]))
+        let to = content.len().min(from.saturating_add(len));
+        Ok(Bytes::copy_from_slice(&content[from..to]))
     }
 
     fn write(&self, path: &str, bytes: &[u8]) -> io::Result<()> {

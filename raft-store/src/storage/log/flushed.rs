@@ -91,7 +91,8 @@ impl LogMeter {
             return Some(DiskCall::Sync(ended));
         }
         let steps = self.write_steps.load(Ordering::Relaxed);
-        (!steps.is_multiple_of(2)).then_some(DiskCall::Write(steps))
+        let is_writing = !steps.is_multiple_of(2);
+        is_writing.then_some(DiskCall::Write(steps))
     }
 
     /// Runs a write. On a frozen file system it hangs before any sync does.

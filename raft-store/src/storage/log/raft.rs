@@ -45,8 +45,12 @@ impl RaftLogReader<TypeConfig> for LogStore {
     {
         let (start, end) = bounds(&range);
         let log = self.clone();
+        // The state is the next index to read, or `None` after an error.
         let steps = stream::unfold(Some(start), move |next| {
-            let step = next.filter(|next| *next < end).map(|next| log.read(next, end, read_bytes_max()));
+            let step = match next {
+                Some(next) if next < end => Some(log.read(next, end, read_bytes_max())),
+                _ => None,
+            };
             async move {
                 match step? {
                     Ok(entries) => {
@@ -71,6 +75,7 @@ fn read_bytes_max() -> usize {
     if buggify!("buggify: a read of the log ends early") { 1 } else { READ_BYTES_MAX }
 }
 
+/// Converts a range to its inclusive start and its exclusive end.
 fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let start = match range.start_bound() {
         Bound::Included(start) => *start,
@@ -97,7 +102,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.clone()
     }
 
-    /// Readers see the vote only once it is durable.
+    /// Writes and syncs the vote. Readers see it only once it is durable.
     ///
     /// The fact that a quorum has granted a vote needs no sync of its own. The next entries are the first to
     /// depend on it, and their sync covers it. A crash before that leaves the durable vote for the same
@@ -124,8 +129,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    /// Written together with the next entries or vote, so it is never ahead of the entries that it names. A
-    /// crash may lose it.
+    /// Notes the commit index in memory. It is written together with the next entries or vote, so it is never
+    /// ahead of the entries that it names. A crash may lose it.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         let mut tail = self.tail();
         tail.committed = committed;

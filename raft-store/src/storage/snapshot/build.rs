@@ -84,6 +84,7 @@ impl Snapshots {
         Ok(Checkpoint { path, number, generation: Arc::downgrade(generation) })
     }
 
+    /// Turns a checkpoint into a durable snapshot, and offers it. Blocks.
     fn finish(&self, checkpoint: &Checkpoint) -> io::Result<SnapshotHandle> {
         let disk: &dyn Disk = &*self.disk;
         let db = join(&checkpoint.path, DB);
@@ -110,6 +111,8 @@ impl Snapshots {
         Ok(snapshot)
     }
 
+    /// Lists and hashes the files of a checkpoint. Reuses the hashes of table files from the last snapshot, if
+    /// that was built from the same generation.
     fn list_files(&self, checkpoint: &Checkpoint, db: &str) -> io::Result<Vec<SnapshotFile>> {
         let mut last = self.last_built.lock().expect("nothing panics while holding it");
         let earlier = if last.generation.ptr_eq(&checkpoint.generation) { &*last.files } else { &[] };

@@ -47,6 +47,7 @@ impl SnapshotDir {
     pub(crate) fn check_all(&self) -> io::Result<()> {
         self.check()?;
         let engine = self.disk.open_closed(&self.db())?;
+        // Reading a row checks it. Appending a zero byte to a key gives the smallest key after it.
         let mut next = Some(vec![0_u8]);
         while let Some(from) = next {
             let rows = engine.scan(&from, END, READ_ROWS, Direction::Forward)?;

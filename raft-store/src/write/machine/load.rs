@@ -40,14 +40,15 @@ pub(crate) fn load(engine: &dyn Engine) -> io::Result<LoadedState> {
     let state = State::load(&mut live);
     live.failure?;
     let state = state.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-    let recorded = applied.as_ref().map_or((0, 0), |applied| (applied.log_id.index(), applied.checksum));
-    if (state.index(), state.checksum()) != recorded {
+    let recorded_index = applied.as_ref().map_or(0, |applied| applied.log_id.index());
+    let recorded_checksum = applied.as_ref().map_or(0, |applied| applied.checksum);
+    if (state.index(), state.checksum()) != (recorded_index, recorded_checksum) {
         let reason = format!(
             "the rows have index {} and checksum {:032x}, but were written with index {} and checksum {:032x}",
             state.index(),
             state.checksum(),
-            recorded.0,
-            recorded.1,
+            recorded_index,
+            recorded_checksum,
         );
         return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
     }
@@ -77,6 +78,7 @@ impl<'a> LiveRows<'a> {
         let Some(from) = self.next.take() else { return Ok(()) };
         let rows = self.engine.scan(&from, &[ARCHIVE_FROM], READ_ROWS, Direction::Forward)?;
         if rows.len() == READ_ROWS {
+            // Appending a zero byte to the last key gives the smallest key after it.
             self.next = rows.last().map(|(key, _)| [key, &[0_u8][..]].concat());
         }
         self.ready = rows.into_iter();
