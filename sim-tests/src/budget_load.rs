@@ -26,7 +26,7 @@ pub struct BudgetLoad {
 }
 
 impl BudgetLoad {
-    /// No two nodes have the same budget.
+    /// The budget of a node, in bytes. No two nodes have the same one.
     pub(crate) fn bytes_of(self, node: Place) -> u64 {
         self.kib.map_or(u64::MAX, |kib| (kib + node - 1) * 1024)
     }

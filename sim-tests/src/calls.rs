@@ -207,14 +207,14 @@ impl Calls {
     pub(crate) async fn write(&self, rng: &mut SmallRng, call: &Call, bearer: &Bearer) -> Answer {
         self.count.set(self.count.get() + 1);
         let key = format!("{}-{}", self.kind, self.count.get());
-        let place = {
+        let position = {
             let mut told = self.told.borrow_mut();
             let what = format!("{} {}", call.method, call.path);
             let bearer = bearer.clone();
             told.push(Told { key: key.clone(), what, bearer, outcome: Outcome::Unknown });
             told.len() - 1
         };
-        let mut is_open = false;
+        let mut is_in_doubt = false;
         for _ in 0..ATTEMPTS_MAX {
             let copies = if rng.random_bool(TWICE_ODDS) { 2 } else { 1 };
             let nodes: Vec<Place> = (0..copies).map(|_| self.any_node(rng)).collect();
@@ -223,19 +223,19 @@ impl Calls {
             for answer in join_all(sent).await {
                 match answer {
                     Answer::Response(response) => responses.push(response),
-                    Answer::Unknown => is_open = true,
+                    Answer::Unknown => is_in_doubt = true,
                     Answer::NotDone => {}
                 }
             }
             if let Some(response) = self.foremost(responses) {
-                self.told.borrow_mut()[place].outcome = self.outcome(call, &response, is_open);
+                self.told.borrow_mut()[position].outcome = self.outcome(call, &response, is_in_doubt);
                 return Answer::Response(response);
             }
         }
-        if is_open {
+        if is_in_doubt {
             return Answer::Unknown;
         }
-        self.told.borrow_mut()[place].outcome = Outcome::NotDone;
+        self.told.borrow_mut()[position].outcome = Outcome::NotDone;
         Answer::NotDone
     }
 
@@ -255,7 +255,7 @@ impl Calls {
 
     /// The outcome that a response shows. If a node itself refuses one copy, this says nothing about copies at
     /// other nodes.
-    fn outcome(&self, call: &Call, response: &Response<Bytes>, is_open: bool) -> Outcome {
+    fn outcome(&self, call: &Call, response: &Response<Bytes>, is_in_doubt: bool) -> Outcome {
         match response.status() {
             status if status.is_success() => match index_of(response) {
                 Some(index) => Outcome::Done(index),
@@ -264,7 +264,7 @@ impl Calls {
                     Outcome::Unknown
                 }
             },
-            status if is_open && !is_by_log(status) => Outcome::Unknown,
+            status if is_in_doubt && !is_by_log(status) => Outcome::Unknown,
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Outcome::Denied,
             // The request may have ended and been deleted before the response.
             StatusCode::NOT_FOUND
@@ -318,8 +318,8 @@ impl Calls {
     }
 }
 
-/// A write that succeeded is in the log by the index in its response. One that failed is not. None is there
-/// twice while its key is remembered.
+/// Checks a write against the log. One that succeeded is there by the index in its response, and one that failed
+/// is not. None is there twice while its key is remembered.
 fn agrees(told: &Told, executed: &[Executed], window: Duration) -> Result<(), Broken> {
     let Told { key, what, bearer, outcome } = told;
     let found = || format!("{what} by {bearer:?} under {key} was told as {outcome:?}, and is {executed:?}");

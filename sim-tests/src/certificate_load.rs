@@ -55,10 +55,8 @@ impl Issuer for SimIssuer {
                 let certificates = self.0.committed_state().certificates;
                 let is_first =
                     certificates.attempts(&order.host, &order.source).is_some_and(|it| it.count == 1);
-                if is_first
-                    && certificates.issued(&order.host).is_some()
-                    && order.now.as_secs().is_multiple_of(2)
-                {
+                let is_renewal = certificates.issued(&order.host).is_some();
+                if is_first && is_renewal && order.now.as_secs().is_multiple_of(2) {
                     sometimes!("the CA refuses a renewal");
                     // Sometimes beyond the expiry.
                     let retry_after = Duration::from_secs(order.now.as_secs() % 4 * 20);
@@ -95,7 +93,7 @@ pub(crate) fn has_proxies(plan: &Plan) -> bool {
     plan.pipelines.secrets > 1 && (4..12).contains(&(plan.seed % 16))
 }
 
-/// Runs for as long as the faults last.
+/// Changes hosts, issuers and certificates at random, for as long as the faults last.
 pub(crate) async fn operate(mut client: PipelineClient, has_faults: bool, has_proxies: bool) {
     loop {
         sleep(Duration::from_millis(client.rng.random_range(200..2_000))).await;
@@ -107,7 +105,7 @@ pub(crate) async fn operate(mut client: PipelineClient, has_faults: bool, has_pr
             }
             apply(&manifest)
         };
-        let own = format!("/cluster/v1/secrets/ingress%2Fown%2F{}", HOSTS[2]);
+        let own_certificate = format!("/cluster/v1/secrets/ingress%2Fown%2F{}", HOSTS[2]);
         let call = match client.rng.random_range(0..40) {
             _ if !state.allows(versions::V5) => continue,
             _ if state.lrps.desired(PROXY).is_none() => lrp(&HOSTS),
@@ -115,8 +113,8 @@ pub(crate) async fn operate(mut client: PipelineClient, has_faults: bool, has_pr
             0 => configure(client.rng.random_range(0..2)),
             1 => Call::new(Method::DELETE, CONFIG),
             2..5 => lrp(&HOSTS[..client.rng.random_range(3..=HOSTS.len())]),
-            5..8 => Call::new(Method::PUT, own).with_body(format!("{PLANTED} of the operator")),
-            8 => Call::new(Method::DELETE, own),
+            5..8 => Call::new(Method::PUT, own_certificate).with_body(format!("{PLANTED} of the operator")),
+            8 => Call::new(Method::DELETE, own_certificate),
             9 => retry(HOSTS[client.rng.random_range(0..HOSTS.len())]),
             10..20 if has_faults => {
                 kill_ordering_leader(&client, &state);
@@ -142,6 +140,7 @@ pub(crate) async fn operate(mut client: PipelineClient, has_faults: bool, has_pr
     }
 }
 
+/// Kills and restarts the leader if it is ordering the certificate of `shop.example.com`.
 fn kill_ordering_leader(client: &PipelineClient, state: &State) {
     let world = &client.shared.world;
     let attempts =

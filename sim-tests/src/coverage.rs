@@ -91,9 +91,10 @@ impl Coverage {
             .collect()
     }
 
-    /// Those among them that only these areas reach, if enough of the seeds belong to them.
+    /// Returns the [missed](Self::missed) places that only these areas reach, if enough of the seeds belong to them.
     pub fn missed_in(&self, areas: &[Area], seeds: u64) -> Vec<&'static str> {
         let pipelines = [Area::Steps, Area::Locks, Area::Secrets, Area::Triggers];
+        // Each group has its areas, the number of their seeds from which it is judged, and its places.
         let groups: [(&[Area], u64, Vec<&str>); 6] = [
             (&pipelines, 200, [OF_PIPELINES, faults::OF_PIPELINES].concat()),
             (&[Area::Workers], 200, OF_WORKERS.iter().copied().chain(faults::names_of_workers()).collect()),

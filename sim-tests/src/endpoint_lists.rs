@@ -78,8 +78,8 @@ fn serves(actual: &ActualRecord, endpoint: &Endpoint) -> bool {
 /// The fixed TCP ports that lead from the address of its cell to a live process: the host's, and its own.
 fn fixed_ports(actual: &ActualRecord) -> Vec<(u16, u16)> {
     let is_live = matches!(&actual.phase, InstancePhase::Running { net, .. } if !net.is_idle);
-    let all = actual.bindings.iter().flat_map(|bindings| &bindings.ports);
-    let open = all.filter(|fixed| is_live && !fixed.is_udp && fixed.address.is_none());
+    let ports = actual.bindings.iter().flat_map(|bindings| &bindings.ports);
+    let open = ports.filter(|fixed| is_live && !fixed.is_udp && fixed.address.is_none());
     open.map(|fixed| (fixed.host_port, fixed.port)).collect()
 }
 

@@ -112,7 +112,7 @@ impl Tailers {
     /// Pauses, unless all tailers follow to the end.
     async fn pause(&self, most: Duration) {
         let mut stay = self.stay.subscribe();
-        // The pause ends with its time or with the sender.
+        // The pause ends after its time, or as soon as the tailers have to follow to the end.
         let _ = timeout(most, stay.wait_for(|stay| *stay)).await;
     }
 

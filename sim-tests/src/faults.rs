@@ -358,7 +358,10 @@ fn end_all(world: &World) {
 
 impl Strike {
     fn resolve(&self, target: Target) -> Place {
-        self.visitor.filter(|_| target == Target::Visitor).unwrap_or_else(|| target.resolve(&self.world))
+        match (target, self.visitor) {
+            (Target::Visitor, Some(visitor)) => visitor,
+            _ => target.resolve(&self.world),
+        }
     }
 
     /// Notes that the fault has come to this step at a node, in the trace and for the coverage.

@@ -164,7 +164,8 @@ impl AuthClient {
     fn choose(&mut self) -> Option<Known> {
         let tokens = self.shared.tokens.borrow();
         let newest = &tokens[tokens.len().saturating_sub(TOKENS_USED)..];
-        newest.get(self.rng.random_range(0..newest.len().max(1))).cloned()
+        let index = self.rng.random_range(0..newest.len().max(1));
+        newest.get(index).cloned()
     }
 
     async fn create(&mut self) {
@@ -183,8 +184,10 @@ impl AuthClient {
         match response.status() {
             StatusCode::CREATED => {
                 let created: Option<TokenCreated> = serde_json::from_slice(response.body()).ok();
-                let known = created.and_then(|it| {
-                    Some(Known { id: it.id.parse().ok()?, text: it.token, index: index_of(&response)? })
+                let known = created.and_then(|created| {
+                    let id = created.id.parse().ok()?;
+                    let index = index_of(&response)?;
+                    Some(Known { id, text: created.token, index })
                 });
                 match known {
                     Some(known) => self.shared.tokens.borrow_mut().push(known),
@@ -251,7 +254,8 @@ impl AuthClient {
     /// Writes with the id of a token and a wrong secret.
     async fn pretend(&mut self, token: &Known) {
         let bearer = Bearer::Token { id: token.id, text: format!("{}.{}", token.id, "0".repeat(64)) };
-        if self.put(&bearer).await.is_some_and(|response| response.status() != StatusCode::UNAUTHORIZED) {
+        let Some(response) = self.put(&bearer).await else { return };
+        if response.status() != StatusCode::UNAUTHORIZED {
             let found = format!("a call with another secret for token {} was let pass", token.id);
             self.shared.calls.oracle().violated("who shows the wrong secret is nobody", found);
         }
@@ -282,15 +286,14 @@ impl AuthClient {
         let Some(SessionCode { code, .. }) = code else { return };
         let exchange = Call::new(Method::POST, SESSIONS).with_body(json!({ "code": code }).to_string());
         let mut other = self.shared.client(self.id + RACERS, self.rng.random());
-        let responses =
+        let (first, second) =
             tokio::join!(self.post(&exchange, &Bearer::Nobody), other.post(&exchange, &Bearer::Nobody));
         let opened = |response: Response<Bytes>| {
             let session: SessionCreated = serde_json::from_slice(response.body()).ok()?;
             let (id, _) = session.token.split_once('.')?;
             Some(Known { id: id.parse().ok()?, index: index_of(&response)?, text: session.token })
         };
-        let sessions: Vec<Known> =
-            [responses.0, responses.1].into_iter().flatten().filter_map(opened).collect();
+        let sessions: Vec<Known> = [first, second].into_iter().flatten().filter_map(opened).collect();
         if sessions.len() > 1 {
             let found = format!("a code of token {} opened {sessions:?}", token.id);
             self.shared.calls.oracle().violated("a code opens one session", found);
@@ -338,6 +341,7 @@ impl AuthClient {
         }
     }
 
+    /// Counts denials for the coverage, and reports an unexpected status as a violation.
     fn heed(&self, what: &str, response: &Response<Bytes>) {
         match response.status() {
             status if status.is_success() => {}

@@ -15,6 +15,7 @@ use crate::{
 const NAME: &str = "a node denies exactly the reads and manifests that the roles of a token do not allow";
 
 impl AuthClient {
+    /// Makes a random call with a token, and checks that the node allows it exactly if the model does.
     pub(super) async fn try_right(&mut self, token: &Known) {
         let calls = &self.shared.calls;
         let node = calls.any_node(&mut self.rng);
@@ -25,10 +26,12 @@ impl AuthClient {
         };
         let expected = calls
             .oracle()
-            .with_registers(|all| all.callers().allows_since(applied, token.id, roles, &objects));
+            .with_registers(|registers| registers.callers().allows_since(applied, token.id, roles, &objects));
         let status = response.status();
         let is_allowed = ![StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&status);
-        if expected.inspect(|_| probes::judged(NAME)) == Some(!is_allowed) {
+        let Some(should_be_allowed) = expected else { return };
+        probes::judged(NAME);
+        if is_allowed != should_be_allowed {
             let roles =
                 calls.oracle().committed_state().auth.token(token.id).map(|token| token.roles.clone());
             calls

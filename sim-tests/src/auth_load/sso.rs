@@ -39,6 +39,7 @@ impl AuthClient {
         }
     }
 
+    /// Exchanges a valid or an invalid ID token, and checks that only a valid one gets a token.
     async fn exchange(&mut self) {
         let (key, claims, is_valid) = match self.rng.random_range(0..10) {
             0 => (1, json!({ "groups": ["dev"] }), false),

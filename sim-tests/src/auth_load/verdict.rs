@@ -37,6 +37,7 @@ fn records(view: &View) -> Vec<AuditRow> {
     all
 }
 
+/// Checks that the records are numbered without gaps, and match the accepted commands one by one.
 fn agrees(recorded: &[AuditRow], done: &[Done]) -> Result<(), String> {
     let as_done = |record: &AuditRow| {
         let caller = record.caller.clone();

@@ -141,7 +141,9 @@ impl Backups {
         witness::set_witness(None);
         let Left { backups, survivor } = self.left.take();
         restoring::restore_one(&old, &backups, &mut rng).await;
-        if let Some(survivor) = survivor.filter(|_| load.is_one_recovered) {
+        if load.is_one_recovered
+            && let Some(survivor) = survivor
+        {
             recovering::recover_one(&old, survivor, &mut rng).await;
         }
     }

@@ -88,10 +88,10 @@ pub(super) async fn live(
         Ok(world) => world,
         Err((invariant, found)) => return oracle.violated(invariant, found),
     };
-    let seen = Arc::clone(&world.machines.oracle);
-    prepare(&seen);
-    let calls = Calls::new(Arc::clone(&world.machines.net), Arc::clone(&seen), "new");
-    let witnessed = Arc::clone(&seen);
+    let new_oracle = Arc::clone(&world.machines.oracle);
+    prepare(&new_oracle);
+    let calls = Calls::new(Arc::clone(&world.machines.net), Arc::clone(&new_oracle), "new");
+    let witnessed = Arc::clone(&new_oracle);
     witness::set_witness(Some(Box::new(move |node, step| witnessed.stepped(node, step))));
     let life = NewLife { world, calls, elections: old.elections };
     // The operator has kept the keys of the secrets.
@@ -103,16 +103,17 @@ pub(super) async fn live(
     }
     life.world.add(node, machine);
     if let Err((invariant, found)) = life.run(old, is_held, rng).await {
-        seen.violated(invariant, found);
+        new_oracle.violated(invariant, found);
     }
     drop(life);
     witness::set_witness(None);
-    for Violation { invariant, found, .. } in seen.violations() {
+    for Violation { invariant, found, .. } in new_oracle.violations() {
         oracle.violated(&invariant, format!("in a new cluster with old content: {found}"));
     }
 }
 
 impl NewLife {
+    /// Checks that the new cluster serves writes, is separate from the old one, and completes the old work.
     async fn run(&self, old: &OldCluster<'_>, is_held: bool, rng: &mut SmallRng) -> Result<(), Broken> {
         // A scenario may have lowered this limit just before the backup.
         if self.world.machines.oracle.committed_state().settings.variables_max() == 1 {

@@ -94,8 +94,9 @@ fn judge(old: &OldCluster<'_>, plan: &RecoveryPlan) -> Result<(), Broken> {
     // A leader that is partitioned keeps responding for this long.
     let until = plan.complete_until.before(old.world.timing().ack_age_max);
     let lost = oracle.with_registers(|registers| {
-        let mut told = old.history.iter().filter(|operation| is_told_before(operation, until));
-        told.find(|put| index_of(put, registers) > Some(plan.last.index)).map(|put| format!("{put:?}"))
+        let mut acknowledged = old.history.iter().filter(|operation| is_told_before(operation, until));
+        let lost_put = acknowledged.find(|put| index_of(put, registers) > Some(plan.last.index));
+        lost_put.map(|put| format!("{put:?}"))
     });
     match lost {
         Some(lost) => Err(("a plan to recover a node names all losses", format!("{plan:?}: {lost}"))),
@@ -124,7 +125,10 @@ fn address_in(old: &OldCluster<'_>, plan: &RecoveryPlan) -> Option<Arc<str>> {
         let last = usize::try_from(plan.last.index).expect("the log is in memory");
         log.get(last - 1).is_some_and(|committed| committed.term == plan.last.term)
     });
-    let state = oracle.state_at(plan.last.index).filter(|_| is_committed)?;
+    if !is_committed {
+        return None;
+    }
+    let state = oracle.state_at(plan.last.index)?;
     state.nodes.get(&plan.node).map(|record| Arc::clone(&record.peer_address))
 }
 
@@ -143,7 +147,8 @@ impl Work {
         let mut failures = rng.random_range(0..=FAILURES_MAX);
         let mut has_failed = false;
         loop {
-            self.disk.fail_after((failures > 0).then(|| rng.random_range(0..CHANGES)));
+            let fails_after = if failures > 0 { Some(rng.random_range(0..CHANGES)) } else { None };
+            self.disk.fail_after(fails_after);
             let entropy = SimEntropy::new(self.seed);
             let handle = self.disk.handle();
             let recovered = as_program(recover(&handle, plan, self.key, self.now, &entropy)).await;

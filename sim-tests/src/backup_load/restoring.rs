@@ -54,7 +54,7 @@ pub(super) async fn restore_one(old: &OldCluster<'_>, backups: &[Rc<Backup>], rn
     if let Err(found) = work.refuses(backup, rng) {
         return oracle.violated("a damaged backup changes nothing on the disk", found);
     }
-    let later = rng.random_bool(0.5).then(|| Moment::choose(old, backup, rng)).flatten();
+    let later = if rng.random_bool(0.5) { Moment::choose(old, backup, rng) } else { None };
     let begun = match work.complete(backup, later.as_ref(), rng) {
         Ok(begun) => begun,
         Err(error) => {
@@ -166,7 +166,8 @@ impl Work {
         let mut failures = rng.random_range(0..=FAILURES_MAX);
         let mut has_failed = false;
         loop {
-            self.disk.fail_after((failures > 0).then(|| rng.random_range(0..CHANGES)));
+            let fails_after = if failures > 0 { Some(rng.random_range(0..CHANGES)) } else { None };
+            self.disk.fail_after(fails_after);
             let result = self.attempt(&backup.file, later);
             self.disk.heal();
             self.disk.crash(Loss::Power);
@@ -182,10 +183,9 @@ impl Work {
                 Err(RestoreError::NotEmpty) if has_failed => {
                     sometimes!("a new cluster was complete when its disk failed");
                     let identity = identity_of(&*self.disk.handle());
-                    let known = identity.ok().flatten();
-                    let known = known.and_then(|known| Some((known.cluster?, known.node)));
-                    let (cluster, node) = known.ok_or(RestoreError::NotEmpty)?;
-                    return Ok(Begun { cluster, node, time: None });
+                    let identity = identity.ok().flatten().ok_or(RestoreError::NotEmpty)?;
+                    let cluster = identity.cluster.ok_or(RestoreError::NotEmpty)?;
+                    return Ok(Begun { cluster, node: identity.node, time: None });
                 }
                 Err(error) => return Err(error),
             }

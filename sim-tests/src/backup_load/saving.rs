@@ -50,6 +50,7 @@ impl Backup {
         Ref::map(self.log.borrow(), |(bytes, _)| bytes.as_slice())
     }
 
+    /// The index of the last saved entry.
     fn end(&self) -> u64 {
         self.log.borrow().1
     }

@@ -34,6 +34,7 @@ fn durable(world: &World, node: Place) -> Arc<dyn Disk> {
     disk.handle()
 }
 
+/// Whether the disk has an intact copy of the blob.
 fn has(disk: &dyn Disk, blob: BlobId) -> bool {
     disk.read(&format!("{DIRECTORY}/{blob}/data"), 0, usize::MAX)
         .is_ok_and(|content| BlobId::of(blob.request, &content) == blob)
@@ -47,7 +48,8 @@ pub(super) fn is_majority(voters: &BTreeSet<Place>, holds: impl Fn(Place) -> boo
     2 * voters.iter().filter(|voter| holds(**voter)).count() > voters.len()
 }
 
-/// Call it when an upload has succeeded, and its blob is still in use.
+/// Checks that a majority has a durable copy of a blob. Copies that the simulator has damaged count too. Call it
+/// when an upload has succeeded, and its blob is still in use.
 pub(super) fn check_majority(world: &World, damaged: &Damaged, blob: BlobId) {
     let oracle = &world.machines.oracle;
     let holds = |node: Place| {
@@ -81,7 +83,9 @@ pub(super) async fn watch(world: World, damaged: Damaged) {
             }
         }
         for (id, blob) in state.blobs.iter() {
-            held_at.extend(blob.holders.iter().map(|holder| ((holder.0, id), Instant::now())));
+            for holder in &blob.holders {
+                held_at.insert((holder.0, id), Instant::now());
+            }
         }
         held_at.retain(|_, at| at.elapsed() < REMOVED_WITHIN);
         voters.extend(oracle.voters());
@@ -89,10 +93,11 @@ pub(super) async fn watch(world: World, damaged: Damaged) {
         for node in before.members.present().map(|(node, _)| node).filter(has_left) {
             // It may have reported the loss of a copy since the last poll.
             let mut states = (before.index()..state.index()).filter_map(|index| oracle.state_at(index));
-            let last = states
+            let last_as_member = states
                 .rfind(|state| matches!(state.members.get(node), Some(Member::Present(_))))
                 .unwrap_or_else(|| before.clone());
-            for (id, blob) in held(&last, node).filter_map(|id| Some((id, state.blobs.get(id)?))) {
+            for id in held(&last_as_member, node) {
+                let Some(blob) = state.blobs.get(id) else { continue };
                 sometimes!("a server with blobs leaves");
                 let holds = |voter: Place| voter != node.0 && held_at.contains_key(&(voter, id));
                 if blob.is_committed && !voters.iter().any(|voters| is_majority(voters, holds)) {

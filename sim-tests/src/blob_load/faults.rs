@@ -24,6 +24,7 @@ pub(super) const FULL_FOR: Range<Duration> = Duration::from_secs(2)..Duration::f
 /// The most blobs that are reduced to one copy at a time.
 const THINNED_MAX: usize = 12;
 
+/// Keeps injecting random faults: flips or deletes a copy, cuts the power, fails an operation, or fills a disk.
 pub(super) async fn strike(world: World, damaged: Damaged, seed: u64) {
     let machines = &world.machines;
     let mut rng = SmallRng::seed_from_u64(seed);
@@ -79,10 +80,12 @@ async fn cut_power_after_copy(world: &World) {
                     .handle()
                     .exists(&format!("{DIRECTORY}/{blob}"))
                     .unwrap_or(false);
-                if has_copy
-                    && *uploaders.entry(blob).or_insert(node) != node
-                    && machines.handle(node).is_some()
-                {
+                if !has_copy {
+                    continue;
+                }
+                // The first node that is seen with the blob counts as its uploader.
+                let uploader = *uploaders.entry(blob).or_insert(node);
+                if node != uploader && machines.handle(node).is_some() {
                     sometimes!("a server loses its power between a copy and its commit");
                     return machines.begin_again(node, Loss::Power);
                 }

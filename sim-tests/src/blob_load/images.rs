@@ -54,7 +54,7 @@ pub(super) async fn remove(world: &World, server: Place, image: &ImageId) {
     console::propose(world, server, Command::Blobs(BlobCommand::RemoveImage(image.clone()))).await;
 }
 
-/// All images have the same base.
+/// Builds the files of an image: manifest, config and two layers. All images have the same base layer.
 pub(crate) fn files(name: &str, version: u8) -> ImageFiles {
     let mut files = BTreeMap::<String, Bytes>::new();
     let config = json!({ "os": "linux", "architecture": "amd64", "author": name }).to_string();
@@ -71,6 +71,7 @@ pub(crate) fn files(name: &str, version: u8) -> ImageFiles {
     Arc::new(move |file: &str| Ok(Arc::new(files[file].clone()) as Arc<dyn BlobSource>))
 }
 
+/// Pushes an image through a server, and checks that its new blobs are durable on a majority.
 async fn push(world: &World, server: Place, name: &'static str, version: u8, damaged: &Damaged) {
     let Some(link) = world.machines.machine(server).server_link().clone() else { return };
     let oracle = &world.machines.oracle;
@@ -91,6 +92,7 @@ async fn push(world: &World, server: Place, name: &'static str, version: u8, dam
     }
 }
 
+/// Checks that a worker can neither read nor push an image that no request uses.
 async fn use_on_worker(world: &World, image: &ImageId) {
     let machines = &world.machines;
     let sha256 = image.sha256;

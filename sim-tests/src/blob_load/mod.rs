@@ -100,12 +100,14 @@ async fn set(world: &World, server: Place, setting: Setting) {
     console::propose(world, server, Command::SetSetting(setting)).await;
 }
 
+/// Uploads the content with this number. Checks that a success is durable on a majority, and that a full disk
+/// is reported only if no majority has room.
 async fn put(world: &World, server: Place, request: RequestId, number: u64, damaged: &Damaged) {
     let Some(link) = world.machines.machine(server).server_link().clone() else { return };
     let content: Bytes = (0..8 + number * 8).map(|at| (at ^ number) as u8).collect();
     let voters = world.machines.oracle.voters();
     let start = Instant::now();
-    let able = faults::with_room(world);
+    let with_room_before = faults::with_room(world);
     let stored =
         console::at(world, server, move |_| blobs::put(blob_caller(link), request, Arc::new(content))).await;
     sometimes!("a blob is stored", matches!(stored, Some(Ok(_))));
@@ -115,10 +117,9 @@ async fn put(world: &World, server: Place, request: RequestId, number: u64, dama
             checks::check_majority(world, damaged, blob);
         }
         Some(Err(error @ BlobError::DiskFull { .. })) if start.elapsed() < faults::FULL_FOR.start => {
-            let still = faults::with_room(world);
-            if voters.iter().any(|voters| {
-                checks::is_majority(voters, |node| able.contains(&node) && still.contains(&node))
-            }) {
+            let with_room_after = faults::with_room(world);
+            let had_room = |node: Place| with_room_before.contains(&node) && with_room_after.contains(&node);
+            if voters.iter().any(|voters| checks::is_majority(voters, had_room)) {
                 world.machines.oracle.violated("an upload needs room only on a majority", error.to_string());
             }
         }
@@ -126,7 +127,7 @@ async fn put(world: &World, server: Place, request: RequestId, number: u64, dama
     }
 }
 
-/// Returns whether the server has delivered the blob.
+/// Reads a blob through a server, and checks its content. Returns whether it arrived intact.
 async fn read(world: &World, server: Place, blob: BlobId) -> bool {
     let Some(link) = world.machines.machine(server).server_link().clone() else { return false };
     let chunks =
@@ -143,7 +144,7 @@ async fn read(world: &World, server: Place, blob: BlobId) -> bool {
     false
 }
 
-/// No step has these blobs as inputs.
+/// Checks that a worker cannot read the blob, because no step has it as an input.
 async fn read_on_workers(world: &World, blob: BlobId) {
     let machines = &world.machines;
     let Some(link) = machines.workers().into_iter().find_map(|worker| machines.link(worker)) else { return };

@@ -135,6 +135,7 @@ impl SimVolumes {
         copy
     }
 
+    /// Whether a process on this node mounts the volume, and is not frozen.
     fn has_writer(&self, name: &str) -> bool {
         let pause = self.pause().clone().filter(|pause| Instant::now() < pause.ends_at);
         let is_frozen = |id: UnitId| {
@@ -143,9 +144,8 @@ impl SimVolumes {
         };
         self.instances.running().iter().any(|process| {
             let mut volumes = process.bindings.iter().flat_map(|bindings| &bindings.volumes);
-            process.node == self.node
-                && volumes.any(|it| it.as_str() == name)
-                && !is_frozen(process.unit.id())
+            let mounts_volume = volumes.any(|volume| volume.as_str() == name);
+            process.node == self.node && mounts_volume && !is_frozen(process.unit.id())
         })
     }
 
@@ -187,7 +187,7 @@ impl VolumeReaders for SimVolumes {
         reader
     }
 
-    /// A pause ends early if its guardian does.
+    /// Pauses these instances. Sometimes the pause ends early, as it does when the guardian ends.
     fn freeze(&self, guids: Vec<u128>, within: Duration) -> BoxFuture<'_, Result<(), FreezeFailure>> {
         let lasts = if self.has_mishap(0.15) { WRITE_INTERVAL } else { within };
         let number = self.rng().random();
@@ -196,7 +196,9 @@ impl VolumeReaders for SimVolumes {
     }
 
     fn thaw(&self) -> BoxFuture<'_, bool> {
-        ready(self.pause().take().is_some_and(|pause| Instant::now() < pause.ends_at)).boxed()
+        let pause = self.pause().take();
+        let was_still_frozen = pause.is_some_and(|pause| Instant::now() < pause.ends_at);
+        ready(was_still_frozen).boxed()
     }
 }
 
@@ -231,7 +233,8 @@ impl Transfers for SimVolumes {
         self.transfers.send(name, transfer)
     }
 
-    /// As a real cell, it takes any archive whose input has ended.
+    /// Stages an archive once its input has ended, even a damaged one, as a real cell does. Returns `false` if the
+    /// session closes first.
     fn receive<'a>(&'a self, _: &'a str, transfer: Transfer) -> BoxFuture<'a, bool> {
         let session = self.sessions.open(transfer.number());
         async move {

@@ -58,7 +58,7 @@ impl DataClient {
         }
     }
 
-    /// Its successor wants to start during the pause of a backup.
+    /// Starts a backup and kills the database, so that its replacement wants to start during the pause.
     async fn restart_writer(&mut self) -> Result<(), Error> {
         let number = self.start(BackupJobKind::Backup, BackupSubject::Stack(STACK.to_owned())).await?;
         // Other jobs may come first.
@@ -66,7 +66,7 @@ impl DataClient {
         Ok(self.client().kill_instance(DATABASE, 0).await?)
     }
 
-    /// An overrun stops the pauses until a user acts. That takes a while, in which there must be none.
+    /// Sometimes resets the overruns, which block pauses until a user acts. Meanwhile there must be no pause.
     async fn allow_pauses(&mut self) -> Result<(), Error> {
         if self.rng.random_bool(0.15) {
             self.reset_overruns().await?;
@@ -83,6 +83,7 @@ impl DataClient {
         Ok(())
     }
 
+    /// Marks one of the four newest volume copies in the repository as damaged.
     fn damage_a_part(&mut self) {
         let repositories = &self.world.machines.storage.repositories;
         let snapshots = repositories.snapshots();
@@ -102,19 +103,18 @@ impl DataClient {
         let state = self.state();
         let listed = Vec::from_iter(state.backups.records().filter(|record| !record.is_expired));
         let repositories = self.world.machines.storage.repositories.clone();
-        let chosen =
-            listed.choose(&mut self.rng).and_then(|it| Some((it, repositories.snapshots().remove(&it.id)?)));
-        let Some((record, mut index)) = chosen else { return Ok(()) };
+        let Some(record) = listed.choose(&mut self.rng) else { return Ok(()) };
+        let Some(mut index) = repositories.snapshots().remove(&record.id) else { return Ok(()) };
 
         let hours = *[1, 2, 47, 49, 300, 400, 9_000, 20_000].choose(&mut self.rng).expect("it is not empty");
         let at = record.at.0.saturating_sub(hours * HOUR_NS);
-        let other = match self.rng.random_range(0..4) {
+        let extra_tag = match self.rng.random_range(0..4) {
             0 => format!("lineage={at}"),
             1 => "cluster=1".to_owned(),
             _ => format!("at={at}"),
         };
         // The first tag with a key counts.
-        index.description.tags.splice(..0, [format!("at={at}"), other]);
+        index.description.tags.splice(..0, [format!("at={at}"), extra_tag]);
         let access = RepositoryAccess {
             address: ADDRESS.to_owned(),
             password: PASSWORD.to_owned(),

@@ -135,7 +135,7 @@ impl DataClient {
         }
     }
 
-    /// A command may fail for many good reasons. The invariants judge what it has done.
+    /// Runs one random command. It may fail for many good reasons, so only the invariants judge its effects.
     async fn act(&mut self) -> Result<(), Error> {
         let state = self.state();
         let client = &self.client();
@@ -180,9 +180,11 @@ impl DataClient {
         up(&up_options(), &file, &self.client(), &mut User::default()).await.map(drop)
     }
 
-    /// Some restores are cancelled while they stop the services.
+    /// Restores the stack. Cancels some restores while they stop the services.
     async fn restore_stack(&mut self) -> Result<(), Error> {
-        let backup = self.any_backup().filter(|_| self.rng.random());
+        let backup = self.any_backup();
+        let names_backup = backup.is_some() && self.rng.random::<bool>();
+        let backup = if names_backup { backup } else { None };
         let number = self.begin_restore(BackupSubject::Stack(STACK.to_owned()), backup).await?;
         self.await_job(number, |job| job.stage() != Some(RestoreStage::Staging)).await;
         if self.rng.random_bool(0.25) {
@@ -192,7 +194,8 @@ impl DataClient {
         Ok(())
     }
 
-    /// A task begins to use the volume meanwhile, or somebody starts its service again just after the restore has stopped it.
+    /// Restores the large volume, and races with that: starts a task that uses the volume, or starts its service
+    /// again just after the restore has stopped it.
     async fn restore_volume(&mut self) -> Result<(), Error> {
         let number = self.begin_restore(BackupSubject::Volume(LARGE_VOLUME.to_owned()), None).await?;
         let is_staging = |state: &State| !restore::transfers(state, number).is_empty();
@@ -261,7 +264,7 @@ impl DataClient {
         Ok(self.client().update_lrp(INDEXER, &update).await?)
     }
 
-    /// Also returns when the job has ended.
+    /// Waits until `is_reached` accepts the job, or the job has ended.
     async fn await_job(&self, number: u64, is_reached: impl Fn(&RepositoryJob) -> bool) {
         self.await_state(|state| {
             state.backups.job(number).is_none_or(|job| job.has_ended || is_reached(job))

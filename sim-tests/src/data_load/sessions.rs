@@ -47,7 +47,7 @@ pub(super) struct SimSessions {
 }
 
 impl SessionTable {
-    /// The session lasts until its caller closes it, or is silent for too long.
+    /// Opens a session, which lasts until its caller closes it or is idle for too long.
     pub(super) fn open(&self, number: u128) -> Arc<Session> {
         let session = Arc::<Session>::default();
         self.lock().insert(number, Arc::clone(&session));
@@ -80,10 +80,15 @@ impl SessionTable {
     async fn read(self, number: u128, offset: u64) -> Result<ExecOutput, ExecError> {
         let mut output = self.find(number)?.output.subscribe();
         drop(timeout(EXEC_WAIT_MAX, output.wait_for(Option::is_some)).await);
-        let Some(all) = output.borrow().clone() else { return Ok(ExecOutput::default()) };
-        let stdout = all.slice(offset as usize..).to_vec();
+        let Some(printed) = output.borrow().clone() else { return Ok(ExecOutput::default()) };
+        let stdout = printed.slice(offset as usize..).to_vec();
         let end = stdout.is_empty().then_some(ExecEnd::ExitCode(0));
-        Ok(ExecOutput { stdout: ExecBytes(stdout), offset: all.len() as u64, end, ..ExecOutput::default() })
+        Ok(ExecOutput {
+            stdout: ExecBytes(stdout),
+            offset: printed.len() as u64,
+            end,
+            ..ExecOutput::default()
+        })
     }
 
     fn find(&self, number: u128) -> Result<Arc<Session>, ExecError> {

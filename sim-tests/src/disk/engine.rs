@@ -65,10 +65,12 @@ impl Store {
 
     pub(super) fn open(&mut self) -> io::Result<()> {
         self.check_files()?;
-        if std::mem::replace(&mut self.is_open, true) {
+        if self.is_open {
             return Err(io::ErrorKind::ResourceBusy.into());
         }
-        if std::mem::take(&mut self.has_missed) {
+        self.is_open = true;
+        if self.has_missed {
+            self.has_missed = false;
             // Recovery writes again the rows that it reads.
             self.pending = VecDeque::from([difference(&self.durable, &self.visible)]);
         }
@@ -109,10 +111,10 @@ impl Store {
         true
     }
 
-    /// Makes one row unreadable.
+    /// Makes a random row unreadable. Returns `false` if there is none, or it was unreadable already.
     pub(super) fn spoil(&mut self, rng: &mut SmallRng) -> bool {
-        let key = self.some_key(rng);
-        key.is_some_and(|key| self.spoilt.insert(key))
+        let Some(key) = self.some_key(rng) else { return false };
+        self.spoilt.insert(key)
     }
 
     /// Whether reading some row fails.
@@ -186,9 +188,11 @@ impl Store {
 
     /// Keeps the batches up to this count only in memory.
     fn miss(&mut self, written: u64) {
-        self.has_missed |= !self.take_pending(written).is_empty();
+        let missed = self.take_pending(written);
+        self.has_missed |= !missed.is_empty();
     }
 
+    /// Removes and returns the pending batches among the first `written` ones that were ever written.
     fn take_pending(&mut self, written: u64) -> Vec<Batch> {
         let newer = usize::try_from(self.written - written).expect("batches in memory");
         let older = self.pending.len().saturating_sub(newer);
@@ -326,7 +330,8 @@ impl Engine for SimEngine {
         } else {
             syncs.waiting.push((written, done));
         }
-        if !std::mem::replace(&mut syncs.is_flushing, true) {
+        if !syncs.is_flushing {
+            syncs.is_flushing = true;
             runtime::spawn(flush_all(self.disk.clone(), Arc::clone(&self.path), Arc::clone(&self.syncs)));
         }
     }

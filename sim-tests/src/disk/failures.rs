@@ -145,9 +145,11 @@ impl Failures {
         self.change()
     }
 
+    /// Whether a single failure is planned for this operation. If so, uses it up.
     fn fails(&mut self, once: Once) -> bool {
-        let found = self.next_fails.iter().position(|next| *next == once);
-        found.map(|at| self.next_fails.remove(at)).is_some()
+        let Some(position) = self.next_fails.iter().position(|next| *next == once) else { return false };
+        self.next_fails.remove(position);
+        true
     }
 
     fn fail(&mut self, error: i32) -> io::Result<()> {

@@ -288,7 +288,9 @@ impl Files {
         let Ok(dir) = self.dir(parent) else { return };
         for names in [&mut dir.names, &mut dir.durable] {
             names.remove(name);
-            names.extend(inode.map(|inode| (name.to_owned(), inode)));
+            if let Some(inode) = inode {
+                names.insert(name.to_owned(), inode);
+            }
         }
     }
 
@@ -310,14 +312,14 @@ impl Files {
     /// Everything at or below a path.
     fn walk(&self, path: &str) -> Vec<(String, &Node)> {
         let mut found = Vec::new();
-        let mut next: VecDeque<(String, Inode)> =
-            self.find(path).map(|inode| (path.to_owned(), inode)).into_iter().collect();
-        while let Some((path, inode)) = next.pop_front() {
+        let Some(start) = self.find(path) else { return found };
+        let mut queue = VecDeque::from([(path.to_owned(), start)]);
+        while let Some((path, inode)) = queue.pop_front() {
             let Some(node) = self.inodes.get(&inode) else { continue };
             if let Node::Dir(dir) = node {
                 let below =
                     |name: &String| if path.is_empty() { name.clone() } else { format!("{path}/{name}") };
-                next.extend(dir.names.iter().map(|(name, inode)| (below(name), *inode)));
+                queue.extend(dir.names.iter().map(|(name, inode)| (below(name), *inode)));
             }
             found.push((path, node));
         }

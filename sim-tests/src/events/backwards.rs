@@ -20,7 +20,7 @@ impl Tailers {
     /// Reads the newest events at a node, page by page.
     pub(super) async fn read_past_events(&self, node: Place) {
         let mut before = String::new();
-        let mut left = None;
+        let mut unread = None;
         for _ in 0..PAGES_MAX {
             let path = format!("/cluster/v1/events?consistency=stale&limit={PAGE_LEN}&before={before}");
             let request = Request::get(path).header(ACCEPT, "application/json").body(Bytes::new());
@@ -38,14 +38,14 @@ impl Tailers {
                 return violated(format!("{} {:?}", response.status(), response.body()));
             };
             let rest = self.oracle.with_event_log(|log| {
-                let end = left.unwrap_or_else(|| log.behind_index(index));
+                let end = unread.unwrap_or_else(|| log.behind_index(index));
                 rest_of(log, end, &page)
             });
             match (rest, page.next) {
                 (Err(found), _) => return violated(found),
                 (Ok(_), None) => return,
                 (Ok(rest), Some(next)) => {
-                    left = Some(rest);
+                    unread = Some(rest);
                     before = next;
                 }
             }
@@ -54,12 +54,13 @@ impl Tailers {
     }
 }
 
-/// The number of events before a page, which lists the last of the first `end` events.
+/// Checks that a page lists the last of the first `end` events, newest first. Returns the number of older events.
 fn rest_of(log: &EventLog, end: usize, page: &EventPage) -> Result<usize, String> {
     let mut rest = end;
     for event in &page.events {
         let id = event.id.parse::<EventId>().ok().filter(|id| log.behind(*id) == rest);
-        if !id.and_then(|id| log.find(id)).is_some_and(|told| told.is_told(&event.event, &event.data)) {
+        let expected = id.and_then(|id| log.find(id));
+        if !expected.is_some_and(|told| told.is_told(&event.event, &event.data)) {
             return Err(format!("{event:?} is not event {rest}"));
         }
         rest -= 1;

@@ -28,7 +28,10 @@ impl Frames {
         let mut frames = Vec::new();
         while let Some(end) = self.rest.windows(2).position(|pair| pair == b"\n\n") {
             let frame: Vec<u8> = self.rest.drain(..end + 2).collect();
-            frames.push(read(&frame[..end]).ok_or_else(|| format!("{:?}", String::from_utf8_lossy(&frame)))?);
+            let Some(parsed) = read(&frame[..end]) else {
+                return Err(format!("{:?}", String::from_utf8_lossy(&frame)));
+            };
+            frames.push(parsed);
         }
         Ok(frames)
     }

@@ -80,7 +80,7 @@ impl Told {
 }
 
 impl EventLog {
-    /// Takes the next entry.
+    /// Appends the events that streams must have for the next committed entry.
     pub(crate) fn heed(&mut self, committed: &Committed) {
         let index = committed.index;
         let at = json!(UtcTime::from_unix_nanos(committed.after.log_time().0));
@@ -169,6 +169,7 @@ impl EventLog {
         self.told.get(place.told..upto)?.iter().find(|told| told.is_of(&place.kinds)).map(|told| told.id)
     }
 
+    /// Translates an event of the model to that of the streams; `None` if streams do not have it.
     fn news(&mut self, event: &Event) -> Option<News> {
         Some(match event {
             Event::VariablePut { name, revision, .. } => {
@@ -240,7 +241,9 @@ impl EventLog {
     fn of_workflow(&mut self, event: &WorkflowEvent) -> Option<News> {
         if let WorkflowEvent::RequestCreated { request, policy, .. } = event {
             self.requests.insert(request.id, Arc::clone(request));
-            self.roots.extend(policy.parent.map(|parent| (request.id, parent.root)));
+            if let Some(parent) = policy.parent {
+                self.roots.insert(request.id, parent.root);
+            }
         }
         // Of a child request, streams have only the jobs.
         let is_child = self.roots.contains_key(&event.request());

@@ -114,15 +114,16 @@ impl Tailer {
         match self.rng.random_range(0..12) {
             0 | 1 => self.remembered.choose(&mut self.rng).copied(),
             2..5 => {
-                let is_amid =
+                let newest_amid_entry =
                     |log: &EventLog| self.remembered.iter().rev().find(|id| log.is_amid_entry(**id)).copied();
-                self.tailers.oracle.with_event_log(is_amid).or(self.last)
+                self.tailers.oracle.with_event_log(newest_amid_entry).or(self.last)
             }
             5 => None,
             _ => self.last,
         }
     }
 
+    /// Reports the start of a stream to the oracle, and resets this tailer's progress to it.
     fn begin(&mut self, node: Place, beginning: Beginning) {
         self.see(node, Step::Begun(beginning));
         self.last = beginning.behind;
@@ -172,6 +173,7 @@ impl Tailer {
         }
     }
 
+    /// Reports a received event to the oracle, and advances this tailer's progress.
     fn take(&mut self, node: Place, frame: Frame) {
         let Frame::Event { id, name, data } = frame else { return };
         self.see(node, Step::Told { id, name: &name, data: &data });

@@ -121,7 +121,10 @@ impl Strike {
         while calls < CALLS_MAX {
             oracle.next_commit().await;
             let new = list(&oracle.committed_state()).into_iter().find(|path| seen.insert(path.clone()));
-            let Some(path) = new.filter(|_| rng.random_bool(0.5)) else { continue };
+            let Some(path) = new else { continue };
+            if !rng.random_bool(0.5) {
+                continue;
+            }
             sleep(rng.random_range(Duration::ZERO..REACTION_MAX)).await;
             cleaner::call(&self.world, method.clone(), &path).await;
             calls += 1;
@@ -134,14 +137,17 @@ async fn next_visit(mut skips: u32, is_wanted: impl Fn(&Visit) -> bool) -> Visit
     let mut visits = probes::watch_visits();
     loop {
         let visit = visits.recv().await.expect("the sender stays as long as its receiver");
-        match skips {
-            _ if !is_wanted(&visit) => {}
-            0 => return visit,
-            _ => skips -= 1,
+        if !is_wanted(&visit) {
+            continue;
         }
+        if skips == 0 {
+            return visit;
+        }
+        skips -= 1;
     }
 }
 
+/// The API paths that kill the crashed, evacuating or stranded instances.
 fn rare_indexes(state: &State) -> Vec<String> {
     let is_rare = |(key, group): &(&ActualKey, &Group)| {
         let has_crashed =
@@ -153,6 +159,7 @@ fn rare_indexes(state: &State) -> Vec<String> {
     rare.map(|(key, _)| format!("/v1/actual_lrps/{}/index/{}", key.guid, key.index)).collect()
 }
 
+/// The API paths that stop the requests that are suspended, wait for a retry, or have lost a host.
 fn rare_requests(state: &State) -> Vec<String> {
     let is_rare = |live: &&LiveRequest| {
         let awaits_retry = live.jobs().any(|(_, job)| matches!(job.phase, JobPhase::RetryWait { .. }));

@@ -219,7 +219,7 @@ impl Strike {
         self.check_trust(node);
     }
 
-    /// A node cannot trust a disk after a failed write or sync, so it must have stopped.
+    /// Checks that a node has stopped writing after a failed write or sync, because it cannot trust its disk then.
     pub(super) fn check_trust(&self, node: Place) {
         let machines = &self.world.machines;
         if machines.disk(node).take_used_after_failure() {
@@ -315,15 +315,16 @@ impl Strike {
         let copied = machines.handle(node).and(machines.incarnation_of(node));
         let copy = machines.disk(node).copy();
         tokio::time::sleep(self.lasts).await;
-        let is_same = copied.is_some() && machines.incarnation_of(node) == copied;
-        let Some(last) = machines.handle(node).filter(|_| is_same).map(|handle| handle.status()) else {
+        let is_same_incarnation = copied.is_some() && machines.incarnation_of(node) == copied;
+        if !is_same_incarnation {
             return;
-        };
+        }
+        let Some(last) = machines.handle(node).map(|handle| handle.status()) else { return };
         let has_all = |other| {
-            machines.handle(other).map(|handle| handle.status()).is_some_and(|status| {
-                let is_led = status.leader_id.is_some_and(|leader| leader.0 != node);
-                is_led && status.term == last.term && status.applied >= last.last_log.max(status.last_log)
-            })
+            let Some(status) = machines.handle(other).map(|handle| handle.status()) else { return false };
+            let has_other_leader = status.leader_id.is_some_and(|leader| leader.0 != node);
+            let has_applied_all = status.applied >= last.last_log.max(status.last_log);
+            has_other_leader && status.term == last.term && has_applied_all
         };
         if !self.others(node).all(has_all) || !self.may_damage(node) {
             return;

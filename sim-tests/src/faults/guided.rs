@@ -146,7 +146,7 @@ fn chosen(draw: &mut Draw, mut places: impl ExactSizeIterator<Item = Failpoint>)
     places.nth(which).expect("it was drawn from as many")
 }
 
-/// Mostly zero, because nodes seldom pass most places.
+/// Generates how often nodes pass a failpoint unharmed. Mostly zero, because nodes seldom pass most places.
 fn spares(draw: &mut Draw) -> u32 {
     if draw.rng.random_bool(0.6) { 0 } else { draw.rng.random_range(1..=SPARED_MAX) }
 }
@@ -253,6 +253,7 @@ impl Strike {
         }
     }
 
+    /// Waits for a node that has a workspace and no placed work.
     async fn idle_host(&self) -> Place {
         loop {
             let state = self.world.machines.oracle.committed_state();
@@ -274,6 +275,9 @@ impl Strike {
     }
 }
 
+/// Mutes a node until `over_ms` after it is due to be declared lost. Unless it `knows`, it also receives nothing
+/// at the end.
+///
 /// A leader can renew the lease of a node that it is about to declare lost, but only in a short moment. This
 /// has an effect only if the node has work to start, which it got while the others received nothing from it.
 async fn mute_until_lost(strike: Strike, target: Target, over_ms: i64, knows: bool) {
@@ -295,7 +299,7 @@ async fn mute_until_lost(strike: Strike, target: Target, over_ms: i64, knows: bo
     strike.set_speeds(&DiskSpeed::default());
 }
 
-/// Only a power cut in the middle of a snapshot shows whether the node syncs in the right order.
+/// Cuts the power of the next node that receives a snapshot. Only that shows whether it syncs in the right order.
 async fn power_loss_at_snapshot(strike: Strike, after: Duration) {
     let Strike { world, lasts, .. } = strike;
     let (sender, mut receivers) = mpsc::unbounded_channel();
@@ -308,7 +312,8 @@ async fn power_loss_at_snapshot(strike: Strike, after: Duration) {
     world.machines.oracle.at_next_snapshot_step(None);
 }
 
-/// Random power cuts seldom hit the moment between an acknowledgement and the sync that it needs.
+/// Cuts the power of all machines at the next acknowledged write, or `after` it. Random power cuts seldom hit the
+/// moment between an acknowledgement and the sync that it needs.
 async fn power_loss_at_acknowledgement(strike: Strike, after: Duration) {
     strike.set_speeds(&disk::slow(400));
     let Strike { world, lasts, .. } = &strike;

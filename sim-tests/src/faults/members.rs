@@ -187,8 +187,10 @@ impl Strike {
         let machines = &self.world.machines;
         let has_data = |node: &Place| machines.disk(*node).usage().rows > 0;
         let gone: Vec<Place> = machines.gone().into_iter().filter(has_data).collect();
-        let chosen = which.checked_rem(gone.len() as u64).and_then(|place| usize::try_from(place).ok());
-        let Some(node) = chosen.map(|place| gone[place]) else { return };
+        if gone.is_empty() {
+            return;
+        }
+        let node = gone[(which % gone.len() as u64) as usize];
         capstan_model::sometimes!("a removed node starts again");
         self.world.recall(node);
         tokio::time::sleep(self.lasts + WAITS).await;
@@ -216,7 +218,10 @@ impl Strike {
         }
         let seed = named.map(|named| machines.machine(named).setup().endpoint.address.to_string());
         for node in nodes {
-            let seeds = seed.iter().filter(|_| Some(*node) != named).cloned().collect();
+            let seeds = match &seed {
+                Some(seed) if Some(*node) != named => vec![seed.clone()],
+                _ => Vec::new(),
+            };
             machines.machine(*node).set_up(|setup| setup.seeds = seeds);
             self.world.boot_later(*node, DOWN);
         }
@@ -240,13 +245,16 @@ impl Strike {
         machines.net.end(self.number);
     }
 
-    /// Does nothing if the member has another role than `from`, or if there is no leader.
+    /// Proposes a new role for a member. Does nothing if it has another role than `from`, or if there is no leader.
     async fn change_role(&self, node: Place, from: Role, to: Role) {
         let machines = &self.world.machines;
         let node = NodeId(node);
         let members = machines.oracle.committed_state().members;
         let has_role = members.present().any(|(id, member)| id == node && member.role == from);
-        let Some(leader) = machines.leader().filter(|_| has_role) else { return };
+        let Some(leader) = machines.leader() else { return };
+        if !has_role {
+            return;
+        }
         let command =
             MembersCommand::SetRole { node, role: to, seen: Some(members.revision()), lose_volumes: false };
         console::propose(&self.world, leader, Command::Members(command)).await;

@@ -132,8 +132,9 @@ impl NetworkFault {
             }
             Self::OneWay(from, to) => strike.two(from, to, Rule::Cut),
             Self::Partition(side) => {
+                let is_bit_set = |node: &Place| (side >> (node - 1)) & 1 == 1;
                 let (one, other): (Vec<Place>, Vec<Place>) =
-                    strike.world.machines.net.nodes().partition(|node| side >> (node - 1) & 1 == 1);
+                    strike.world.machines.net.nodes().partition(is_bit_set);
                 apart(&one, &other)
             }
             Self::LeaderInMinority(choice) => strike.leader_in_minority(choice),
@@ -161,13 +162,13 @@ impl NetworkFault {
             Self::Truncate(p) => vec![Rule::Truncate(p)],
             Self::HalfOpen(target) => vec![Rule::HalfOpen(strike.resolve(target))],
             Self::Bandwidth(bytes) => vec![Rule::Bandwidth(bytes)],
-            Self::WrongPeer(dialled, responses) => {
+            Self::WrongPeer(dialled, responder) => {
                 let dialled = strike.resolve(dialled);
-                let responses = strike.resolve(responses);
-                if dialled == responses {
+                let responder = strike.resolve(responder);
+                if dialled == responder {
                     return;
                 }
-                strike.misroute(dialled, Stranger::Node(responses))
+                strike.misroute(dialled, Stranger::Node(responder))
             }
             Self::OtherCluster(target) => strike.misroute(strike.resolve(target), Stranger::OtherCluster),
             Self::ClientsApart(target) => apart(&[CLIENTS], &[strike.resolve(target)]),

@@ -53,7 +53,7 @@ pub(super) const KINDS: &[Kind] = &[
 /// Most clients expect the defaults, so only scenarios and plans about one setting have this kind.
 pub(super) const SETTING_KINDS: &[Kind] = &[Kind::new(|draw| set(draw, &DEFINITIONS[0]))];
 
-/// Only the smallest numbers take effect within a run.
+/// Generates a fault that changes this setting. It picks small numbers, because only those take effect within a run.
 pub(super) fn set(draw: &mut Draw, definition: &Definition) -> Fault {
     let value = match &definition.bounds {
         Bounds::Numbers(range) => (range.start() + draw.rng.random_range(0..3)).min(*range.end()).to_string(),
@@ -70,8 +70,8 @@ pub(super) fn long_drain(draw: &mut Draw) -> Fault {
     Fault::Operator(OperatorFault::LongDrain(draw.target(), ms))
 }
 
-/// Half of the restarts have no mishap. A node that is down for more than three seconds returns after others
-/// have replaced its instances, unless it has announced the restart.
+/// Generates a restart, in half of the cases without a mishap. A node that is down for more than three seconds
+/// returns after others have replaced its instances, unless it has announced the restart.
 pub(super) fn restart(draw: &mut Draw) -> Fault {
     let mishap = if draw.rng.random_bool(0.5) { Mishap::None } else { Mishap::draw(&mut draw.rng) };
     let down_ms = draw.log_uniform(200.0, 20_000.0) as u64;

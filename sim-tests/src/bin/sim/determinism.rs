@@ -15,6 +15,7 @@ pub(crate) struct Args {
     against: Option<PathBuf>,
 }
 
+/// Runs each seed in a sweep and in a process of its own. Returns whether all pass and have the same events.
 pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     let mut among_others = BTreeMap::new();
     let summary = sweep(&args.seeds.sweep(), |report| {

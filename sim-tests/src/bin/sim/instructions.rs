@@ -49,6 +49,7 @@ struct Count {
     units: u64,
 }
 
+/// Counts the instructions, and prints them beside the last ones. Returns `false` if one has grown too much.
 pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     if let Some(work) = args.only {
         say!("{}", counted::run(work)?);
@@ -66,13 +67,13 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
         let ended = runs.into_iter().map(|run| run.join().expect("counting does not panic"));
         ended.collect::<anyhow::Result<Vec<Count>>>()
     })?;
-    let (start, counts) = counts.split_first().context("no run was counted")?;
+    let (baseline, counts) = counts.split_first().context("no run was counted")?;
 
     let mut table = tables::new(&["", "instructions each", "last", "growth"]);
     let mut has_grown = false;
     let mut has_shrunk = false;
     for ((work, last), count) in LAST.iter().zip(counts) {
-        let each = count.instructions.saturating_sub(start.instructions) / count.units.max(1);
+        let each = count.instructions.saturating_sub(baseline.instructions) / count.units.max(1);
         has_grown |= is_above(each, *last);
         has_shrunk |= is_above(*last, each);
         let growth = (each as f64 / *last as f64 - 1.0) * 100.0;

@@ -59,10 +59,13 @@ pub(crate) struct Args {
     refresh: bool,
 }
 
+/// Hunts the chosen bugs. Returns whether each was caught, and no seed also fails without a planted bug.
 pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     let limits = args.limits()?;
     let mut chosen = args.chosen();
-    chosen.retain(|mutant| !args.refresh || limits.favourites.contains_key(mutant.name));
+    if args.refresh {
+        chosen.retain(|mutant| limits.favourites.contains_key(mutant.name));
+    }
     anyhow::ensure!(!chosen.is_empty(), "no bug has one of these names and one of these areas");
     if args.list {
         say!("{}", list(&chosen));
@@ -151,6 +154,7 @@ fn line(width: usize, [name, caught, seed, seconds, by]: [&str; 5]) -> String {
 }
 
 fn summary(hunted: &[Hunted]) -> String {
+    // For each caught bug, the number of seeds until its first catch.
     let mut caught: Vec<usize> = hunted.iter().filter_map(|one| Some(one.catches.first()?.tried)).collect();
     caught.sort_unstable();
     let count = caught.len();

@@ -51,6 +51,7 @@ pub(crate) struct Args {
     print_hash: bool,
 }
 
+/// Runs one plan, and prints its report. Returns whether it passed.
 pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     mutants::plant(args.mutant);
     let seed = AreaSeed { area: args.area.unwrap_or(Area::of(args.seed)), seed: args.seed };
@@ -128,6 +129,7 @@ pub(crate) fn shrink_and_save(
     Ok(())
 }
 
+/// Runs the plan twice, and prints and returns whether both runs had the same events.
 fn is_repeated(plan: &Plan) -> bool {
     match determinism::twice(plan) {
         Ok(trace) => {

@@ -90,12 +90,12 @@ impl Loses {
         }
     }
 
-    /// Of `of` changes, oldest first, the number that survives.
-    pub(in crate::disk) fn kept(self, of: usize, rng: &mut SmallRng) -> usize {
-        let some = rng.random_range(0..=of);
+    /// Returns how many of the `unsynced` changes survive, oldest first.
+    pub(in crate::disk) fn kept(self, unsynced: usize, rng: &mut SmallRng) -> usize {
+        let some = rng.random_range(0..=unsynced);
         match self {
             Self::All => 0,
-            Self::Nothing => of,
+            Self::Nothing => unsynced,
             Self::Some => some,
         }
     }
