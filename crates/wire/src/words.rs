@@ -156,6 +156,7 @@ fn rounded(duration: Duration) -> String {
     }
 }
 
+/// A moment in whole seconds: `2026-11-20 14:16:50 UTC`.
 fn second(moment: UtcTime) -> String {
     let text = moment.to_string();
     let whole = text.split(['.', 'Z']).next().unwrap_or_default();
@@ -193,7 +194,7 @@ pub fn pull(pull: &ImagePull) -> String {
     format!("waits for the pull of {image}{}", error.unwrap_or_default())
 }
 
-/// The same, but with the cell's newest report if all is well.
+/// As [`pull`], but with the cell's newest progress report unless the pull has an error.
 pub fn pull_progress(running: &ImagePull) -> String {
     if running.error.is_some() || running.progress.is_empty() {
         return pull(running);

@@ -20,7 +20,9 @@ pub fn of_lrp(manifest: &LrpManifest) -> String {
 pub fn of_extended_lrp(manifest: &Extended<LrpManifest>) -> String {
     let mut manifest = manifest.clone();
     // The cluster sets this number in a system LRP.
-    manifest.own.instances = manifest.own.instances.filter(|_| manifest.lrp.everywhere.is_none());
+    if manifest.lrp.everywhere.is_some() {
+        manifest.own.instances = None;
+    }
     // JSON is YAML, so routes keep their text.
     let routes = std::mem::take(&mut manifest.lrp.routes);
     let mut yaml = document(json!(manifest), "process_guid", &manifest.lrp.env);
@@ -46,11 +48,13 @@ pub fn of_value(value: &Value) -> String {
     value.as_object().map_or_else(|| flow(value) + "\n", |fields| mapping(fields, ""))
 }
 
+/// Prints a manifest without its empty fields. `guid_field` becomes `name`, and `rootfs` becomes `image` where that
+/// means the same.
 fn document(manifest: Value, guid_field: &str, env: &[EnvironmentVariable]) -> String {
     let mut fields = if let Value::Object(fields) = manifest { fields } else { Map::new() };
     let empty = [json!(null), json!(0), json!(false), json!(""), json!([]), json!({})];
-    let counts_if_empty = ["instances", "everywhere", "max_restarts", "image_volumes"];
-    fields.retain(|name, value| counts_if_empty.contains(&name.as_str()) || !empty.contains(value));
+    let kept_if_empty = ["instances", "everywhere", "max_restarts", "image_volumes"];
+    fields.retain(|name, value| kept_if_empty.contains(&name.as_str()) || !empty.contains(value));
     if let Some(guid) = fields.remove(guid_field) {
         fields.insert("name".to_owned(), guid);
     }
@@ -124,7 +128,7 @@ fn flow(value: &Value) -> String {
     }
 }
 
-/// Without quotes only if no reader of YAML takes it for anything but this string.
+/// Prints a string, without quotes only if no YAML parser takes it for anything else.
 fn string(text: &str) -> String {
     const KEYWORDS: [&str; 9] = ["null", "true", "false", "yes", "no", "on", "off", "y", "n"];
     let is_word = text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '/')
@@ -141,7 +145,7 @@ fn string(text: &str) -> String {
     json!(text).to_string().chars().map(escaped).collect()
 }
 
-/// Whether `|` keeps every byte of it.
+/// Whether a literal block (`|`) keeps every byte of the string.
 fn is_block(text: &str) -> bool {
     text.strip_suffix('\n').is_some_and(|lines| {
         !lines.is_empty()

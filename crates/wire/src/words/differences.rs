@@ -53,8 +53,8 @@ impl fmt::Display for Difference {
 
 /// The fields of an object. Routes may be nested more deeply than `serde_json` reads, and then count as
 /// text.
-fn members(of: &impl Serialize) -> Map<String, Value> {
-    let text = serde_json::to_string(of).unwrap_or_default();
+fn members(object: &impl Serialize) -> Map<String, Value> {
+    let text = serde_json::to_string(object).unwrap_or_default();
     let members: BTreeMap<String, Box<RawValue>> = serde_json::from_str(&text).unwrap_or_default();
     let value = |raw: &RawValue| -> Value {
         serde_json::from_str(raw.get()).unwrap_or_else(|_| Value::from(raw.get()))

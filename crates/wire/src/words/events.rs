@@ -127,10 +127,12 @@ impl Sentence {
         };
         let machine = sentence.parts.iter().position(|part| matches!(part, Part::Node(_) | Part::Cell(_)));
         let name = event.node_name.clone().filter(|name| super::cell_node(name).is_none());
-        if let Some((position, name)) = machine.zip(name)
-            && let Part::Node(_) = std::mem::replace(&mut sentence.parts[position], Part::Cell(name))
-        {
-            sentence.parts.insert(position, text("node "));
+        if let (Some(position), Some(name)) = (machine, name) {
+            let was_node_id = matches!(sentence.parts[position], Part::Node(_));
+            sentence.parts[position] = Part::Cell(name);
+            if was_node_id {
+                sentence.parts.insert(position, text("node "));
+            }
         }
         sentence
     }
@@ -201,7 +203,8 @@ fn text(text: impl Into<String>) -> Part {
     Part::Text(text.into())
 }
 
-/// `None` if this version cannot read the data, or has no words for the event.
+/// Parses the data of an event, and lets `tell` put it in words. `None` if this version cannot read the data, or has no
+/// words for the event.
 fn read<T: DeserializeOwned>(data: &str, tell: impl FnOnce(T) -> Option<EventWords>) -> Option<EventWords> {
     serde_json::from_str(data).ok().and_then(tell)
 }
@@ -259,8 +262,8 @@ fn job(news: &str, event: JobEvent) -> Option<EventWords> {
     if let Some(why) = reason.or(decision.map(|decision| decision.comment)).filter(|why| !why.is_empty()) {
         words = format!("{words}: {why}");
     }
-    let of = Part::Request { id: request.clone(), request_type: None };
-    Some((effect, vec![Part::Job { request, id, name, try_no }, text(" of "), of, text(words)]))
+    let of_request = Part::Request { id: request.clone(), request_type: None };
+    Some((effect, vec![Part::Job { request, id, name, try_no }, text(" of "), of_request, text(words)]))
 }
 
 fn node(news: &str, id: u64) -> Option<EventWords> {
@@ -278,22 +281,16 @@ fn node(news: &str, id: u64) -> Option<EventWords> {
 
 fn trigger(event: TriggerEvent) -> Option<EventWords> {
     let name = format!("trigger {}", event.trigger);
-    Some(match event.request_id {
-        Some(id) => {
-            (Effect::Other, vec![text(format!("{name} started ")), Part::Request { id, request_type: None }])
-        }
-        None => (
-            Effect::Bad,
-            vec![text(format!(
-                "{name} missed {}: {}",
-                event
-                    .count
-                    .filter(|count| *count > 1)
-                    .map_or("a start".to_owned(), |count| format!("{count} starts")),
-                event.reason?
-            ))],
-        ),
-    })
+    if let Some(id) = event.request_id {
+        let request = Part::Request { id, request_type: None };
+        return Some((Effect::Other, vec![text(format!("{name} started ")), request]));
+    }
+    let starts = match event.count {
+        Some(count) if count > 1 => format!("{count} starts"),
+        _ => "a start".to_owned(),
+    };
+    let reason = event.reason?;
+    Some((Effect::Bad, vec![text(format!("{name} missed {starts}: {reason}"))]))
 }
 
 fn secret(event: SecretEvent) -> Option<EventWords> {
@@ -329,6 +326,7 @@ fn task(news: &str, event: TaskEvent) -> Option<EventWords> {
     Some((effect, parts))
 }
 
+/// The words " on CELL"; nothing if the id is empty.
 fn on_cell(id: String) -> impl Iterator<Item = Part> {
     let parts = (!id.is_empty()).then(|| [text(" on "), Part::Cell(id)]);
     parts.into_iter().flatten()
@@ -420,7 +418,8 @@ fn subject(lrp: &ActualLrp) -> Vec<Part> {
     if lrp.evacuating { vec![instance, text(" (evacuating)")] } else { vec![instance] }
 }
 
-/// The state does not show it: after its first crashes an instance waits for a cell at once.
+/// Whether the change records a new crash. The state does not show that: after its first crashes an instance waits for
+/// a cell at once.
 fn has_crashed(change: &ActualLrpChange) -> bool {
     let before = &change.actual_lrp_before;
     let after = &change.actual_lrp_after;
@@ -429,7 +428,8 @@ fn has_crashed(change: &ActualLrpChange) -> bool {
 }
 
 fn instance(lrp: ActualLrp, has_crashed: bool, before: Option<ActualLrpState>) -> EventWords {
-    let (effect, words, reason) = match if has_crashed { ActualLrpState::Crashed } else { lrp.state } {
+    let state = if has_crashed { ActualLrpState::Crashed } else { lrp.state };
+    let (effect, words, reason) = match state {
         ActualLrpState::Unclaimed if lrp.placement_error.is_empty() => {
             (Effect::Waits, " waits for a node".to_owned(), "")
         }
