@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 pub struct Alarm(Arc<Notify>);
 
 impl Alarm {
-    /// Waits for the first ring. Returns at once if it was before the call.
+    /// Waits until an actor panics. Returns at once if one has panicked before the call.
     pub(super) async fn rings(&self) {
         self.0.notified().await;
     }

@@ -5,21 +5,25 @@ use capstan_raft_store::handle::ClusterHandle;
 
 use super::leader::proposals;
 
-/// Returns once the record of this node has the figure, or the store has stopped.
+/// Proposes `bytes_max` until the record of this node has it, or the store has stopped.
 pub(super) async fn report(cluster: ClusterHandle, bytes_max: u64) {
     let mut changes = cluster.watch_nodes();
     loop {
         let incarnation = cluster.incarnation();
-        let recorded = {
+        // `None` while the cluster cannot take the report.
+        let is_recorded = {
             let view = cluster.view();
             let record = view.state().nodes.get(&incarnation.node);
-            record
-                .filter(|record| record.incarnation == incarnation && view.state().allows(versions::V4))
-                .map(|record| record.state_bytes_max)
+            match record {
+                Some(record) if record.incarnation == incarnation && view.state().allows(versions::V4) => {
+                    Some(record.state_bytes_max == Some(bytes_max))
+                }
+                _ => None,
+            }
         };
-        match recorded {
-            Some(Some(recorded)) if recorded == bytes_max => return,
-            Some(_) => {
+        match is_recorded {
+            Some(true) => return,
+            Some(false) => {
                 let report = Command::ReportBudget { incarnation, bytes_max };
                 proposals::commit(&cluster, vec![report], "the budget of this node").await;
             }

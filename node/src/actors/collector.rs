@@ -172,7 +172,7 @@ fn outcome(signal: Signal, response: &Response<Vec<u8>>, items: u64, now: Timest
     }
 }
 
-/// Reads either encoding.
+/// Reads the number of rejected items and the reason from a successful response, in JSON or Protobuf.
 fn partial_success(body: &[u8]) -> PartialSuccess {
     let Ok(json) = serde_json::from_slice::<Value>(body) else {
         return LogsResponse::decode(body).ok().and_then(|it| it.partial_success).unwrap_or_default();
@@ -186,7 +186,7 @@ fn partial_success(body: &[u8]) -> PartialSuccess {
     }
 }
 
-/// Reads either encoding.
+/// Reads the message of an error response, in JSON or Protobuf.
 fn error_message(body: &[u8]) -> String {
     match serde_json::from_slice::<Value>(body) {
         Ok(json) => shortened(json["message"].as_str().unwrap_or_default()),

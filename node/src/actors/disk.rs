@@ -6,7 +6,7 @@ use tokio::time::sleep;
 use super::{Tools, leader::proposals};
 use crate::work::executor::DISK_POLL_EVERY;
 
-/// Never returns.
+/// Polls the disks, and proposes each change between impaired and healthy. Never returns.
 pub(super) async fn report(Tools { cluster, executor, .. }: &Tools) {
     let incarnation = cluster.incarnation();
     loop {
@@ -14,9 +14,10 @@ pub(super) async fn report(Tools { cluster, executor, .. }: &Tools) {
         let is_impaired = !cluster.readiness().disk_ok || executor.lacks_space().await;
         let is_news = {
             let view = cluster.view();
-            let record = view.state().record(incarnation.node).filter(|_| view.state().allows(versions::V5));
-            record
-                .is_some_and(|record| record.incarnation == incarnation && record.is_impaired != is_impaired)
+            let record = view.state().record(incarnation.node);
+            let record_differs = record
+                .is_some_and(|record| record.incarnation == incarnation && record.is_impaired != is_impaired);
+            record_differs && view.state().allows(versions::V5)
         };
         if is_news {
             let report = Command::SetImpaired { incarnation, is_impaired };

@@ -29,10 +29,12 @@ impl LogClock {
     /// arrived long before this poll. The estimate lags by a fiftieth, because the clock of the leader may be
     /// slower than this one by a hundredth.
     fn after(&mut self, newest: Timestamp, age: Duration, now: Duration) -> Timestamp {
-        if self.stamp.0 != newest {
+        let (known_stamp, _) = self.stamp;
+        if known_stamp != newest {
             self.stamp = (newest, now.saturating_sub(age));
         }
-        let elapsed = now.saturating_sub(self.stamp.1);
+        let (_, arrived_at) = self.stamp;
+        let elapsed = now.saturating_sub(arrived_at);
         newest.after(elapsed - elapsed / 50)
     }
 }

@@ -15,6 +15,7 @@ pub(super) async fn propose(cluster: ClusterHandle, wanted: Arc<str>) {
     let mut changes = cluster.watch_nodes();
     let node = cluster.node_id();
     loop {
+        // `None` while the cluster cannot take a name for this node.
         let needs_name = {
             let view = cluster.view();
             let state = view.state();

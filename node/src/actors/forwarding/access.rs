@@ -13,7 +13,7 @@ pub(super) const GROUP: &str = ".access";
 /// A node that is killed loses the lines of this time.
 const WRITE_EVERY: Duration = Duration::from_millis(250);
 
-/// Never returns.
+/// Appends the buffered lines to the files at each interval, and counts those that are lost. Never returns.
 pub(super) async fn record(files: &ForwardedFiles) {
     let access_lines = AccessLines::collect();
     let mut writer = None;
@@ -37,7 +37,7 @@ pub(super) async fn record(files: &ForwardedFiles) {
 
 fn write(open: Option<Writer>, files: &ForwardedFiles, lines: Vec<AccessLine>) -> io::Result<Writer> {
     let directory = files.outputs.join(GROUP).join("api");
-    // The cell removes outputs that have been quiet for long.
+    // The cell removes outputs that have been quiet for long. An open writer is then replaced.
     let mut writer = match open.filter(|_| directory.exists()) {
         Some(writer) => writer,
         None => Writer::open(&directory, Bounds::default())?.forwarded_by(Some(files.control.clone())),

@@ -22,7 +22,7 @@ use super::{
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const BATCH_RECORDS: usize = 1_000;
 
-/// Returns at once on a worker.
+/// Sends new audit records whenever this node leads. Returns at once on a worker, and never on a server.
 pub(super) async fn forward(exporter: &Exporter, link: &dyn ForwardingLink, control: &ForwardingDirectory) {
     let Some(cluster) = link.cluster() else { return };
     loop {
@@ -37,7 +37,7 @@ pub(super) async fn forward(exporter: &Exporter, link: &dyn ForwardingLink, cont
     }
 }
 
-/// Returns whether the position has moved.
+/// Sends the next audit records, and commits the position after them. Returns whether the position has moved.
 async fn send_batch(
     exporter: &Exporter,
     cluster: &ClusterHandle,
@@ -45,21 +45,20 @@ async fn send_batch(
     control: &ForwardingDirectory,
 ) -> bool {
     let view = cluster.view();
-    let wanted = view.state().auth.trail().first_unforwarded();
-    let read =
-        blocking(move || audit::records_from(&view, wanted, BATCH_RECORDS).map_err(std::io::Error::other));
+    let first_unsent = view.state().auth.trail().first_unforwarded();
+    let read = blocking(move || {
+        audit::records_from(&view, first_unsent, BATCH_RECORDS).map_err(std::io::Error::other)
+    });
     let Ok(rows) = read.await.inspect_err(|error| warn!(%error, "cannot read the audit log")) else {
         return false;
     };
     let Some((first, last)) = rows.first().zip(rows.last()) else { return false };
-    let removed = first.number - wanted;
+    let removed = first.number - first_unsent;
     let next = last.number + 1;
 
     let records = rows.into_iter().map(record).collect();
-    if !exporter
-        .send(vec![ResourceLogs::new(ResourceAttributes::new("audit", "capstan"), node, records)])
-        .await
-    {
+    let logs = ResourceLogs::new(ResourceAttributes::new("audit", "capstan"), node, records);
+    if !exporter.send(vec![logs]).await {
         return false;
     }
     if let Err(error) = cluster.propose(Command::AuditForwarded { next }, ProposeOptions::progress()).await {

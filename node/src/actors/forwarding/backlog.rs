@@ -75,7 +75,8 @@ impl Backlog {
         Ok(Self { files, period, outputs: BTreeMap::new(), last_read: None })
     }
 
-    /// Until [`Self::commit`], the next call reads the same lines again.
+    /// Reads the next page of each active output until the batch is full. Until [`Self::commit`], the next call reads
+    /// the same lines again.
     pub(super) fn read(&mut self) -> io::Result<Batch> {
         let mut marked = self.files.control.marked()?;
         marked.sort();
@@ -89,12 +90,12 @@ impl Backlog {
                 batch.has_more = true;
                 break;
             }
-            let known = batch.lines.len();
+            let len_before = batch.lines.len();
             if let Err(error) = self.add_page(&output, &mut batch) {
                 batch.unreadable =
                     Some(format!("{} cannot be read: {error}", self.directory_of(&output).display()));
             }
-            let added = batch.lines[known..].iter().flat_map(|(_, records)| records);
+            let added = batch.lines[len_before..].iter().flat_map(|(_, records)| records);
             bytes += added.map(Message::encoded_len).sum::<usize>();
             self.last_read = Some(output);
         }
@@ -113,6 +114,8 @@ impl Backlog {
         }
     }
 
+    /// Adds the next page of an output to the batch. Stops tracking an output that is sent completely and has become
+    /// idle.
     fn add_page(&mut self, output: &ActiveOutput, batch: &mut Batch) -> io::Result<()> {
         let mut tracked = match self.outputs.remove(output) {
             Some(tracked) => tracked,
@@ -148,6 +151,7 @@ impl Backlog {
         Ok(())
     }
 
+    /// Begins to track an output, from its stored position if that is of the current period of forwarding.
     fn track(&self, output: &ActiveOutput) -> io::Result<TrackedOutput> {
         let directory = self.directory_of(output);
         let stored = SentPosition::read(&directory).filter(|it| it.period == self.period).map(|it| it.place);
@@ -180,12 +184,8 @@ impl Backlog {
             }
             ActiveOutput::Try(name) => {
                 let Some(key) = parse_log_name(name) else { return Ok(unchanged) };
-                pages::of_try(
-                    &self.files.logs,
-                    key,
-                    tracked.sent,
-                    tracked.changed_at.elapsed() >= LINE_PATIENCE,
-                )
+                let is_idle = tracked.changed_at.elapsed() >= LINE_PATIENCE;
+                pages::of_try(&self.files.logs, key, tracked.sent, is_idle)
             }
         }
     }

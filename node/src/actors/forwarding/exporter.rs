@@ -54,7 +54,8 @@ impl Exporter {
         }
     }
 
-    /// One attempt. Returns whether the collector has taken or refused the records. If not, it has paused.
+    /// Sends the records once. Returns `true` if the collector has taken or refused them. Otherwise it backs off, and
+    /// then returns `false`.
     pub(super) async fn send(&self, resources: Vec<ResourceLogs>) -> bool {
         let count: u64 = resources.iter().map(ResourceLogs::count).sum();
         if count == 0 {
@@ -86,6 +87,7 @@ impl Exporter {
         state.pause
     }
 
+    /// Returns the cached headers, or reads their secret again if they are old or the last attempt has failed.
     async fn headers(&self) -> Result<Headers, String> {
         let (known, has_failed) = self.known_headers();
         if let Some((headers, read_at)) = &known
@@ -107,6 +109,7 @@ impl Exporter {
         Ok(headers)
     }
 
+    /// The cached headers with the time at which they were read, and whether the last attempt to send has failed.
     fn known_headers(&self) -> (Option<(Headers, Instant)>, bool) {
         let state = self.state();
         (state.headers.clone(), !state.pause.is_zero())
@@ -117,7 +120,8 @@ impl Exporter {
     }
 }
 
-/// The error has no part of the secret.
+/// Parses lines of the form `Name: value`, and rejects headers that describe the body. The error has no part of the
+/// secret.
 pub(super) fn parse_headers(value: &[u8]) -> Result<Vec<(HeaderName, HeaderValue)>, String> {
     let of_body =
         [header::CONTENT_TYPE, header::CONTENT_LENGTH, header::CONTENT_ENCODING, header::TRANSFER_ENCODING];

@@ -98,7 +98,7 @@ pub(crate) async fn run(link: Arc<dyn ForwardingLink>, files: ForwardedFiles) {
     }
 }
 
-/// Never returns.
+/// Forwards logs or turns forwarding off, as the setting says. Never returns.
 async fn obey(setting: &Forwarding, link: &Arc<dyn ForwardingLink>, files: &ForwardedFiles) {
     match setting {
         Forwarding::Unknown => {}
@@ -147,9 +147,8 @@ async fn send_batches(
             exporter.tally.note_failure(problem, POLL_INTERVAL);
         }
         origins.note_idle(ended);
-        if let Err(error) =
-            origins.learn(lines.iter().filter_map(|(origin, _)| origin.as_ref()).collect(), link).await
-        {
+        let batch_origins = lines.iter().filter_map(|(origin, _)| origin.as_ref()).collect();
+        if let Err(error) = origins.learn(batch_origins, link).await {
             exporter.tally.note_failure(format!("no server names its output: {error}"), POLL_INTERVAL);
             sleep(POLL_INTERVAL).await;
             continue;
@@ -180,7 +179,7 @@ async fn send_batches(
     }
 }
 
-/// Their writers may not have noticed yet that forwarding has begun.
+/// The outputs of all assigned instances and tasks. Their writers may not have noticed yet that forwarding has begun.
 fn running_outputs(assignment: &Assignment) -> Vec<ActiveOutput> {
     let of_instances =
         assignment.instances.values().map(|it| output_name(it.key.guid.as_str(), it.key.index));

@@ -28,7 +28,7 @@ impl Origins {
         }
     }
 
-    /// Asks a server about the new and the idle ones. It fails only if an origin stays unknown.
+    /// Fetches the attributes of new origins, and of idle ones that write again. Fails only if an origin stays unknown.
     pub(super) async fn learn(
         &mut self,
         origins: BTreeSet<&OutputOrigin>,
@@ -36,14 +36,16 @@ impl Origins {
     ) -> Result<(), LinkError> {
         let mut asked = Vec::new();
         for origin in origins {
-            if self.idle.remove(origin) || !self.known.contains_key(origin) {
+            let was_idle = self.idle.remove(origin);
+            if was_idle || !self.known.contains_key(origin) {
                 asked.push(origin.clone());
             }
         }
         if asked.is_empty() {
             return Ok(());
         }
-        match link.describe(asked.iter().map(|origin| with_full_guid(origin, link)).collect()).await {
+        let with_full_guids = asked.iter().map(|origin| with_full_guid(origin, link)).collect();
+        match link.describe(with_full_guids).await {
             Ok(attributes) => self.known.extend(asked.into_iter().zip(attributes)),
             Err(_) if asked.iter().all(|origin| self.known.contains_key(origin)) => {}
             Err(error) => return Err(error),
@@ -60,7 +62,7 @@ impl Origins {
     }
 }
 
-/// The directory of a very long guid has a hash as its name.
+/// Looks up the guid of an origin in the assignment, because the directory of a very long guid has a hash as its name.
 fn with_full_guid(origin: &OutputOrigin, link: &dyn ForwardingLink) -> OutputOrigin {
     let mut origin = origin.clone();
     if let OutputOrigin::Instance { guid, .. } | OutputOrigin::Task { guid } = &mut origin {

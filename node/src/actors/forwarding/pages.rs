@@ -42,7 +42,7 @@ pub(super) fn first_place(directory: &Path, stored: Option<Place>, since: Timest
     Ok([cursor.segment, cursor.offset])
 }
 
-/// `group` and `name` are the last parts of the path.
+/// Reads the next page of an instance, a task or the access log. `group` and `name` are the last parts of its path.
 pub(super) fn of_lines(
     directory: &Path,
     group: &str,
@@ -76,7 +76,7 @@ pub(super) fn of_lines(
     Ok(Page { lines, next, end: next, has_more: !read.is_last, gaps: 0 })
 }
 
-/// With `is_idle`, a last line without an end counts as complete.
+/// Reads the next page of a try's log. With `is_idle`, a last line without a line ending counts as complete.
 pub(super) fn of_try(directory: &LogDirectory, key: LogKey, from: Place, is_idle: bool) -> io::Result<Page> {
     let [stdout, stderr] = from;
     let pieces = directory.read(key, OutputPlace { stdout, stderr })?;
@@ -97,7 +97,10 @@ pub(super) fn of_try(directory: &LogDirectory, key: LogKey, from: Place, is_idle
 
     for (side, stream) in [Stream::Stdout, Stream::Stderr].into_iter().enumerate() {
         let last_piece = pieces.iter().rfind(|piece| piece.stream == stream);
-        if let Some(piece) = last_piece.filter(|_| is_idle && !page.has_more) {
+        if let Some(piece) = last_piece
+            && is_idle
+            && !page.has_more
+        {
             cutters[side]
                 .finish(|line| records.push(LogRecord::of_stream(piece.at, stream, line.to_owned())));
         }

@@ -77,7 +77,7 @@ impl Tally {
         self.counts().unreported.gaps += gaps;
     }
 
-    /// The next attempt follows after `pause`.
+    /// Records a failed attempt, and logs the first one of a series. The next attempt follows after `pause`.
     pub(super) fn note_failure(&self, reason: String, pause: Duration) {
         let now = Instant::now();
         let mut counts = self.counts();
@@ -89,7 +89,7 @@ impl Tally {
         counts.failure = Some(Failure { reason, since, until: now + pause + ATTEMPT_MAX });
     }
 
-    /// Never returns.
+    /// Reports the counts and the health at each interval, unless there is nothing to say. Never returns.
     pub(super) async fn report(&self, link: &dyn ForwardingLink) {
         let note = self.control.note_path(LOSSES_NOTE);
         let stored = blocking({
@@ -104,10 +104,11 @@ impl Tally {
             let mut new = mem::take(&mut self.counts().unreported);
             new.dropped = blocking(move || control.take_dropped()).await.unwrap_or(0);
             let refusal = self.counts().refusal.clone();
-            if losses.add(new, refusal, SystemClock.wall()) {
+            let has_new_losses = losses.add(new, refusal, SystemClock.wall());
+            if has_new_losses {
                 let note = note.clone();
                 let stored = losses.clone();
-                // The finding then ends with this incarnation.
+                // If the write fails, a restart forgets these losses.
                 let _ = blocking(move || fs::write(note, serde_json::to_vec(&stored)?)).await;
             }
             let mut report = ForwardingReport { new, health: losses.health.clone() };
@@ -131,7 +132,7 @@ impl Tally {
 }
 
 impl Losses {
-    /// Returns whether the counts have a loss.
+    /// Forgets expired losses, and adds those in `new`. Returns whether `new` has any.
     fn add(&mut self, new: LineCounts, refusal: String, now: Timestamp) -> bool {
         if now.since(self.last_at) >= LOSSES_SHOWN_FOR {
             *self = Self::default();

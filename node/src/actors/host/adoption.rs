@@ -41,7 +41,8 @@ impl Adopter {
         Self { guardian, unadopted, has_reported: false, is_successor: false, is_settled: false }
     }
 
-    /// Takes each new assignment. Returns `false` as long as that may lack inherited tries and workspaces.
+    /// Advances the adoption with a new assignment. Returns `false` as long as the assignment may lack inherited tries
+    /// and workspaces.
     pub(super) fn settle(&mut self, tools: &TryTools, now: &Assignment) -> bool {
         let is_required = now.status.adoption == Some(Adoption::Required);
         let is_useful = now.status.adoption == Some(Adoption::Optional) && self.guardian.is_some();
@@ -63,7 +64,12 @@ impl Adopter {
         if self.is_successor {
             failpoint!("adoption: committed");
             let assigned = now.tries.values().map(|given| TryKey::from(&given.id));
-            adopted.extend(assigned.filter(|key| self.unadopted.remove(key)));
+            for key in assigned {
+                let is_inherited = self.unadopted.remove(&key);
+                if is_inherited {
+                    adopted.insert(key);
+                }
+            }
             tracing::info!(tries = adopted.len(), workspaces = now.workspaces.len(), "adopted");
         } else {
             tools.host.executor.keep_workspaces(&|_| false);

@@ -183,7 +183,7 @@ impl Cell {
         }
     }
 
-    /// See [`Reporter::lingering`].
+    /// The indexes with a copy that has lost its record, but still uses a volume. See [`Reporter::lingering`].
     fn lingering(&self) -> BTreeSet<ActualKey> {
         let with_volumes = self
             .held
@@ -204,8 +204,11 @@ impl Cell {
     fn has_news(&self) -> bool {
         let known = &self.known;
         let now = self.link.assignment();
-        let is_same = now.instances.ptr_eq(&known.instances) && now.tasks.ptr_eq(&known.tasks);
-        !(is_same && now.volumes.ptr_eq(&known.volumes) && now.status == known.status)
+        let is_same = now.instances.ptr_eq(&known.instances)
+            && now.tasks.ptr_eq(&known.tasks)
+            && now.volumes.ptr_eq(&known.volumes)
+            && now.status == known.status;
+        !is_same
     }
 
     /// Whether another unit on this cell may still have a volume or a fixed port of this one.
@@ -217,6 +220,7 @@ impl Cell {
         !knows_all_units || bound.any(|other| volumes::collides((unit, &needs), other))
     }
 
+    /// Starts the due deletions and transfers of volumes, and a sweep of the data that transfers have left.
     fn tend_volumes(&mut self, ctx: &Context<Self>) {
         let bound = || self.held.values().filter_map(|holding| holding.bindings.as_deref());
         let is_in_use = |name: &VolumeName| bound().any(|bindings| bindings.volumes.contains(name));
@@ -234,26 +238,28 @@ impl Cell {
                 self.spawn(advance, over, ctx);
             }
         }
-        if self.known.status.is_cell
-            && std::mem::take(&mut self.needs_sweep)
-            && let Some(local) = self.cell.transfers.clone()
-        {
+        if !self.known.status.is_cell || !self.needs_sweep {
+            return;
+        }
+        self.needs_sweep = false;
+        if let Some(local) = self.cell.transfers.clone() {
             let link = Arc::clone(&self.link);
             runtime::spawn(async move { transfers::sweep(&*local, &*link).await });
         }
     }
 
     fn announce(&mut self, ctx: &mut Context<Self>) {
-        if std::mem::replace(&mut self.is_announcing, true) {
+        if self.is_announcing {
             return;
         }
+        self.is_announcing = true;
         let CellTools { zone, capacity, rootfs, isolation, drivers, .. } = self.cell.clone();
         let mut kept = drivers.kept();
         mutant!("kept-not-announced", kept.clear());
         let network = self.known.status.has_private_network.then(|| Arc::new(drivers.network()));
         // An earlier attempt may have been committed, and then a repeat changes nothing.
-        let is_first = !std::mem::replace(&mut self.has_announced, true);
-        self.reported_network = network.clone().filter(|_| is_first);
+        self.reported_network = if self.has_announced { None } else { network.clone() };
+        self.has_announced = true;
         let announced =
             self.link.report(HostReport::Announce { zone, capacity, rootfs, isolation, kept, network });
         ctx.spawn(announced.into_actor(self).map(|announced, cell, _ctx| {
@@ -273,7 +279,8 @@ impl Cell {
             return;
         }
         let network = Arc::new(self.cell.drivers.network());
-        if self.reported_network.replace(Arc::clone(&network)).as_ref() == Some(&network) {
+        let previous = self.reported_network.replace(Arc::clone(&network));
+        if previous.as_ref() == Some(&network) {
             return;
         }
         self.is_reporting_network = true;
@@ -417,14 +424,17 @@ impl Cell {
         let HeldUnit { stop, bindings, .. } = &self.held[unit];
         let pauses = self.cell.pauses.clone();
         // A kept unit has got its volumes before it was opened.
-        let names = bindings.iter().filter(|_| !continues).flat_map(|bindings| bindings.volumes.clone());
-        let names: Vec<_> = names.collect();
+        let names = match bindings {
+            Some(bindings) if !continues => bindings.volumes.clone(),
+            _ => Vec::new(),
+        };
         let stop = stop.clone();
         let drivers = Arc::clone(&self.cell.drivers);
         let reporter = self.reporter.clone();
         async move {
-            if let Some(instance) =
-                instance.filter(|instance| !continues && instance.net.tunnel_port.is_some())
+            if let Some(instance) = instance
+                && !continues
+                && instance.net.tunnel_port.is_some()
             {
                 let attached =
                     stop.run_until_cancelled(reporter.attach(&instance, drivers.address_pool())).await;
@@ -464,7 +474,8 @@ impl Cell {
 
     fn end_kept(&mut self, guid: u128, ctx: &Context<Self>) {
         sometimes!("a restarted node ends an instance that the cluster has replaced");
-        // For an instance of an earlier release, which kept no rules. The cluster no longer has its record.
+        // The default rules are for an instance of an earlier release, which kept none.
+        // The cluster no longer has its record.
         let after = Duration::from_millis(Rules::default().stop_after_ms);
         let tracked = self.cell.shutdown.track(RunningUnit { guid, name: UnitName::Kept });
         let ended = tracked.until(self.cell.drivers.end_kept(guid, after, StopRules::default().within));
@@ -472,6 +483,7 @@ impl Cell {
         self.spawn(ended, CellMessage::KeptOver, ctx);
     }
 
+    /// Adds a unit to the held ones. Returns the token that stops it.
     fn hold(&mut self, unit: &Unit) -> CancellationToken {
         let stop = self.cell.shutdown.token();
         let bindings = self.bindings(unit);
@@ -503,6 +515,8 @@ impl Cell {
         Arc::clone(&self.known.instances[&instance.instance_guid])
     }
 
+    /// The volume on this node that belongs to the index of an instance. An instance that is to run gets it only if it
+    /// is attached.
     fn own_volume(&self, given: &AssignedInstance) -> Option<&VolumeName> {
         if !given.bindings.as_ref()?.has_own_volume {
             return None;
@@ -514,7 +528,7 @@ impl Cell {
         is_usable.then_some(name)
     }
 
-    /// With the volume of the index.
+    /// The volumes and ports that a unit needs. Those of an instance include the volume of its index.
     fn bindings(&self, unit: &Unit) -> Option<Arc<Bindings>> {
         match unit {
             Unit::Instance { instance, .. } => {
@@ -538,7 +552,8 @@ impl Cell {
         self.spawn(run.instrument(unit.span()), CellMessage::Over(unit), ctx);
     }
 
-    /// Uses the runtime of the node, not the thread of the actors, so that instances do not delay them.
+    /// Runs `work`, and then sends `over` to this actor. It uses the runtime of the node, not the thread of the actors,
+    /// so that instances do not delay them.
     fn spawn(&self, work: impl Future<Output = ()> + Send + 'static, over: CellMessage, ctx: &Context<Self>) {
         let actor: Addr<Self> = ctx.address();
         let alarm = self.alarm.clone();

@@ -60,7 +60,7 @@ pub async fn run(tools: HostTools) {
     }
 }
 
-/// On a server, `owner` gets the ends of the tries that are not placed.
+/// Runs the actors of a host. On a server, `owner` gets the ends of the tries that are not placed.
 pub(super) async fn run_beside(tools: HostTools, owner: Option<&Addr<Owner>>) {
     let serving = tools.cell.as_ref().map(|cell| cell.drivers.serve_containers(Arc::clone(&tools.link)));
     let serving = async {
@@ -98,7 +98,11 @@ async fn dispatch(tools: HostTools, owner: Option<&Addr<Owner>>) {
             }
             event = events.recv() => {
                 let Some(ended) = ended_tries(event, &*executor).await else { return };
-                for (key, outcome) in ended.into_iter().filter(|(key, outcome)| !placed.take_end(*key, outcome)) {
+                for (key, outcome) in ended {
+                    let is_placed = placed.take_end(key, &outcome);
+                    if is_placed {
+                        continue;
+                    }
                     match owner {
                         Some(owner) => drop(owner.send(OwnerMessage::Ended(key, outcome)).await),
                         // The cluster no longer wants it, and would refuse its report.

@@ -48,8 +48,11 @@ impl PlacedJobs {
             changed.entry(request).or_default().push(job);
         }
         for (request, jobs) in changed {
-            let has_tries =
-                now.tries.get_next(&(request, JobId([0; 4]))).is_some_and(|(key, _)| key.0 == request);
+            let lowest_key = (request, JobId([0; 4]));
+            let has_tries = now
+                .tries
+                .get_next(&lowest_key)
+                .is_some_and(|((next_request, _), _)| *next_request == request);
             if has_tries {
                 sometimes!("a host runs a placed try");
                 let span = || error_span!(parent: None, "request", id = %request);

@@ -46,7 +46,9 @@ async fn attempt_due(tools: &Tools) {
             plan::due(view.state(), &plan::hosts(view.state()), clock.at(&view, tools.clock.monotonic()))
         };
         for (host, source) in due {
-            if (busy.len() < ORDERS_AT_ONCE || !source.is_acme()) && busy.insert(host.clone()) {
+            let has_room = busy.len() < ORDERS_AT_ONCE || !source.is_acme();
+            if has_room && !busy.contains(&host) {
+                busy.insert(host.clone());
                 attempts.push(async move {
                     attempt(tools, &host, source).await;
                     host
@@ -100,9 +102,10 @@ async fn follow_renewal_windows(tools: &Tools) {
         asks_at.retain(|_, at| *at > Instant::now());
         let view = tools.cluster.view();
         let state = view.state();
-        let Some(config) = state.certificates.config().filter(|_| state.allows(versions::V6)) else {
+        if !state.allows(versions::V6) {
             continue;
-        };
+        }
+        let Some(config) = state.certificates.config() else { continue };
         let now = clock.at(&view, tools.clock.monotonic());
         let wall = tools.clock.wall();
         let is_current =
@@ -117,11 +120,9 @@ async fn follow_renewal_windows(tools: &Tools) {
             let chain = tools.secret_keys.decrypt(state, &host_secret(&host)).await.unwrap_or_default();
             let window = tools.issuer.renewal_window(config.clone(), chain).await;
             let [least, most] = WINDOW_POLL_BOUNDS;
-            let asked = window.and_then(|it| it.retry_after);
-            asks_at.insert(
-                host.clone(),
-                Instant::now() + asked.unwrap_or(WINDOW_POLL_INTERVAL).clamp(least, most),
-            );
+            let retry_after = window.and_then(|it| it.retry_after);
+            let poll_interval = retry_after.unwrap_or(WINDOW_POLL_INTERVAL).clamp(least, most);
+            asks_at.insert(host.clone(), Instant::now() + poll_interval);
             if let Some(at) = window.and_then(|window| time_in(window, planned, expires_at, tools)) {
                 let wait = at.since(tools.clock.wall());
                 _ = commit(tools, CertificateCommand::Reschedule { host, expires_at, wait }).await;
@@ -143,7 +144,8 @@ fn time_in(
     if span == 0 || (start..=end).contains(&planned) {
         return None;
     }
-    Some(start.after(Duration::from_nanos((tools.entropy.u128() % span).try_into().ok()?)))
+    let offset_nanos = u64::try_from(tools.entropy.u128() % span).ok()?;
+    Some(start.after(Duration::from_nanos(offset_nanos)))
 }
 
 async fn attempt(tools: &Tools, host: &str, source: CertificateOrigin) {
@@ -168,7 +170,10 @@ async fn obtain(tools: &Tools, host: &str, source: &CertificateOrigin) -> Result
         let view = tools.cluster.view();
         let state = view.state();
         let is_wanted = plan::source(state, host).as_ref() == Some(source);
-        let Some(config) = state.certificates.config().filter(|_| is_wanted).cloned() else { return Ok(()) };
+        if !is_wanted {
+            return Ok(());
+        }
+        let Some(config) = state.certificates.config().cloned() else { return Ok(()) };
         let name =
             if let CertificateOrigin::Own { secret, .. } = source { secret.clone() } else { keys_secret() };
         let secret = tools.secret_keys.decrypt(state, &name).await.map_err(|error| error.to_string())?;
@@ -188,7 +193,7 @@ async fn obtain(tools: &Tools, host: &str, source: &CertificateOrigin) -> Result
         }
     };
     let CertifiedPem { pem, expires_at } = tools.issuer.issue(order).await?;
-    // CAs limit duplicates, so this one is worth waiting for.
+    // Retries until the certificate is stored, because CAs limit duplicate orders.
     loop {
         let store = CertificateCommand::Store {
             host: host.to_owned(),

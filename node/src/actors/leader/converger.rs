@@ -90,7 +90,7 @@ struct NextBatch {
     replaced: u32,
 }
 
-/// `None` if there is nothing to do.
+/// Counts the steps of the next convergence; `None` if there is nothing to do.
 fn next(state: &State, at: Timestamp) -> Option<NextBatch> {
     let mut next = NextBatch { steps: 0, replaced: 0 };
     for step in convergence::steps(state, at).take(STEPS_MAX) {
@@ -102,8 +102,8 @@ fn next(state: &State, at: Timestamp) -> Option<NextBatch> {
 
 /// The pause after this number of replacements.
 fn pause_after(replaced: u32, open_cells: usize) -> Duration {
-    Duration::from_secs(replaced.into())
-        / REPLACED_A_SECOND.max(u32::try_from(open_cells).unwrap_or(u32::MAX))
+    let per_second = REPLACED_A_SECOND.max(u32::try_from(open_cells).unwrap_or(u32::MAX));
+    Duration::from_secs(replaced.into()) / per_second
 }
 
 /// The time until the next change that needs no other cause than time.

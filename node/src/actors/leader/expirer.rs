@@ -32,7 +32,8 @@ pub(super) async fn run(tools: Tools) {
     }
 }
 
-/// The guardian's clock may be 10 % slow, and this one 10 % fast (ADR 5).
+/// The time after which a guardian has certainly ended a try. Its clock may be 10 % slow, and this one 10 % fast (ADR
+/// 5).
 fn wait(grace: Duration, kill: Duration) -> Duration {
     mutant!("expired-too-soon", return grace / 4);
     (grace + kill) * 11 / 9

@@ -27,9 +27,12 @@ pub(super) async fn run(term: u64, tools: Tools) {
             let state = view.state();
             state.allows(versions::V6) && !state.is_held() && state.triggers.follow_problems()
         };
-        let Some(api) = tools.api.get().filter(|_| is_wanted) else { continue };
-        let found = api.problems().await;
-        let changes = watch.changes(&cluster.view().state().triggers, &found, tools.clock.monotonic());
+        if !is_wanted {
+            continue;
+        }
+        let Some(api) = tools.api.get() else { continue };
+        let problems = api.problems().await;
+        let changes = watch.changes(&cluster.view().state().triggers, &problems, tools.clock.monotonic());
         let note = |(name, reason)| Command::Trigger(TriggerCommand::NoteIncident { name, reason, term });
         proposals::commit(
             cluster,

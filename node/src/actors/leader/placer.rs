@@ -115,11 +115,11 @@ struct UnmatchedSince(BTreeMap<WaitingTry, Timestamp>);
 impl UnmatchedSince {
     /// The commands for the jobs whose time is over.
     fn search(&mut self, state: &State, now: Timestamp) -> Vec<Command> {
-        let found: Vec<_> =
+        let unmatched: Vec<_> =
             parts::unmatched(state).map(|job| (job, self.0.get(&job).copied().unwrap_or(now))).collect();
-        self.0 = found.iter().copied().collect();
+        self.0 = unmatched.iter().copied().collect();
         let due: Vec<_> =
-            found.into_iter().filter(|(_, since)| since.after(UNMATCHED_WAIT_MAX) <= now).collect();
+            unmatched.into_iter().filter(|(_, since)| since.after(UNMATCHED_WAIT_MAX) <= now).collect();
         let command = |batch: &[(WaitingTry, Timestamp)]| {
             let (jobs, times): (Vec<_>, Vec<_>) = batch.iter().copied().unzip();
             Some(Command::FailUnmatched(FailUnmatched { jobs, since: times.into_iter().max()? }))

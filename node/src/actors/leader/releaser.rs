@@ -77,8 +77,9 @@ impl Driver<'_> {
                 failing_since = None;
                 continue;
             }
-            failing_since.take_if(|_| began.elapsed() > WORKING_TIME);
-            failing_since.get_or_insert_with(Instant::now);
+            if failing_since.is_none() || began.elapsed() > WORKING_TIME {
+                failing_since = Some(Instant::now());
+            }
             sleep(RETRY_PAUSE).await;
         }
         self.stack
@@ -87,9 +88,10 @@ impl Driver<'_> {
     async fn attempt(&self, is_last: bool) -> AttemptEnd {
         let Tools { cluster, api, entropy, .. } = self.tools;
         let id = random(&**entropy);
-        let Some(api) = api.get().filter(|_| !cluster.view().state().is_held()) else {
+        let Some(api) = api.get() else { return AttemptEnd::Interrupted };
+        if cluster.view().state().is_held() {
             return AttemptEnd::Interrupted;
-        };
+        }
         if !self.commit(StackAction::Claim { attempt: id, term: self.term }).await {
             return AttemptEnd::Interrupted;
         }
@@ -159,7 +161,7 @@ impl Driver<'_> {
 /// The result of a stage; `None` after a transient error.
 type Outcome = Option<Result<(), ReleaseFailure>>;
 
-/// Has the rights of the caller of a release or a restore, for as long as this attempt may execute that.
+/// A client with the rights of the caller of a release or a restore, for as long as this attempt may execute that.
 pub(super) fn client_of_attempt(api: &Api, attempt: u128, entropy: &Arc<dyn Entropy>) -> Client {
     Client::over(Arc::new(OwnApi {
         api: api.clone(),

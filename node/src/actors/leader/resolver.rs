@@ -83,7 +83,8 @@ async fn resolve(cluster: &ClusterHandle, callbacks: &dyn Callbacks, task: &Arc<
     }
 }
 
-/// Returns whether the receiver responded. If not, the state has the time of the next call.
+/// Posts the callback, and retries while the receiver is busy. Returns whether it gave any other response. If not, the
+/// state has the time of the next one.
 async fn call_back(callbacks: &dyn Callbacks, task: &Arc<Task>) -> bool {
     let Some(body) = callbacks::body(task) else { return false };
     for _ in 0..ATTEMPTS_MAX {

@@ -83,7 +83,7 @@ impl Scheduler {
         }
     }
 
-    /// Returns the time until the next round.
+    /// Declares new triggers, or starts the requests that are due. Returns the time until the next round.
     async fn round(&mut self) -> Duration {
         let view = self.tools.cluster.view();
         let state = view.state();
@@ -135,13 +135,16 @@ impl Scheduler {
         Duration::ZERO
     }
 
-    /// Keeps the estimate of log time good for the next schedule and the next deadline of a request.
+    /// Returns the time to sleep. Before a schedule or the deadline of a request is due, it commits an entry if the
+    /// last one is old, so that the estimate of log time stays good.
     async fn rest(&self, view: &View, now: Timestamp) -> Duration {
         let state = view.state();
         let scheduled = state.triggers.scheduled().map(|(at, _)| *at).find(|at| *at > now);
         let latest = now.after(view.age() / 20).max(self.tools.clock.wall()).after(STAMP_AGE_MAX);
-        if view.age() >= STAMP_AGE_MAX
-            && scheduled.into_iter().chain(state.requests.next_deadline()).any(|at| at <= latest)
+        let is_near = |at: Timestamp| at <= latest;
+        let is_stamp_old = view.age() >= STAMP_AGE_MAX;
+        if is_stamp_old
+            && (scheduled.is_some_and(is_near) || state.requests.next_deadline().is_some_and(is_near))
         {
             // It changes nothing unless requests need an owner.
             proposals::commit(&self.tools.cluster, vec![Command::TakeOver], "a new stamp of log time").await;
@@ -153,7 +156,10 @@ impl Scheduler {
     /// Proposes the triggers of new specs. Returns whether the state is to change.
     async fn declare(&mut self, state: &State) -> bool {
         let is_known = [self.declared, state.triggers.specs()].contains(&state.specs.current_id());
-        let Some(version) = state.specs.current().filter(|_| !is_known) else { return false };
+        if is_known {
+            return false;
+        }
+        let Some(version) = state.specs.current() else { return false };
         self.declared = None;
         // Parsing takes time, and most specs have no triggers.
         let may_have_any = state
@@ -176,7 +182,9 @@ impl Scheduler {
             },
             Err(error) => Some(error.to_string()),
         };
-        refusal.inspect(|reason| tracing::error!(reason, "the triggers of the new specs are not in effect"));
+        if let Some(reason) = &refusal {
+            tracing::error!(reason, "the triggers of the new specs are not in effect");
+        }
         self.declared = Some(version.id);
         false
     }
@@ -189,13 +197,16 @@ impl Scheduler {
         pending: Option<&PendingStart>,
         now: Timestamp,
     ) -> Attempt {
-        let (cause, too_late) =
-            number.map_or_else(|| due(state, name, now), |number| (Cause::End(number), None));
-        let may_wait = self.failing.get(key).is_none_or(|(first, _)| first.elapsed() < PATIENCE);
+        let (cause, too_late) = match *number {
+            Some(number) => (Cause::End(number), None),
+            None => due(state, name, now),
+        };
+        let may_wait =
+            self.failing.get(key).is_none_or(|(first_failure, _)| first_failure.elapsed() < PATIENCE);
         let request = match too_late {
             Some(reason) => Err(reason),
             None => match self.build(state, specs, name, pending).await {
-                Err((reason, true)) if may_wait => {
+                Err((reason, is_transient)) if is_transient && may_wait => {
                     tracing::warn!(trigger = &**name, reason, "cannot build the request of a trigger yet");
                     return Attempt::Failed;
                 }
@@ -226,7 +237,7 @@ impl Scheduler {
         }
     }
 
-    /// The error says whether another attempt may succeed.
+    /// Builds the request of a trigger. The error has the reason, and whether another attempt may succeed.
     async fn build(
         &self,
         state: &State,
@@ -295,9 +306,11 @@ fn due(state: &State, name: &str, now: Timestamp) -> (Cause, Option<String>) {
     };
     let Cause::Due { newest, .. } = cause else { unreachable!("a schedule has due times") };
     // A start that has waited for the last request is not late.
-    let waited_until =
-        trigger.last.and_then(|last| last.ended).map(|(_, at)| at).filter(|_| *overlap == Overlap::Wait);
-    let is_late = now.since(newest.max(waited_until.unwrap_or(newest))) > late.duration();
+    let startable_at = match trigger.last.and_then(|last| last.ended) {
+        Some((_, ended_at)) if *overlap == Overlap::Wait => newest.max(ended_at),
+        _ => newest,
+    };
+    let is_late = now.since(startable_at) > late.duration();
     (
         cause,
         is_late.then(|| {

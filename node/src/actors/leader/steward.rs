@@ -82,8 +82,11 @@ impl Steward {
         if self.is_busy {
             return;
         }
-        let forget = self.has_workers_to_forget().then_some(Work::ForgetWorkers);
-        let due: Vec<Work> = self.due().into_iter().chain(forget).collect();
+        let has_workers_to_forget = self.has_workers_to_forget();
+        let mut due = Vec::from_iter(self.due());
+        if has_workers_to_forget {
+            due.push(Work::ForgetWorkers);
+        }
         if due.is_empty() {
             return;
         }
@@ -104,7 +107,8 @@ impl Steward {
         });
     }
 
-    /// Log time does not move in an idle cluster, so the wall clock decides. Apply checks again.
+    /// Whether a worker is due to be forgotten. Log time does not move in an idle cluster, so the wall clock decides.
+    /// Apply checks again.
     fn has_workers_to_forget(&self) -> bool {
         let view = self.tools.cluster.view();
         workers::to_forget(view.state(), self.tools.clock.wall()).next().is_some()
@@ -232,6 +236,7 @@ impl Work {
     }
 }
 
+/// Whether one of these nodes is still stopping processes, or has yet to say so.
 async fn any_stops_work(tools: &Tools, nodes: Vec<NodeId>) -> bool {
     let Some(api) = tools.api.get() else { return false };
     join_all(nodes.into_iter().map(|node| api.is_stopping_work(node))).await.contains(&true)

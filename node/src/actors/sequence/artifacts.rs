@@ -51,8 +51,8 @@ fn obstacle(step: &str, error: &ArtifactError) -> Obstacle {
     }
 }
 
-/// Adds the artifact to the outcome, or the reason why there is none. It outlasts each outage that the `grace` of the
-/// step allows.
+/// Uploads the artifacts of a try, and adds their blob to the outcome, or the reason why there is none. It retries
+/// through outages for at most `grace`.
 pub(super) async fn upload(tools: &TryTools, key: TryKey, grace: Duration, outcome: &mut Outcome) {
     let put = async {
         let archive = tools.host.executor.packed_artifacts(key).await?;

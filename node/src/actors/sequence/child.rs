@@ -40,7 +40,8 @@ impl Default for ChildStarts {
     }
 }
 
-/// `None` if the state no longer wants the try.
+/// Builds the child request of a try, once the semaphores and the state have room for it. `None` if the state no longer
+/// wants the try.
 pub(super) async fn prepare(source: &WorkSource, id: TryId) -> Option<Result<PreparedTry, Obstacle>> {
     let WorkSource::Owner(tools, starts) = source else {
         return Some(Err(Obstacle::Lasting("only the owner of the request can run this step".to_owned())));
@@ -48,8 +49,8 @@ pub(super) async fn prepare(source: &WorkSource, id: TryId) -> Option<Result<Pre
     loop {
         let mut permits = Vec::new();
         // A child that turns out to be large is built again, so that it takes no memory while it waits.
-        for (turns, bytes_max) in [(&starts.all, LARGE_CHILD_BYTES), (&starts.large, u64::MAX)] {
-            permits.push(Arc::clone(turns).acquire_owned().await.ok()?);
+        for (semaphore, bytes_max) in [(&starts.all, LARGE_CHILD_BYTES), (&starts.large, u64::MAX)] {
+            permits.push(Arc::clone(semaphore).acquire_owned().await.ok()?);
             let view = tools.cluster.view();
             let state = view.state();
             let running =
@@ -81,7 +82,7 @@ struct Delegation<'a> {
 }
 
 impl Delegation<'_> {
-    /// `None` if the step is skipped.
+    /// Evaluates the step, and builds its child request. `None` if the step is skipped.
     async fn run(self) -> Result<Option<CreateWithTerms>, Obstacle> {
         let view = self.view.clone();
         let RunningTry { id, live, place, .. } = self.running;
@@ -99,6 +100,7 @@ impl Delegation<'_> {
             StepWork::Child(built) => self.child(*built).await.map(Some),
             StepWork::Request { request_type, args } => {
                 let mut built = self.build(&request_type, &args).await?;
+                // The child would wait for ever for a limit that one of its ancestors holds.
                 built.policy.limit.take_if(|limit| self.view.state().requests.is_held_around(live, limit));
                 built.limit_time(live.step(place).and_then(|step| step.timeout.clone()));
                 self.child(built).await.map(Some)
@@ -127,7 +129,8 @@ impl Delegation<'_> {
         })
     }
 
-    /// In a retried request, the first child of a job continues the one that ran for it before.
+    /// Gives a built child its id and its user. In a retried request, the first child of a job continues the one that
+    /// ran for it before.
     async fn child(self, mut built: BuiltRequest) -> Result<CreateWithTerms, Obstacle> {
         let live = self.running.live;
         let job = self.running.place;
@@ -138,9 +141,9 @@ impl Delegation<'_> {
             let read = runtime::spawn_blocking(move || {
                 (archive::retry_of_child(&view, (&live, job), &built), built)
             });
-            let found;
-            (found, built) = read.await.map_err(|error| Obstacle::Passing(error.to_string()))?;
-            retry = found.map_err(|error| error.to_string())?;
+            let lookup;
+            (lookup, built) = read.await.map_err(|error| Obstacle::Passing(error.to_string()))?;
+            retry = lookup.map_err(|error| error.to_string())?;
         }
         let id = generate_request_id(&*self.tools.clock, &*self.tools.entropy);
         let user = live.created.user.clone();

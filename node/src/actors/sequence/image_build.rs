@@ -27,7 +27,8 @@ use crate::{
     },
 };
 
-/// No variable of the step reaches buildah, because it could change how that isolates a `RUN`.
+/// Turns the launch of a step into an image build. No variable of the step reaches buildah, because it could change how
+/// that isolates a `RUN`.
 pub(super) fn prepare(
     args: &JsonMap,
     job: &AssignedJob,
@@ -49,7 +50,7 @@ pub(super) fn prepare(
     Ok(Process { image: Some(JobImage::new("scratch", None)?), env: BTreeMap::new(), ..process })
 }
 
-/// Fails the outcome unless the servers have the image that it names.
+/// Uploads the image that a complete try has built. If that fails, so does the outcome.
 pub(super) async fn push(tools: &TryTools, key: TryKey, grace: Duration, outcome: &mut Outcome) {
     capstan_model::mutant!("built-image-not-pushed", return);
     if outcome.end != TryEnd::Complete || outcome.skipped {

@@ -24,6 +24,8 @@ pub(super) struct HeldView {
     pub(super) stopping: bool,
 }
 
+/// Chooses the actions. `wanted` has the tries of the state, each with whether it must stop. `held` and `waking` are
+/// the tries and the retry timers that the actor has.
 pub(super) fn plan(
     wanted: &BTreeMap<TryKey, bool>,
     retries: &BTreeSet<TryKey>,

@@ -71,6 +71,7 @@ impl PreparedTry {
     }
 }
 
+/// Prepares a try, and retries after transient errors. If that fails, the result is a try that has already failed.
 /// `None` if the cluster no longer wants the try.
 pub(super) async fn prepare(tools: &TryTools, id: TryId, mut job: Arc<AssignedJob>) -> Option<PreparedTry> {
     let mut must_accept = job.is_offer;
@@ -149,7 +150,7 @@ impl Preparation<'_> {
             launch.caches =
                 Some(Caches { store, user, paths: self.evaluate(run, |run| run.caches()).await?? });
         }
-        launch.umask = run.step.environment.umask.filter(|_| run.step.action.has_process());
+        launch.umask = if run.step.action.has_process() { run.step.environment.umask } else { None };
         let secrets = launch.secrets.variables.clone();
         let work = self.evaluate(run, move |run| run.work(&secrets)).await?;
         let (run, process) = match work.map_err(|error| launch.masks().text(&error.to_string()))? {
@@ -176,7 +177,8 @@ impl Preparation<'_> {
         self.surround(run, launch, process).await
     }
 
-    /// Keeps expensive expressions off the thread of the actors. They wait for each other, and delay no other work.
+    /// Evaluates expressions of a step. Expensive ones run off the thread of the actors, one at a time, so they delay
+    /// no other work. The outer error means that the try has ended meanwhile.
     async fn evaluate<T: Send + 'static>(
         &self,
         run: &StepRun,
@@ -228,16 +230,15 @@ impl Preparation<'_> {
                     "body" => template.render_body(&scope, &args),
                     _ => template.render(&scope),
                 };
-                args.insert(
-                    name.clone(),
-                    JsonText::string(&text.map_err(|error| launch.masks().text(&error.to_string()))?),
-                );
+                let text = text.map_err(|error| launch.masks().text(&error.to_string()))?;
+                args.insert(name.clone(), JsonText::string(&text));
             }
             bytes = self.create(args, &launch).await?;
         }
         self.surround(self.run(bytes, Arc::clone(data)), launch, Process::default()).await
     }
 
+    /// Fetches the secrets of the job, and returns a launch that has only these.
     async fn reveal(&self) -> Result<JobLaunch, Obstacle> {
         let Some(refs) = self.job.secret_refs() else { return Ok(JobLaunch::default()) };
         let reveal = async |name: &SecretName| match self.tools.host.link.secret(name.clone()).await {
@@ -270,6 +271,8 @@ impl Preparation<'_> {
         self.job_type().run(RunInput { key: self.key, bytes, job_data, project: self.job.project.clone() })
     }
 
+    /// Adds the environment, the workspace, the services and the container to a run. A run without a process stays as
+    /// it is.
     async fn surround(
         &self,
         run: Run,
@@ -326,7 +329,7 @@ impl Preparation<'_> {
         Ok(ServiceLaunch::new(self.container(&service.image, service.name.clone())?, service))
     }
 
-    /// Each container of a try has the rules of its step and of its project.
+    /// The launch of a container of this try, with the egress rules of its step and of its project.
     fn container(&self, image: &JobImage, name: String) -> Result<Launch, Obstacle> {
         let containers =
             self.tools.host.jobs.containers().ok_or_else(|| "this node runs no images".to_owned())?;

@@ -63,8 +63,8 @@ impl Sequence {
                         sometimes!("the report of a try is refused");
                         tracing::info!(%rejection, "the report of a try was refused");
                         let ReportOutcome::Rejected(rejection) = reported else { break };
-                        let Some(less) = cut_after(&rejection, stream_bytes_max) else { break };
-                        stream_bytes_max = less;
+                        let Some(lower_limit) = cut_after(&rejection, stream_bytes_max) else { break };
+                        stream_bytes_max = lower_limit;
                         report = cut_to(stream_bytes_max);
                     }
                     Err(error) if actor.connected() => {
@@ -107,16 +107,16 @@ impl Sequence {
                 }
             };
             // Most refusals only say that the try has its child, or is over.
-            let runs = || {
+            let still_runs = || {
                 cluster
                     .view()
                     .state()
                     .running_try(start.id.incarnation, key.request, key.job)
                     .is_some_and(|running| running.id == start.id)
             };
-            actor.do_send(match refusal.filter(|_| runs()) {
-                Some(reason) => SequenceMessage::ChildRefused(key, reason),
-                None => SequenceMessage::Reported(key),
+            actor.do_send(match refusal {
+                Some(reason) if still_runs() => SequenceMessage::ChildRefused(key, reason),
+                _ => SequenceMessage::Reported(key),
             });
         };
         actix::spawn(delegate.instrument(held.span.clone()));

@@ -77,7 +77,7 @@ impl TryTools {
         }
     }
 
-    /// Only an owner has retries and children.
+    /// The tools of the owner, which alone has retries and children. `None` on a host.
     pub(super) fn owner(&self) -> Option<&Tools> {
         match &self.source {
             WorkSource::Owner(tools, _) => Some(tools),
@@ -147,7 +147,7 @@ impl Snapshot {
         }
     }
 
-    /// Only types that stay with the owner ever have to wait.
+    /// Whether a job of this type can start now. Only types that stay with the owner ever have to wait.
     pub(super) fn is_ready(&self, job_type: &dyn JobType) -> bool {
         match self {
             Self::Owner(view) => job_type.is_ready(view.state()),

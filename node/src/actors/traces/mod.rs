@@ -5,7 +5,7 @@
 //! If that node dies before, the trace is missing.
 //!
 //! The exporter is a cursor over the events of the cluster, and has no queue. While the collector does not
-//! response, the cursor stays in its place.
+//! respond, the cursor stays in its place.
 //!
 //! * `ids`: the ids of traces and spans. `spans`: their form.
 
@@ -99,8 +99,8 @@ impl Exporter {
             let read = spawn_blocking(move || read(&view, place, me)).await;
             let (place, spans) =
                 read.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
-            for some in spans.chunks(SPANS_MAX) {
-                self.send(some).await;
+            for batch in spans.chunks(SPANS_MAX) {
+                self.send(batch).await;
             }
             self.place = place;
         }
@@ -112,11 +112,8 @@ impl Exporter {
         let count = spans.len() as u64;
         let mut pause = POLL_INTERVAL;
         loop {
-            match self
-                .collector
-                .post(spans::body(self.cluster.node_id(), spans).into_bytes(), count, &[])
-                .await
-            {
+            let body = spans::body(self.cluster.node_id(), spans).into_bytes();
+            match self.collector.post(body, count, &[]).await {
                 ExportOutcome::Final { refused, message } => {
                     if refused > 0 {
                         warn!(
@@ -132,7 +129,8 @@ impl Exporter {
                     return self.refused.increment(refused);
                 }
                 ExportOutcome::Retry { reason, after } => {
-                    if pause == POLL_INTERVAL {
+                    let is_first_failure = pause == POLL_INTERVAL;
+                    if is_first_failure {
                         warn!(url, reason, "cannot send traces: trying again");
                     }
                     pause = (pause * 2).min(PAUSE_MAX);
@@ -179,8 +177,11 @@ impl EventCursor {
                 PublicEvent::Request(RequestNews::Owned { request, .. }) => {
                     self.forget(request);
                 }
-                PublicEvent::Request(RequestNews::Ended { request, .. }) if self.forget(request) => {
-                    finished.push(*request);
+                PublicEvent::Request(RequestNews::Ended { request, .. }) => {
+                    let was_owned = self.forget(request);
+                    if was_owned {
+                        finished.push(*request);
+                    }
                 }
                 _ => {}
             }
@@ -188,7 +189,8 @@ impl EventCursor {
         finished
     }
 
-    /// Returns whether this node owned the request last.
+    /// Removes a request from the owned ones. Returns whether it was among them. The first check avoids a needless copy
+    /// of the shared set.
     fn forget(&mut self, request: &RequestId) -> bool {
         self.owned.contains(request) && Arc::make_mut(&mut self.owned).remove(request)
     }

@@ -116,11 +116,13 @@ impl Round {
         work
     }
 
-    /// While the brake holds, a task without a cell waits instead of failing: a worker may take it afterwards.
+    /// Runs the auction. While the brake holds, a task without a cell waits instead of failing: a worker may take it
+    /// afterwards.
     fn plan(&mut self, work: Vec<AuctionWork>, is_braked: bool) -> Vec<AuctionResult> {
         let mut outcomes = auction::plan(&mut self.auction, work);
         outcomes.retain(|outcome| {
-            !is_braked || outcome.result.is_ok() || matches!(outcome.item, Item::Instance { .. })
+            let is_unplaced_task = outcome.result.is_err() && !matches!(outcome.item, Item::Instance { .. });
+            !(is_braked && is_unplaced_task)
         });
         outcomes
     }

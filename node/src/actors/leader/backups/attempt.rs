@@ -66,7 +66,7 @@ struct JournalContent {
     progress: Option<BackupProgress>,
 }
 
-/// Returns the number of the job once that has ended.
+/// Claims a job and runs attempts until it has ended. Then returns its number.
 pub(super) async fn drive(number: u64, term: u64, tools: &Tools) -> u64 {
     let mut failures = 0;
     loop {
@@ -84,13 +84,14 @@ pub(super) async fn drive(number: u64, term: u64, tools: &Tools) -> u64 {
             _ => ATTEMPTS_MAX,
         };
         let id = tools.entropy.u128();
-        if is_blocked
-            || commit(tools, BackupsCommand::Claim { job: number, attempt: id, term }).await.is_err()
-        {
+        let claim = BackupsCommand::Claim { job: number, attempt: id, term };
+        let is_claimed = !is_blocked && commit(tools, claim).await.is_ok();
+        if !is_claimed {
             sleep(POLL_INTERVAL * 2).await;
             continue;
         }
-        if let Err(error) = run(id, tools, failures + 1 >= attempts_max).await {
+        let is_last = failures + 1 >= attempts_max;
+        if let Err(error) = run(id, tools, is_last).await {
             tracing::info!(job = number, ?error, "a job of the backups continues after an error");
             failures += 1;
             sleep(RETRY_PAUSE).await;
@@ -98,13 +99,14 @@ pub(super) async fn drive(number: u64, term: u64, tools: &Tools) -> u64 {
     }
 }
 
-/// Log time advances only with entries. So a lock also counts as expired if the wall clock says so.
+/// Whether the job must wait, because this node is not ready or the job has an obstacle. Log time advances only with
+/// entries, so a lock also counts as expired if the wall clock says so.
 fn is_blocked(state: &State, job: &RepositoryJob, tools: &Tools) -> bool {
     let is_ready = tools.api.get().is_some() && tools.backups.get().is_some();
     !is_ready || job.obstacle(state, tools.clock.wall().max(state.log_time())).is_some()
 }
 
-/// Fails if the job needs another attempt.
+/// Runs one attempt, and reports its outcome. Fails if the job needs another attempt.
 async fn run(id: u128, tools: &Tools, is_last: bool) -> Result<(), JobError> {
     let journal = Journal::default();
     let work = async { Attempt::new(id, tools, journal.clone()).await?.execute().await };
@@ -143,7 +145,8 @@ async fn report_while_claimed(id: u128, tools: &Tools, journal: &Journal) {
         let is_due = reported_at.elapsed() >= interval;
         // Nobody waits for the lines of a scheduled job.
         let lines = if is_due || job.by.is_some() { journal.take_lines() } else { Vec::new() };
-        if !lines.is_empty() || is_due && progress != job.progress {
+        let is_progress_due = is_due && progress != job.progress;
+        if !lines.is_empty() || is_progress_due {
             reported_at = Instant::now();
             // The result does not depend on the log.
             let _ =
@@ -175,9 +178,11 @@ pub(super) fn refused(tools: &Tools, rejection: &Rejection) -> JobError {
 impl Attempt {
     async fn new(id: u128, tools: &Tools, journal: Journal) -> Result<Self, JobError> {
         let state = tools.cluster.view().state().clone();
-        let claimed = state.backups.job_of(id).zip(state.cluster).zip(tools.backups.get());
-        let ((job, cluster), ports) =
-            claimed.ok_or_else(|| JobError::transient("the job has lost its claim"))?;
+        let (Some(job), Some(cluster), Some(ports)) =
+            (state.backups.job_of(id), state.cluster, tools.backups.get())
+        else {
+            return Err(JobError::transient("the job has lost its claim"));
+        };
         let stored = tools.secret_keys.decrypt(&state, &RepositoryAccess::secret_name()).await;
         let access = stored
             .map_err(|error| error.to_string())
@@ -217,12 +222,10 @@ impl Attempt {
     pub(super) async fn confirmed_state(&self) -> Result<State, JobError> {
         let view = self.tools.cluster.read(Consistency::Linearizable).await;
         let state = view.map_err(|error| JobError::transient(error.to_string()))?.state().clone();
-        state
-            .backups
-            .job_of(self.id)
-            .is_some()
-            .then_some(state)
-            .ok_or_else(|| JobError::transient("the job has lost its claim"))
+        if state.backups.job_of(self.id).is_none() {
+            return Err(JobError::transient("the job has lost its claim"));
+        }
+        Ok(state)
     }
 
     pub(super) async fn report(&self, report: AttemptReport) -> Result<(), JobError> {
@@ -259,11 +262,12 @@ impl Journal {
         mem::take(&mut self.content().lines)
     }
 
-    /// A poll may repeat its line.
+    /// Adds a line to the log, unless it equals the previous one: a poll may repeat its line.
     fn write(&self, mut line: ReleaseLine) {
         line.text = line.text.chars().take(LINE_CHARS_MAX).collect();
         let mut content = self.content();
-        if content.last_line.replace(line.clone()).as_ref() != Some(&line) {
+        let previous = content.last_line.replace(line.clone());
+        if previous.as_ref() != Some(&line) {
             content.lines.push(line);
         }
     }
@@ -296,7 +300,8 @@ impl Observer for Journal {
         }
     }
 
-    /// The caller has agreed that the stack returns to its backup, and nothing of its present data is deleted.
+    /// Always consents. The caller has agreed that the stack returns to its backup, and none of its present data is
+    /// deleted.
     fn ask(&mut self, _question: &str) -> ConsentReply {
         ConsentReply::Yes
     }

@@ -64,7 +64,9 @@ pub(super) async fn methods(
                 method::by_facts(state, name, facts.first().copied().unwrap_or_default(), allows_pauses)
             }
         };
-        if let Some(reason) = method.as_ref().err().filter(|_| has_writer(state, name)) {
+        if let Err(reason) = &method
+            && has_writer(state, name)
+        {
             return Err(JobError::Failed(reason.to_failure(name)));
         }
         methods.insert(name.clone(), method);
@@ -94,13 +96,13 @@ pub(super) async fn take(
 ) -> Result<Vec<Part>, JobError> {
     let names = Vec::from_iter(group.iter().map(|(name, _)| name.clone()));
     let state = attempt.state();
-    let limits = group
+    let pause_limits = group
         .iter()
         .filter_map(|(_, method)| if let Method::Pause(limit) = method { Some(*limit) } else { None });
     let taken = match &group[0] {
         _ if is_idle => capture(attempt, &names, CaptureMode::Idle).await,
         (_, Method::Pause(_)) => {
-            capture(attempt, &names, CaptureMode::Pause(limits.max().unwrap_or_default())).await
+            capture(attempt, &names, CaptureMode::Pause(pause_limits.max().unwrap_or_default())).await
         }
         (name, Method::Command(_) | Method::Postgres(_)) if !has_writer(&state, name) => {
             capture(attempt, &names, CaptureMode::Idle).await
@@ -158,7 +160,7 @@ async fn capture(attempt: &Attempt, names: &[VolumeName], mode: CaptureMode) -> 
     }
 }
 
-/// Returns the offset of the archives.
+/// Begins a capture, and polls it until its archives can be read. Returns the offset at which they begin.
 async fn await_ready(attempt: &Attempt, node: NodeId, request: &CaptureRequest) -> Result<u64, JobError> {
     let began_at = Instant::now();
     let mut state =
@@ -229,7 +231,8 @@ fn hung() -> JobError {
     JobError::failed("it has yielded nothing for an hour", ON_THE_NODE)
 }
 
-/// `dumped` is the directory whose content a command prints.
+/// Streams a volume's archive into the repository, and checks it on the way. `dumped` is the directory whose content a
+/// command prints.
 async fn upload(
     attempt: &Attempt,
     name: &VolumeName,
@@ -324,7 +327,7 @@ async fn dump(attempt: &Attempt, name: &VolumeName, command: &BackupCommand) -> 
     }
 }
 
-/// Only the instance knows `PGDATA`, which may come from its image.
+/// Saves a volume with `pg_basebackup`. It first asks the instance for `PGDATA`, which may come from its image.
 async fn dump_postgres(attempt: &Attempt, name: &VolumeName, guid: &ProcessGuid) -> Result<Part, JobError> {
     let (instance, definition) = instance_of(&attempt.state(), guid.as_str())?;
     let mount = method::mount_path(&definition.sandbox, name);

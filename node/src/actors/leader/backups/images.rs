@@ -74,17 +74,12 @@ pub(super) async fn restore(attempt: &Attempt, id: &ImageId, part: &IndexedPart)
             None => return Err(JobError::damaged("a layer has another size than its manifest says")),
         };
         let mut wanted = 0..0;
+        // Only a missing blob is uploaded. The loop ends when the store wants no further range.
         while missing.contains(&blob) {
             let chunk = source.read(wanted.start, wanted.end).await?;
-            match store
-                .serve(BlobCall::PutImage {
-                    image: id.clone(),
-                    sha256: blob.sha256,
-                    offset: wanted.start,
-                    chunk,
-                })
-                .await?
-            {
+            let put =
+                BlobCall::PutImage { image: id.clone(), sha256: blob.sha256, offset: wanted.start, chunk };
+            match store.serve(put).await? {
                 BlobReply::Wanted(next) if next.start <= next.end && next.end <= blob.bytes => wanted = next,
                 _ => break,
             }
@@ -144,6 +139,7 @@ async fn read_small_file(reader: &mut PartReader) -> Result<Bytes, JobError> {
     Ok(reader.read_exact(size as usize + padding(size)).await?.slice(..size as usize))
 }
 
+/// The number of bytes from the end of a file to the next block boundary.
 fn padding(size: u64) -> usize {
     (size.wrapping_neg() % BLOCK_BYTES) as usize
 }

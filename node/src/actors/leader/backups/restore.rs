@@ -63,20 +63,19 @@ struct WantedVolume {
 
 pub(super) async fn run(attempt: &Attempt) -> Result<(), JobError> {
     let job = &attempt.job;
-    let begun = job.restore.as_ref().zip(job.backup).zip(attempt.tools.api.get());
-    let ((order, backup), api) =
-        begun.ok_or_else(|| JobError::transient("the node does not serve its API yet"))?;
+    let (Some(order), Some(backup), Some(api)) = (job.restore.as_ref(), job.backup, attempt.tools.api.get())
+    else {
+        return Err(JobError::transient("the node does not serve its API yet"));
+    };
     let client = releaser::client_of_attempt(api, attempt.id, &attempt.tools.entropy);
     if let Some(failure) = &job.failure {
         resume(attempt, &client).await?;
         return Err(JobError::Failed(failure.clone()));
     }
     let state = attempt.state();
-    if job
-        .subject
-        .stack()
-        .is_some_and(|name| state.compose.get(name).is_some_and(|it| it.release_of(&job.ticket()).is_some()))
-    {
+    let target_stack = job.subject.stack().and_then(|name| state.compose.get(name));
+    let has_made_release = target_stack.is_some_and(|stack| stack.release_of(&job.ticket()).is_some());
+    if has_made_release {
         return Ok(());
     }
     let index = parts::read_index(attempt, backup).await.map_err(|error| match order.stage {
@@ -201,7 +200,8 @@ impl Restorer<'_> {
         }
     }
 
-    /// A lost volume that is younger than the backup begins empty. Otherwise its stack would get no more backups.
+    /// The lost volumes of the stack that are younger than the backup. They begin empty: otherwise the stack would get
+    /// no more backups.
     fn lost_without_backup(&self, state: &State, wanted: &[WantedVolume]) -> Vec<WantedVolume> {
         let subject = &self.attempt.job.subject;
         let present = match subjects::all(state).remove(subject) {
@@ -227,11 +227,11 @@ impl Restorer<'_> {
             volume_of(name).is_some_and(|volume| volume.was_used && !state.is_gone(volume.node))
         };
         let is_lost = |name: &VolumeName| volume_of(name).is_some_and(|volume| state.is_gone(volume.node));
-        let is_filled = |volume: &&WantedVolume| match &volume.part {
+        let needs_filling = |volume: &&WantedVolume| match &volume.part {
             Some(_) => !self.order.only_lost || !is_present(&volume.name),
             None => is_lost(&volume.name),
         };
-        let filled = Vec::from_iter(wanted.iter().filter(is_filled));
+        let filled = Vec::from_iter(wanted.iter().filter(needs_filling));
 
         let mut cells = BTreeMap::new();
         for name in filled.iter().map(|volume| &volume.name) {
@@ -300,7 +300,8 @@ impl Restorer<'_> {
         Ok(())
     }
 
-    /// A volume with a longer interval may be older than the rest of its backup.
+    /// Warns if the backup has no data of a volume, or only older data. A volume with a longer interval may be older
+    /// than the rest of its backup.
     fn report_age(&self, name: &VolumeName, part: Option<&IndexedPart>) {
         match part {
             None => {
@@ -315,6 +316,7 @@ impl Restorer<'_> {
         }
     }
 
+    /// Checks the name of each secret that the restore will write, and the caller's right to write it.
     async fn check_secrets(&self, name: &str, stack: &StackBackup) -> Result<(), JobError> {
         let job = &self.attempt.job;
         let caller = job.caller().ok_or_else(|| JobError::transient("the job is no restore"))?;
@@ -348,15 +350,17 @@ impl Restorer<'_> {
         present
     }
 
+    /// Fails if a task, a request or an LRP of another stack uses the volume.
     fn check_users(&self, state: &State, name: &VolumeName) -> Result<(), JobError> {
         let users = volumes::placed_users(state, name);
         let stack = self.attempt.job.subject.stack();
         let lrps = users.lrps.iter().filter_map(|guid| state.lrps.desired(guid.as_str()));
-        let mut others = lrps
+        let mut other_lrps = lrps
             .filter(|lrp| stack.is_some_and(|stack| *lrp.definition.domain != *stack))
             .map(|lrp| format!("the LRP {}", lrp.guid));
         let task = users.tasks.first().map(|guid| format!("the task {guid}"));
-        match others.next().or(task).or(users.requests.first().map(|id| format!("the request {id}"))) {
+        let request = users.requests.first().map(|id| format!("the request {id}"));
+        match other_lrps.next().or(task).or(request) {
             Some(user) => Err(JobError::failed(
                 format!("{user} uses the volume {name}"),
                 "stop that, and run the command again",
@@ -426,7 +430,8 @@ impl Restorer<'_> {
         }
     }
 
-    /// A cell that is down installs its volumes when it returns. Its removal ends the wait too.
+    /// Waits until the cells have installed the restored data. A cell that is down does so when it returns. Its removal
+    /// ends the wait too.
     async fn await_installation(&self, volumes: &[RestoredVolume]) {
         let began_at = Instant::now();
         loop {
@@ -456,7 +461,8 @@ impl Restorer<'_> {
         }
     }
 
-    /// A volume that had been removed gets its method back. A copy of a stack gets no backups.
+    /// Sets the backup policy of each volume that has none. A volume that had been removed gets its method back. A copy
+    /// of a stack gets no backups.
     async fn set_policies(&self, wanted: &[WantedVolume]) {
         for WantedVolume { name, policy, .. } in wanted {
             let mut policy = policy.clone();
@@ -488,10 +494,10 @@ impl Restorer<'_> {
             self.client.put_secret_if_changed(&secret, value).await.map_err(capstan_compose::Error::from)?;
         }
         let backup = job.backup.map(|id| id.short()).unwrap_or_default();
-        let release = self.index.stack.as_ref().and_then(|stack| stack.release).filter(|_| !self.is_copy());
+        let release = self.index.stack.as_ref().and_then(|stack| stack.release);
         let message = match release {
-            Some(number) => format!("restore of backup {backup}, with release {number}"),
-            None => format!("restore of backup {backup} of {}", self.order.source.described()),
+            Some(number) if !self.is_copy() => format!("restore of backup {backup}, with release {number}"),
+            _ => format!("restore of backup {backup} of {}", self.order.source.described()),
         };
         Ok(stack.release(name, &job.ticket(), message, &self.stopped_guids(), &self.client, observer).await?)
     }

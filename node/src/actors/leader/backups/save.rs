@@ -62,7 +62,7 @@ pub(super) async fn run(attempt: &Attempt) -> Result<JobOutcome, JobError> {
             "capstan backup ls",
         ));
     }
-    // No service is paused for a repository that takes nothing.
+    // This comes first, so that no service is paused in vain.
     check_repository(attempt, &backup.state).await?;
     let stack = backup.describe_stack().await?;
     let mut parts = backup.save_volumes().await?;
@@ -99,9 +99,8 @@ async fn save_state(attempt: &Attempt) -> Result<Part, JobError> {
     let mut pieces = begun.map_err(|error| JobError::transient(error.to_string()))?.pieces;
     let mut writer = PartWriter::begin(attempt, PartKind::State, "state").await?;
     while let Some(piece) = pieces.recv().await {
-        writer
-            .write(piece.map_err(|error| JobError::transient(format!("cannot read the state: {error}")))?)
-            .await?;
+        let piece = piece.map_err(|error| JobError::transient(format!("cannot read the state: {error}")))?;
+        writer.write(piece).await?;
     }
     writer.finish().await
 }
@@ -207,10 +206,13 @@ impl Backup<'_> {
         Ok(parts)
     }
 
-    /// A restore looks for a lost image in the newest backup, so that must keep it. No backup has one whose push has not
-    /// ended.
+    /// The parts of the newest backup that have these images. A restore looks for a lost image in the newest backup, so
+    /// the next one must keep it. An image whose push has not ended is in no backup.
     async fn earlier_images(&self, names: &[String]) -> Result<Vec<Part>, JobError> {
-        let Some(newest) = self.state.backups.newest(self.subject).filter(|_| !names.is_empty()) else {
+        if names.is_empty() {
+            return Ok(Vec::new());
+        }
+        let Some(newest) = self.state.backups.newest(self.subject) else {
             return Ok(Vec::new());
         };
         let index = match parts::read_index(self.attempt, newest.id).await {
@@ -221,9 +223,11 @@ impl Backup<'_> {
         Ok(wanted.filter_map(IndexedPart::to_image).collect())
     }
 
-    /// Imports, removals and single LRPs take no lock of a stack, and a client of 0.5.0 takes none at all.
+    /// Fails if a saved volume or the version of a service has changed during the backup. Imports, removals and single
+    /// LRPs take no lock of a stack, and a client of 0.5.0 takes none at all.
     fn check_unchanged(&self, now: &State, parts: &[Part]) -> Result<(), JobError> {
-        for (part, source) in parts.iter().filter_map(|part| Some((part, part.source.as_ref()?))) {
+        for part in parts {
+            let Some(source) = &part.source else { continue };
             let is_same = now
                 .volumes
                 .get(&part.name)
@@ -250,9 +254,12 @@ impl Backup<'_> {
         let Self { attempt, state, subject, .. } = self;
         let at = state.log_time();
         let before = state.backups.status(subject).map_or(&[][..], |status| &status.parts);
-        let last = state.backups.last_own(subject).filter(|_| !catalog::breaks_lineage(before, &parts));
+        let lineage = match state.backups.last_own(subject) {
+            Some(last) if !catalog::breaks_lineage(before, &parts) => last.lineage,
+            _ => at,
+        };
         let mut record = BackupRecord {
-            lineage: last.map_or(at, |last| last.lineage),
+            lineage,
             bytes: parts.iter().map(|part| part.bytes).sum(),
             release: self.release,
             is_manual: attempt.job.by.is_some(),

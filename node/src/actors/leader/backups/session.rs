@@ -48,7 +48,8 @@ impl Session {
         self.sessions.write(self.node, self.key.clone(), ExecInput::default()).await.is_ok()
     }
 
-    /// The repository may keep the leader waiting for longer than a cell keeps an idle session.
+    /// Pings the session for ever. The repository may keep the leader waiting for longer than a cell keeps an idle
+    /// session.
     pub(super) async fn keep_alive(&self) -> Infallible {
         loop {
             sleep(EXEC_IDLE_MAX / 5).await;
@@ -56,7 +57,7 @@ impl Session {
         }
     }
 
-    /// Returns whether the command still reads its input.
+    /// Sends all bytes to the standard input of the command. Returns whether the command still reads it.
     pub(super) async fn write(&self, offset: u64, bytes: &[u8]) -> Result<bool, JobError> {
         let mut sent = 0;
         while sent < bytes.len() {
@@ -66,11 +67,13 @@ impl Session {
             if accepted.closed {
                 return Ok(false);
             }
-            sent = sent.max(usize::try_from(accepted.offset.saturating_sub(offset)).unwrap_or(usize::MAX));
+            let accepted_bytes = accepted.offset.saturating_sub(offset);
+            sent = sent.max(usize::try_from(accepted_bytes).unwrap_or(usize::MAX));
         }
         Ok(true)
     }
 
+    /// Sends the end of the input, again and again until the cell reports the input as closed.
     pub(super) async fn end_input(&self, offset: u64) -> Result<(), JobError> {
         let input = ExecInput { offset, eof: true, ..ExecInput::default() };
         while !self.sessions.write(self.node, self.key.clone(), input.clone()).await.map_err(lost)?.closed {}

@@ -106,7 +106,9 @@ async fn stage(attempt: &Attempt, volume: &RestoredVolume) -> Result<(), JobErro
     while transfer()?.phase != TransferPhase::Staged {
         pause_until(deadline).await?;
     }
-    reader.inspect(|reader| reader.log("fetched"));
+    if let Some(reader) = reader {
+        reader.log("fetched");
+    }
     Ok(())
 }
 
@@ -118,7 +120,8 @@ async fn pause_until(deadline: Instant) -> Result<(), JobError> {
     Ok(())
 }
 
-/// The cell takes an archive only after the end of its input, and that follows the checksum.
+/// Sends a header and the archive to the cell, or an empty archive if there is no `part`. Returns the reader of the
+/// part. The cell takes an archive only after the end of its input, which is sent after the checksum has matched.
 async fn send(
     attempt: &Attempt,
     session: &Session,
@@ -135,7 +138,7 @@ async fn send(
     let mut is_open = session.write(0, &start).await?;
     let mut offset = start.len() as u64;
     // After a failure of the cell, its output has the reason.
-    while let Some(reader) = reader.as_mut().filter(|_| is_open) {
+    while is_open && let Some(reader) = reader.as_mut() {
         let Some(piece) = reader.next(EXEC_BYTES_MAX).await? else { break };
         is_open = session.write(offset, &piece).await?;
         offset += piece.len() as u64;

@@ -87,7 +87,7 @@ pub(super) fn plan(silence: &HeartbeatView<'_>, state: &State, at: Timestamp) ->
         .filter(|(_, record)| !record.lost && silence.is_longer(record.incarnation, silence.lost_after))
         .filter(|(node, _)| !is_replaced(node))
         .map(|(_, record)| LivenessChange::Lose(record.incarnation));
-    let is_work = state.requests.to_take_over(state).next().is_some();
+    let needs_takeover = state.requests.to_take_over(state).next().is_some();
     let overdue = state.requests.overdue(state.suspended_max(at), at).take(ENDED_MAX);
     let expired = state
         .requests
@@ -95,7 +95,7 @@ pub(super) fn plan(silence: &HeartbeatView<'_>, state: &State, at: Timestamp) ->
         .filter(|expire| is_owner_reporting(silence, state, expire))
         .take(ENDED_MAX);
     let ends = overdue.map(LivenessChange::End).chain(expired.map(LivenessChange::Expire));
-    let owners = admitted.chain(lost).chain(is_work.then_some(LivenessChange::TakeOver)).chain(ends);
+    let owners = admitted.chain(lost).chain(needs_takeover.then_some(LivenessChange::TakeOver)).chain(ends);
     let cells = state.nodes.values().filter_map(|record| state.lrps.cell_of(record.incarnation));
     let cells = cells.filter_map(|cell| {
         let incarnation = cell.incarnation;
@@ -126,6 +126,7 @@ pub(crate) fn misses_server(state: &State, seen: &[SeenNode]) -> bool {
 fn is_owner_reporting(silence: &HeartbeatView<'_>, state: &State, expire: &Expire) -> bool {
     let Some(live) = state.requests.get(&expire.request) else { return true };
     let Some((job, _)) = expire.try_of else {
+        // The deadline is that of the whole request.
         return live.starts_at().is_none() || !misses_server(state, silence.seen);
     };
     let Some(job) = live.chain().place(job).filter(|job| live.job_at(*job).phase.runs()) else { return true };

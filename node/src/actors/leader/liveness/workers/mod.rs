@@ -112,8 +112,10 @@ impl WorkerJudge {
             if is_silent || record.lost {
                 count(&mut health.unreachable, state, node);
             } else {
-                for (all, _) in problems.into_iter().filter(|(_, has)| *has) {
-                    count(all, state, node);
+                for (workers, has_problem) in problems {
+                    if has_problem {
+                        count(workers, state, node);
+                    }
                 }
             }
         }
@@ -124,6 +126,7 @@ impl WorkerJudge {
         WorkerHealth { brake: self.brake.is_on(), ..health }
     }
 
+    /// The change that the heartbeats of a worker require, if any: it is lost, or its cell is silent or heard again.
     fn judge(
         &self,
         table: &RosterTable,
@@ -157,6 +160,7 @@ impl WorkerJudge {
     }
 }
 
+/// The change to propose if the alarm in a worker's last heartbeat differs from its record.
 fn alarm(table: &RosterTable, state: &State, record: &NodeRecord) -> Option<LivenessChange> {
     let heard =
         table.heard(record.incarnation.node).filter(|heard| heard.incarnation == record.incarnation)?;
