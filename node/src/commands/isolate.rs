@@ -73,7 +73,7 @@ pub fn run(args: &IsolateArgs) -> Result<(), IsolateError> {
     let directories = directories.collect::<Result<Vec<_>, _>>()?;
 
     let change = || {
-        if let Some(directory) = config.and_then(Path::parent).filter(|_| is_of_units) {
+        if is_of_units && let Some(directory) = config.and_then(Path::parent) {
             // The configuration may hold passwords and the key of a certificate.
             chown(directory, None, Some(node.gid())).map_err(at(directory))?;
             fs::set_permissions(directory, Permissions::from_mode(0o750)).map_err(at(directory))?;
@@ -109,8 +109,11 @@ pub fn run(args: &IsolateArgs) -> Result<(), IsolateError> {
 }
 
 fn work_user(name: &str, node: Uid) -> Result<User, IsolateError> {
-    let found = name.parse().map_or_else(|_| User::from_name(name), |id| User::from_uid(Uid::from_raw(id)));
-    match found.ok().flatten() {
+    let lookup = match name.parse() {
+        Ok(id) => User::from_uid(Uid::from_raw(id)),
+        Err(_) => User::from_name(name),
+    };
+    match lookup.ok().flatten() {
         None => Err(IsolateError::Other(format!(
             "there is no user {name}: create it, or name another with --user"
         ))),

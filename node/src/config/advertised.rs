@@ -59,6 +59,7 @@ pub(crate) fn ip_of(address: &SockaddrStorage) -> Option<IpAddr> {
     v4.or_else(|| address.as_sockaddr_in6().map(|address| address.ip().into()))
 }
 
+/// Chooses the host to advertise: the `last` one if it is still usable, or else the only candidate among `all`.
 fn among(all: &[LocalAddress], last: Option<&str>) -> Result<String, HostError> {
     // A name may stand for any address, but version 0.2.0 also kept that of an interface. A machine
     // without an address has no network now, and may get its last address again.
@@ -82,7 +83,7 @@ fn among(all: &[LocalAddress], last: Option<&str>) -> Result<String, HostError> 
     }
 }
 
-/// Those with a property, or all if none has it.
+/// Returns the addresses with a property, or all of them if none has it.
 fn preferred(all: Vec<&LocalAddress>, has_it: impl Fn(&LocalAddress) -> bool) -> Vec<&LocalAddress> {
     let with_it: Vec<_> = all.iter().copied().filter(|own| has_it(own)).collect();
     if with_it.is_empty() { all } else { with_it }

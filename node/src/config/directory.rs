@@ -154,7 +154,7 @@ pub(crate) fn note_work_user(data: &Path, user: &str) -> io::Result<()> {
     keep(data, WORK_USER, user)
 }
 
-/// Writes a file of one line, unless it has that line already. So a full disk does not prevent a restart.
+/// Whether [`note_own_address`] has recorded this address as one of this machine.
 pub(crate) fn was_own_address(data: &Path, address: &str) -> bool {
     text(&data.join(OWN_ADDRESS)).is_ok_and(|kept| kept.is_some_and(|kept| kept.trim() == address))
 }
@@ -163,6 +163,7 @@ pub(crate) fn note_own_address(data: &Path, address: &str) -> io::Result<()> {
     keep(data, OWN_ADDRESS, address)
 }
 
+/// Writes a file of one line, unless it has that line already. So a full disk does not prevent a restart.
 fn keep(data: &Path, name: &str, line: &str) -> io::Result<()> {
     match fs::read_to_string(data.join(name)) {
         Ok(kept) if kept.trim() == line => Ok(()),

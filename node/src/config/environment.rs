@@ -43,8 +43,9 @@ fn retry_as_guid(command: Command, args: &[OsString], error: clap::Error) -> Res
             .mut_args(|arg| if is_guid(&arg) { arg.allow_hyphen_values(true) } else { arg })
             .mut_subcommands(allow)
     }
-    let unknown = error.get(ContextKind::InvalidArg).filter(|_| error.kind() == ErrorKind::UnknownArgument);
-    if unknown.is_none_or(|flag| flag.to_string().starts_with("--")) {
+    let is_unknown = error.kind() == ErrorKind::UnknownArgument;
+    let is_short = error.get(ContextKind::InvalidArg).is_some_and(|flag| !flag.to_string().starts_with("--"));
+    if !is_unknown || !is_short {
         return Err(error);
     }
     allow(without_empty_variables(command)).try_get_matches_from(args).map_err(|_| error)
@@ -92,13 +93,13 @@ fn known() -> BTreeSet<String> {
 
 /// The message about an unknown variable, if it is similar to a setting or begins like a section.
 fn problem(name: &str, known: &BTreeSet<String>) -> Option<String> {
-    let own = name.strip_prefix(PREFIX)?;
-    let typos = |known: &&String| strsim::damerau_levenshtein(own, known.trim_start_matches(PREFIX));
+    let unprefixed = name.strip_prefix(PREFIX)?;
+    let typos = |known: &&String| strsim::damerau_levenshtein(unprefixed, known.trim_start_matches(PREFIX));
     let nearest = known.iter().min_by_key(typos)?;
     if typos(&nearest) <= TYPOS_MAX.min(nearest.trim_start_matches(PREFIX).len() / 2) {
         return Some(format!("{name} is not a setting; did you mean {nearest}?"));
     }
-    let (section, _) = own.split_once('_')?;
+    let (section, _) = unprefixed.split_once('_')?;
     let beginning = format!("{PREFIX}{section}_");
     let neighbours: Vec<_> =
         known.iter().map(|known| &**known).filter(|it| it.starts_with(&beginning)).collect();
@@ -106,8 +107,8 @@ fn problem(name: &str, known: &BTreeSet<String>) -> Option<String> {
     is_a_section.then(|| format!("{name} is not a setting; similar ones are {}", neighbours.join(", ")))
 }
 
-/// Kubernetes sets variables for each service in a container's namespace. Those of a service `capstan-http`
-/// begin like settings.
+/// Whether Kubernetes has set this variable, as it does for each service in a container's namespace. Those of a service
+/// `capstan-http` begin like settings.
 fn is_of_a_service(name: &str, value: &str) -> bool {
     let is_number = |port: &str| port.starts_with(|c: char| c.is_ascii_digit());
     let has_port_number = name.split("_PORT_").skip(1).any(is_number);

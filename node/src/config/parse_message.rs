@@ -17,8 +17,9 @@ pub(super) fn plain(message: &str) -> String {
     wrong_value::reworded(message, Format::Toml).unwrap_or_else(|| message.to_owned())
 }
 
-/// serde writes: `a`, expected one of `b`, `c`
+/// Rewrites the rest of the message about an unknown field, which serde writes as: `a`, expected one of `b`, `c`
 fn unknown_key(rest: &str) -> Option<String> {
+    // Every second piece is between backticks.
     let names: Vec<_> = rest.split('`').skip(1).step_by(2).collect();
     let (unknown, known) = names.split_first()?;
     let likeness = |name: &str| strsim::jaro_winkler(unknown, name);

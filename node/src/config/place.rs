@@ -21,8 +21,8 @@ impl SourceLocation {
         let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
         let line = text[line_start..].lines().next().unwrap_or_default();
         let is_header = |line: &&str| line.starts_with('[');
-        let above = text[..line_start].lines().map(str::trim).rfind(is_header);
-        let table = above.filter(|_| !is_header(&line.trim())).map_or("", header);
+        let header_above = text[..line_start].lines().map(str::trim).rfind(is_header);
+        let table = if is_header(&line.trim()) { "" } else { header_above.map_or("", header) };
         Self {
             line: before.matches('\n').count() + 1,
             column: before[line_start..].chars().count() + 1,
@@ -35,7 +35,8 @@ impl SourceLocation {
 /// The header of a table without the rest of its line.
 fn header(line: &str) -> &str {
     let end = line.find(']').map_or(line.len(), |end| end + 1);
-    if line[end..].starts_with(']') { &line[..=end] } else { &line[..end] }
+    let is_array_of_tables = line[end..].starts_with(']');
+    if is_array_of_tables { &line[..=end] } else { &line[..end] }
 }
 
 impl fmt::Display for SourceLocation {

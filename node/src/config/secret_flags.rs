@@ -44,6 +44,7 @@ fn variable(at: usize) -> String {
     format!("CAPSTAN_HIDDEN_ARGUMENT_{at}")
 }
 
+/// Whether the argument at this position has a secret: as `--flag=SECRET`, or as the value after such a flag.
 fn is_secret(args: &[OsString], at: usize) -> bool {
     let [.., before, arg] = &args[..=at] else { return false };
     let has_value = arg.to_string_lossy().split_once('=').is_some_and(|(flag, _)| FLAGS.contains(&flag));

@@ -14,9 +14,11 @@ use nix::unistd::{Uid, User, geteuid};
 pub(crate) fn cannot_read(path: &Path, error: &io::Error) -> String {
     // A directory on the way hides everything below it.
     let mut visible = path.ancestors().filter_map(|path| Some((path, fs::metadata(path).ok()?)));
-    let cause = match visible.next().filter(|_| error.kind() == ErrorKind::PermissionDenied) {
-        Some((closed, found)) => denied(closed, Uid::from_raw(found.uid()), found.mode(), geteuid()),
-        None => error.to_string(),
+    let cause = match visible.next() {
+        Some((closed, metadata)) if error.kind() == ErrorKind::PermissionDenied => {
+            denied(closed, Uid::from_raw(metadata.uid()), metadata.mode(), geteuid())
+        }
+        _ => error.to_string(),
     };
     format!("cannot read {}: {cause}", path.display())
 }

@@ -19,9 +19,9 @@ pub(super) fn text(
     program: &str,
     context: Option<&str>,
 ) -> String {
-    let count = layout.nodes.len();
-    let all = count + layout.workers.len();
-    let nodes = if all == 1 { "1 node is".to_owned() } else { format!("{all} nodes are") };
+    let servers = layout.nodes.len();
+    let machines = servers + layout.workers.len();
+    let nodes = if machines == 1 { "1 node is".to_owned() } else { format!("{machines} nodes are") };
     let verb = if layout.is_restart { "back" } else { "ready" };
     let data = output::short(&layout.directory);
     let mut text = format!("\n{nodes} {verb} after {:.2} s, data in {data}\n", took.as_secs_f64());
@@ -32,7 +32,7 @@ pub(super) fn text(
         let _ = writeln!(text, "  node {}  worker", place.name());
     }
     let first = &layout.nodes[0];
-    let second = &layout.nodes[1 % count];
+    let second = &layout.nodes[1 % servers];
     let addresses: Vec<_> = layout.nodes.iter().map(|place| place.http.to_string()).collect();
     let addr = if first.http.port() == DEFAULT_BASE_PORT && context.is_none() {
         String::new()

@@ -157,8 +157,11 @@ fn places(directory: &Path, nodes: usize, base_port: u16) -> Result<Vec<NodeLayo
     };
     (1..=nodes)
         .map(|id| {
-            let (http, peer) =
-                address(id, 0).zip(address(id, PEER_PORTS_AFTER)).filter(|_| base_port != 0)?;
+            if base_port == 0 {
+                return None;
+            }
+            let http = address(id, 0)?;
+            let peer = address(id, PEER_PORTS_AFTER)?;
             Some(NodeLayout { id, http, peer, directory: directory.join(format!("n{id}")) })
         })
         .collect::<Option<_>>()

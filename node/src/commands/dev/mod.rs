@@ -217,14 +217,14 @@ impl Cluster<'_> {
         for place in self.layout.nodes.clone() {
             processes.spawn(node_process::run(MachineLayout::Server(place), launch.clone(), sender.clone()));
         }
-        // It must not keep the channel open when all servers have ended.
+        // A weak sender, so that the channel closes when all servers have ended. Starting the workers takes it.
         let mut for_workers = Some(sender.downgrade());
         drop(sender);
         let mut result = Ok(());
         while let Some((node, event)) = events.recv().await {
             let mut handled = self.handle(node, event).await;
             let servers_are_ready = self.ready.len() == self.layout.nodes.len();
-            if let Some(sender) = for_workers.take_if(|_| servers_are_ready).and_then(|it| it.upgrade()) {
+            if servers_are_ready && let Some(sender) = for_workers.take().and_then(|weak| weak.upgrade()) {
                 handled = handled.and(self.start_workers(&mut processes, &launch, sender).await);
             }
             if let Err(error) = handled {
@@ -293,7 +293,10 @@ impl Cluster<'_> {
 
     /// Writes the file for scripts, but not before all nodes were ready.
     fn write_ready_file(&self) -> Result<(), DevError> {
-        let (Some(path), true) = (self.ready_file, self.was_ready) else { return Ok(()) };
+        if !self.was_ready {
+            return Ok(());
+        }
+        let Some(path) = self.ready_file else { return Ok(()) };
         ready_file::write(path, &self.layout, &self.pids)
             .map_err(|source| DevError::File { path: path.to_owned(), source })
     }

@@ -136,7 +136,8 @@ pub(super) async fn run(
 }
 
 fn pause(crashes: u32) -> Duration {
-    PAUSE_MIN.saturating_mul(1 << crashes.saturating_sub(1).min(16)).min(PAUSE_MAX)
+    let doublings = crashes.saturating_sub(1).min(16);
+    PAUSE_MIN.saturating_mul(1 << doublings).min(PAUSE_MAX)
 }
 
 fn start(key: MachineKey, data: &Path, launch: &Launch) -> std::io::Result<Child> {

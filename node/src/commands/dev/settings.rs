@@ -164,6 +164,7 @@ fn number(id: usize) -> Value {
     Value::from(i64::from(part(id)))
 }
 
+/// Converts a count or a position of machines to `u16`.
 fn part(number: usize) -> u16 {
     u16::try_from(number).expect("a development cluster has few machines")
 }

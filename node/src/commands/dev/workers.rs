@@ -41,8 +41,8 @@ impl WorkerLayout {
         Some(WorkerIdentity::read(&self.directory).ok()??.node)
     }
 
-    /// Whether the cluster has its process of this `age` as running. If callers need a token, its join has to
-    /// be enough.
+    /// Whether the cluster shows this worker as up. `age` is the time since its process started. If the API needs a
+    /// token, it is enough that the worker has joined.
     pub(super) async fn is_ready(&self, client: &Client, age: Duration) -> bool {
         let Some(id) = self.id() else { return false };
         match client.machine(&id.to_string()).await {

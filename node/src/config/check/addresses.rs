@@ -57,7 +57,7 @@ pub(super) fn voters(given: &[VoterSettings], problems: &mut Vec<String>) -> Vec
     voters
 }
 
-/// The addresses for callers and for peers.
+/// The addresses to listen on, as `[http, peer]`.
 pub(super) fn listeners(
     settings: &Settings,
     me: Option<&Voter>,
@@ -169,7 +169,7 @@ pub(super) fn dial(
     problems: &mut Vec<String>,
 ) {
     let own_address = voters.iter().find(|voter| Some(voter.id) == node).map(|me| me.peer.clone());
-    let own = [own_address, peer_listen.map(|address| address.to_string())];
+    let own_addresses = [own_address, peer_listen.map(|address| address.to_string())];
     let may_be_voter = |peer: NodeId| voters.is_empty() || voters.iter().any(|voter| voter.id == peer);
     for (id, address) in given {
         let is_known = |peer: &NodeId| peer.to_string() == *id && may_be_voter(*peer);
@@ -179,7 +179,7 @@ pub(super) fn dial(
         };
         if Some(peer) == node {
             problems.push(format!("peer.dial: {id} is this node itself"));
-        } else if own.contains(&Some(address.clone())) {
+        } else if own_addresses.contains(&Some(address.clone())) {
             problems.push(format!("peer.dial: {id} = \"{address}\" points at this node itself"));
         } else if !is_host_and_port(address) {
             problems.push(format!("peer.dial: {id} = \"{address}\" is not host:port"));

@@ -184,9 +184,11 @@ fn start(
         || settings.node.data.as_ref().is_some_and(|data| data.join(JOIN_WANTED).exists());
     let is_worker = settings.node.data.as_ref().is_some_and(|data| data.join(worker_identity::FILE).exists());
     let is_decided = is_voter && !is_worker && !flags.found && !has_token && flags.restore.is_none();
-    let read = settings.node.data.as_deref().filter(|_| !is_decided).map(Directory::read);
-    let read = read.transpose().map_err(|error| error.to_string());
-    let started = read.map(Option::unwrap_or_default).and_then(|directory| {
+    let read = match settings.node.data.as_deref() {
+        Some(data) if !is_decided => Directory::read(data).map_err(|error| error.to_string()),
+        _ => Ok(Directory::default()),
+    };
+    let started = read.and_then(|directory| {
         let start = Start::choose(id, voters, &directory, flags).map_err(|error| error.to_string())?;
         Ok((Some(start), directory))
     });

@@ -22,7 +22,7 @@ impl RecentLines {
 }
 
 impl io::Write for RecentLines {
-    /// Adds one or more whole lines, and removes the oldest ones instead.
+    /// Adds one or more whole lines, and removes the oldest ones to make room.
     fn write(&mut self, new: &[u8]) -> io::Result<usize> {
         if new.len() <= BYTES_MAX {
             let mut lines = self.lock();

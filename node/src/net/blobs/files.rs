@@ -89,23 +89,22 @@ impl BlobFiles {
     /// Reads from an offset to the end of its chunk. Deletes a damaged copy, so that the repair replaces it.
     pub(super) fn read(&self, blob: BlobId, offset: u64) -> Result<Bytes, FileError> {
         let path = path(blob);
-        let number = offset / self.chunk_bytes;
+        let chunk_index = offset / self.chunk_bytes;
         if offset >= blob.bytes {
             return Ok(Bytes::new());
         }
         if !self.disk.exists(&path)? {
             return Err(FileError::Missing);
         }
-        let read = |file: &str, bytes: u64| match self.disk.read(
-            &format!("{path}/{file}"),
-            number * bytes,
-            bytes as usize,
-        ) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Bytes::new()),
-            read => read,
+        let read_entry = |file: &str, entry_bytes: u64| {
+            let start = chunk_index * entry_bytes;
+            match self.disk.read(&format!("{path}/{file}"), start, entry_bytes as usize) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Bytes::new()),
+                read => read,
+            }
         };
-        let chunk = read("data", self.chunk_bytes)?;
-        let sum = read("sums", 8)?;
+        let chunk = read_entry("data", self.chunk_bytes)?;
+        let sum = read_entry("sums", 8)?;
         let skipped = (offset % self.chunk_bytes) as usize;
         let mut is_intact = sum[..] == checksum(&chunk);
         mutant!("damaged-blob-served", is_intact = true);
@@ -130,12 +129,14 @@ impl BlobFiles {
         let part = path(blob) + PART;
         if !self.disk.exists(&path(blob))? {
             let appended = self.append(blob, partial.remove(&blob), offset, chunk);
-            // The first error says more, and a remainder goes with the row of its blob.
+            // A failed cleanup is ignored: the first error says more, and the remainder goes with the row of its blob.
             let written = appended.inspect_err(|_| _ = self.disk.remove_dir_all(&part))?;
             if written.bytes() < blob.bytes {
                 let wanted = self.chunk_at(blob, written.bytes());
                 // Without a directory, nothing would remove the entry.
-                partial.extend((written.bytes() > 0).then_some((blob, written)));
+                if written.bytes() > 0 {
+                    partial.insert(blob, written);
+                }
                 return Ok(Some(wanted));
             }
             self.disk.rename(&part, &path(blob))?;
@@ -156,7 +157,9 @@ impl BlobFiles {
         let sums = format!("{part}/sums");
         let mut written = written.unwrap_or_default();
         self.check_room(blob.bytes - written.bytes())?;
-        if self.chunk_at(blob, written.bytes()) != (offset..offset.saturating_add(chunk.len() as u64)) {
+        let given_range = offset..offset.saturating_add(chunk.len() as u64);
+        let is_next_chunk = given_range == self.chunk_at(blob, written.bytes());
+        if !is_next_chunk {
             return Ok(written);
         }
         if offset == 0 {

@@ -42,7 +42,7 @@ impl BlobStore {
         })
     }
 
-    /// Other blobs of the image may be lost, because the cell may have those layers.
+    /// Reads a chunk of one blob of an image. Its other blobs may be lost, because the cell may have those layers.
     pub(super) async fn read_image(
         &self,
         image: &ImageId,
@@ -56,7 +56,8 @@ impl BlobStore {
         self.read_any(self.look_up(stored).await?, offset).await
     }
 
-    /// An error counts only in the newest state, because the push may have gone through another server.
+    /// Runs `find` on the local state, and after an error again on the newest state: the push may have gone through
+    /// another server.
     pub(crate) async fn look_up<T>(
         &self,
         find: impl Fn(&Blobs) -> Result<T, BlobError>,
@@ -68,7 +69,8 @@ impl BlobStore {
         find(&view.state().blobs)
     }
 
-    /// `swept` is the time of the last sweep.
+    /// On the leader, proposes a sweep of unused images if one is due and would change anything. `swept` is the time of
+    /// the last sweep.
     pub(super) async fn sweep_images(&self, clock: &dyn Clock, swept: &mut Instant) -> Result<(), BlobError> {
         let state = self.cluster.view().state().clone();
         let leads = self.cluster.leadership().borrow().is_some();

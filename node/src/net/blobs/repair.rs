@@ -27,9 +27,10 @@ impl BlobStore {
             let mut swept = Instant::now();
             loop {
                 let until = Instant::now() + ROUND;
-                let repaired =
-                    self.sweep_images(&*clock, &mut swept).await.and(self.repair(&*clock, until).await);
-                if let (Err(error), false) = (&repaired, has_failed) {
+                let sweep_result = self.sweep_images(&*clock, &mut swept).await;
+                let repair_result = self.repair(&*clock, until).await;
+                let repaired = sweep_result.and(repair_result);
+                if !has_failed && let Err(error) = &repaired {
                     tracing::warn!(%error, "cannot bring the blobs of this server up to date: retrying");
                 }
                 has_failed = repaired.is_err();
@@ -50,7 +51,8 @@ impl BlobStore {
         expired.and(deleted).and(reported).and(fetched)
     }
 
-    /// Log time does not move in an idle cluster, so the wall clock decides. Apply checks again.
+    /// On the leader, proposes the expiry of blobs that are due. Log time does not move in an idle cluster, so the wall
+    /// clock decides. Apply checks again.
     async fn expire(&self, state: &State, clock: &dyn Clock) -> Result<(), BlobError> {
         let leads = self.cluster.leadership().borrow().is_some();
         let now = clock.wall().max(state.log_time());
@@ -77,7 +79,8 @@ impl BlobStore {
         deleted
     }
 
-    /// `complete` was listed after `state` was taken.
+    /// Reports the blobs for which the state is wrong about the copy of this server. `complete` was listed after
+    /// `state` was taken.
     async fn report(&self, state: &State, complete: &BTreeSet<BlobId>) -> Result<(), BlobError> {
         let node = self.cluster.node_id();
         let (held, missing): (Vec<BlobId>, Vec<BlobId>) = state
@@ -95,7 +98,8 @@ impl BlobStore {
         self.propose(BlobCommand::Report { node, held, missing }).await
     }
 
-    /// The blobs with the fewest copies come first. Those that only lost servers have would hold up the others.
+    /// Copies the blobs that this server lacks, those with the fewest copies first. It skips those that only lost
+    /// servers have, which would hold up the others.
     async fn fetch_missing(
         &self,
         state: &State,
@@ -129,7 +133,8 @@ impl BlobStore {
     }
 }
 
-/// A restored cluster deletes nothing before its release, because the operator may still choose a newer backup.
+/// Whether the state has no row for a blob. A restored cluster deletes nothing before its release, because the operator
+/// may still choose a newer backup.
 fn is_garbage(state: &State, blob: BlobId) -> bool {
     state.blobs.get(blob).is_none() && !state.is_held()
 }

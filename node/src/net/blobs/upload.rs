@@ -20,7 +20,8 @@ use crate::net::calls::{COPY_BLOB, PUT_BLOB};
 const COPY_TURN: Duration = Duration::from_secs(2);
 
 impl BlobStore {
-    /// One server must get all chunks, but a load balancer may send each to another one.
+    /// Passes a chunk to the leader, or takes it here if the leader's disk is full or fails. One server must get all
+    /// chunks, but a load balancer may send each to another one.
     pub(super) async fn upload_at_leader(
         &self,
         blob: BlobId,
@@ -38,7 +39,7 @@ impl BlobStore {
         self.upload_any(blob, offset, chunk).await
     }
 
-    /// A server without room passes each chunk on, to the first voter that takes it.
+    /// Takes a chunk at this server. Without room, it passes the chunk on to the first voter that takes it.
     pub(super) async fn upload_any(
         &self,
         blob: BlobId,
@@ -72,14 +73,18 @@ impl BlobStore {
         if self.is_on_majority(blob) {
             return Ok(BlobReply::Committed);
         }
-        let seen = self.cluster.view().index();
+        let reserved_index = self.cluster.view().index();
         if let Some(wanted) = self.with_files(move |files| files.write(blob, offset, &chunk)).await? {
             return Ok(BlobReply::Wanted(wanted));
         }
-        let Some(holders) = self.replicate(blob, seen).await? else { return Ok(BlobReply::Wanted(0..0)) };
+        let Some(holders) = self.replicate(blob, reserved_index).await? else {
+            return Ok(BlobReply::Wanted(0..0));
+        };
         self.propose(BlobCommand::Commit { blob, holders }).await?;
-        let committed = self.is_on_majority(blob).then_some(BlobReply::Committed);
-        committed.ok_or_else(|| BlobError::unavailable("the voters are changing"))
+        if !self.is_on_majority(blob) {
+            return Err(BlobError::unavailable("the voters are changing"));
+        }
+        Ok(BlobReply::Committed)
     }
 
     fn is_reserved(&self, blob: BlobId) -> bool {
@@ -136,7 +141,8 @@ impl BlobStore {
         Ok(Some(holders))
     }
 
-    /// One turn of a voter. It must know the reservation first, or it would take the file for garbage.
+    /// Copies a blob from the server `from` for one turn. Returns whether the copy is complete. This voter must first
+    /// know the reservation, at `index`, or it would take the file for garbage.
     pub(super) async fn copy_upload(
         &self,
         blob: BlobId,
@@ -155,6 +161,7 @@ impl BlobStore {
         sources: &[NodeId],
         until: Instant,
     ) -> Result<bool, BlobError> {
+        // An empty write returns the range that is needed next.
         let mut next = self.with_files(move |files| files.write(blob, 0, &[])).await?;
         while let Some(offset) = next.map(|wanted| wanted.start) {
             let chunk = self.read_from(sources, blob, offset).await?;

@@ -39,9 +39,9 @@ pub fn answer(table: Option<&EndpointTable>, message: &[u8], transport: Transpor
     answer.metadata.recursion_desired = asked.wants_recursion;
     answer.add_query(asked.question.clone());
     answer.metadata.checking_disabled = asked.checking_disabled;
-    if let Some(asked) = asked.edns {
+    if let Some(query_edns) = asked.edns {
         let mut edns = Edns::new();
-        edns.set_max_payload(UDP_MAX).set_dnssec_ok(asked.dnssec_ok);
+        edns.set_max_payload(UDP_MAX).set_dnssec_ok(query_edns.dnssec_ok);
         answer.set_edns(edns);
     }
     if asked.edns.as_ref().is_some_and(|edns| edns.version > 0) {

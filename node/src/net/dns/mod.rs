@@ -98,8 +98,13 @@ impl DnsServer {
 
     /// With port 0, the system chooses a port that is free for UDP, and TCP may have it. So this tries several.
     pub fn bind(address: SocketAddr) -> io::Result<Self> {
-        let more = if address.port() == 0 { PORTS_TRIED_MAX - 1 } else { 0 };
-        (0..more).find_map(|_| Self::bind_once(address).ok()).map_or_else(|| Self::bind_once(address), Ok)
+        let retries = if address.port() == 0 { PORTS_TRIED_MAX - 1 } else { 0 };
+        for _ in 0..retries {
+            if let Ok(server) = Self::bind_once(address) {
+                return Ok(server);
+            }
+        }
+        Self::bind_once(address)
     }
 
     fn bind_once(address: SocketAddr) -> io::Result<Self> {

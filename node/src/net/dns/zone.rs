@@ -43,12 +43,12 @@ pub(super) fn look_up(table: Option<&EndpointTable>, question: &Query, response:
         return;
     };
     response.metadata.authoritative = true;
-    let found = data(table, name);
-    if found.is_none() {
+    let name_data = data(table, name);
+    if name_data.is_none() {
         response.metadata.response_code = ResponseCode::NXDomain;
     }
     let asked = question.query_type();
-    let records = found.unwrap_or_default().into_iter();
+    let records = name_data.unwrap_or_default().into_iter();
     let records = records.map(|data| Record::from_rdata(question.name().clone(), TTL, data));
     let is_wanted = |record: &Record| asked == RecordType::ANY || record.record_type() == asked;
     let mut records: Vec<_> = records.filter(is_wanted).collect();
@@ -67,9 +67,9 @@ pub(super) fn look_up(table: Option<&EndpointTable>, question: &Query, response:
 /// The name of the list that a question needs; `None` if it needs none.
 pub(super) fn list_for(question: &Query) -> Option<String> {
     match &*labels_of(question) {
-        [before @ .., name, zone] if zone == ZONE && (!before.is_empty() || address_in(name).is_none()) => {
-            Some(name.clone())
-        }
+        // The name of a cell contains its address.
+        [name, _] if address_in(name).is_some() => None,
+        [.., name, zone] if zone == ZONE => Some(name.clone()),
         _ => None,
     }
 }

@@ -76,7 +76,7 @@ impl ForwardingBoard {
         }
     }
 
-    /// By the name of the node.
+    /// The health of the nodes that have reported trouble lately, by their names. Forgets older reports.
     pub(crate) fn troubled(&self, state: &State) -> BTreeMap<String, ForwardingHealth> {
         let mut troubled = lock(&self.0);
         troubled

@@ -103,6 +103,8 @@ impl Queue {
         self.filled.notify_one();
     }
 
+    /// Waits until the queue has entries. Takes the workers that are gone, and copies the heartbeats, which stay queued
+    /// until the leader has replied.
     async fn next(&self) -> (Vec<Incarnation>, Vec<PendingHeartbeat>) {
         loop {
             {
@@ -136,8 +138,9 @@ pub(super) async fn run(shared: Arc<GatewayState>) {
             Ok(Err(reason)) => tracing::debug!(%reason, "the leader did not take the heartbeats of workers"),
             Err(closure) => {
                 sometimes!("a gateway without a current state closes its connections");
-                let all = shared.sessions.all().into_iter().chain(waiting.into_iter().map(|it| it.session));
-                for session in all {
+                let sessions =
+                    shared.sessions.all().into_iter().chain(waiting.into_iter().map(|it| it.session));
+                for session in sessions {
                     session.close(closure.clone());
                 }
             }
@@ -185,8 +188,10 @@ impl GatewayState {
     pub(super) fn acknowledge(&self, from: NodeId, batch: Batch) -> Result<Verdicts, RelayError> {
         let cluster = &self.parts.cluster;
         let timing = self.roster.timing();
-        let table = self.roster.of_leader(cluster).filter(|_| cluster.has_quorum());
-        let mut table = table.ok_or(RelayError::NoQuorum)?;
+        let mut table = self.roster.of_leader(cluster).ok_or(RelayError::NoQuorum)?;
+        if !cluster.has_quorum() {
+            return Err(RelayError::NoQuorum);
+        }
         // Both are read under the lock of the table, so they are at least as new as its content.
         let view = cluster.view();
         let now = self.parts.clock.monotonic();
@@ -196,10 +201,12 @@ impl GatewayState {
         Ok(Verdicts { verdicts, timing, servers })
     }
 
+    /// Passes the leader's verdicts to the sessions, and sheds a few workers if this server has more than its share.
     fn deliver(&self, waiting: Vec<PendingHeartbeat>, Verdicts { verdicts, timing, servers }: Verdicts) {
         let workers = self.parts.cluster.view().state().workers.len();
         let share = workers / servers.max(1);
-        let mut excess = self.sessions.count().saturating_sub(share + share / 5 + SHED_ABOVE).min(SHED_MAX);
+        let sessions_max = share + share / 5 + SHED_ABOVE;
+        let mut excess = self.sessions.count().saturating_sub(sessions_max).min(SHED_MAX);
         let workers = u32::try_from(workers).unwrap_or(u32::MAX);
         let wall = self.parts.clock.wall();
         for (PendingHeartbeat { session, heartbeat: Heartbeat { sent, .. }, .. }, verdict) in

@@ -197,10 +197,14 @@ impl GatewayState {
         let id = TryId { request, job, try_no, epoch, incarnation: from };
         let view = self.parts.cluster.view();
         let runs = view.state().placed_under(from).any(|running| running.id == id);
-        (!runs).then(|| (ReportOutcome::Rejected(Rejection::TryOver { job, try_no }), view.index()))
+        if runs {
+            return None;
+        }
+        Some((ReportOutcome::Rejected(Rejection::TryOver { job, try_no }), view.index()))
     }
 
-    /// A worker reads only the inputs and images of its work, and uploads only for tries with artifacts and for builds.
+    /// Whether a worker may make this call. It reads only the inputs and images of its work, and uploads only for tries
+    /// with artifacts and for builds.
     fn may_call(&self, from: Incarnation, sent: &Assignment, call: &BlobCall) -> bool {
         mutant!("any-blob-served", return true);
         let assigned = trusted_with(self.parts.cluster.view().state(), from, sent);
