@@ -99,8 +99,12 @@ fn identity(shown: &Node) -> Vec<Markup> {
     let labels = words::labels(&machine.labels, machine.reserved);
     let mut facts = vec![html! { a href="/ui/cluster" { "All nodes" } }, html! { (machine.kind.name()) }];
     facts.push(html! { "id " (machine.id) });
-    facts.extend((!host.name.is_empty()).then(|| html! { "host name " (host.name) }));
-    facts.extend((!labels.is_empty()).then(|| html! { "labels " (labels) }));
+    if !host.name.is_empty() {
+        facts.push(html! { "host name " (host.name) });
+    }
+    if !labels.is_empty() {
+        facts.push(html! { "labels " (labels) });
+    }
     facts
 }
 
@@ -168,7 +172,7 @@ fn last_restart(restart: &CellRestart, now: UtcTime) -> Markup {
 fn cell_facts(cell: &CellDetail, now: UtcTime) -> Markup {
     let status = &cell.status;
     let in_use = &status.used;
-    let all = &status.capacity;
+    let capacity = &status.capacity;
     let rootfs = status.rootfs_providers.iter().flat_map(|(scheme, names)| match &names[..] {
         [] if scheme == "preloaded" => vec![],
         [] if scheme == IMAGE_SCHEME => vec!["images".to_owned()],
@@ -179,9 +183,9 @@ fn cell_facts(cell: &CellDetail, now: UtcTime) -> Markup {
     html! {
         h2 { "Zone " (status.zone) }
         dl.sizes {
-            div { dt { "Memory reserved" } dd { (used(in_use.memory_mb, all.memory_mb)) } }
-            div { dt { "Disk reserved" } dd { (used(in_use.disk_mb, all.disk_mb)) } }
-            div { dt { "Containers" } dd { (in_use.containers) " of " (all.containers) } }
+            div { dt { "Memory reserved" } dd { (used(in_use.memory_mb, capacity.memory_mb)) } }
+            div { dt { "Disk reserved" } dd { (used(in_use.disk_mb, capacity.disk_mb)) } }
+            div { dt { "Containers" } dd { (in_use.containers) " of " (capacity.containers) } }
             @if let Some(restart) = &status.restarted {
                 div { dt { "Last restart" } dd { (last_restart(restart, now)) } }
             }

@@ -104,8 +104,10 @@ impl Process {
     }
 
     fn is_desired(&self, record: &ExplainedRecord) -> bool {
-        let is_counted = self.desired.as_ref().is_some_and(|desired| record.index < desired.instances());
-        if self.is_everywhere() { !record.stopping } else { is_counted }
+        if self.is_everywhere() {
+            return !record.stopping;
+        }
+        self.desired.as_ref().is_some_and(|desired| record.index < desired.instances())
     }
 }
 
@@ -117,7 +119,7 @@ pub struct CrashingInstance {
     pub last_lines: String,
 }
 
-/// The indices on the page with this one.
+/// Returns the range of indices that share a page with `index`.
 pub fn indices_around(index: u32) -> Range<u32> {
     let first = index - index % INSTANCES_MAX;
     first..first.saturating_add(INSTANCES_MAX)
@@ -232,11 +234,15 @@ fn actions(shown: &Process, wanted: u32) -> Markup {
     }
 }
 
-/// Replaces all instances; `None` if there are none, and while an update replaces them anyway.
+/// Returns the button that replaces all instances; `None` if there are none, or an update replaces them anyway.
 fn restart(shown: &Process, wanted: u32) -> Option<Action> {
     let LrpExplanation { process_guid: guid, update, .. } = &shown.explanation;
-    let is_quiet = update.as_ref().is_none_or(|update| update.stage == UpdateStage::Complete);
-    (shown.can_restart && is_quiet && wanted > 0).then(|| Action {
+    let is_updating = update.as_ref().is_some_and(|update| update.stage != UpdateStage::Complete);
+    if !shown.can_restart || is_updating || wanted == 0 {
+        return None;
+    }
+    Some(Action {
+        // An empty reason disables the button. A neighbouring button shows the real one.
         refused: shown.refused.as_ref().map(|_| String::new()),
         ..updates::restart(guid, update.as_ref().map(|update| update.version))
     })
@@ -255,15 +261,23 @@ fn facts(shown: &Process, desired: &DesiredLrp) -> Vec<Markup> {
         Some(url) => html! { a href=(url) rel="noreferrer" { (url) } },
         None => html! { "not routed: " (route.problem.as_deref().unwrap_or_default()) },
     });
+    let is_shown_as_url = |name: &str| !served.is_empty() && matches!(name, "hosts" | "cf-router");
     let routes = lrp
         .routes
         .iter()
-        .filter(|(name, _)| served.is_empty() || !["hosts", "cf-router"].contains(&name.as_str()))
+        .filter(|(name, _)| !is_shown_as_url(name))
         .map(|(name, value)| route(name, value.get()));
     let routes: Vec<String> = routes.collect();
     let has_image = matches!(Image::from_rootfs(&lrp.rootfs), Some(Ok(_)));
+    let version_link = match update {
+        Some(update) if shown.service.is_none() => {
+            let version = updates::version(update.version, update.label.as_deref());
+            Some(html! { a href="#versions" { (version) } })
+        }
+        _ => None,
+    };
     let facts = [
-        update.filter(|_| shown.service.is_none()).map(|update| html! { a href="#versions" { (updates::version(update.version, update.label.as_deref())) } }),
+        version_link,
         Some(belonging(&lrp.domain, shown.service.as_ref())),
         shown.explanation.desired.as_ref().and_then(placement),
         each(lrp.memory_mb, "memory"),
@@ -282,12 +296,13 @@ fn placement(desired: &ExplainedDesire) -> Option<Markup> {
     let selector = selector.to_string();
     let count =
         if *everywhere { Some("one".to_owned()) } else { per_cell.map(|max| format!("at most {max}")) };
-    (count.is_some() || !selector.is_empty()).then(|| {
-        html! {
-            @if let Some(count) = &count { (count) " on each node" } @else { "on nodes" }
-            @if !selector.is_empty() {
-                " with " a href=(address("/ui/cluster", &[("where", &selector)])) { (selector) }
-            }
+    if count.is_none() && selector.is_empty() {
+        return None;
+    }
+    Some(html! {
+        @if let Some(count) = &count { (count) " on each node" } @else { "on nodes" }
+        @if !selector.is_empty() {
+            " with " a href=(address("/ui/cluster", &[("where", &selector)])) { (selector) }
         }
     })
 }
@@ -309,8 +324,8 @@ fn commands(shown: &Process) -> Markup {
             (command(&format!("capstan lrp explain {guid}")))
             @if shown.output.is_merged { (command(&format!("capstan lrp logs {guid} --all --follow"))) }
             @else { (command(&format!("capstan lrp logs {guid} --index {} --follow", shown.index))) }
-            @if let Some(desired) = shown.desired.as_ref().filter(|_| !shown.is_everywhere()) {
-                (command(&format!("capstan lrp scale {guid} {}", desired.instances())))
+            @if let Some(desired) = &shown.desired {
+                @if !shown.is_everywhere() { (command(&format!("capstan lrp scale {guid} {}", desired.instances()))) }
             }
             @if shown.explanation.update.is_some() { (command(&format!("capstan lrp history {guid}"))) }
         }

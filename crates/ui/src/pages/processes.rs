@@ -85,9 +85,10 @@ const COLUMNS: [Column; 3] = [
 impl Processes {
     /// The columns of details that are not empty on this page.
     fn columns(&self) -> impl Iterator<Item = Column> {
-        COLUMNS
-            .into_iter()
-            .filter(|(_, cell)| self.details.values().any(|details| !cell(details).0.is_empty()))
+        COLUMNS.into_iter().filter(|(_, render)| {
+            let mut cells = self.details.values().map(|details| render(details).into_string());
+            cells.any(|html| !html.is_empty())
+        })
     }
 }
 
@@ -190,13 +191,13 @@ fn list(shown: &Processes) -> Block {
         |lrp: &LrpSummary| shown.problems.iter().any(|above| above.process_guid == lrp.process_guid);
     let mut others: Vec<&LrpSummary> = shown.list.iter().filter(|lrp| !is_above(lrp)).collect();
     others.sort_by_key(|lrp| &lrp.domain);
-    let by_domain = others.chunk_by(|one, next| one.domain == next.domain);
-    let rows = by_domain.flat_map(|lrps| {
-        let heading = lrps.first().map(|lrp| heading(shown, &lrp.domain));
-        heading.into_iter().chain(lrps.iter().map(move |lrp| row(shown, "p", lrp, html! {})))
-    });
+    let mut rows = Vec::new();
+    for lrps in others.chunk_by(|one, next| one.domain == next.domain) {
+        rows.push(heading(shown, &lrps[0].domain));
+        rows.extend(lrps.iter().map(|lrp| row(shown, "p", lrp, html! {})));
+    }
     let next = shown.next.as_ref().map(|next| Filter { after: Some(next.clone()), ..shown.filter.clone() });
-    table(shown, "processes", rows.collect(), |table| {
+    table(shown, "processes", rows, |table| {
         html! {
             @if !others.is_empty() {
                 @if !shown.problems.is_empty() { h2 { "Others" } }
@@ -233,8 +234,10 @@ fn domain(name: &str) -> Markup {
 /// The row above the processes of a domain.
 fn heading(shown: &Processes, name: &str) -> Row {
     let id = format!("d-{:016x}", xxh3_64(name.as_bytes()));
-    let mut own = shown.list.iter().filter(|lrp| lrp.domain == name);
-    let is_stack = own.all(|lrp| shown.details.get(&lrp.process_guid).is_some_and(|it| it.service.is_some()));
+    let is_service = |lrp: &LrpSummary| {
+        shown.details.get(&lrp.process_guid).is_some_and(|details| details.service.is_some())
+    };
+    let is_stack = shown.list.iter().filter(|lrp| lrp.domain == name).all(is_service);
     let markup = html! {
         tr.domain id=(id) { th colspan=(3 + shown.columns().count()) scope="rowgroup" {
             @if is_stack { "Stack " a href={ "/ui/compose/" (encoded(name)) } { (name) } } @else { "Domain " (domain(name)) }

@@ -55,8 +55,9 @@ pub(super) fn sentence(update: &LrpUpdate, now: UtcTime) -> Markup {
 fn reasons(update: &LrpUpdate) -> Option<String> {
     let failed = failure(update).map(|failed| &*failed.reason);
     // The sentence already says why this stage does not continue.
-    let waits = Some(&*update.waits_for).filter(|_| update.stage != UpdateStage::Waiting);
-    let mut reasons: Vec<&str> = failed.into_iter().chain(waits).filter(|text| !text.is_empty()).collect();
+    let waits = if update.stage == UpdateStage::Waiting { "" } else { update.waits_for.as_str() };
+    let mut reasons = vec![failed.unwrap_or_default(), waits];
+    reasons.retain(|text| !text.is_empty());
     reasons.dedup();
     (!reasons.is_empty()).then(|| reasons.join("\n"))
 }
@@ -68,7 +69,7 @@ pub(super) fn evidence(update: &LrpUpdate, last_lines: &str) -> Option<String> {
     if has_lines { reasons.map(|reasons| format!("{reasons}\n\n{last_lines}")) } else { reasons }
 }
 
-/// A link to the output of that instance; nothing without one.
+/// Links to the output of the instance that made the update fail; nothing if no instance did.
 pub(super) fn output_link(guid: &str, update: &LrpUpdate) -> Markup {
     html! {
         @if let Some(failed) = failure(update) {

@@ -181,8 +181,8 @@ fn value(name: &str) -> Markup {
     Action { method: "GET", ask: None, shows: Some(""), ..show }.button()
 }
 
-/// The button that sets the variable, if its revision is still the one on the page; `None` if it does not
-/// exist.
+/// Renders the button that sets the variable, if its revision is still the one on the page. `revision` is `None`
+/// if the variable does not exist.
 fn set(name: &str, revision: Option<u64>, refused: Option<&String>) -> Markup {
     let (label, question) = match revision {
         Some(_) => ("Change", format!("Replace the value of {name}?")),
@@ -213,6 +213,7 @@ fn delete(entry: &VariableEntry, refused: Option<&String>) -> Markup {
     .button()
 }
 
+/// Returns the entity tag of a revision, or `*` for a variable that does not exist.
 fn tag(revision: Option<u64>) -> String {
     revision.map_or_else(|| "*".to_owned(), |revision| format!("\"{revision}\""))
 }

@@ -28,7 +28,8 @@ pub fn page(shown: &NameMatches<VolumeEntry>) -> Page {
         same: "capstan volume ls",
     };
     listing.page(shown, |volume| {
-        let node = volume.cell.strip_prefix("cell-").filter(|_| volume.state != VolumeState::Lost);
+        let is_node_removed = volume.state == VolumeState::Lost;
+        let node = if is_node_removed { None } else { volume.cell.strip_prefix("cell-") };
         let cell = words::machine(&volume.cell, volume.cell_name.as_deref());
         let cells = html! {
             td { b { (volume.name) } }

@@ -66,6 +66,7 @@ impl TextStyle {
     }
 }
 
+/// Parses a numeric parameter. An empty one means 0.
 fn number(parameter: &str) -> Option<u8> {
     if parameter.is_empty() { Some(0) } else { parameter.parse().ok() }
 }
@@ -83,7 +84,8 @@ fn extended<'a>(values: &mut impl Iterator<Item = &'a str>) -> Option<usize> {
         _ => return None,
     };
     let brightest = rgb.into_iter().max()?;
-    Some(rgb.into_iter().enumerate().map(|(bit, part)| usize::from(part > brightest / 2) << bit).sum())
+    let [red, green, blue] = rgb.map(|part| usize::from(part > brightest / 2));
+    Some(red | (green << 1) | (blue << 2))
 }
 
 /// The visible text in pieces of one style each. It begins in the default style.

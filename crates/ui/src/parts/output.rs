@@ -47,9 +47,8 @@ pub fn output_with_search(
     // The oldest lines leave the panel, so a line is named by its content instead of its number.
     let mut copies: HashMap<u64, u32> = HashMap::new();
     let rows = lines.iter().map(|line| {
-        let hash =
-            xxh3_64(format!("{:?} {}{}", line.at, line.instance.unwrap_or_default(), line.text).as_bytes())
-                >> 32;
+        let content = format!("{:?} {}{}", line.at, line.instance.unwrap_or_default(), line.text);
+        let hash = xxh3_64(content.as_bytes()) >> 32;
         let copy = copies.entry(hash).and_modify(|copy| *copy += 1).or_insert(0);
         let id = format!("{id}-{hash:08x}-{copy}");
         let markup = html! {
@@ -98,8 +97,9 @@ fn linked(text: &str) -> Markup {
     for (at, _) in text.match_indices("http") {
         let address = &text[at..];
         let host = address.strip_prefix("http://").or_else(|| address.strip_prefix("https://"));
-        if at < read || !host.is_some_and(|host| host.starts_with(|c: char| c.is_alphanumeric() || c == '['))
-        {
+        let has_host = host.is_some_and(|host| host.starts_with(|c: char| c.is_alphanumeric() || c == '['));
+        let is_inside_previous_link = at < read;
+        if is_inside_previous_link || !has_host {
             continue;
         }
         let end = address.find(|c: char| c.is_whitespace() || OTHER_CHARS.contains(&c));

@@ -86,14 +86,15 @@ impl Elements<'_> {
         rows.collect()
     }
 
+    /// Returns one square for every `each` elements. At most `links_max` get their own link, the most urgent first.
     fn squares(&self, each: usize) -> Vec<Square<'_>> {
         let parts = self.steps.chunks(each).enumerate();
         let mut squares: Vec<Square<'_>> = parts
             .map(|(at, steps)| Square { steps, from: at * each, style: style_of(steps), has_link: false })
             .collect();
         let is_short = squares.len() <= self.links_max;
-        let mut linked: Vec<usize> =
-            (0..squares.len()).filter(|at| is_short || squares[*at].style < StatusStyle::Good).collect();
+        let is_urgent = |at: usize| squares[at].style < StatusStyle::Good;
+        let mut linked: Vec<usize> = (0..squares.len()).filter(|at| is_short || is_urgent(*at)).collect();
         linked.sort_by_key(|at| squares[*at].style);
         for at in linked.into_iter().take(self.links_max) {
             squares[at].has_link = true;
@@ -101,20 +102,21 @@ impl Elements<'_> {
         squares
     }
 
+    /// Draws one row of squares. Those without their own link share one link, and one SVG path for each colour.
     fn row(&self, squares: &[Square<'_>], steps: &[&OutlineItem], pitch: usize) -> Markup {
         let mut shared = BTreeMap::<StatusStyle, String>::new();
-        let mut own = Vec::new();
+        let mut linked = Vec::new();
         let mut column = 0;
         // A dashed line draws neighbours of the same colour.
-        let belong =
+        let share_line =
             |one: &Square<'_>, next: &Square<'_>| !one.has_link && !next.has_link && one.style == next.style;
-        for run in squares.chunk_by(belong) {
+        for run in squares.chunk_by(share_line) {
             let x = column * pitch;
             let y = (pitch - GAP) / 2;
             let width = run.len() * pitch - GAP;
             let path = format!("M{x} {y}h{width}");
             if run[0].has_link {
-                own.push((&run[0], path));
+                linked.push((&run[0], path));
             } else {
                 shared.entry(run[0].style).or_default().push_str(&path);
             }
@@ -128,7 +130,7 @@ impl Elements<'_> {
                     @for (style, path) in &shared { path class=(style.class()) d=(path) {} }
                 }
             }
-            @for (square, path) in own {
+            @for (square, path) in linked {
                 a class=(square.style.class()) href=((self.link)(job_of(square.steps, square.style)))
                     tabindex=[(square.style > StatusStyle::Asks).then_some("-1")] {
                     title { (self.names(square.steps, square.from)) ": " (word(square.style)) }

@@ -67,22 +67,24 @@ impl StateCounts {
 
     /// The most urgent status style, or how far the jobs are; `None` without jobs.
     fn style(&self) -> Option<StatusStyle> {
-        let has = |style: &StatusStyle| self.count(*style) > 0;
-        let urgent = [StatusStyle::Bad, StatusStyle::Asks, StatusStyle::Again, StatusStyle::Runs]
-            .into_iter()
-            .find(has);
-        urgent.or(
-            match [StatusStyle::Stopped, StatusStyle::Good, StatusStyle::Idle].map(|style| has(&style)) {
-                [true, ..] => Some(StatusStyle::Stopped),
-                // The next job starts soon, or the request has ended before it.
-                [_, true, true] => {
-                    Some(if self.waiting > 0 { StatusStyle::Runs } else { StatusStyle::Stopped })
-                }
-                [_, true, false] => Some(StatusStyle::Good),
-                [_, false, true] => Some(StatusStyle::Idle),
-                [_, false, false] => None,
-            },
-        )
+        let has = |style: StatusStyle| self.count(style) > 0;
+        let by_urgency = [
+            StatusStyle::Bad,
+            StatusStyle::Asks,
+            StatusStyle::Again,
+            StatusStyle::Runs,
+            StatusStyle::Stopped,
+        ];
+        if let Some(style) = by_urgency.into_iter().find(|style| has(*style)) {
+            return Some(style);
+        }
+        match (has(StatusStyle::Good), has(StatusStyle::Idle)) {
+            // The next job starts soon, or the request has ended before it.
+            (true, true) => Some(if self.waiting > 0 { StatusStyle::Runs } else { StatusStyle::Stopped }),
+            (true, false) => Some(StatusStyle::Good),
+            (false, true) => Some(StatusStyle::Idle),
+            (false, false) => None,
+        }
     }
 }
 
@@ -93,6 +95,7 @@ pub(super) fn style_of(steps: &[&OutlineItem]) -> StatusStyle {
     }
     // A list without elements has no jobs.
     let styles = steps.iter().map(|step| StateCounts::of(&[*step]).style().unwrap_or_else(|| style(step).0));
+    // Styles are ordered by urgency. Here `Good` sorts after all others.
     styles.min_by_key(|style| (*style == StatusStyle::Good, *style)).unwrap_or(StatusStyle::Idle)
 }
 

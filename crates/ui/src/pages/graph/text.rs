@@ -13,17 +13,20 @@ pub(super) fn width(text: &str, size: i64) -> i64 {
     text.chars().map(hundredths).sum::<i64>() * size / 100
 }
 
-/// The beginning of a string that is wider than this.
+/// Shortens a string to `width_max` pixels, including an ellipsis. A string that fits stays as it is.
 pub(super) fn cut(text: &str, size: i64, width_max: i64) -> Cow<'_, str> {
     if width(text, size) <= width_max {
         return Cow::Borrowed(text);
     }
     let mut left = width_max * 100 / size - hundredths('…');
-    let does_not_fit = |(_, char): &(usize, char)| {
-        left -= hundredths(*char);
-        left < 0
-    };
-    let end = text.char_indices().find(does_not_fit).map_or(text.len(), |(at, _)| at);
+    let mut end = text.len();
+    for (at, char) in text.char_indices() {
+        left -= hundredths(char);
+        if left < 0 {
+            end = at;
+            break;
+        }
+    }
     Cow::Owned(format!("{}…", text[..end].trim_end()))
 }
 

@@ -29,7 +29,9 @@ pub(super) fn top(shown: &Node, title: &str) -> Markup {
     };
     let mut facts = super::identity(shown);
     let address = &shown.host.address;
-    facts.extend((!address.is_empty()).then(|| html! { "address " (address) }));
+    if !address.is_empty() {
+        facts.push(html! { "address " (address) });
+    }
     facts.push(html! { "runs " (count(jobs, "job")) });
     head(title, badge(style, word), actions, &facts)
 }

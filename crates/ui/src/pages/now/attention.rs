@@ -65,9 +65,14 @@ pub(super) fn update(UpdateCard { listed, requests }: &UpdateCard<'_>, now: UtcT
     let ListedUpdate { process_guid: guid, domain, service, update, lrp, last_lines, refused } = listed;
     let address = format!("/ui/processes/{}", encoded(guid));
     let (style, word) = updates::state(update).unwrap_or((StatusStyle::Good, "complete"));
-    let failed = updates::failure(update).map(|failed| FailureKey::of_update(guid, failed));
-    let keys = failed.into_iter().chain(lrp.as_ref().map(FailureKey::of_lrp));
-    let keys: Vec<FailureKey> = keys.chain(requests.iter().copied().map(FailureKey::of_request)).collect();
+    let mut keys = Vec::new();
+    if let Some(failed) = updates::failure(update) {
+        keys.push(FailureKey::of_update(guid, failed));
+    }
+    if let Some(lrp) = lrp {
+        keys.push(FailureKey::of_lrp(lrp));
+    }
+    keys.extend(requests.iter().copied().map(FailureKey::of_request));
     let headline = html! {
         a href=(address) { b { (guid) } } ": " (updates::sentence(update, now))
         small {
@@ -82,7 +87,7 @@ pub(super) fn update(UpdateCard { listed, requests }: &UpdateCard<'_>, now: UtcT
         a.go href={ (address) "#versions" } { "Versions" }
         @if !keys.is_empty() { (dismiss::button()) }
     };
-    // The job has a copy, also if the cell is gone.
+    // The deploy job has copied the last lines of the instance, so they remain if the cell is gone.
     let copied = requests.first().and_then(|request| deploy(request)?.lines()).unwrap_or_default();
     let evidence = updates::evidence(update, if last_lines.is_empty() { copied } else { last_lines });
     card(Some(&id_of("u", guid)), &keys, problem(style, word, headline, evidence.as_deref(), actions))
@@ -111,7 +116,8 @@ pub(super) fn failure(listed: &ListedRequest, may_retry: bool, now: UtcTime) -> 
     };
     let output = failure.and_then(|failure| match &failure.deploy {
         Some(deploy) => deploy.lines(),
-        None => Some(&*failure.output).filter(|output| !output.is_empty() && *output != failure.reason),
+        None if failure.output.is_empty() || failure.output == failure.reason => None,
+        None => Some(failure.output.as_str()),
     });
     let notice = problem(StatusStyle::Bad, "failed", headline, output, actions);
     card(Some(&format!("f-{}", request.id)), &[FailureKey::of_request(listed)], notice)
@@ -137,8 +143,8 @@ pub(super) fn lrp(LrpCard { listed, requests }: &LrpCard<'_>) -> Markup {
     let last_lines = requests.first().and_then(|request| deploy(request)).and_then(FailedDeploy::lines);
     let evidence = last_lines.map_or_else(|| reason.clone(), |lines| format!("{reason}\n\n{lines}"));
     let actions = html! {
-        @if let Some(index) = listed.summary.problem_index.filter(|_| *unplaced == 0) {
-            (output_link(guid, index, None))
+        @if *unplaced == 0 {
+            @if let Some(index) = listed.summary.problem_index { (output_link(guid, index, None)) }
         }
         a.go href=(address) { "Explain" }
         (dismiss::button())
@@ -169,7 +175,7 @@ pub(crate) fn runs(lrp: &LrpSummary) -> Markup {
     html! { "runs " (lrp.running) " of " (count(lrp.wanted.into(), "instance")) }
 }
 
-/// The requests that a card stands for, to follow its other facts.
+/// Names the newest failed request of a card, and counts the earlier ones. It follows the card's other facts.
 fn deployed_by(requests: &[&ListedRequest]) -> Markup {
     let [newest, earlier @ ..] = requests else { return html! {} };
     html! {

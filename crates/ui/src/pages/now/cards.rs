@@ -41,6 +41,7 @@ impl<'a> Cards<'a> {
         cards
     }
 
+    /// Removes the requests that failed to deploy this version of a process from `self.failed`, and returns them.
     fn take_requests(&mut self, guid: &str, version: u32) -> Vec<&'a ListedRequest> {
         let has_deployed = |request: &mut &ListedRequest| {
             let Some(deploy) = deploy(request) else { return false };

@@ -49,19 +49,20 @@ impl Hour {
             (StatusStyle::Good, self.complete()),
         ];
         let mut top = HEIGHT;
-        let placed = parts.into_iter().filter(|(_, count)| *count > 0).map(|(style, count)| {
+        let mut placed = Vec::new();
+        for (style, count) in parts.into_iter().filter(|(_, count)| *count > 0) {
             let height = (count.saturating_mul(HEIGHT) / highest.max(1)).max(PART_HEIGHT_MIN);
             let bottom = top;
             top = top.saturating_sub(height);
-            (style, top, bottom - top)
-        });
-        placed.collect()
+            placed.push((style, top, bottom - top));
+        }
+        placed
     }
 }
 
 impl Day {
-    fn sum(&self, of: impl Fn(&Hour) -> u64) -> u64 {
-        self.hours.iter().map(of).sum()
+    fn sum(&self, count_of: impl Fn(&Hour) -> u64) -> u64 {
+        self.hours.iter().map(count_of).sum()
     }
 }
 

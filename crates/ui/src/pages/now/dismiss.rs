@@ -24,7 +24,8 @@ impl FailureKey {
         Self::hashed("", &format!("{guid} {} {}", failed.version, failed.at))
     }
 
-    /// It is another problem if the process also lacks a cell, or loses its last instance.
+    /// Returns the key of a process with a problem. The key changes with the version, and when the process begins
+    /// to lack a cell or loses its last instance, so a dismissed card comes back then.
     pub(super) fn of_lrp(ListedLrp { summary, version, epoch, .. }: &ListedLrp) -> Self {
         Self::hashed("~", &format!("{epoch} {version} {} {}", summary.unplaced > 0, summary.running == 0))
     }

@@ -130,6 +130,7 @@ pub fn page(shown: &Now) -> Page {
     let (stopping, other): (Vec<&Finding>, Vec<&Finding>) =
         findings.iter().partition(|finding| is_outage(finding));
     let cards = Cards::of(shown);
+    // These failed requests appear on the card of their process, and do not count separately.
     let merged = failed.first.len() - cards.failed.len();
     let total = approvals.count + updates.count + failed.count + lrps.count + triggers.count + findings.len()
         - merged;

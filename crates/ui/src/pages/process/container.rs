@@ -17,7 +17,7 @@ use crate::{
 /// The length of `sha256:` and the 12 digits by which people tell images apart.
 const DIGEST_CHARS: usize = 19;
 
-/// `None` for a process that has none of these.
+/// Lists the image, pin, volumes, fixed ports and network of a process; `None` if it has none of these.
 pub(super) fn block(shown: &Process) -> Option<Block> {
     let desired = shown.explanation.desired.as_ref()?;
     let lines = |all: Vec<Markup>| (!all.is_empty()).then(|| html! { @for line in all { div { (line) } } });
@@ -29,12 +29,11 @@ pub(super) fn block(shown: &Process) -> Option<Block> {
         ("Network", desired.network.as_ref().map(|joined| network(joined, &shown.explanation.process_guid))),
     ];
     let facts: Vec<_> = facts.into_iter().filter_map(|(name, fact)| Some((name, fact?))).collect();
-    (!facts.is_empty()).then(|| {
-        Block::new(
-            "container",
-            html! { dl.sizes { @for (name, fact) in facts { div { dt { (name) } dd { (fact) } } } } },
-        )
-    })
+    if facts.is_empty() {
+        return None;
+    }
+    let list = html! { dl.sizes { @for (name, fact) in facts { div { dt { (name) } dd { (fact) } } } } };
+    Some(Block::new("container", list))
 }
 
 fn image(image: &Image) -> Markup {
@@ -78,10 +77,12 @@ pub(super) fn problems(shown: &Process) -> Markup {
     }
 }
 
+/// Returns a notice if the process is pinned to a cell that takes no work.
 fn stranded(shown: &Process) -> Option<Markup> {
     let desired = shown.explanation.desired.as_ref().filter(|desired| desired.instances > 0)?;
     let cell_id = desired.pinned_to.as_deref()?;
-    let (style, why) = match shown.cells.iter().find(|cell| cell.cell_id == cell_id).map(|cell| cell.state) {
+    let cell = shown.cells.iter().find(|cell| cell.cell_id == cell_id);
+    let (style, why) = match cell.map(|cell| cell.state) {
         Some(CellState::Open | CellState::Away | CellState::Unknown) => return None,
         Some(CellState::Evacuating) => (StatusStyle::Asks, "is drained"),
         Some(CellState::Silent) => (StatusStyle::Bad, "is unreachable"),

@@ -88,16 +88,16 @@ pub(super) fn usage(shown: &Process) -> Block {
     Block::new("usage", content)
 }
 
-/// `moves` is the reason why the index has two records.
+/// Renders the table row of an instance. `moves` is the reason why its index has two records, if it does.
 fn row(shown: &Process, record: &ExplainedRecord, moves: Option<Move>) -> Row {
     let index = record.index;
     let id = format!("i-{index}{}", if record.evacuating { "-old" } else { "" });
-    let (style, word) = match (record.placement_error.is_empty(), moves) {
+    let (style, word) = match moves {
         _ if record.idle && !record.stopping => (StatusStyle::Idle, "has exited with 0"),
-        (true, _) => state(record.state, record.evacuating, record.stopping),
-        (false, Some(Move::Drain)) => (StatusStyle::Again, "finds no other node"),
-        (false, Some(Move::Update)) => (StatusStyle::Again, "finds no node beside its old copy"),
-        (false, None) => (StatusStyle::Bad, "has no node"),
+        _ if record.placement_error.is_empty() => state(record.state, record.evacuating, record.stopping),
+        Some(Move::Drain) => (StatusStyle::Again, "finds no other node"),
+        Some(Move::Update) => (StatusStyle::Again, "finds no node beside its old copy"),
+        None => (StatusStyle::Bad, "has no node"),
     };
     let crashes = shown.past.crashes(record);
     let of_others = shown.past.all_crashes(index) - crashes;
@@ -148,8 +148,9 @@ pub(crate) fn state(state: ActualLrpState, evacuating: bool, stopping: bool) -> 
 /// Where an instance runs, and how others reach it.
 fn place(shown: &Process, record: &ExplainedRecord) -> Markup {
     let Some(cell_id) = &record.cell_id else { return html! {} };
-    let is_it = |actual: &&ActualLrp| actual.index == record.index && actual.evacuating == record.evacuating;
-    let reachable = shown.reachable.iter().find(is_it);
+    let is_same_instance =
+        |actual: &&ActualLrp| actual.index == record.index && actual.evacuating == record.evacuating;
+    let reachable = shown.reachable.iter().find(is_same_instance);
     html! {
         (shown.cell_link(cell_id))
         @if let Some(zone) = &record.zone { ", zone " (zone) }
@@ -161,6 +162,7 @@ fn place(shown: &Process, record: &ExplainedRecord) -> Markup {
     }
 }
 
+/// Says how long an instance has been in its state, and when a crashed one starts again.
 fn times(shown: &Process, record: &ExplainedRecord) -> Markup {
     let began = moment(record.since);
     let now = shown.now;

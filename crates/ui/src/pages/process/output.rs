@@ -116,11 +116,14 @@ fn lines(shown: &Process) -> Vec<Line> {
     if !output.grep.is_empty() {
         return lines;
     }
-    let first = lines.first().map(|line| line.at);
-    let of_instances = shown.past.news.iter().filter(|news| output.is_merged || news.index == shown.index);
-    let of_instances =
-        of_instances.filter(|news| output.version.is_none_or(|version| news.version == version));
-    for news in of_instances.filter(|news| first.is_none_or(|first| first <= news.at)) {
+    let first_line_at = lines.first().map(|line| line.at);
+    for news in &shown.past.news {
+        let is_shown_index = output.is_merged || news.index == shown.index;
+        let is_shown_version = output.version.is_none_or(|version| news.version == version);
+        let is_before_output = first_line_at.is_some_and(|at| news.at < at);
+        if !is_shown_index || !is_shown_version || is_before_output {
+            continue;
+        }
         let (text, style) = match &news.step {
             InstanceStep::Wanted | InstanceStep::Healthy => continue,
             InstanceStep::Placed { node } => {
@@ -165,6 +168,7 @@ fn end(shown: &Process, is_empty: bool) -> Markup {
     }
 }
 
+/// Says whether more output of this instance will come.
 fn next(record: Option<&ExplainedRecord>) -> &'static str {
     match record.map(|record| record.state) {
         None => "This instance is gone. Nothing more will come.",

@@ -52,8 +52,8 @@ impl InstanceHistory {
 
     /// The crashes at the index of a record, without those of other versions.
     pub(super) fn crashes(&self, record: &ExplainedRecord) -> usize {
-        let own = self.of(record.index).filter(|news| news.version == record.version);
-        own.filter(|news| matches!(news.step, InstanceStep::Crashed { .. })).count()
+        let of_version = self.of(record.index).filter(|news| news.version == record.version);
+        of_version.filter(|news| matches!(news.step, InstanceStep::Crashed { .. })).count()
     }
 
     /// The crashes at an index, of all versions.
@@ -65,7 +65,9 @@ impl InstanceHistory {
     pub(super) fn down_since(&self, index: u32) -> Option<UtcTime> {
         let has_instance =
             |news: &&InstanceNews| matches!(news.step, InstanceStep::Placed { .. } | InstanceStep::Healthy);
-        self.of(index).rev().take_while(|news| !has_instance(news)).last().map(|news| news.at)
+        let newest_first = self.of(index).rev();
+        let while_down = newest_first.take_while(|news| !has_instance(news));
+        while_down.last().map(|oldest| oldest.at)
     }
 }
 
@@ -122,22 +124,28 @@ fn drawn(
     };
     let mut runs = Vec::new();
     let mut crashes = BTreeSet::new();
-    let mut from = ran_before.then(|| scale.place(past.known_since));
+    let mut running_since = ran_before.then(|| scale.place(past.known_since));
     for news in past.of(record.index) {
         let place = scale.place(news.at);
         match &news.step {
             InstanceStep::Wanted | InstanceStep::Placed { .. } => {}
-            InstanceStep::Healthy => from = from.or(Some(place)),
+            InstanceStep::Healthy => running_since = running_since.or(Some(place)),
             InstanceStep::Crashed { .. } | InstanceStep::Ended => {
-                // Even a short time is visible.
-                runs.extend(from.take().map(|from| (from, place.max(from + 1))));
-                if news.step != InstanceStep::Ended && news.version == record.version {
+                if let Some(from) = running_since.take() {
+                    // Even a short time is visible.
+                    runs.push((from, place.max(from + 1)));
+                }
+                let is_crash = news.step != InstanceStep::Ended;
+                if is_crash && news.version == record.version {
+                    // The mark of a crash is two units wide.
                     crashes.insert(place.min(STEPS - 2));
                 }
             }
         }
     }
-    runs.extend(from.map(|from| (from, STEPS.max(from + 1))));
+    if let Some(from) = running_since {
+        runs.push((from, STEPS.max(from + 1)));
+    }
     (runs, crashes)
 }
 

@@ -23,13 +23,17 @@ pub(super) fn problems(shown: &Process) -> Markup {
     let more = shown.crashing_count.saturating_sub(shown.crashing.len());
     // The same lines are on the page only once.
     let has_failed = shown.explanation.update.as_ref().and_then(updates::failure).is_some();
-    let mut seen = BTreeSet::from(["", if has_failed { shown.failed_lines.as_str() } else { "" }]);
+    let mut shown_lines = BTreeSet::from([""]);
+    if has_failed {
+        shown_lines.insert(shown.failed_lines.as_str());
+    }
     html! {
         (versions::notice(shown))
         (container::problems(shown))
         @for ((moves, reason), records) in unplaced { (without_cell(shown, moves, reason, &records)) }
         @for CrashingInstance { index, last_lines } in &shown.crashing {
-            (crashes(shown, *index, seen.insert(last_lines.as_str()).then_some(last_lines.as_str())))
+            @let are_new = shown_lines.insert(last_lines.as_str());
+            (crashes(shown, *index, are_new.then_some(last_lines.as_str())))
         }
         @if more > 0 { p.dim { (more) " more instances crash again and again." } }
     }
@@ -90,11 +94,11 @@ fn crashes(shown: &Process, index: u32, last_lines: Option<&str>) -> Markup {
         @if !record.crash_reason.is_empty() { ": " (record.crash_reason) }
         ". " (then)
     };
-    let waits = record.state == ActualLrpState::Crashed && shown.refused.is_none();
+    let may_start_now = record.state == ActualLrpState::Crashed && shown.refused.is_none();
     let ask = format!("Start {guid}/{index} now? Its crashes are counted from 0 again.");
     let actions = html! {
         a.go href={ "?index=" (index) "#output" } data-key="l" { "Output" }
-        @if waits { (replace("Start now", guid, index, ask)) }
+        @if may_start_now { (replace("Start now", guid, index, ask)) }
     };
     problem(style, "crashes", headline, last_lines, actions)
 }

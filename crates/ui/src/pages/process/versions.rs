@@ -41,12 +41,11 @@ pub struct Version {
 }
 
 impl Version {
-    /// At most [`VERSIONS_MAX`], newest first. If `found` has one more, the last of them has differences
-    /// too. For large manifests, this takes some milliseconds.
+    /// Compares each of the newest [`VERSIONS_MAX`] versions with the one before it, if `found` has that.
+    /// For large manifests, this takes some milliseconds.
     pub fn compared(found: &LrpVersions) -> Vec<Self> {
-        let before = found.versions.iter().skip(1).map(Some).chain([None]);
-        let pairs = found.versions.iter().zip(before).take(VERSIONS_MAX);
-        pairs.map(|(version, before)| Self::of(version, before)).collect()
+        let newest_first = found.versions.iter().take(VERSIONS_MAX).enumerate();
+        newest_first.map(|(at, version)| Self::of(version, found.versions.get(at + 1))).collect()
     }
 
     fn of(version: &LrpVersion, before: Option<&LrpVersion>) -> Self {

@@ -1,7 +1,7 @@
 //! The address of the page of a request. It is the only state of the page, so a reload or a copied link shows
 //! the same.
 
-use std::{borrow::Cow, collections::BTreeSet, fmt, mem};
+use std::{borrow::Cow, collections::BTreeSet, fmt};
 
 use capstan_types::receptor::OutputStream;
 
@@ -108,7 +108,7 @@ impl Address {
 
     /// The job whose panel the page has.
     pub fn shown_job(&self) -> Option<&str> {
-        self.job.as_deref().filter(|_| self.view.has_jobs())
+        if self.view.has_jobs() { self.job.as_deref() } else { None }
     }
 
     /// Another view of the request.
@@ -166,7 +166,8 @@ impl fmt::Display for Address {
         let mut separator = "?";
         for (name, value) in self.parameters() {
             let value = if name == "grep" { encoded(&value) } else { value };
-            write!(f, "{}{name}={value}", mem::replace(&mut separator, "&"))?;
+            write!(f, "{separator}{name}={value}")?;
+            separator = "&";
         }
         // Without the question mark, a link would keep the present parameters.
         if separator == "?" || !self.others.is_empty() {

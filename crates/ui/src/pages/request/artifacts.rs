@@ -9,7 +9,7 @@ use crate::{page::Block, pages::text::encoded};
 /// The most artifacts in the list. The panel of each job has its own.
 const ROWS_MAX: usize = 20;
 
-/// Those of the last tries; `None` if there are none.
+/// Lists the artifacts of the last try of each step; `None` if there are none.
 pub(super) fn block(shown: &RequestView) -> Option<Block> {
     let newest: Vec<_> = shown.artifacts.iter().filter(|artifact| !artifact.superseded).collect();
     let content = html! {
@@ -25,8 +25,8 @@ pub(super) fn block(shown: &RequestView) -> Option<Block> {
 }
 
 pub(super) fn of_try(shown: &RequestView, job: &str, try_no: u32) -> Markup {
-    let mut own = shown.artifacts.iter().filter(|artifact| artifact.request == shown.request.id);
-    let found = own.find(|artifact| artifact.job == job && artifact.try_no == try_no);
+    let mut of_request = shown.artifacts.iter().filter(|artifact| artifact.request == shown.request.id);
+    let found = of_request.find(|artifact| artifact.job == job && artifact.try_no == try_no);
     html! { @if let Some(artifact) = found { (line(shown, artifact)) } }
 }
 

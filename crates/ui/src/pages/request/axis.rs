@@ -105,19 +105,22 @@ impl Axis {
     /// The times along the axis, for the head of a table.
     pub(super) fn marks(&self) -> Markup {
         let mut free_from = 0;
-        let marks = self.pieces.iter().flat_map(|piece| {
-            let middle = (piece.from.midpoint(piece.to) / 1_000 * 1_000).max(piece.from);
-            let is_halved = !piece.is_folded && piece.width >= HALVED_WIDTH;
-            [Some((piece, piece.from)), is_halved.then_some((piece, middle))].into_iter().flatten()
-        });
-        let marks: Vec<(u64, &Piece, u64)> = marks
-            .map(|(piece, moment)| (self.x_of(moment), piece, moment))
-            .filter(|(x, ..)| {
-                let fits = *x >= free_from && *x + MARK_WIDTH <= WIDTH;
-                free_from = if fits { *x + MARK_WIDTH } else { free_from };
-                fits
-            })
-            .collect();
+        let mut marks = Vec::new();
+        for piece in &self.pieces {
+            let mut moments = vec![piece.from];
+            if !piece.is_folded && piece.width >= HALVED_WIDTH {
+                let middle_second = piece.from.midpoint(piece.to) / 1_000 * 1_000;
+                moments.push(middle_second.max(piece.from));
+            }
+            for moment in moments {
+                let x = self.x_of(moment);
+                let fits = x >= free_from && x + MARK_WIDTH <= WIDTH;
+                if fits {
+                    marks.push((x, piece, moment));
+                    free_from = x + MARK_WIDTH;
+                }
+            }
+        }
         html! {
             svg.axis aria-hidden="true" {
                 @for (x, piece, moment) in marks {
@@ -143,12 +146,13 @@ impl Axis {
     }
 }
 
+/// Formats a place on the axis as a percentage of [`WIDTH`].
 fn percent(x: u64) -> String {
     format!("{}.{}%", x / 10, x % 10)
 }
 
-/// The time of a running request, and the end of its axis. `unfolded` is the time that the axis shows without
-/// folds. Both results change only after a small part of it.
+/// Returns the time that has `passed` twice: rounded down for the bars of running jobs, and rounded up for the end of
+/// the axis. The steps grow with `unfolded`, the time outside of folds, so both results rarely change.
 fn rounded(passed: u64, unfolded: u64) -> (u64, u64) {
     let step = (unfolded.next_power_of_two() / 16).max(2_000);
     let tick = step / 4;
@@ -167,7 +171,7 @@ fn union(stretches: impl Iterator<Item = TimeRange>) -> Vec<TimeRange> {
     joined
 }
 
-/// The longest stretches between `busy` ones, in their order.
+/// Returns the stretches to fold: the longest idle ones around the `busy` ones, ordered by time.
 fn folds(busy: &[TimeRange], end: u64) -> Vec<TimeRange> {
     let total: u64 = busy.iter().map(|(from, to)| to - from).sum();
     if total == 0 {
@@ -183,6 +187,7 @@ fn folds(busy: &[TimeRange], end: u64) -> Vec<TimeRange> {
     folds
 }
 
+/// Divides the axis into pieces. Each fold has a fixed width, and the other pieces share the rest by their durations.
 fn pieces(folds: &[TimeRange], end: u64) -> Vec<Piece> {
     let folded: u64 = folds.iter().map(|(from, to)| to - from).sum();
     let room = WIDTH - FOLD_WIDTH * folds.len() as u64;
@@ -190,14 +195,14 @@ fn pieces(folds: &[TimeRange], end: u64) -> Vec<Piece> {
     let mut pieces = Vec::new();
     let mut at = 0;
     let mut x = 0;
-    let mut shown = 0;
+    let mut unfolded_so_far = 0;
     let mut add = |to: u64, is_folded: bool| {
         let width = if is_folded {
             FOLD_WIDTH
         } else {
-            let before = room * shown / unfolded;
-            shown += to - at;
-            room * shown / unfolded - before
+            let before = room * unfolded_so_far / unfolded;
+            unfolded_so_far += to - at;
+            room * unfolded_so_far / unfolded - before
         };
         if to > at {
             pieces.push(Piece { from: at, to, x, width, is_folded });

@@ -63,14 +63,18 @@ pub(super) struct StepRange<'a> {
     pub(super) total: usize,
 }
 
+/// A step with its position in its group, from 0.
 type NumberedItem<'a> = (usize, &'a OutlineItem);
 
 impl<'a> Choice<'a> {
     pub(super) fn new(items: &'a [OutlineItem], address: &Address) -> Self {
         let open_job = address.job.as_deref();
-        let found = open_job.map(|id| steps::find(items, 1, &|job| job.id == id)).unwrap_or_default();
-        let path: HashSet<&str> =
-            found.iter().flat_map(|found| found.groups.iter().copied().chain([found.job])).map(id).collect();
+        let located = open_job.and_then(|id| steps::find(items, 1, &|job| job.id == id).pop());
+        let mut path: HashSet<&str> = HashSet::new();
+        if let Some(located) = &located {
+            path.extend(located.groups.iter().copied().map(id));
+            path.insert(id(located.job));
+        }
         let part = address.within.as_deref().and_then(|within| part(items, within, address.from));
         let first: Vec<NumberedItem<'a>> = match part {
             Some(part) => {
@@ -83,7 +87,9 @@ impl<'a> Choice<'a> {
             Some(open) => groups_among(items, open),
             None => usual(&first, part.is_some_and(|part| part.group.is_some_and(is_list)), &path),
         };
-        open.extend(found.iter().flat_map(|found| &found.groups).copied().map(id));
+        if let Some(located) = &located {
+            open.extend(located.groups.iter().copied().map(id));
+        }
         let mut choice = Self { lines: Vec::new(), open, path, part };
         match part {
             Some(part) => choice.add_part(part, &first),
@@ -101,9 +107,9 @@ impl<'a> Choice<'a> {
         level: usize,
     ) {
         let mut shown = 0;
-        for step in steps {
-            if self.lines.len() < ROWS_MAX || self.path.contains(id(step.1)) {
-                self.add_step(group, *step, level);
+        for &(at, item) in steps {
+            if self.lines.len() < ROWS_MAX || self.path.contains(id(item)) {
+                self.add_step(group, (at, item), level);
                 shown += 1;
             }
         }
@@ -124,12 +130,12 @@ impl<'a> Choice<'a> {
     /// Adds steps until the page is full. The next part begins where this one ends.
     fn add_part(&mut self, part: StepRange<'a>, steps: &[NumberedItem<'a>]) {
         let mut to = part.from;
-        for step in steps {
+        for &(at, item) in steps {
             if self.lines.len() >= PART_MAX {
                 break;
             }
-            self.add_step(part.group, *step, 0);
-            to = step.0 + 1;
+            self.add_step(part.group, (at, item), 0);
+            to = at + 1;
         }
         self.part = Some(StepRange { to, ..part });
     }
@@ -139,6 +145,8 @@ fn id(item: &OutlineItem) -> &str {
     &item.id
 }
 
+/// Returns the still empty range that begins at step `from` of the group `within`; `None` if there is no such group.
+/// An empty `within` stands for the request itself.
 fn part<'a>(items: &'a [OutlineItem], within: &str, from: usize) -> Option<StepRange<'a>> {
     let group = if within.is_empty() { None } else { Some(group(items, within)?) };
     let total = group.map_or(items.len(), |group| group.items.len());
@@ -184,9 +192,10 @@ fn fitting<'a>(items: &'a [OutlineItem], is_list: bool, path: &HashSet<&str>) ->
         chosen.truncate(max);
     }
     let room = max - chosen.len();
-    let next = rest.iter().position(|(_, item)| item.state != "COMPLETE").unwrap_or(0);
-    if let Some(page) = next.checked_div(room) {
-        let from = (page * room).min(rest.len().saturating_sub(room));
+    if room > 0 {
+        let first_incomplete = rest.iter().position(|(_, item)| item.state != "COMPLETE").unwrap_or(0);
+        let page_start = first_incomplete - first_incomplete % room;
+        let from = page_start.min(rest.len().saturating_sub(room));
         chosen.extend(rest.into_iter().skip(from).take(room));
     }
     if !is_list {
@@ -242,7 +251,8 @@ fn bundles<'a>(steps: &[NumberedItem<'a>], is_list: bool, path: &HashSet<&str>) 
     let bundle = |groups: Vec<&'a OutlineItem>, urgency: Urgency| {
         let rows = |group: &&OutlineItem| {
             let shown = fitting_in(group, path).len();
-            shown + usize::from(shown < group.items.len())
+            let has_more_row = shown < group.items.len();
+            shown + usize::from(has_more_row)
         };
         Bundle { urgency, rows: groups.iter().map(rows).sum(), groups }
     };

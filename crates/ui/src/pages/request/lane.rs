@@ -50,11 +50,11 @@ pub(super) fn of_job(axis: &Axis, tries: &[&JobTry], style: StatusStyle, is_wait
 
 /// The lane of a group. `tries` are those of all its jobs, in any order.
 pub(super) fn of_group(axis: &Axis, tries: &[&JobTry]) -> Markup {
-    let all: Vec<(u64, u64)> = tries.iter().map(|tried| ends(axis, tried)).collect();
-    let Some(from) = all.iter().map(|(from, _)| *from).min() else { return html! {} };
-    let to = all.iter().map(|(_, to)| *to).max().unwrap_or(from);
-    let mut failed: Vec<u64> =
-        tries.iter().filter(|tried| is_failure(tried)).map(|tried| ends(axis, tried).1).collect();
+    let spans: Vec<(u64, u64)> = tries.iter().map(|tried| ends(axis, tried)).collect();
+    let Some(from) = spans.iter().map(|(from, _)| *from).min() else { return html! {} };
+    let to = spans.iter().map(|(_, to)| *to).max().unwrap_or(from);
+    let failed_spans = tries.iter().zip(&spans).filter(|(tried, _)| is_failure(tried));
+    let mut failed: Vec<u64> = failed_spans.map(|(_, (_, end))| *end).collect();
     failed.sort_unstable();
     failed.dedup_by(|next, kept| *next < *kept + MARK_DISTANCE);
     let marks: String = failed.iter().map(|x| format!("M{x} 0v{HEIGHT}")).collect();
@@ -87,7 +87,8 @@ fn lane(tries: &[&JobTry], drawn: Markup) -> Markup {
 fn ends(axis: &Axis, tried: &JobTry) -> (u64, u64) {
     // A try at the very end is visible too.
     let from = axis.x(tried.started_at).min(WIDTH - BAR_WIDTH_MIN);
-    (from, tried.finished_at.map_or_else(|| axis.x_now(), |moment| axis.x(moment)).max(from))
+    let to = tried.finished_at.map_or_else(|| axis.x_now(), |moment| axis.x(moment));
+    (from, to.max(from))
 }
 
 /// Adds a horizontal line to a path, if it has a length.
@@ -101,7 +102,8 @@ fn line(path: &mut String, from: u64, to: u64) {
 /// The outline of an area as high as the number of tries that ran at a time; `None` if they ran one after the
 /// other.
 fn load(axis: &Axis, tries: &[&JobTry]) -> Option<String> {
-    // Ends come before starts of the same moment.
+    // Each change has its time, 1 for a start or -1 for an end, and its place on the axis. So ends sort before
+    // starts of the same moment.
     let mut changes: Vec<(i128, i64, u64)> = Vec::with_capacity(2 * tries.len());
     for tried in tries {
         let (from, to) = ends(axis, tried);

@@ -26,7 +26,7 @@ const TRIES_MAX: usize = 20;
 /// The longest line of output, in characters.
 const LINE_CHARS_MAX: usize = 1_000;
 
-/// A line with its own text, and whether it is from standard error.
+/// A line of output: its time, its text, its style, and whether it is from standard error.
 type Line = (Option<UtcTime>, String, Option<StatusStyle>, bool);
 
 /// The tries whose output the page shows, in its order.

@@ -48,10 +48,11 @@ pub(super) fn blocks(
         Some(try_no) => tries.iter().find(|tried| tried.try_no == try_no),
         None => tries.last(),
     };
+    let has_other_tries = tries.len() > usize::from(opened.is_some());
     let content = html! {
         div.panel {
             (top(shown, &found, address))
-            @if tries.len() > usize::from(opened.is_some()) {
+            @if has_other_tries {
                 (tabs(tries, opened.copied(), address, shown.now))
             }
             @if let Some(opened) = opened { (facts(shown, &found, opened)) }
@@ -66,7 +67,9 @@ pub(super) fn blocks(
     };
     let mut blocks = vec![Block::new("job", content)];
     // An approval has no output.
-    if let Some(opened) = opened.filter(|_| found.job.called != "approval") {
+    if let Some(opened) = opened
+        && found.job.called != "approval"
+    {
         blocks.push(try_output::block(shown, opened, address, bytes_max));
     }
     blocks
@@ -92,12 +95,12 @@ fn top(shown: &RequestView, found: &LocatedJob<'_>, address: &Address) -> Markup
 fn never_ran(shown: &RequestView, job: &str) -> Markup {
     let is_kept = shown.request.jobs.iter().any(|state| state.id == job && state.kept);
     html! {
-        @match shown.request.retry_of.as_ref().filter(|_| is_kept) {
-            Some(retried) => {
+        @match &shown.request.retry_of {
+            Some(retried) if is_kept => {
                 "The job was complete in request " a href={ "/ui/requests/" (retried) } { code { (retried) } }
                 ", which this one retries. So it did not run again."
             }
-            None => "The job has not run.",
+            _ => "The job has not run.",
         }
     }
 }

@@ -136,8 +136,8 @@ impl Shape {
     }
 }
 
-/// Reads the args from the decoded parameters of a query, and those with wrong strings. An empty field is no
-/// value.
+/// Reads the args from the decoded parameters of a query. Returns the valid values and the invalid inputs, both by
+/// the name of the arg. It skips empty fields.
 pub fn given<N: AsRef<str>, V: AsRef<str>>(
     parameters: impl Iterator<Item = (N, V)>,
 ) -> (Map<String, Value>, HashMap<String, InvalidInput>) {
@@ -317,12 +317,14 @@ fn planned(form: &Form, args: &BTreeMap<&str, &Value>, plan: &PlanPreview, addre
     blocks
 }
 
-/// The steps with ids that stay the same when the request is planned again, and the new id for each job.
+/// Gives the steps ids that stay the same when the request is planned again. Returns these steps, and each new id
+/// by its old one.
 fn numbered(items: &[OutlineItem]) -> (Vec<OutlineItem>, HashMap<String, String>) {
     fn rename(items: &mut [OutlineItem], names: &mut HashMap<String, String>) {
         for item in items {
             let name = format!("p{}", names.len());
-            names.insert(std::mem::replace(&mut item.id, name.clone()), name);
+            let old_id = std::mem::replace(&mut item.id, name.clone());
+            names.insert(old_id, name);
             rename(&mut item.items, names);
         }
     }

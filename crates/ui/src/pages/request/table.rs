@@ -70,8 +70,8 @@ impl StepTable<'_> {
         }
         let is_open = |line: &Line<'_>| matches!(line, Line::Step { item, .. } if self.is_open_job(item));
         // If the shown part of a long list does not have the job, the panel is above the rows.
-        let after = self.choice.lines.iter().position(is_open).map_or(0, |at| at + 1);
-        let below = rows.split_off(after);
+        let rows_above = self.choice.lines.iter().position(is_open).map_or(0, |at| at + 1);
+        let below = rows.split_off(rows_above);
         blocks.push(self.table("steps", rows, true));
         blocks.extend(panel);
         blocks.push(self.table("more-steps", below, false));

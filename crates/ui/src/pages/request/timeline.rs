@@ -114,9 +114,10 @@ impl Columns for Lanes<'_> {
         let ended = tries.iter().filter_map(|tried| tried.finished_at).max();
         let is_over = matches!(&*step.state, "COMPLETE" | "FAIL" | "STOPPED" | "UNKNOWN")
             && tries.iter().all(|tried| tried.finished_at.is_some());
+        let finished_at = if is_over { ended } else { None };
         html! {
             td.took {
-                @if let Some(begun) = begun { (took(begun, ended.filter(|_| is_over), self.now)) }
+                @if let Some(begun) = begun { (took(begun, finished_at, self.now)) }
             }
             td.track {
                 @if let Some(axis) = &self.axis {

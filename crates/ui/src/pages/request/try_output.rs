@@ -24,7 +24,7 @@ const CONTEXT_LINES: u32 = 5;
 /// The pattern that matches every line.
 const EVERY_LINE: &str = "^";
 
-/// The lines take at most `bytes_max` of the page.
+/// Renders the output of a try. The lines take at most `bytes_max` of the page.
 pub(super) fn block(shown: &RequestView, tried: &JobTry, address: &Address, bytes_max: usize) -> Block {
     let is_search = address.grep.is_some();
     let id = format!("{}-{}-{}", if is_search { "found" } else { "out" }, tried.job, tried.try_no);
@@ -33,6 +33,7 @@ pub(super) fn block(shown: &RequestView, tried: &JobTry, address: &Address, byte
     let chosen: Vec<_> =
         read.iter().filter(wanted).map(|line| (line, shortened(&line.text, LINE_CHARS_MAX))).collect();
     let texts = chosen.iter().map(|(_, text)| text.as_str());
+    // A search shows the first lines that fit. Otherwise the page shows the last ones.
     let fitting = if is_search {
         &chosen[..chosen.len() - first_fitting(texts.rev(), bytes_max)]
     } else {
@@ -102,7 +103,7 @@ fn end(tried: &JobTry, address: &Address, is_empty: bool, has_more: bool) -> Mar
     }
 }
 
-/// The lines that a failed try has written to stderr are probably its error.
+/// Dims notes and the context of matches. Highlights the stderr of a failed try, which is probably its error.
 pub(super) fn line_style(tried: &JobTry, line: &JobOutputLine) -> Option<StatusStyle> {
     if line.is_note || line.context.is_some() {
         return Some(StatusStyle::Idle);

@@ -200,7 +200,7 @@ fn nothing(shown: &Requests, list: &List) -> Markup {
     }
 }
 
-/// Whether a string has no filter. If it is valid, it is the beginning of an id then.
+/// Whether a search is plain text, without a filter such as `type:`. A valid one is the beginning of an id.
 fn has_no_filter(find: &str) -> bool {
     !find.is_empty() && !find.contains(':')
 }

@@ -52,7 +52,8 @@ struct Line {
 
 pub fn difference_page(shown: &Difference) -> Page {
     let Difference { from, to, current, files, .. } = shown;
-    let revert = Some(revert(shown)).filter(|_| from.version == *current && to.version != *current);
+    let is_revert = from.version == *current && to.version != *current;
+    let revert = if is_revert { Some(revert(shown)) } else { None };
     let link = |version: &SpecsVersion| {
         html! {
             a href=(version_address(&version.version)) { code { (short(&version.version)) } }

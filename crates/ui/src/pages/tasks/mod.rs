@@ -74,7 +74,7 @@ impl ListedTask {
 pub fn page(shown: &Tasks) -> Page {
     let filter = &shown.filter;
     let top = html! { (head("Tasks", html! {}, html! {}, &[])) div.choices { (filter.choices(PATH)) } };
-    let last = shown.list.last().filter(|_| shown.has_more);
+    let last = if shown.has_more { shown.list.last() } else { None };
     let next = last.map(|last| Filter { after: Some(last.guid.clone()), ..filter.clone() });
     let others = html! {
         div.actions {

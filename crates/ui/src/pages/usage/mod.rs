@@ -34,7 +34,7 @@ const MEMORY: Resource = Resource {
     scale_min: 4 << 20,
 };
 
-/// 100% is one CPU, as in `top`.
+/// Formats CPU usage as a percentage. 100% is one CPU, as in `top`.
 pub(super) fn percent(millicores: u64) -> String {
     match millicores {
         0..100 => format!("{}.{}%", millicores / 10, millicores % 10),
@@ -68,7 +68,10 @@ fn graph(resource: &Resource, history: &UsageHistory, limit: Option<u64>) -> Mar
     let current = values.last().copied().flatten().map_or("no data".to_owned(), format);
     let peak = values.iter().flatten().copied().max().unwrap_or(0);
     let near_limit = limit.filter(|limit| peak >= limit / LIMIT_SHOWN_FROM);
-    let top = near_limit.map_or(peak.saturating_add(peak / 4).max(scale_min), |limit| limit.max(peak));
+    let top = match near_limit {
+        Some(limit) => limit.max(peak),
+        None => peak.saturating_add(peak / 4).max(scale_min),
+    };
     let of_limit = limit.map(|limit| format!(", limit {}", format(limit))).unwrap_or_default();
     let rest = format!("peak {}{of_limit}", format(peak));
     let label = format!("{name} in the last {minutes} minutes: now {current}, {rest}");
@@ -87,6 +90,7 @@ fn graph(resource: &Resource, history: &UsageHistory, limit: Option<u64>) -> Mar
     }
 }
 
+/// Returns the SVG coordinate of a value on a scale from 0 to `top`. The coordinate grows downwards.
 fn y(value: u64, top: u64) -> u64 {
     HEIGHT - (u128::from(value.min(top)) * u128::from(HEIGHT) / u128::from(top.max(1))) as u64
 }
