@@ -31,7 +31,7 @@ pub struct Attention {
 }
 
 impl Attention {
-    /// `processes` and `triggers` may include healthy ones.
+    /// Selects the problems, and removes duplicates among them. `processes` and `triggers` may include healthy ones.
     pub fn of(
         mut findings: Vec<Finding>,
         mut updates: Vec<OpenUpdate>,
@@ -40,6 +40,7 @@ impl Attention {
     ) -> Self {
         processes.retain(|lrp| !lrp.problem.is_empty());
         triggers.retain(|entry| entry.paused.is_some() || entry.open_miss().is_some());
+        // Drop the findings that an entry of `processes` or `triggers` already reports.
         findings.retain(|finding| match finding.code {
             Problem::UnplacedInstances | Problem::StrandedLrp => {
                 processes.iter().all(|lrp| lrp.unplaced == 0)
@@ -47,6 +48,7 @@ impl Attention {
             Problem::MissedSchedule => triggers.iter().all(|entry| entry.open_miss().is_none()),
             _ => true,
         });
+        // Drop the processes whose outage has its own finding.
         processes.retain(|lrp| {
             findings.iter().all(|finding| finding.outage_of.as_ref() != Some(&lrp.process_guid))
         });
@@ -60,9 +62,11 @@ impl Attention {
         });
         let updates = updates.into_iter().map(|open| {
             // After a complete revert, a problem of the good version is another failure.
-            let fails = matches!(open.update.stage, UpdateStage::Halted | UpdateStage::Reverting);
-            let process =
-                processes.extract_if(.., |lrp| fails && lrp.process_guid == open.process_guid).next();
+            let is_failing = matches!(open.update.stage, UpdateStage::Halted | UpdateStage::Reverting);
+            if !is_failing {
+                return (open, None);
+            }
+            let process = processes.extract_if(.., |lrp| lrp.process_guid == open.process_guid).next();
             (open, process)
         });
         Self { findings, updates: updates.collect(), processes, triggers }

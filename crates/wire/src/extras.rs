@@ -16,7 +16,7 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use crate::{CheckDefinition, Container, Mount, Network, is_default};
 
-/// A list in YAML becomes null when it loses its last entry.
+/// Reads null as an empty list, not as an absent one. A list in YAML becomes null when it loses its last entry.
 fn list_even_if_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<String>>, D::Error> {
     Option::deserialize(from).map(|list: Option<Vec<String>>| Some(list.unwrap_or_default()))
 }
@@ -209,8 +209,10 @@ impl Extras {
     pub fn kept_paths(&self, volumes: &[Mount], container: Option<&Container>) -> Vec<&str> {
         let is_covered = |path: &Path| {
             let tmpfs = container.iter().flat_map(|container| &container.tmpfs);
-            volumes.iter().any(|mount| path.starts_with(&mount.path))
-                || tmpfs.filter_map(|tmpfs| tmpfs.split(':').next()).any(|tmpfs| path == Path::new(tmpfs))
+            let mut tmpfs_paths = tmpfs.filter_map(|entry| entry.split(':').next());
+            let is_tmpfs = tmpfs_paths.any(|tmpfs| path == Path::new(tmpfs));
+            let is_in_volume = volumes.iter().any(|mount| path.starts_with(&mount.path));
+            is_in_volume || is_tmpfs
         };
         let paths = self.image_volumes.iter().flatten().map(String::as_str);
         paths.filter(|path| !is_covered(Path::new(path))).collect()

@@ -43,7 +43,7 @@ impl Image {
 
     /// The 64 hex digits of a valid digest.
     pub fn hex_of(digest: &str) -> Option<&str> {
-        digest.strip_prefix("sha256:").filter(|_| is_digest(digest))
+        if is_digest(digest) { digest.strip_prefix("sha256:") } else { None }
     }
 
     /// Reads a `rootfs` such as `docker://registry:5000/shop/web#1.8`. `None` if it has another scheme.
@@ -69,6 +69,7 @@ impl Image {
         format!("{}{tag}{digest}", self.repository)
     }
 
+    /// Splits `path` into repository, tag and digest, and validates all parts. `before_tag` is the tag's separator.
     fn checked(registry: &str, path: &str, before_tag: char) -> Result<Self, InvalidImage> {
         fn split(text: &str, at: char) -> (&str, Option<&str>) {
             text.split_once(at).map_or((text, None), |(head, tail)| (head, Some(tail)))

@@ -31,6 +31,7 @@ pub(crate) fn update_failure(reason: &str, guid: &str) -> Option<UpdateFailure> 
     Some(UpdateFailure::new(index(reason, guid)?, placement, reason.contains(" beside its old copy")))
 }
 
+/// Reads the index of the instance that a reason names, as `GUID/4` or `index 4`.
 pub(crate) fn index(reason: &str, guid: &str) -> Option<u32> {
     let (_, rest) = reason.split_once(&format!("{guid}/")).or_else(|| reason.split_once("index "))?;
     rest.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
@@ -38,7 +39,8 @@ pub(crate) fn index(reason: &str, guid: &str) -> Option<u32> {
 
 /// The node that lacks the key of a secret, according to a `crash_reason`.
 pub fn node_without_key(reason: &str) -> Option<u64> {
-    reason.strip_prefix("cannot be placed on node ")?.split_once(':')?.0.parse().ok()
+    let (node, _) = reason.strip_prefix("cannot be placed on node ")?.split_once(':')?;
+    node.parse().ok()
 }
 
 /// The words of an audit record's description, each with whether it is the id of a request.
@@ -53,7 +55,8 @@ pub fn is_lost_try(error: &str) -> bool {
     error.starts_with("node ") && error.contains(" was lost while the job ran")
 }
 
-/// Whether the try of a group has ended as the try `inner` has, and has its error. It has only the beginning of a long one.
+/// Whether the try of a group has the same state as the try `inner`, and quotes its error. Of a long error, the first
+/// 100 characters are enough.
 pub fn quotes_try(group: &JobLogEntry, inner: &JobLogEntry) -> bool {
     let is_quoted = match inner.error.char_indices().nth(100) {
         Some((end, _)) => group.error.contains(&inner.error[..end]),

@@ -106,8 +106,11 @@ impl FromStr for Selector {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        if text.trim().is_empty() {
+            return Ok(Self::default());
+        }
         let mut labels = BTreeMap::new();
-        for label in text.split(',').filter(|_| !text.trim().is_empty()) {
+        for label in text.split(',') {
             let Some((key, values)) = label.split_once('=') else {
                 return Err("a selector is a list of KEY=VALUE, such as role=db,gpu=a100|h100".to_owned());
             };

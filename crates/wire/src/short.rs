@@ -187,7 +187,8 @@ impl ShortForms {
         }
         let mut command = run.map(CommandLine::into_program).transpose()?;
         let has_image = Image::from_rootfs(long.rootfs).is_some();
-        if let Some((path, args)) = command.take_if(|_| long.needs_action || !has_image) {
+        let runs_as_action = long.needs_action || !has_image;
+        if runs_as_action && let Some((path, args)) = command.take() {
             *long.action =
                 Some(Action { run: Some(Run { path, args, ..Run::default() }), ..Action::default() });
         }
@@ -216,7 +217,8 @@ impl CommandLine {
     }
 }
 
-/// The command becomes the entrypoint, so that it is process 1 and gets the stop signal.
+/// Writes the command (a program and its arguments) and the user into `container`. The command becomes the
+/// entrypoint, so that it is process 1 and gets the stop signal.
 fn expand_container(
     container: &mut Option<Container>,
     command: Option<(String, Vec<String>)>,
@@ -271,6 +273,7 @@ fn set_default(field: &mut String, default: &str) {
     }
 }
 
+/// Returns the error for a manifest that sets both a short field and its long form.
 fn both(short: &'static str, long: &str) -> InvalidShortForm {
     invalid(short, format!("{short} is short for {long}, which is set too; remove one of them"))
 }

@@ -291,7 +291,8 @@ impl ComposeRecord {
         self.releases.iter().find(|release| release.number == number)
     }
 
-    /// The services that a release has changed. Of one that a client has executed, only its predecessor tells.
+    /// Returns the services that a release has changed. A release that a client has executed does not list them, so
+    /// it is compared with its predecessor. The result is empty if that is no longer kept.
     pub fn changed_by(&self, release: &ComposeRelease) -> BTreeSet<String> {
         match (&release.changed, self.release(release.number.saturating_sub(1))) {
             (Some(changed), _) => changed.clone(),
@@ -310,10 +311,14 @@ impl ComposeRecord {
     pub fn previous(&self) -> Option<&ComposeRelease> {
         let mut present = self.releases.last()?.number;
         for release in self.releases.iter().rev() {
-            match (release.rollback_to.filter(|_| release.number == present), release.result) {
-                (Some(to), ReleaseResult::Succeeded) => present = to,
-                (Some(to), _) => return self.release(to),
-                (None, _) => {}
+            if release.number == present
+                && let Some(target) = release.rollback_to
+            {
+                if release.result != ReleaseResult::Succeeded {
+                    // Try the same rollback again.
+                    return self.release(target);
+                }
+                present = target;
             }
         }
         self.good_before(present)
@@ -324,7 +329,9 @@ impl ComposeRecord {
         let number = self.releases.last().map_or(1, |last| last.number.saturating_add(1));
         if self.releases.len() >= Self::RELEASES_MAX {
             let needed = release.rollback_to.or(self.good_before(number).map(|good| good.number));
-            self.releases.remove(usize::from(needed == Some(self.releases[0].number)));
+            let is_oldest_needed = needed == Some(self.releases[0].number);
+            let dropped = if is_oldest_needed { 1 } else { 0 };
+            self.releases.remove(dropped);
         }
         self.releases.push(ComposeRelease { number, ..release });
         number
@@ -379,31 +386,29 @@ impl ComposeProject {
     /// The default target of a rollback. That is the newest release if the stack is down, or if another program has
     /// deployed since.
     pub fn rollback_target(&self) -> Option<u32> {
-        let is_replaced = |last: &&ComposeRelease| {
+        if let Some(last) = self.record.releases.last() {
             let differs = |(name, running): (&String, &ReleasedService)| {
                 last.services.get(name).is_some_and(|released| released.fingerprint != running.fingerprint)
             };
             let has_changed = self.running.is_empty() || self.running.iter().any(differs);
-            last.result == ReleaseResult::Succeeded && has_changed
-        };
-        self.record
-            .releases
-            .last()
-            .filter(is_replaced)
-            .or(self.record.previous())
-            .map(|release| release.number)
+            if last.result == ReleaseResult::Succeeded && has_changed {
+                return Some(last.number);
+            }
+        }
+        self.record.previous().map(|release| release.number)
     }
 
     /// Whether the services need a release of their own before the next one, because another program has deployed
     /// them. An atomic release returns to what it finds, so there the remains of a failed release count too.
     pub fn has_unknown_release(&self, is_atomic: bool) -> bool {
-        let is_recorded =
-            self.record.good_before(u32::MAX).is_some_and(|good| good.has_versions(&self.running));
-        let is_unknown = |last: &ComposeRelease| {
-            let counts = is_atomic || last.result == ReleaseResult::Succeeded;
-            counts && self.unready.is_empty() && !is_recorded
-        };
-        !self.running.is_empty() && self.record.releases.last().is_none_or(is_unknown)
+        if self.running.is_empty() {
+            return false;
+        }
+        let Some(last) = self.record.releases.last() else { return true };
+        let last_good = self.record.good_before(u32::MAX);
+        let is_recorded = last_good.is_some_and(|good| good.has_versions(&self.running));
+        let last_counts = is_atomic || last.result == ReleaseResult::Succeeded;
+        last_counts && self.unready.is_empty() && !is_recorded
     }
 }
 

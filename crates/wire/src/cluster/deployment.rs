@@ -76,21 +76,20 @@ impl Deployment {
     /// The failure for people, and the index of the instance whose output may explain it.
     pub fn describe_failure(&self, guid: &str, version: u32) -> Option<(String, Option<u32>)> {
         let target = words::version(self.update.version, self.update.label.as_deref());
-        let cause = self
-            .update
-            .cause(guid, version)
-            .filter(|cause| cause.placement.is_none())
-            .map(|cause| cause.index);
+        // An instance without a cell has no output.
+        let placed_cause = self.update.cause(guid, version).filter(|cause| cause.placement.is_none());
+        let index = placed_cause.map(|cause| cause.index);
         Some(match self.failure.as_ref()? {
             DeploymentFailure::Update(reason) if self.update.version == version => {
-                (format!("{guid}: {target} has failed, and its instances stay: {reason}"), cause)
+                (format!("{guid}: {target} has failed, and its instances stay: {reason}"), index)
             }
-            DeploymentFailure::Update(reason) => (format!("{guid} is back at {target}: {reason}"), cause),
+            DeploymentFailure::Update(reason) => (format!("{guid} is back at {target}: {reason}"), index),
             DeploymentFailure::Replaced => {
                 (format!("{guid}: version {} has replaced version {version}", self.update.version), None)
             }
-            DeploymentFailure::Crashed(it) => {
-                (words::crashes(guid, it.index, it.crash_count, &it.crash_reason), Some(it.index))
+            DeploymentFailure::Crashed(record) => {
+                let message = words::crashes(guid, record.index, record.crash_count, &record.crash_reason);
+                (message, Some(record.index))
             }
             DeploymentFailure::NoMachine(reason) => (words::runs_nowhere(guid, reason), None),
         })

@@ -206,9 +206,12 @@ pub enum SearchContext {
 impl RequestOutline {
     /// The jobs of all groups, in the order of the spec.
     pub fn jobs(&self) -> impl Iterator<Item = &OutlineItem> {
-        let mut left: Vec<_> = self.items.iter().rev().collect();
-        let items =
-            std::iter::from_fn(move || left.pop().inspect(|&item| left.extend(item.items.iter().rev())));
+        let mut stack: Vec<&OutlineItem> = self.items.iter().rev().collect();
+        let items = std::iter::from_fn(move || {
+            let item = stack.pop()?;
+            stack.extend(item.items.iter().rev());
+            Some(item)
+        });
         items.filter(|item| item.kind == OutlineKind::Job)
     }
 }

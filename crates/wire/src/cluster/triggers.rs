@@ -41,9 +41,9 @@ pub struct TriggerEntry {
 impl TriggerEntry {
     /// Its missed starts, unless it has started a request since.
     pub fn open_miss(&self) -> Option<&TriggerMiss> {
-        self.missed
-            .as_ref()
-            .filter(|missed| self.last.as_ref().is_none_or(|last| last.created_at < missed.at))
+        let missed = self.missed.as_ref()?;
+        let has_started_since = self.last.as_ref().is_some_and(|last| last.created_at >= missed.at);
+        if has_started_since { None } else { Some(missed) }
     }
 }
 

@@ -62,12 +62,13 @@ fn unconfined(seen: &Observations<'_>) -> Option<Finding> {
 
 fn misspelt(seen: &Observations<'_>) -> Option<Finding> {
     let tokens = &seen.best.diagnosis.as_ref()?.misspelt_tokens;
-    let first = tokens.first()?.split(' ').next()?;
+    // Each entry is `ID (ROLE)`.
+    let first_id = tokens.first()?.split(' ').next()?;
     Some(Finding::new(
         Problem::MonitoringReadsRequests,
         "tokens have rights in all projects, because a role misspells its project",
         format!("tokens: {}", tokens.join(", ")),
-        NextStep::run(format!("capstan token revoke {first}")).after("create a token with the right role"),
+        NextStep::run(format!("capstan token revoke {first_id}")).after("create a token with the right role"),
     ))
 }
 

@@ -46,13 +46,12 @@ pub(super) fn note_blocked_lrps(seen: &Observations<'_>, findings: &mut [Finding
     }
 }
 
-/// An LRP that is down because its node is drained needs nothing but the undrain.
+/// Sets the next step of each outage that a drained node causes to `node undrain`, which is all that it needs.
 pub(super) fn advise_undrain(seen: &Observations<'_>, findings: &mut [Finding]) {
     let drained = seen.best.diagnosis.iter().flat_map(|facts| &facts.drained);
     for name in drained.map(|node| seen.best.name_of(node.id)) {
-        for finding in
-            findings.iter_mut().filter(|it| it.outage_of.is_some() && it.caused_by.as_ref() == Some(&name))
-        {
+        let outages = findings.iter_mut().filter(|finding| finding.outage_of.is_some());
+        for finding in outages.filter(|outage| outage.caused_by.as_ref() == Some(&name)) {
             finding.next_step =
                 NextStep::run(format!("capstan node undrain {name}")).after("once its machine is ready");
             finding.next = finding.next_step.to_string();
@@ -63,13 +62,17 @@ pub(super) fn advise_undrain(seen: &Observations<'_>, findings: &mut [Finding]) 
 /// Moves each consequence below its cause. A cause takes the place of its first consequence, so the worst stay first.
 pub fn fold(findings: Vec<Finding>) -> Vec<Finding> {
     let cause_of = |place: usize| findings.iter().position(|cause| cause.explains(&findings[place]));
+    // Each finding at the top level, with its place in `findings`.
     let mut folded: Vec<(usize, Finding)> = Vec::new();
     for (place, finding) in findings.iter().enumerate() {
         let root = cause_of(place).unwrap_or(place);
-        let at = folded.iter().position(|(known, _)| *known == root).unwrap_or_else(|| {
-            folded.push((root, findings[root].clone()));
-            folded.len() - 1
-        });
+        let at = match folded.iter().position(|(known, _)| *known == root) {
+            Some(at) => at,
+            None => {
+                folded.push((root, findings[root].clone()));
+                folded.len() - 1
+            }
+        };
         if root != place {
             let (_, cause) = &mut folded[at];
             cause.consequences.push(finding.clone());

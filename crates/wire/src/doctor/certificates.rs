@@ -10,8 +10,8 @@ use crate::{
 };
 
 pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
-    let all = seen.best.diagnosis.iter().flat_map(|facts| &facts.failing_certificates);
-    all.map(|certificate| finding(certificate, seen.now)).collect()
+    let failing = seen.best.diagnosis.iter().flat_map(|facts| &facts.failing_certificates);
+    failing.map(|certificate| finding(certificate, seen.now)).collect()
 }
 
 fn finding(certificate: &HostCertificate, now: UtcTime) -> Finding {
@@ -41,7 +41,8 @@ fn finding(certificate: &HostCertificate, now: UtcTime) -> Finding {
     Finding::new(Problem::CertificateExpires, problem, evidence, next).with_facts(expiry_facts(host, left))
 }
 
-/// A certificate gets worse when it has only a day left, and when that is over.
+/// Returns the [`Finding::facts`] of an expiring certificate. It gains one on its last day, and another one when
+/// it is invalid, which is when `left` is `None`.
 pub(super) fn expiry_facts(owner: &str, left: Option<Duration>) -> impl Iterator<Item = String> {
     let is_last_day = left.is_none_or(|left| left < Duration::from_secs(24 * 3_600));
     let states = [("expires", true), ("expires today", is_last_day), ("is invalid", left.is_none())];

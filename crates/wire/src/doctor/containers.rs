@@ -54,7 +54,10 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
 fn failing_pull(node: u64, pull: &ImagePull, seen: &Observations<'_>) -> Option<Finding> {
     let error = pull.error.as_ref()?;
     let node = seen.best.name_of(node);
-    words::between(pull.since, seen.now).filter(|time| *time > PULL_FAILS_MAX)?;
+    let tried_for = words::between(pull.since, seen.now)?;
+    if tried_for <= PULL_FAILS_MAX {
+        return None;
+    }
     Some(Finding::new(
         Problem::PullFails,
         format!("node {node} cannot pull the image {}", pull.image),

@@ -27,7 +27,7 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
             "take these addresses out of the DNS records of your sites until their proxies run; \
              for the cause",
         );
-        let only_node = facts.dead_proxies.keys().next().filter(|_| facts.dead_proxies.len() == 1);
+        let only_node = if facts.dead_proxies.len() == 1 { facts.dead_proxies.keys().next() } else { None };
         Finding::new(Problem::Alarm, problem, evidence, next).caused_by(only_node.map(String::as_str))
     });
     let relayed = facts.proxies_are_relayed.then(|| {
@@ -95,8 +95,13 @@ pub fn proxy_problem<'a>(servers: impl Iterator<Item = &'a Diagnosis>) -> Option
     for facts in servers {
         stale.retain(|name| facts.unheard_proxies.contains(name));
     }
-    let text = || format!("no server has sent routes to the proxy on {} for a minute", stale.join(", "));
-    first.proxy_problem.clone().or_else(|| (!stale.is_empty()).then(text))
+    if first.proxy_problem.is_some() {
+        return first.proxy_problem.clone();
+    }
+    if stale.is_empty() {
+        return None;
+    }
+    Some(format!("no server has sent routes to the proxy on {} for a minute", stale.join(", ")))
 }
 
 #[cfg(test)]

@@ -51,12 +51,10 @@ pub(super) fn find_others(seen: &Observations<'_>) -> Vec<Finding> {
             .on_node(name),
         )
     });
-    let unenforced = seen
-        .best
-        .diagnosis
-        .iter()
-        .filter(|_| !seen.is_local())
-        .filter_map(|facts| facts.unenforced_memory.as_ref());
+    let unenforced = match &seen.best.diagnosis {
+        Some(facts) if !seen.is_local() => facts.unenforced_memory.as_ref(),
+        _ => None,
+    };
     let unenforced = unenforced.map(|cells| {
         let others = if cells.count > 1 { format!(" and {} more", cells.count - 1) } else { String::new() };
         let problem = format!("node {}{others} cannot enforce the memory limits of instances", cells.example);
@@ -88,9 +86,11 @@ impl DiskSpace {
     }
 }
 
-/// One slow clock has its own finding, so all nodes have to agree.
+/// Reports that the cluster's time is ahead of the clocks of all servers. One slow clock has its own finding.
 fn time_ahead(seen: &Observations<'_>) -> Option<Finding> {
-    let ahead = Duration::from_secs(seen.diagnoses().map(|(_, facts)| facts.time_ahead_seconds).min()??);
+    // `None` is the minimum if any server sees no difference.
+    let least_seconds = seen.diagnoses().map(|(_, facts)| facts.time_ahead_seconds).min()?;
+    let ahead = Duration::from_secs(least_seconds?);
     Some(
         Finding::new(
             Problem::WrongClock,
@@ -122,7 +122,10 @@ fn state_nearly_full(seen: &Observations<'_>) -> Option<Finding> {
     let remedy = remedy.as_ref().map(|remedy| format!("{remedy}, or ")).unwrap_or_default();
     let next = format!("{remedy}give {} more memory and restart it", seen.named(&[*node]));
     let is_full = used_bytes >= budget_bytes;
-    let facts = ["the state is nearly full"].into_iter().chain(is_full.then_some("the state is full"));
+    let mut facts = vec!["the state is nearly full"];
+    if is_full {
+        facts.push("the state is full");
+    }
     Some(Finding::new(Problem::StateNearlyFull, problem, evidence, next).with_facts(facts))
 }
 
@@ -153,22 +156,26 @@ fn disk(seen: &Observations<'_>, node: &str, disk: &DiskSpace) -> Option<Finding
     } else if disk.is_nearly_full() {
         (2, format!("the disk of {named} is nearly full"))
     } else {
-        let hours = full_in_hours.filter(|hours| *hours < FULL_IN_HOURS && !seen.is_local())?;
+        let hours = (*full_in_hours)?;
+        if hours >= FULL_IN_HOURS || seen.is_local() {
+            return None;
+        }
         let left = Duration::from_secs(hours * 3_600);
         (1, format!("the disk of {named} will be full in {}", words::duration(left)))
     };
+    // The finding gets the first `level` of these facts.
     let facts = ["fills", "is nearly full", "is full"].map(|state| format!("{path} on {named} {state}"));
     let inodes =
         machines(seen).filter(|(name, _)| *name == node).find_map(|(_, facts)| facts.scarce_inodes.get(path));
     let [free, total, reserve] = [*free_bytes, *total_bytes, *reserve_bytes].map(words::size);
-    let (room, count) = match inodes {
+    let (room, inodes_flag) = match inodes {
         Some(inodes) => (format!("there are too many files, and {inodes} inodes are free"), " --inodes"),
         None => (format!("{free} of {total} are free, and {reserve} must stay free"), ""),
     };
     let evidence = format!("at {path}, {room}; see capstan node show {node}");
     let next = format!(
         "on {named}, find what fills the disk: \
-         du -xh{count} --max-depth=3 \"$(df --output=target {} | tail -1)\" | sort -h | tail",
+         du -xh{inodes_flag} --max-depth=3 \"$(df --output=target {} | tail -1)\" | sort -h | tail",
         quoted(path)
     );
     Some(Finding::new(Problem::DiskFills, problem, evidence, next).on_node(node).with_facts(&facts[..level]))

@@ -37,7 +37,7 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
     failed.into_values().chain(unchecked).chain(voter_advice).chain(blocked(seen)).collect()
 }
 
-/// By node.
+/// Returns a finding for each node whose disk hangs, by node id.
 fn hanging_disks(seen: &Observations<'_>) -> BTreeMap<u64, Finding> {
     let finding = |node: u64| {
         let hang = words::duration(seen.disk_hang(node)?);
@@ -149,7 +149,8 @@ fn advice_without_leader(seen: &Observations<'_>, up: &[u64]) -> String {
     })
 }
 
-/// A node that has stopped reporting to the leader.
+/// Reports a node that has stopped reporting to the leader. `is_last_loss` is whether the loss of another voter
+/// would end the majority.
 fn unreachable_node(seen: &Observations<'_>, node: &NodeStatus, is_last_loss: bool) -> Option<Finding> {
     let id = node.id;
     if !seen.is_led() || seen::reports(node) {
@@ -212,7 +213,7 @@ fn unreachable_node(seen: &Observations<'_>, node: &NodeStatus, is_last_loss: bo
     Some(Finding::new(Problem::SilentNode, problem, evidence, next).on_node(&name))
 }
 
-/// With one or two voters, all of them must be up.
+/// Reports a cluster with only one or two voters, which stops if any of them is down.
 ///
 /// A single node is no problem if its operator wants no more. If the cluster has had other nodes, it is
 /// weaker than its operator has built it. The findings about tokens and backups do not depend on this: other
@@ -247,6 +248,7 @@ fn too_few(seen: &Observations<'_>) -> Option<Finding> {
     Some(Finding::new(Problem::TooFewVoters, problem, evidence, next))
 }
 
+/// Reports an even number of voters, which tolerates no more failures than one voter fewer.
 fn even(seen: &Observations<'_>) -> Option<Finding> {
     let voters: Vec<_> = seen.best.voters.iter().map(|id| seen.best.name_of(*id)).collect();
     let count = voters.len();
@@ -265,12 +267,12 @@ fn one_zone(seen: &Observations<'_>) -> Option<Finding> {
     let voters = &seen.best.voters;
     let zone_of = |id: &u64| seen.node(*id).and_then(|node| node.zone.as_deref());
     let zone = zone_of(voters.first()?)?;
-    let is_one = voters.len() > 1 && voters.iter().all(|voter| zone_of(voter) == Some(zone));
+    let share_zone = voters.len() > 1 && voters.iter().all(|voter| zone_of(voter) == Some(zone));
     let other =
         seen.best.nodes.iter().find_map(|node| node.zone.as_deref().filter(|other| *other != zone))?;
     let moved = voters.iter().find(|voter| Some(**voter) != seen.best.leader_id)?;
     let moved = seen.best.name_of(*moved);
-    is_one.then(|| {
+    share_zone.then(|| {
         Finding::new(
             Problem::OneZone,
             format!("all voters are in zone {zone}: the cluster stops with it"),

@@ -253,7 +253,7 @@ impl Finding {
         Self { nodes: vec![name.to_owned()], ..self }
     }
 
-    /// For a sentence with a number that changes.
+    /// Replaces the facts, which by default are the sentence in `problem`. Use it if that has a number that changes.
     fn with_facts(self, facts: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self { facts: facts.into_iter().map(Into::into).collect(), ..self }
     }
@@ -270,8 +270,8 @@ pub const LASTS_MIN: Duration = Duration::from_secs(2);
 /// The problems that the nodes show, the worst ones first. `statuses` has one for each node that responded.
 pub fn findings(statuses: &[&ClusterStatus], now: UtcTime) -> Vec<Finding> {
     let Some(seen) = Observations::of(statuses, now) else { return Vec::new() };
-    let all = [members::find, workers::find, machines::find, access::find, work::find];
-    let mut found: Vec<Finding> = all.into_iter().flat_map(|find| find(&seen)).collect();
+    let checks = [members::find, workers::find, machines::find, access::find, work::find];
+    let mut found: Vec<Finding> = checks.into_iter().flat_map(|find| find(&seen)).collect();
     found.extend(alarms::unexplained(&seen, &found));
     // These share their codes with alarms, but explain none.
     found.extend(network::find(&seen));
@@ -284,8 +284,12 @@ pub fn findings(statuses: &[&ClusterStatus], now: UtcTime) -> Vec<Finding> {
     let (log_outage, log_losses) = log_findings(statuses);
     found.extend(log_outage.into_iter().chain(log_losses));
     // Without a leader, the facts about instances are old, and nothing else can be repaired.
-    let outages = seen.best.diagnosis.iter().filter(|_| seen.has_leader()).flat_map(|facts| &facts.outages);
-    let outages = outages.map(|outage| outage.finding().caused_by(seen.blocker_of_lrp(&outage.process_guid)));
+    let outages = match &seen.best.diagnosis {
+        Some(facts) if seen.has_leader() => facts.outages.as_slice(),
+        _ => &[],
+    };
+    let outages =
+        outages.iter().map(|outage| outage.finding().caused_by(seen.blocker_of_lrp(&outage.process_guid)));
     let mut found: Vec<Finding> = outages.chain(found).collect();
     causes::note_blocked_lrps(&seen, &mut found);
     causes::advise_undrain(&seen, &mut found);

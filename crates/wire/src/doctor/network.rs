@@ -47,7 +47,8 @@ fn dns_advice(machine: &str, name: &UnresolvedName) -> String {
     )
 }
 
-/// One finding for all machines, because they usually share their name server.
+/// Reports the host names that do not resolve, in one finding, because machines usually share their name server.
+/// `is_remembered` selects the names with, or without, an address from an earlier lookup.
 fn unresolved_names(seen: &Observations<'_>, is_remembered: bool) -> Option<Finding> {
     let mut examples: BTreeMap<&str, &UnresolvedName> = BTreeMap::new();
     let mut hosts: BTreeSet<&str> = BTreeSet::new();
@@ -74,6 +75,7 @@ fn unresolved_names(seen: &Observations<'_>, is_remembered: bool) -> Option<Find
     ))
 }
 
+/// Lists the first [`LISTED_MAX`] names, and counts the others.
 fn first_of(all: Vec<&str>) -> String {
     match all.len().saturating_sub(LISTED_MAX) {
         0 => list(&all),

@@ -4,11 +4,15 @@ use super::{Finding, NextStep, Problem, seen::Observations};
 use crate::{cluster::BackupHealth, words};
 
 pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
-    let problems =
-        health(seen).into_iter().flat_map(|health| health.problems.keys().zip(backup_findings(health)));
-    let problems =
-        problems.map(|(subject, finding)| finding.caused_by(seen.blocker(&format!("backup/{subject}"))));
-    problems.chain(without_restic(seen)).collect()
+    let mut findings = Vec::new();
+    if let Some(health) = health(seen) {
+        for (subject, finding) in health.problems.keys().zip(backup_findings(health)) {
+            let blocker = seen.blocker(&format!("backup/{subject}"));
+            findings.push(finding.caused_by(blocker));
+        }
+    }
+    findings.extend(without_restic(seen));
+    findings
 }
 
 /// The findings about failed and overdue backups. A caller with only scoped roles gets these too.
@@ -23,7 +27,7 @@ pub(super) fn is_enabled(seen: &Observations<'_>) -> bool {
     health(seen).is_some_and(|health| health.enabled)
 }
 
-/// For a cluster without any backups. `None` if its version is too old for a repository.
+/// Returns the finding for a cluster without any backups; `None` if its version is too old for a repository.
 pub(super) fn not_enabled(seen: &Observations<'_>) -> Option<Finding> {
     let evidence = match health(seen)? {
         BackupHealth { unprotected_count: 0, .. } => "backups are not enabled".to_owned(),
@@ -32,14 +36,17 @@ pub(super) fn not_enabled(seen: &Observations<'_>) -> Option<Finding> {
     Some(Finding::new(Problem::NoBackups, "no node makes backups", evidence, enable()))
 }
 
-/// The backups in `backup.directory` have only the state.
+/// Reports volumes without a backup. Those in `backup.directory` do not count: they have only the cluster state.
 pub(super) fn unprotected_volumes(seen: &Observations<'_>) -> Option<Finding> {
-    let health = health(seen).filter(|health| health.unprotected_count > 0 && !seen.is_local())?;
+    let health = health(seen)?;
+    if health.unprotected_count == 0 || seen.is_local() {
+        return None;
+    }
     let evidence = format!("backups to a repository are not enabled, so {}", have_no_backup(health));
     Some(Finding::new(Problem::NoBackups, "the loss of a machine would lose data", evidence, enable()))
 }
 
-/// Any server may become the leader, which runs restic.
+/// Reports servers without restic. The leader runs it, and any server may become the leader.
 fn without_restic(seen: &Observations<'_>) -> Option<Finding> {
     let lacks_it = |health: &BackupHealth| health.enabled && !health.has_restic;
     let servers = seen.diagnoses().filter(|(_, facts)| facts.repository.as_ref().is_some_and(lacks_it));

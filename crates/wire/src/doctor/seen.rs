@@ -47,7 +47,8 @@ impl<'a> Observations<'a> {
     /// The time for which an fsync of this node has hung, by its own status.
     pub(super) fn disk_hang(&self, node: u64) -> Option<Duration> {
         let (_, facts) = self.diagnoses().find(|(id, _)| *id == node)?;
-        Some(Duration::from_millis(facts.fsync_ms?)).filter(|time| *time >= FSYNC_HANGS_AFTER)
+        let fsync_time = Duration::from_millis(facts.fsync_ms?);
+        if fsync_time >= FSYNC_HANGS_AFTER { Some(fsync_time) } else { None }
     }
 
     /// Whether a node responded, or has reported to the leader a moment ago.

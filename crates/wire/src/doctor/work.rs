@@ -128,8 +128,8 @@ pub(super) fn waits_for_operator(seen: &Observations<'_>) -> impl Iterator<Item 
 }
 
 fn drained(seen: &Observations<'_>) -> impl Iterator<Item = Finding> {
-    let all = seen.best.diagnosis.iter().flat_map(|facts| &facts.drained);
-    all.filter_map(move |node| {
+    let drained_nodes = seen.best.diagnosis.iter().flat_map(|facts| &facts.drained);
+    drained_nodes.filter_map(move |node| {
         // Each node counts from its own start, so the longest time is right.
         let known =
             seen.diagnoses().flat_map(|(_, facts)| &facts.drained).filter(|known| known.id == node.id);

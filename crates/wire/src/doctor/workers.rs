@@ -11,13 +11,15 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
     let of_workers = facts.workers.iter().flat_map(|health| unwell(health, seen.best.workers));
     // A worker that has named the cause of its alarm has a finding of its own.
     let are_explained = facts.workers.as_ref().is_some_and(|WorkerHealth { alarmed, .. }| {
-        alarmed.names.iter().filter(|name| facts.machines.contains_key(*name)).count() as u64 == alarmed.count
+        let explained = alarmed.names.iter().filter(|name| facts.machines.contains_key(*name));
+        explained.count() as u64 == alarmed.count
     });
     let of_workers = of_workers.filter(|finding| finding.code != Problem::WorkerAlarm || !are_explained);
     let of_servers = facts.servers_max.and_then(|max| many_servers(seen.best.members.len() as u64, max));
     of_workers.chain(of_servers).collect()
 }
 
+/// Returns a finding for each kind of problem that workers have. `all` is the number of workers in the cluster.
 fn unwell(health: &WorkerHealth, all: u64) -> impl Iterator<Item = Finding> {
     let finding = |code, workers: &WorkerCount, [one, many]: [&str; 2], next: NextStep| {
         let WorkerCount { count, names } = workers;

@@ -72,9 +72,10 @@ pub fn quoted(text: &str) -> String {
     }
     // A terminal acts on pasted control characters even within quotes. A shell without `$'…'` still reads
     // this as one word, because it has no inner quote.
-    let escaped = text.chars().map(|c| match c.to_string() {
-        plain if !is_invisible(c) && !matches!(c, '\'' | '\\') => plain,
-        special => special.bytes().map(|byte| format!("\\{byte:03o}")).collect(),
+    let escaped = text.chars().map(|c| {
+        let needs_escape = is_invisible(c) || matches!(c, '\'' | '\\');
+        let character = c.to_string();
+        if needs_escape { character.bytes().map(|byte| format!("\\{byte:03o}")).collect() } else { character }
     });
     format!("$'{}'", escaped.collect::<String>())
 }
@@ -137,6 +138,7 @@ fn set<T>(filter: &mut Option<T>, value: T) -> Result<(), String> {
     }
 }
 
+/// Splits a search at whitespace outside of quotes. It fails if a quote is not closed.
 fn words(text: &str) -> Result<Vec<String>, String> {
     let mut words = Vec::new();
     let mut word = None::<String>;

@@ -21,7 +21,9 @@ pub fn host_path_warning(text: &str) -> Option<&str> {
 
 /// The path in the launcher's warning about a `VOLUME` of an image that has no volume.
 pub fn unmounted_volume(text: &str) -> Option<&str> {
-    Some(text.split_once("warning: the image keeps data in ")?.1.split_once(", ")?.0)
+    let (_, rest) = text.split_once("warning: the image keeps data in ")?;
+    let (path, _) = rest.split_once(", ")?;
+    Some(path)
 }
 
 #[cfg(test)]

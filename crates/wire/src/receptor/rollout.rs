@@ -37,8 +37,11 @@ impl Rollout {
         // These indexes have gaps, so only the number of leaving instances is known. They are CLAIMED or RUNNING.
         let all = Self::count(wanted, instances, |_| false);
         let leaving = (all.starting + all.running + all.unplaced + all.crashed).saturating_sub(wanted);
-        let running = all.running.saturating_sub(leaving.saturating_sub(all.starting));
-        Self { leaving, running, starting: all.starting.saturating_sub(leaving), ..all }
+        // Subtract them from the starting instances first, and the rest from the running ones.
+        let starting = all.starting.saturating_sub(leaving);
+        let leaving_and_running = leaving.saturating_sub(all.starting);
+        let running = all.running.saturating_sub(leaving_and_running);
+        Self { leaving, running, starting, ..all }
     }
 
     fn count(wanted: u32, instances: &[ActualLrp], is_leaving: impl Fn(u32) -> bool) -> Self {

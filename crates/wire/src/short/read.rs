@@ -22,6 +22,7 @@ pub fn without_env_map(object: &[u8]) -> Cow<'_, [u8]> {
 
     let env = serde_json::from_slice::<Fields<'_>>(object).map(|fields| fields.env.get());
     let Some(map) = env.ok().filter(|env| env.starts_with('{')) else { return Cow::Borrowed(object) };
+    // `map` borrows from `object`, so the difference of the pointers is its offset.
     let start = map.as_ptr().addr() - object.as_ptr().addr();
     let mut object = object.to_vec();
     if let [first, inner @ .., last] = &mut object[start..start + map.len()] {

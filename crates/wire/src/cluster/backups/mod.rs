@@ -170,7 +170,7 @@ pub struct BackupHealth {
     pub unprotected: Vec<String>,
 }
 
-/// It has secrets.
+/// Leaves out all fields, so that the password and `env` cannot get into a log.
 impl std::fmt::Debug for BackupSetup {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.debug_struct("BackupSetup").finish_non_exhaustive()
