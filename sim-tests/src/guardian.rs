@@ -269,18 +269,19 @@ impl Guardian {
         let children = self.register.running().map(|(_, child)| child.due());
         let spared = self.register.running().filter(|(_, child)| !child.is_condemned());
         // Ignores a deadline that has passed. If a planted bug ignores it, the loop would otherwise never wait.
-        let lease = spared
+        let next_deadline = spared
             .filter_map(|(key, _)| self.kept.deadline(&key, &self.lease))
             .filter(|at| *at > self.now())
             .min();
         let next_poll = self.begins.as_ref().map(|_| Instant::now() + POLL_INTERVAL);
-        let lease_over = lease.and_then(|at| self.post.clock.when(at.since_boot()));
+        let lease_over = next_deadline.and_then(|at| self.post.clock.when(at.since_boot()));
         children.chain(lease_over).chain(next_poll).chain(self.units.due()).chain(self.gives_up_at()).min()
     }
 
     /// The time at which it ends the instances and tasks of a node that stays away.
     fn gives_up_at(&self) -> Option<Instant> {
-        self.alone_since.filter(|_| self.units.has_open()).map(|since| since + NODE_WAIT)
+        let alone_since = self.alone_since?;
+        if self.units.has_open() { Some(alone_since + NODE_WAIT) } else { None }
     }
 
     fn obey(&mut self, message: Message) {
@@ -354,6 +355,7 @@ impl Guardian {
         }
     }
 
+    /// Does all that is due: kills processes, reports their ends, and lets a waiting incarnation begin.
     fn tick(&mut self) {
         let now = Instant::now();
         let grace_over: Vec<ProcessKey> = self

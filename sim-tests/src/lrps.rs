@@ -228,6 +228,7 @@ impl LrpClient {
         }
     }
 
+    /// Chooses the kind of the next call by the weights of the mix; `None` if all are zero.
     fn kind(&self) -> Option<Kind> {
         let Mix { desire, scale, kill, remove, domain, task, look } = self.load.mix;
         let kinds = [
@@ -244,11 +245,13 @@ impl LrpClient {
             return None;
         }
         let mut left = self.draw(u64::from(sum));
-        kinds.into_iter().find_map(|(kind, weight)| {
-            let is_it = left < u64::from(weight);
-            left = left.saturating_sub(u64::from(weight));
-            is_it.then_some(kind)
-        })
+        for (kind, weight) in kinds {
+            if left < u64::from(weight) {
+                return Some(kind);
+            }
+            left -= u64::from(weight);
+        }
+        None
     }
 
     /// A random number below a bound.

@@ -459,7 +459,8 @@ impl Inner {
         self.post.send(way, Parcel::ClientCall { call, to, to_incarnation, request });
     }
 
-    /// Whether the connection of a call has broken, so that the call is lost or arrives later.
+    /// Whether a call fails to arrive now. If its connection has broken, one call in four still arrives now, one arrives
+    /// later, and two are lost.
     fn is_stuck(&mut self, call: &Arrived) -> bool {
         if call.connection >= self.connections.number((call.from, call.to, call.channel)) {
             return false;
@@ -484,8 +485,8 @@ impl Inner {
         }
     }
 
-    /// A machine that is up refuses the connection at once. One that is down does not respond, so a node gives up
-    /// its dial.
+    /// Handles a call to a node that is down. In half of the cases its machine refuses the connection at once. Otherwise
+    /// it does not respond, and a calling node gives up later.
     fn nobody_listens(&mut self, from: Place, to: Place, call: u64) {
         if self.post.rng.random_bool(0.5) {
             self.refuse(from, to, call);
@@ -494,7 +495,7 @@ impl Inner {
         }
     }
 
-    /// A node that has started but does not serve yet has no socket, so its machine refuses the connection.
+    /// Refuses the call of a client if the node has started but does not serve yet, because it has no socket then.
     fn refuse_unless_heard(&mut self, to: Place, incarnation_no: u64, call: u64) {
         let starts = self
             .stations

@@ -91,12 +91,9 @@ impl ProcessFault {
             Self::PowerLoss(target) => strike.stop(target, Loss::Power),
             Self::TotalPowerLoss => {
                 strike.world.machines.strike_all();
-                strike
-                    .world
-                    .machines
-                    .net
-                    .nodes()
-                    .for_each(|node| strike.world.boot_later(node, strike.lasts));
+                for node in strike.world.machines.net.nodes() {
+                    strike.world.boot_later(node, strike.lasts);
+                }
             }
             Self::Pause(target) => {
                 let node = strike.resolve(target);

@@ -114,7 +114,9 @@ impl Strike {
         let index_at = async |node, request: http::request::Builder| {
             let request = request.body(Bytes::new()).expect("its parts are legal");
             let response = machines.net.http(node, request, TIMEOUT).await.ok()?;
-            index_of(&response).filter(|_| response.status().is_success() || response.status() == 404)
+            let index = index_of(&response)?;
+            let shows_state = response.status().is_success() || response.status() == 404;
+            if shows_state { Some(index) } else { None }
         };
         let Some(written) = index_at(writer, Request::put(VARIABLE)).await else { return };
         // A plan may have changed the default.

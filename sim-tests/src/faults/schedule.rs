@@ -89,7 +89,7 @@ impl Mood {
         }
     }
 
-    /// The schedule surely has one of these kinds, and chooses it as often as this many families of others.
+    /// Returns the kinds of which a schedule surely has one, and the weight of that one. Each other family has weight 1.
     fn preferred(self) -> (Vec<&'static Kind>, usize) {
         match self {
             Self::Crowded => (Vec::new(), 0),

@@ -323,6 +323,7 @@ impl Strike {
         net.end(self.number);
     }
 
+    /// Makes a busy follower leave, and drops all that it forwards once that is committed.
     async fn leave_unforwarded(&self) {
         operator::give_work(&self.world).await;
         let leader = self.resolve(Target::Leader);
@@ -363,6 +364,7 @@ impl Strike {
         probes::lift(self.number);
     }
 
+    /// Deposes the leader, and slows its disk down when it truncates its log. Crashes it `after` that moment.
     async fn slow_after_truncation(&self, after: Duration, loss: Loss) {
         let leader = self.resolve(Target::Leader);
         let (sender, truncated) = oneshot::channel();

@@ -168,6 +168,7 @@ impl Drop for RaisedAlarm {
 }
 
 impl Strike {
+    /// Keeps entries from a server while all workers reconnect. Then leaves it as the only one that they reach.
     async fn lag(&self, laggard: Place, workers: &[Place]) {
         let lagging = self.cut_to(laggard, Channel::Raft);
         let net = &self.world.machines.net;
@@ -182,16 +183,20 @@ impl Strike {
         self.under([lagging, apart(workers, &others)].concat(), self.lasts).await;
     }
 
+    /// Partitions a busy worker until it is declared lost. With `has_gateway`, its gateway is on its side.
     async fn runner_apart(&self, timing: WorkerTiming, has_gateway: bool) {
         let machines = &self.world.machines;
         let silence = timing.lost_after + LOST_WITHIN;
         let Some(worker) = self.runner_among(silence, |node| machines.is_worker(node)).await else { return };
-        let gateway = machines.net.gateway_of(worker).filter(|_| has_gateway);
-        let side: Vec<Place> = gateway.into_iter().chain([worker]).collect();
+        let side: Vec<Place> = match machines.net.gateway_of(worker) {
+            Some(gateway) if has_gateway => vec![gateway, worker],
+            _ => vec![worker],
+        };
         let others: Vec<Place> = machines.all().into_iter().filter(|node| !side.contains(node)).collect();
         self.during(apart(&side, &others), silence).await;
     }
 
+    /// Breaks the connections of a worker after each commit that leaves it fewer tries, tasks or instances.
     async fn break_after_commits(&self, worker: Place) {
         let machines = &self.world.machines;
         let count = || {

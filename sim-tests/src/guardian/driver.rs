@@ -129,17 +129,18 @@ impl SimDrivers {
         Ok(())
     }
 
+    /// Creates the driver of a unit. A kept unit gets its ports back, and a new one leases some.
     fn driver(
         &self,
         unit: Unit,
         guid: u128,
-        containers: &[u16],
+        container_ports: &[u16],
         contents: Contents,
     ) -> Result<Arc<SimDriver>, DriverError> {
         let held = match self.held().remove(&guid) {
             Some(held) => held,
             None => {
-                let ports = self.ports.lease(containers)?;
+                let ports = self.ports.lease(container_ports)?;
                 Held { ports, last_number: 0 }
             }
         };
@@ -204,20 +205,20 @@ impl Drivers for SimDrivers {
         definition: &Definition,
         has_tls: bool,
     ) -> Result<DrivenUnit, DriverError> {
-        let mut begun = self.has_tls.lock().expect("nothing panics while holding it");
-        let has_tls = *begun.entry(instance.instance_guid).or_insert(has_tls);
+        let mut tls_by_guid = self.has_tls.lock().expect("nothing panics while holding it");
+        let has_tls = *tls_by_guid.entry(instance.instance_guid).or_insert(has_tls);
         let unit = Unit::Instance { key: key.clone(), instance };
         let contents =
             Contents::new(&definition.rootfs, &definition.env, &definition.sandbox, definition.bindings());
         let driver = self.driver(unit, instance.instance_guid, &definition.ports, contents)?;
-        let shown = driver
+        let mappings = driver
             .ports
             .ports()
             .iter()
             .map(|it| PortMapping { container_port: it.container, host_port: it.host });
         let net = NetInfo {
             address: self.address().to_string().into(),
-            ports: shown.collect(),
+            ports: mappings.collect(),
             tunnel_port: definition.sandbox.network.as_ref().map(|_| TunnelPort {
                 port: 1,
                 token: instance.instance_guid.to_be_bytes(),
@@ -345,7 +346,9 @@ impl Driver for SimDriver {
         let start = Box::new(UnitStart { options: self.options(&process), number, process, end });
         let answered = self.ask(|response| Order::Start(start, response));
         async move {
-            let executed = ready(answered.await.map_err(|_| DriverError::Process(lost()))??).boxed();
+            let started = answered.await.map_err(|_| DriverError::Process(lost()))?;
+            let is_executed = started?;
+            let executed = ready(is_executed).boxed();
             let end = ended.map(|end| end.unwrap_or_else(|_| ProcessEnd::Failed(lost()))).boxed();
             Ok(RunningProcess { process: number, executed, end })
         }

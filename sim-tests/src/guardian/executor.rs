@@ -53,8 +53,10 @@ impl Reports {
         })
     }
 
+    /// Stores the inherited jobs. If they continue, also takes over the workspaces of the earlier incarnation.
     pub(super) fn inherit(&self, inheritance: InheritedJobs, earlier: &Self) {
-        if self.inheritance.get_or_init(|| inheritance).is_continued {
+        let inheritance = self.inheritance.get_or_init(|| inheritance);
+        if inheritance.is_continued {
             self.workspaces().clone_from(&earlier.workspaces());
         }
     }
@@ -197,7 +199,7 @@ impl Executor for SimExecutor {
         paths.retain(|request, _| is_kept(*request));
     }
 
-    /// The path is the content, so that the invariants see it.
+    /// Returns the content of the input as its path, so that the invariants see it.
     fn stage_input(
         &self,
         _: TryKey,
@@ -211,7 +213,7 @@ impl Executor for SimExecutor {
         .boxed()
     }
 
-    /// A launcher that a signal has ended leaves none.
+    /// Returns an archive that names the try. Fails if a signal has ended the launcher, which then packs nothing.
     fn packed_artifacts(
         &self,
         key: TryKey,
@@ -219,11 +221,13 @@ impl Executor for SimExecutor {
         let has_exited = self.reports.lock().get(&ProcessKey::Try(key)).is_some_and(|ended| ended.exit < 128);
         let archive: Arc<dyn BlobSource> =
             Arc::new(Bytes::from(artifact_of(&(key.request, key.job, key.try_no))));
-        ready(has_exited.then_some(archive).ok_or(ArtifactError::NotPacked)).boxed()
+        let packed = if has_exited { Ok(archive) } else { Err(ArtifactError::NotPacked) };
+        ready(packed).boxed()
     }
 
     fn built_image(&self, key: TryKey) -> ImageFiles {
-        super::images::built(key).1
+        let (_, files) = super::images::built(key);
+        files
     }
 
     fn renew_lease(&self, until: BootTime) {

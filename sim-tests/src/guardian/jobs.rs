@@ -56,9 +56,9 @@ impl Guardian {
         let Post { node, processes, clock, scarcity, oracle, stand_ins, .. } = &self.post;
         let (spec, launch) = &launcher::unwrap(spec);
         let given = launcher::given(spec, launch);
-        let is_made = !self.rng.random_ratio(scarcity.load(Ordering::Relaxed), 1_000);
+        let is_spawned = !self.rng.random_ratio(scarcity.load(Ordering::Relaxed), 1_000);
         let course = match stand_ins {
-            _ if !is_made => Err(program::not_made(&mut self.rng)),
+            _ if !is_spawned => Err(program::not_made(&mut self.rng)),
             Some(stand_ins) => Ok(stand_in::step_course(stand_ins, oracle, key, launch, &mut self.rng)),
             None => program::course(spec).map(|course| launcher::surround(key, launch, &given, course)),
         };
@@ -84,7 +84,7 @@ impl Guardian {
             given,
         });
         let tried = (key.request, key.job, key.try_no);
-        if spec.program == "chatty" && is_made && stand_ins.is_none() {
+        if spec.program == "chatty" && is_spawned && stand_ins.is_none() {
             self.post.logs.begin(tried, spec.args[2].parse().expect("it is the id of the root request"));
         }
         let child = Child {
@@ -105,6 +105,7 @@ impl Guardian {
         StartResponse::Started
     }
 
+    /// Sends SIGTERM to a process, unless it was signalled before, and schedules SIGKILL after the grace period.
     pub(super) fn stop(&mut self, key: &ProcessKey, grace: Duration) {
         let heeded = self.rng.random_range(Duration::ZERO..HEED_MAX);
         let Some(child) = self.register.running_mut(key) else { return };
@@ -120,7 +121,8 @@ impl Guardian {
                 child.end = end;
             }
         }
-        child.kill_at = Some(child.kill_at.map_or(now + grace, |known| known.min(now + grace)));
+        let grace_end = now + grace;
+        child.kill_at = Some(child.kill_at.map_or(grace_end, |known| known.min(grace_end)));
     }
 
     /// Kills the processes of jobs whose deadlines have passed. With `is_over`, also all without a grace period.
@@ -148,8 +150,8 @@ impl Guardian {
     pub(super) fn report(&mut self, key: ProcessKey, child: Child) {
         self.post.processes.ended(child.number, child.end);
         // A process writes its result as it exits.
-        let has_said = matches!(child.end, End::Exited(_));
-        let result = has_said.then(|| ResultFile { job_data: child.job_data, ..ResultFile::default() });
+        let has_exited = matches!(child.end, End::Exited(_));
+        let result = has_exited.then(|| ResultFile { job_data: child.job_data, ..ResultFile::default() });
         let printed = CapturedOutput { bytes: child.stdout.into_bytes(), dropped: child.flooded };
         let report = EndReport {
             end: child.end,

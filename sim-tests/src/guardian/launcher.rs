@@ -17,7 +17,7 @@ use crate::{
     steps_load::reference,
 };
 
-/// The process inside the launcher, and its surroundings. Other processes have none.
+/// Returns the process inside a launcher, and its launch settings. Without a launcher, these are the defaults.
 pub(super) fn unwrap(spec: &StartSpec) -> (StartSpec, JobLaunch) {
     if !spec.args.starts_with(&Subcommand::Launch.args()) {
         return (without_shell(spec.clone()), JobLaunch::default());
@@ -49,7 +49,7 @@ pub(super) fn unwrap(spec: &StartSpec) -> (StartSpec, JobLaunch) {
     )
 }
 
-/// The simulated shell only splits its script into words.
+/// Replaces a call of a shell by the command in its script. The script is only split into words.
 fn without_shell(mut spec: StartSpec) -> StartSpec {
     if let ("bash" | "sh", [.., script, _name]) = (&*spec.program, &spec.args.clone()[..]) {
         let mut words = script.split_whitespace().map(str::to_owned);
@@ -59,6 +59,7 @@ fn without_shell(mut spec: StartSpec) -> StartSpec {
     spec
 }
 
+/// Collects all that a process gets, for the invariants to check.
 pub(super) fn given(spec: &StartSpec, launch: &JobLaunch) -> Arc<Given> {
     let contents =
         |input: &StagedInput| input.archives.iter().map(|path| path.display().to_string()).collect();
@@ -68,12 +69,9 @@ pub(super) fn given(spec: &StartSpec, launch: &JobLaunch) -> Arc<Given> {
     options.extend(secret_files(&launch.secrets));
     let mounts = launch.container.iter().flat_map(|container| &container.mounts).chain(&launch.volumes);
     options.extend(mounts.map(|bind| mount(&bind.path, bind.read_only)));
-
-    options.extend(
-        spec.limits.resources.map(|limits| {
-            format!("memory_mb={} cpu_millis={}", limits.memory_bytes >> 20, limits.cpu_millis)
-        }),
-    );
+    if let Some(limits) = spec.limits.resources {
+        options.push(format!("memory_mb={} cpu_millis={}", limits.memory_bytes >> 20, limits.cpu_millis));
+    }
     Arc::new(Given {
         options,
         inputs: launch.inputs.iter().map(|input| (input.step.clone(), contents(input))).collect(),
@@ -105,15 +103,14 @@ pub(super) fn surround(key: TryKey, launch: &JobLaunch, given: &Given, mut cours
     if let Some(step) = &launch.step {
         let lines = "line\n".repeat((course.runs.as_millis() % 7 % 4) as usize);
         let (name, out) = match launch.build {
-            Some(_) => ("image", super::images::built(key).0.to_string()),
-            None => (
-                "out",
-                given
-                    .env
-                    .get("OUT")
-                    .cloned()
-                    .unwrap_or_else(|| output_of(&(key.request, key.job, key.try_no))),
-            ),
+            Some(_) => {
+                let (image, _) = super::images::built(key);
+                ("image", image.to_string())
+            }
+            None => {
+                let chosen = given.env.get("OUT").cloned();
+                ("out", chosen.unwrap_or_else(|| output_of(&(key.request, key.job, key.try_no))))
+            }
         };
         let output = match behaviour {
             Some(behaviour) => ("v".into(), JsonText::from(&json!(behaviour.output))),

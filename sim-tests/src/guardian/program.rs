@@ -128,9 +128,9 @@ pub(super) const AT_ONCE: Duration = Duration::from_millis(5);
 /// `page LATE SICK` runs until SIGTERM. It accepts connections after LATE milliseconds, and for SICK
 /// milliseconds, or for ever if SICK is zero. `head` prints the content of a result file. Other programs do
 /// not exist.
-pub(super) fn unit_course(process: &Process, driven: u128, checked: u32) -> UnitCourse {
+pub(super) fn unit_course(process: &Process, guid: u128, checked: u32) -> UnitCourse {
     let number = |at: usize| process.args.get(at).and_then(|word| word.parse::<u64>().ok()).unwrap_or(0);
-    let draw = xxh3_64(&driven.to_le_bytes());
+    let draw = xxh3_64(&guid.to_le_bytes());
     let exited = |status| {
         let is_held = process.keep == Keep::Held && &*process.path == "head";
         let held = if is_held { b"the result".to_vec() } else { Vec::new() };

@@ -58,7 +58,7 @@ fn job_data(key: TryKey, launch: &JobLaunch, mut outputs: JsonMap) -> JsonMap {
     outputs.into_iter().map(|(name, value)| (format!("{}.{name}", step.step).into(), value)).collect()
 }
 
-/// `is_serving` says whether the instance accepts connections now.
+/// Decides in advance what a process of a service does. `is_serving` says whether its instance accepts connections now.
 pub(super) fn unit_course(
     stand_ins: &StandIns,
     unit: &Unit,

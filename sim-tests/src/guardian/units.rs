@@ -87,7 +87,7 @@ impl Units {
         self.children.is_empty()
     }
 
-    /// Whether any of them may wait for the next incarnation of the node.
+    /// Whether any instance or task is open, and so may wait for the next incarnation of the node.
     pub(super) fn has_open(&self) -> bool {
         !self.open.is_empty()
     }
@@ -97,7 +97,7 @@ impl Units {
         self.children.values().any(|child| child.is_doomed)
     }
 
-    /// Those that the next incarnation of the node can continue.
+    /// Returns the instances and tasks that the next incarnation of the node can continue.
     pub(super) fn kept(&self) -> Vec<Kept> {
         let kept = self.open.iter().map(|(guid, open)| Kept {
             guid: *guid,
@@ -147,7 +147,7 @@ impl Units {
         match self.open.entry(guid) {
             Entry::Occupied(mut kept) => {
                 kept.get_mut().unit = unit.clone();
-                for (_, child) in self.children.range(of(guid)) {
+                for (_, child) in self.children.range(keys_of(guid)) {
                     post.instances.continued(child.number, &unit, owner);
                 }
             }
@@ -181,8 +181,10 @@ impl Units {
                 answer(told, end.clone());
                 return Ok(is_executed);
             }
-            let running = self.children.range(of(guid)).find(|(_, child)| child.step == Some(step));
-            if let Some(child) = running.map(|(key, _)| *key).and_then(|key| self.children.remove(&key)) {
+            let running = self.children.range(keys_of(guid)).find(|(_, child)| child.step == Some(step));
+            let running_key = running.map(|(key, _)| *key);
+            let continued = running_key.and_then(|key| self.children.remove(&key));
+            if let Some(child) = continued {
                 sometimes!("a restarted node continues a step that runs");
                 let is_executed = !matches!(child.end, ProcessEnd::Failed(_));
                 self.children.insert((guid, number), Child { told, ..child });
@@ -245,18 +247,20 @@ impl Units {
     /// Whether a process of the instance accepts connections now.
     fn listens(&self, guid: u128) -> bool {
         let now = Instant::now();
-        let mut times = self.children.range(of(guid)).filter_map(|(_, child)| child.listens.as_ref());
+        let mut times = self.children.range(keys_of(guid)).filter_map(|(_, child)| child.listens.as_ref());
         times.any(|times| times.contains(&now))
     }
 
+    /// Returns the time since the first such call for this step; zero if the unit is not open.
     fn since(&mut self, guid: u128, step: u64) -> Duration {
-        let open = self.open.get_mut(&guid);
-        open.map_or(Duration::ZERO, |open| open.asked.entry(step).or_insert_with(Instant::now).elapsed())
+        let Some(open) = self.open.get_mut(&guid) else { return Duration::ZERO };
+        let first_asked = open.asked.entry(step).or_insert_with(Instant::now);
+        first_asked.elapsed()
     }
 
     /// Kills all processes of an instance. `gone` is notified once all have ended.
     fn end(&mut self, rng: &mut SmallRng, guid: u128, gone: oneshot::Sender<()>) {
-        for (_, child) in self.children.range_mut(of(guid)) {
+        for (_, child) in self.children.range_mut(keys_of(guid)) {
             child.doom(Instant::now() + rng.random_range(Duration::ZERO..HEED_MAX), EndedBy::Cell);
         }
         self.open.remove(&guid);
@@ -300,7 +304,7 @@ impl Units {
             answer(child.told, child.end);
         }
         let children = &self.children;
-        let is_over = |guid: &u128| children.range(of(*guid)).next().is_none();
+        let is_over = |guid: &u128| children.range(keys_of(*guid)).next().is_none();
         for (_, waiting) in self.ending.extract_if(.., |guid, _| is_over(guid)) {
             for gone in waiting {
                 answer(gone, ());
@@ -330,7 +334,7 @@ fn answer<T>(to: oneshot::Sender<T>, response: T) {
 }
 
 /// The keys of all processes of an instance.
-fn of(guid: u128) -> RangeInclusive<(u128, ProcessNo)> {
+fn keys_of(guid: u128) -> RangeInclusive<(u128, ProcessNo)> {
     (guid, ProcessNo(0))..=(guid, ProcessNo(u32::MAX))
 }
 

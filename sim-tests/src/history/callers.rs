@@ -162,21 +162,25 @@ impl Callers {
         needs: &[&str],
         objects: &[ObjectName<'_>],
     ) -> Option<bool> {
-        let bearer =
-            self.tokens.get(&token).filter(|bearer| bearer.ends.is_none() && self.changed <= applied)?;
+        let bearer = self.tokens.get(&token)?;
+        let may_have_changed = bearer.ends.is_some() || self.changed > applied;
+        if may_have_changed {
+            return None;
+        }
         let mut owners = objects.iter().map(|object| self.owner(*object));
-        let owner = owners.next().flatten().filter(|first| owners.all(|other| other == Some(first)));
+        let first_owner = owners.next().flatten();
+        let common_owner = if owners.all(|other| other == first_owner) { first_owner } else { None };
         let suffices = |role: &Arc<str>| needs.is_empty() || needs.contains(&&**role) || !self.is_required;
-        Some(self.roles_in(owner, &bearer.roles).iter().any(suffices))
+        Some(self.roles_in(common_owner, &bearer.roles).iter().any(suffices))
     }
 
+    /// Returns the project that owns an object, if any.
     fn owner(&self, object: ObjectName<'_>) -> Option<&str> {
+        let mut existing = self.projects.iter().filter(|(_, exists)| **exists).map(|(project, _)| &**project);
         // A longer prefix sorts later.
-        self.projects.iter().filter(|(_, exists)| **exists).map(|(project, _)| &**project).rfind(|project| {
-            match object {
-                ObjectName::Prefixed(name) => format!("{name}-").starts_with(&format!("{project}-")),
-                ObjectName::Exact(name) => name == *project,
-            }
+        existing.rfind(|project| match object {
+            ObjectName::Prefixed(name) => format!("{name}-").starts_with(&format!("{project}-")),
+            ObjectName::Exact(name) => name == *project,
         })
     }
 
@@ -193,7 +197,8 @@ impl Callers {
 
     fn change_project(&mut self, change: &ProjectChange) -> Reply {
         let name = Arc::clone(&change.name);
-        match (&change.action, self.projects.get(&name) == Some(&true)) {
+        let is_existing = self.projects.get(&name) == Some(&true);
+        match (&change.action, is_existing) {
             (ProjectAction::Create { .. }, true) => return Err(Rejection::ProjectExists { name }),
             (ProjectAction::Create { .. }, false) | (ProjectAction::Update { .. }, true) => {
                 self.projects.insert(name, true);
@@ -306,11 +311,14 @@ impl Callers {
         }
     }
 
-    /// While any project exists, a new token may name no other. The workload scopes only built-in roles.
+    /// Rejects a role that is scoped to a missing project, unless no project exists. The workload scopes only built-in roles.
     fn check_projects(&self, roles: &[Arc<str>]) -> Result<(), Rejection> {
         let live: Vec<&str> =
             self.projects.iter().filter(|(_, exists)| **exists).map(|(name, _)| &**name).collect();
-        let scoped = roles.iter().filter_map(|role| Some((role, role.split_once('@')?.1)));
+        let scoped = roles.iter().filter_map(|role| {
+            let (_, project) = role.split_once('@')?;
+            Some((role, project))
+        });
         let missing = scoped.filter(|(_, project)| !live.is_empty() && !live.contains(project)).min();
         let Some((role, project)) = missing else { return Ok(()) };
         let hint = did_you_mean(project, live);
@@ -318,7 +326,7 @@ impl Callers {
         Err(Rejection::InvalidAuth { what: "the token".to_owned(), reason })
     }
 
-    /// The issuers of the workload have one grant, of one group.
+    /// Returns the correct response to a sign-in. Each issuer of the workload has one grant, of one group.
     fn exchange(&mut self, exchange: &Exchange, at: Timestamp) -> Reply {
         let Exchange { id, issuer: name, trust, caller, claims, .. } = exchange;
         let rejected = |reason| Err(Rejection::InvalidAuth { what: "the sign-in".to_owned(), reason });
@@ -393,13 +401,14 @@ impl Callers {
         self.stores_nothing_else(committed)?;
         let after = &committed.after.auth;
         let index = committed.index;
-        if !std::mem::take(&mut self.is_touched) && after.tokens_len() == self.tokens.len() {
+        let was_touched = std::mem::take(&mut self.is_touched);
+        if !was_touched && after.tokens_len() == self.tokens.len() {
             return Ok(());
         }
         self.changed = index;
-        let there: Vec<TokenId> = after.tokens().map(|token| token.id).collect();
-        if !there.iter().eq(self.tokens.keys()) {
-            return Err(format!("index {index} has the tokens {there:?}, and not {:?}", self.tokens.keys()));
+        let stored: Vec<TokenId> = after.tokens().map(|token| token.id).collect();
+        if !stored.iter().eq(self.tokens.keys()) {
+            return Err(format!("index {index} has the tokens {stored:?}, and not {:?}", self.tokens.keys()));
         }
         let policy = after.policy();
         if (policy.required, policy.strict, &policy.admin_roles)
@@ -461,7 +470,7 @@ pub(crate) fn carries_its_acl(author: &Author, command: &Command, specs: &SpecSt
     // Steps are for operators under some policies, and the policy may have changed since the call.
     let operators = Acl(vec![AclEntry { role: "operator".into(), admin: true, start: true, stop: true }]);
     let path = format!("{}.yaml", create.request_type);
-    let has_steps = specs.files(version).any(|(of, text)| **of == *path && !text.contains("sequences:"));
+    let has_steps = specs.files(version).any(|(file, text)| **file == *path && !text.contains("sequences:"));
     let is_right = |acl: &Acl| *acl == expected || (has_steps && *acl == operators);
     if author.acl.as_ref().is_some_and(is_right) {
         return Ok(());

@@ -71,7 +71,8 @@ impl<'a> Search<'a> {
             };
             let writer =
                 *writers.get(value).ok_or_else(|| format!("nobody wrote what was read: {operation:?}"))?;
-            if revisions[writer].replace(revision).is_some_and(|other| other != revision) {
+            let earlier = revisions[writer].replace(revision);
+            if earlier.is_some_and(|other| other != revision) {
                 return Err(format!("one write has two revisions: {operation:?}"));
             }
         }
@@ -104,7 +105,8 @@ impl<'a> Search<'a> {
             match self.next(&done, register, from) {
                 Some(step) => {
                     done.insert(step.number);
-                    if tried.insert((done.bits.clone(), step.after)) {
+                    let is_new_position = tried.insert((done.bits.clone(), step.after));
+                    if is_new_position {
                         path.push((step, register));
                         deepest = deepest.max(path.len());
                         register = step.after;
@@ -159,15 +161,16 @@ impl<'a> Search<'a> {
         timely.filter_map(move |number| {
             let operation = self.operations[number];
             let is_unknown = operation.outcome == Outcome::Unknown;
-            let had_such = match operation.call {
+            let follows_equal_write = match operation.call {
                 Call::Put { if_revision: None, .. } if is_unknown && self.revisions[number].is_none() => {
                     std::mem::replace(&mut had_put, true)
                 }
                 Call::Delete if is_unknown => std::mem::replace(&mut had_delete, true),
                 _ => false,
             };
-            let after = self.step(number, register).filter(|_| !had_such)?;
-            (!is_unknown || after != register).then_some((number, after))
+            let after = self.step(number, register)?;
+            let is_needless = is_unknown && after == register;
+            if follows_equal_write || is_needless { None } else { Some((number, after)) }
         })
     }
 
@@ -202,6 +205,7 @@ impl<'a> Search<'a> {
         }
     }
 
+    /// Describes a failed search, with the operations around the deepest position that it reached.
     fn story(&self, deepest: usize) -> String {
         let about = deepest.saturating_sub(8)..self.operations.len().min(deepest + 8);
         let told: Vec<String> =

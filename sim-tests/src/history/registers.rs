@@ -78,7 +78,7 @@ impl Registers {
     pub(crate) fn heed(&mut self, committed: &Committed) -> Result<(), Broken> {
         let at = committed.after.log_time();
         let window = committed.before.settings.idempotency_window();
-        let mut first = Ok(());
+        let mut first_failure = Ok(());
         self.specs.begin(committed);
         for (sent, (command, reply)) in committed.sent.iter().zip(&committed.commands) {
             let is_forgotten = |known: &Remembered| at.since(known.at) >= window;
@@ -87,9 +87,9 @@ impl Registers {
             {
                 self.keys.remove(&call.scope);
             }
-            first = first.and(self.judge(committed, at, sent, (command, reply)));
+            first_failure = first_failure.and(self.judge(committed, at, sent, (command, reply)));
         }
-        first?;
+        first_failure?;
         self.compare(committed).map_err(|found| (NAME, found))?;
         self.specs.end(committed).map_err(|found| (spec_versions::NAME, found))?;
         self.callers.end(committed).map_err(|found| (callers::NAME, found))
@@ -170,11 +170,13 @@ impl Registers {
         sent: &Sent,
         (command, reply): (&Command, &Reply),
     ) -> Option<Reply> {
-        let known = sent.idempotency.as_ref().and_then(|call| Some((call, self.keys.get(&call.scope)?)));
-        match known {
-            Some((call, known)) if known.body_hash == call.body_hash => return Some(known.reply.clone()),
-            Some(_) => return Some(Err(Rejection::IdempotencyKeyReused)),
-            None => {}
+        if let Some(call) = &sent.idempotency
+            && let Some(known) = self.keys.get(&call.scope)
+        {
+            if known.body_hash != call.body_hash {
+                return Some(Err(Rejection::IdempotencyKeyReused));
+            }
+            return Some(known.reply.clone());
         }
         if reply.is_ok() {
             self.callers.note(index, sent.author.as_ref(), command);
@@ -193,6 +195,7 @@ impl Registers {
         expected
     }
 
+    /// Applies a command to this model, and returns its correct response; `None` if the model does not know the command.
     fn execute(&mut self, index: u64, at: Timestamp, command: &Command, reply: &Reply) -> Option<Reply> {
         let (name, condition, value) = match command {
             Command::PutVariable { name, value, condition } => (name, condition, Some(value)),

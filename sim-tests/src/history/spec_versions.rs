@@ -133,11 +133,11 @@ impl SpecVersions {
             }
         }
         let after = &committed.after.specs;
-        let there: BTreeMap<u64, SpecsId> =
+        let stored: BTreeMap<u64, SpecsId> =
             after.versions().map(|version| (version.number.0, version.id)).collect();
-        if there != self.kept {
+        if stored != self.kept {
             let index = committed.index;
-            return Err(format!("index {index} has the versions {there:?}, and not {:?}", self.kept));
+            return Err(format!("index {index} has the versions {stored:?}, and not {:?}", self.kept));
         }
         newest_has_its_content(&committed.after)
     }
@@ -160,12 +160,12 @@ impl SpecVersions {
     }
 }
 
-/// Each file of a project has a schedule.
+/// Fails if a file of a project lacks its schedule, once the triggers of the current specs are declared.
 fn projects_keep_their_schedules(state: &State) -> Result<(), String> {
     let declared = state.specs.current().filter(|version| state.triggers.specs() == Some(version.id));
-    for path in
-        declared.iter().flat_map(|version| &version.files).filter_map(|file| file.path.strip_prefix("//"))
-    {
+    let Some(version) = declared else { return Ok(()) };
+    for file in &version.files {
+        let Some(path) = file.path.strip_prefix("//") else { continue };
         let name = path.replace('/', "-").replace(".yaml", "/schedule");
         state.triggers.get(&name).ok_or_else(|| format!("the trigger {name} is missing"))?;
     }

@@ -70,12 +70,12 @@ fn agrees(operation: &Operation, state: &State) -> Result<(), String> {
             found.is_some_and(|found| found.value == *value && found.revision == *revision)
         }
         (Call::List, Outcome::Listed(list)) => {
-            let all = state.variables.iter().map(|(name, variable)| Listed {
+            let stored = state.variables.iter().map(|(name, variable)| Listed {
                 key: name.as_str().to_owned(),
                 revision: variable.revision,
                 size: variable.value.len() as u64,
             });
-            if all.eq(list.iter().cloned()) {
+            if stored.eq(list.iter().cloned()) {
                 return Ok(());
             }
             let variables = &state.variables;
@@ -129,7 +129,8 @@ fn lost(history: &[Operation], end: &State) -> Vec<String> {
     for operation in history {
         if let Outcome::Put { revision, .. } = operation.outcome {
             let known = newest.entry(&operation.key).or_insert((revision, operation));
-            if revision > known.0 {
+            let (known_revision, _) = *known;
+            if revision > known_revision {
                 *known = (revision, operation);
             }
         }

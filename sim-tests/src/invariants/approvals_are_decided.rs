@@ -87,6 +87,7 @@ impl ApprovalsAreDecided {
         self.approvals.contains(&(request, self.claims.spec(request, job).id))
     }
 
+    /// Fails if this approval was rejected before.
     fn may_ask(&self, request: RequestId, job: JobPlace) -> Result<(), String> {
         if self.rejected.contains(&(request, job)) { Err("it was rejected".to_owned()) } else { Ok(()) }
     }

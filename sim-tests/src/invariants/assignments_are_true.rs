@@ -68,6 +68,7 @@ fn describe_errors(assignment: &Assignment, right: &Assignment) -> String {
 }
 
 impl AssignmentsAreTrue {
+    /// Fails if an entry changes the assignment of a worker, and a gateway would not notice that.
     fn changes_are_found(
         &mut self,
         Committed { index, before, after, .. }: &Committed,

@@ -63,12 +63,17 @@ fn is_given_up(committed: &Committed, id: &ImageId, image: &StoredImage) -> bool
             Event::Blob(BlobEvent::Image { id: removed, now: None }) if removed == id => break,
             Event::Blob(BlobEvent::Blob { id: blob, now: Some(now) }) if image.blobs.contains(blob) => {
                 missing.retain(|other| other != blob);
-                missing.extend(has_no_copy(now).then_some(*blob));
+                if has_no_copy(now) {
+                    missing.push(*blob);
+                }
             }
             _ => {}
         }
     }
     let mut done = committed.commands.iter().filter(|(_, reply)| reply.is_ok());
-    !missing.is_empty()
-        && done.any(|(it, _)| matches!(it, Command::Blobs(BlobCommand::RemoveImage(of)) if of == id))
+    let removes_image = |command: &Command| match command {
+        Command::Blobs(BlobCommand::RemoveImage(removed)) => removed == id,
+        _ => false,
+    };
+    !missing.is_empty() && done.any(|(command, _)| removes_image(command))
 }

@@ -38,7 +38,7 @@ impl Invariant for CellsReportTruly {
             }
             Observation::Committed(committed) => {
                 for (command, reply) in &committed.commands {
-                    let over = match command {
+                    let ended = match command {
                         Command::Lrp(
                             LrpCommand::Crashed { instance, .. } | LrpCommand::Stopped { instance, .. },
                         ) => UnitId::Instance(instance.instance_guid),
@@ -49,8 +49,10 @@ impl Invariant for CellsReportTruly {
                         _ => continue,
                     };
                     judged();
-                    let left = self.running.get(&over).and_then(|running| running.first());
-                    if let (Some(left), true) = (left, reply.is_ok()) {
+                    let left = self.running.get(&ended).and_then(|running| running.first());
+                    if let Some(left) = left
+                        && reply.is_ok()
+                    {
                         return Err(format!("at {}: {command:?}, and {left:?} runs", committed.index));
                     }
                 }

@@ -69,12 +69,12 @@ impl Chain {
     }
 
     fn add(&mut self, node: u64, rows: &[LogRow]) -> Result<(), String> {
-        let mut first = Ok(());
+        let mut first_failure = Ok(());
         for row in rows {
-            first = first.and(self.add_one(node, row));
+            first_failure = first_failure.and(self.add_one(node, row));
             self.last.insert(node, row.at);
         }
-        first
+        first_failure
     }
 
     fn add_one(&mut self, node: u64, row: &LogRow) -> Result<(), String> {

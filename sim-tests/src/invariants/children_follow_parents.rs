@@ -42,20 +42,23 @@ impl ChildrenFollowParents {
         match event {
             WorkflowEvent::RequestCreated { request, policy, .. } => {
                 let Some(parent) = policy.parent else { return Ok(()) };
-                let of = (parent.request, parent.job, parent.try_no);
-                self.live.insert(request.id, of);
+                let parent_try = (parent.request, parent.job, parent.try_no);
+                self.live.insert(request.id, parent_try);
                 judged();
-                if !self.served.insert(of) {
+                let is_first_child = self.served.insert(parent_try);
+                if !is_first_child {
                     return Err("the try has had a child".to_owned());
                 }
             }
             WorkflowEvent::RequestEnded { request, state, .. } => {
-                self.ended.extend(self.live.remove(request).map(|of| (of, *state)));
+                if let Some(parent_try) = self.live.remove(request) {
+                    self.ended.insert(parent_try, *state);
+                }
             }
             WorkflowEvent::TryEnded(ended) => {
-                let of = (ended.request, ended.job, ended.try_no);
-                match self.ended.remove(&of) {
-                    None if self.served.contains(&of) => return Err("its child is live".to_owned()),
+                let parent_try = (ended.request, ended.job, ended.try_no);
+                match self.ended.remove(&parent_try) {
+                    None if self.served.contains(&parent_try) => return Err("its child is live".to_owned()),
                     Some(state)
                         if state != RequestState::Complete && ended.report.end == TryEnd::Complete =>
                     {
@@ -70,25 +73,25 @@ impl ChildrenFollowParents {
     }
 
     fn check(&mut self, committed: &Committed) -> Result<(), String> {
-        if let Some((of, _)) = self.ended.pop_first() {
-            return Err(format!("{of:?} continues after the end of its child"));
+        if let Some((parent_try, _)) = self.ended.pop_first() {
+            return Err(format!("{parent_try:?} continues after the end of its child"));
         }
         let requests = &committed.after.requests;
-        for (id, (of, job, _)) in &self.live {
-            let Some((child, parent)) = requests.get(id).zip(requests.get(of)) else {
-                return Err(format!("request {id} has outlived its parent {of}"));
+        for (id, (parent_id, job, _)) in &self.live {
+            let Some((child, parent)) = requests.get(id).zip(requests.get(parent_id)) else {
+                return Err(format!("request {id} has outlived its parent {parent_id}"));
             };
             // The first job of a request with `finally` has all other steps.
             let is_closed_by_parent = parent.control.is_closing && job.0 == 1;
             let must_stop = parent.progress.stopped_at.is_some() || is_closed_by_parent;
             let is_stopping = child.progress.stopped_at.is_some() || child.control.is_closing;
             if must_stop && !is_stopping {
-                return Err(format!("request {of} is stopped, and its child {id} is not"));
+                return Err(format!("request {parent_id} is stopped, and its child {id} is not"));
             }
             let is_new = committed.before.requests.get(id).is_none();
             let misses_pause = parent.control.paused.is_some() && child.control.paused.is_none();
             if is_new && !is_stopping && misses_pause {
-                return Err(format!("request {of} is paused, and its new child {id} is not"));
+                return Err(format!("request {parent_id} is paused, and its new child {id} is not"));
             }
         }
         Ok(())

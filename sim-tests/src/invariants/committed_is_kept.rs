@@ -47,7 +47,7 @@ impl Invariant for CommittedIsKept {
             self.damaged.insert(*node);
         }
         let Observation::Stepped { node, step, disks } = observation else { return Ok(()) };
-        let led = match step {
+        let leader_check = match step {
             StorageChange::Appended(rows) => self.appending(*node, rows),
             _ => Ok(()),
         };
@@ -56,15 +56,15 @@ impl Invariant for CommittedIsKept {
         self.members.entry(*node).or_default().heed(step);
         match step {
             StorageChange::Committed(at) | StorageChange::Applying { at, .. } => {
-                led.and(self.committed(*node, *at, disks))
+                leader_check.and(self.committed(*node, *at, disks))
             }
-            _ => led,
+            _ => leader_check,
         }
     }
 }
 
 impl CommittedIsKept {
-    /// The leader of a term appends its first entry.
+    /// If these rows begin a new term, checks that the log of its leader has the newest committed entry.
     fn appending(&mut self, node: Place, rows: &[LogRow]) -> Result<(), String> {
         let Some(row) = rows.iter().find(|row| row.at.term > self.term) else { return Ok(()) };
         self.term = row.at.term;
@@ -80,6 +80,8 @@ impl CommittedIsKept {
         ))
     }
 
+    /// Notes that a node regards an entry as committed. Fails if that contradicts an earlier commit, or if a newly
+    /// committed entry is not durable on a majority.
     fn committed(&mut self, node: Place, at: Position, disks: &Disks) -> Result<(), String> {
         if let Some(term) = usize::try_from(at.index).ok().and_then(|index| self.terms.get(index)) {
             return if *term == at.term {
@@ -134,8 +136,11 @@ impl Members {
     }
 
     fn add(&mut self, rows: &[LogRow]) {
-        let brought = rows.iter().filter_map(|row| Some((row.at.index, row.voters.clone()?)));
-        self.in_log.extend(brought);
+        for row in rows {
+            if let Some(voters) = &row.voters {
+                self.in_log.insert(row.at.index, voters.clone());
+            }
+        }
     }
 
     /// The voters that a leader counts, even before their entry is committed.

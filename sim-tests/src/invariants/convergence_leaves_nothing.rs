@@ -48,6 +48,7 @@ impl Invariant for ConvergenceLeavesNothing {
 }
 
 impl ConvergenceLeavesNothing {
+    /// Fails if one leader appends more than [`ENTRIES_MAX`] entries without giving up an overdue node.
     fn gives_up(&mut self, committed: &Committed) -> Result<(), String> {
         if self.term != committed.term {
             self.term = committed.term;

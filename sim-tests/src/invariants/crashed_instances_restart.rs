@@ -79,6 +79,7 @@ impl Invariant for CrashedInstancesRestart {
 }
 
 impl CrashedInstancesRestart {
+    /// Notes a start. Fails if a crashed instance starts before its backoff is over, or has no restarts left.
     fn started(&mut self, id: &UnitId) -> Result<(), String> {
         let Some(Watched { key, restarts, crash_count, started_at, .. }) = self.watched.get_mut(id) else {
             return Ok(());
@@ -92,6 +93,7 @@ impl CrashedInstancesRestart {
         }
     }
 
+    /// Begins to watch newly placed instances, and forgets those that are no longer wanted.
     fn heed(&mut self, committed: &Committed) {
         for event in &committed.events {
             if let Event::Lrp(LrpEvent::ActualChanged { key, before, after, .. }) = event

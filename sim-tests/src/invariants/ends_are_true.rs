@@ -55,9 +55,9 @@ impl Invariant for EndsAreTrue {
                         Some(End::NotStarted(_)) => report.exit == 1,
                         None => false,
                     };
-                    let completes = report.end == TryEnd::Complete;
+                    let is_wrongly_complete = report.end == TryEnd::Complete && *end != Some(End::Exited(0));
                     judged();
-                    if !is_true || completes && *end != Some(End::Exited(0)) {
+                    if !is_true || is_wrongly_complete {
                         return Err(format!("{key} is recorded as {report:?}, and ended as {end:?}"));
                     }
                 }

@@ -61,7 +61,9 @@ impl EndsFireOnce {
         match event {
             Event::Trigger(TriggerEvent::Changed { name, trigger }) => {
                 self.triggers.remove(name);
-                self.triggers.extend(trigger.clone().map(|trigger| (Arc::clone(name), trigger)));
+                if let Some(trigger) = trigger {
+                    self.triggers.insert(Arc::clone(name), Arc::clone(trigger));
+                }
             }
             Event::Workflow(WorkflowEvent::RequestCreated { request, policy, .. }) => {
                 return self.created(request, policy);
@@ -103,7 +105,8 @@ impl EndsFireOnce {
         };
         if is_fired && let Some(name) = led_by.last().filter(waits) {
             let cause = request.args.iter().find(|arg| &*arg.name == "cause").map(|arg| arg.value.to_plain());
-            let at = self.owed.iter().position(|(of, owed)| of == name && Some(owed) == cause.as_ref());
+            let at =
+                self.owed.iter().position(|(trigger, owed)| trigger == name && Some(owed) == cause.as_ref());
             let Some(at) = at else {
                 return Err(format!("{name} starts for {cause:?}, and owes {:?}", self.owed));
             };
@@ -121,19 +124,25 @@ impl EndsFireOnce {
     fn following(&self, kind: &str, name: &str) -> Vec<Arc<str>> {
         let follows = |trigger: &Trigger| {
             let TriggerSource::After { subject, .. } = &trigger.when else { return false };
-            subject.split_once('/').is_some_and(|of| of == (kind, name) || of == (kind, "*"))
+            subject.split_once('/').is_some_and(|parts| parts == (kind, name) || parts == (kind, "*"))
         };
-        self.triggers.iter().filter(|(_, trigger)| follows(trigger)).map(|(own, _)| own.clone()).collect()
+        self.triggers
+            .iter()
+            .filter(|(_, trigger)| follows(trigger))
+            .map(|(trigger_name, _)| trigger_name.clone())
+            .collect()
     }
 
+    /// Notes that each trigger which waits for this end owes a start, unless it is paused or among the `earlier` ones.
     fn ended(&mut self, (kind, name): (&str, &str), state: &str, id: &str, earlier: &[Arc<str>]) {
-        for (own, trigger) in &self.triggers {
+        for (trigger_name, trigger) in &self.triggers {
             let TriggerSource::After { subject, states, .. } = &trigger.when else { continue };
-            let is_named = subject.split_once('/').is_some_and(|of| of == (kind, name) || of == (kind, "*"));
+            let is_named =
+                subject.split_once('/').is_some_and(|parts| parts == (kind, name) || parts == (kind, "*"));
             let is_wanted = states.is_empty() || states.iter().any(|wanted| **wanted == *state);
-            if is_named && is_wanted && trigger.paused.is_none() && !earlier.contains(own) {
+            if is_named && is_wanted && trigger.paused.is_none() && !earlier.contains(trigger_name) {
                 judged();
-                self.owed.push((Arc::clone(own), format!("{name}:{state}:{id}")));
+                self.owed.push((Arc::clone(trigger_name), format!("{name}:{state}:{id}")));
             }
         }
     }

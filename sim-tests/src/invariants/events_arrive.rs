@@ -16,9 +16,13 @@ impl Invariant for EventsArrive {
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         let Observation::TailersSettled { places, upto, log } = observation else { return Ok(()) };
-        let waits =
-            places.iter().inspect(|_| judged()).find_map(|place| Some((place, log.untold(place, *upto)?)));
-        waits.map_or(Ok(()), |(place, id)| Err(format!("{place:?} was not told of {id}")))
+        for place in *places {
+            judged();
+            if let Some(id) = log.untold(place, *upto) {
+                return Err(format!("{place:?} was not told of {id}"));
+            }
+        }
+        Ok(())
     }
 }
 

@@ -26,7 +26,9 @@ impl Invariant for EventsInOrder {
         match &seen.step {
             Step::Begun(beginning) => {
                 self.last.remove(&seen.tailer);
-                self.last.extend(beginning.behind.map(|id| (seen.tailer, id)));
+                if let Some(id) = beginning.behind {
+                    self.last.insert(seen.tailer, id);
+                }
                 Ok(())
             }
             Step::Told { id, .. } => match self.last.insert(seen.tailer, *id) {

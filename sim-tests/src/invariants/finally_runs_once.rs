@@ -39,8 +39,10 @@ impl Invariant for FinallyRunsOnce {
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         let Observation::Committed(committed) = observation else { return Ok(()) };
         for (command, reply) in &committed.commands {
-            if let (Command::StopRequest(stop), Ok(_)) = (command, reply) {
-                self.forced.extend(stop.force.then_some(stop.request));
+            if let (Command::StopRequest(stop), Ok(_)) = (command, reply)
+                && stop.force
+            {
+                self.forced.insert(stop.request);
             }
         }
         let heeded = committed.workflow().try_for_each(|event| self.heed(event));
@@ -62,13 +64,12 @@ impl FinallyRunsOnce {
                 let root = policy.parent.map_or(id, |parent| parent.root);
                 let has_steps = frame.shape == FrameShape::Finally;
                 self.requests.insert(id, Duty { root, has_steps, has_started: has_steps, left });
-                if let Some(parent) = policy.parent.filter(|_| has_steps)
-                    && !self
-                        .requests
-                        .get_mut(&parent.request)
-                        .is_some_and(|duty| duty.left.remove(&parent.job))
-                {
-                    return Err(format!("request {} runs its finally again", parent.request));
+                if has_steps && let Some(parent) = policy.parent {
+                    let parent_duty = self.requests.get_mut(&parent.request);
+                    let is_first_run = parent_duty.is_some_and(|duty| duty.left.remove(&parent.job));
+                    if !is_first_run {
+                        return Err(format!("request {} runs its finally again", parent.request));
+                    }
                 }
             }
             (WorkflowEvent::RequestOwned { .. }, Some(duty)) => duty.has_started = true,

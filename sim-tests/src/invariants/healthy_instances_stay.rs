@@ -72,9 +72,10 @@ impl HealthyInstancesStay {
             match event {
                 Event::Lrp(LrpEvent::ActualRemoved { key, actual, .. }) if actual.is_serving() => {
                     let lost = actual.instance().filter(|it| !committed.after.lrps.is_present(it.cell));
-                    self.unreachable.extend(
-                        lost.map(|it| (UnitId::Instance(it.instance_guid), (key.clone(), actual.clone()))),
-                    );
+                    if let Some(instance) = lost {
+                        let id = UnitId::Instance(instance.instance_guid);
+                        self.unreachable.insert(id, (key.clone(), actual.clone()));
+                    }
                 }
                 Event::Lrp(LrpEvent::StopAsked { key, cause: StopCause::Renewed, .. })
                     if self.has_pulled(committed, key) == Some(false) =>
@@ -93,7 +94,8 @@ impl HealthyInstancesStay {
         Ok(())
     }
 
-    /// `None` unless a healthy instance makes way for an untried image with the same volumes.
+    /// Whether the cell of an index has pulled the next image. Returns `None` unless a healthy instance makes way for an
+    /// untried image with the same volumes.
     fn has_pulled(&self, Committed { before, after, .. }: &Committed, key: &ActualKey) -> Option<bool> {
         let old = before
             .lrps
@@ -111,21 +113,22 @@ impl HealthyInstancesStay {
             && before.allows_on(instance.cell.node, V6);
         // A cell may wrongly report a pull as successful.
         let is_reported = self.prepared.contains(&(instance.instance_guid, rollout.wanted));
-        (is_untried && needs_pull && can_pull).then(|| is_reported && *next.rootfs != *MISSING_IMAGE)
+        let must_pull_first = is_untried && needs_pull && can_pull;
+        if must_pull_first { Some(is_reported && *next.rootfs != *MISSING_IMAGE) } else { None }
     }
 }
 
-/// By a kill, a removal, a smaller number of instances, an update, a label, a drain, or the removal of its node.
+/// Whether an instance has a reason to stop: a kill, a removal, a smaller number of instances, an update, a label, a
+/// drain, or the removal of its node.
 fn was_asked_to_stop(committed: &Committed, key: &ActualKey, actual: &ActualRecord) -> bool {
     judged();
     let state = &committed.after;
     let Some(instance) = actual.instance() else { return true };
     let Some(desired) = state.lrps.desired(key.guid.as_str()) else { return true };
     let node = instance.cell.node;
-    let is_killed = committed
-        .commands
-        .iter()
-        .any(|(command, _)| matches!(command, Command::Lrp(LrpCommand::Kill { key: of, .. }) if of == key));
+    let is_killed = committed.commands.iter().any(
+        |(command, _)| matches!(command, Command::Lrp(LrpCommand::Kill { key: killed, .. }) if killed == key),
+    );
     let is_retired = committed.events.iter().any(|event| match event {
         Event::Lrp(LrpEvent::DesiredRemoved(removed)) => removed.guid == key.guid,
         Event::Lrp(LrpEvent::DesiredChanged { after, .. }) => {
@@ -144,16 +147,19 @@ fn was_asked_to_stop(committed: &Committed, key: &ActualKey, actual: &ActualReco
 /// Whether its index has a healthy record again, or another instance has got its place beside its data or its address.
 fn is_replaced(committed: &Committed, key: &ActualKey, actual: &ActualRecord) -> bool {
     let has_data = actual.bindings.as_ref().is_some_and(|it| it.has_local_data());
-    let replaces = |next: &ActualRecord| next.is_running() || has_data && next.instance().is_some();
+    let replaces = |next: &ActualRecord| {
+        let is_placed_beside_data = has_data && next.instance().is_some();
+        next.is_running() || is_placed_beside_data
+    };
     let is_other = |next: &ActualRecord| next.instance() != actual.instance();
     let is_given_away = committed.events.iter().any(|event| match event {
-        Event::Lrp(LrpEvent::Attached { key: of, attachment }) if of != key => {
+        Event::Lrp(LrpEvent::Attached { key: event_key, attachment }) if event_key != key => {
             actual.attachment.as_ref().is_some_and(|own| own.address == attachment.address)
         }
         Event::Lrp(
-            LrpEvent::ActualChanged { key: of, after: next, .. }
-            | LrpEvent::ActualRemoved { key: of, actual: next, .. },
-        ) => of == key && is_other(next) && replaces(next),
+            LrpEvent::ActualChanged { key: event_key, after: next, .. }
+            | LrpEvent::ActualRemoved { key: event_key, actual: next, .. },
+        ) => event_key == key && is_other(next) && replaces(next),
         _ => false,
     });
     is_given_away

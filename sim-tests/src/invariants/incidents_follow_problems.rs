@@ -94,7 +94,8 @@ impl IncidentsFollowProblems {
                 sometimes!("an incident gets worse");
                 continue;
             }
-            if is_open(&committed.before, name) == reason.is_some() && committed.commands.len() == 1 {
+            let is_repeated = is_open(&committed.before, name) == reason.is_some();
+            if is_repeated && committed.commands.len() == 1 {
                 return Err(format!("the incident {name} is reported twice in a row"));
             }
             if name.starts_with("cluster/") {

@@ -56,24 +56,25 @@ impl Invariant for IndexesKeepTheirPast {
     }
 }
 
+/// Whether a volume may be attached after an entry: it was so before, or it is new and its index has no other volume
+/// that it must keep.
 fn may_be_attached(name: &VolumeName, before: &State, after: &State) -> bool {
     judged();
     if let Some(known) = before.volumes.get(name.as_str()) {
         return known.is_attached;
     }
     let Some(key) = instance::owner(name.as_str()) else { return false };
-    instance::attached(&before.volumes, &key).is_none_or(|(_, old)| {
-        let placed = after.lrps.group(&key).and_then(|group| group.instance.as_ref());
-        [before, after].iter().any(|state| {
-            let is_closed = state.lrps.cell_on(old.node).is_none_or(|cell| cell.evacuating);
-            let is_excluded = placed.is_some_and(|actual| !may_run(state, &key, actual, old.node));
-            sometimes!("an index leaves its volume because of labels", is_excluded && !is_closed);
-            if !has_data_on(before, &key, old.node) {
-                return is_closed || is_excluded;
-            }
-            let is_given_up = is_closed && !is_awaited(state, &key, old.node);
-            is_given_up || (is_excluded && has_other_selectors(state, &key))
-        })
+    let Some((_, old)) = instance::attached(&before.volumes, &key) else { return true };
+    let placed = after.lrps.group(&key).and_then(|group| group.instance.as_ref());
+    [before, after].iter().any(|state| {
+        let is_closed = state.lrps.cell_on(old.node).is_none_or(|cell| cell.evacuating);
+        let is_excluded = placed.is_some_and(|actual| !may_run(state, &key, actual, old.node));
+        sometimes!("an index leaves its volume because of labels", is_excluded && !is_closed);
+        if !has_data_on(before, &key, old.node) {
+            return is_closed || is_excluded;
+        }
+        let is_given_up = is_closed && !is_awaited(state, &key, old.node);
+        is_given_up || (is_excluded && has_other_selectors(state, &key))
     })
 }
 

@@ -86,12 +86,11 @@ pub(crate) fn difference(state: &State, units: &[UnitProcess]) -> Option<String>
         }
     }
     // `system_lrps_follow_cells.rs` in the model checks the indexes of the others.
-    let missing = state.lrps.all_desired().filter(|desired| !desired.is_system()).find_map(|desired| {
-        let keys = (0..desired.instances()).map(|index| ActualKey::new(&desired.guid, index));
-        keys.into_iter().find(|key| state.lrps.group(key).is_none())
-    });
-    if let Some(key) = missing {
-        return Some(format!("{key} is desired and has no record"));
+    for desired in state.lrps.all_desired().filter(|desired| !desired.is_system()) {
+        let mut keys = (0..desired.instances()).map(|index| ActualKey::new(&desired.guid, index));
+        if let Some(key) = keys.find(|key| state.lrps.group(key).is_none()) {
+            return Some(format!("{key} is desired and has no record"));
+        }
     }
     running.into_iter().next().map(|(key, runs)| format!("{key} runs as {runs:?} and is not recorded"))
 }

@@ -45,7 +45,7 @@ impl Invariant for LastCopiesAreKept {
             Observation::Committed(committed) => self.heed(committed),
             Observation::UnitStarted { process } => {
                 let is_watched = process.is_check || process.listens;
-                if let (true, Unit::Instance { instance, .. }) = (is_watched, &process.unit) {
+                if is_watched && let Unit::Instance { instance, .. } = &process.unit {
                     self.successes_of(instance);
                 }
                 Ok(())
@@ -79,6 +79,7 @@ impl Invariant for LastCopiesAreKept {
 }
 
 impl LastCopiesAreKept {
+    /// Returns the count of successful health checks in a row. The first call starts it at zero.
     fn successes_of(&mut self, instance: &InstanceKey) -> &mut u32 {
         self.successes.entry(instance.cell.node.0).or_default().entry(instance.instance_guid).or_default()
     }
@@ -100,9 +101,9 @@ impl LastCopiesAreKept {
         for (at, event) in committed.events.iter().enumerate() {
             let Event::Lrp(event) = event else { continue };
             match event {
-                LrpEvent::ActualCreated { actual, .. } => self.wanted.extend(guid(actual)),
+                LrpEvent::ActualCreated { actual, .. } => self.wanted.extend(wanted_guid(actual)),
                 LrpEvent::ActualChanged { key, before, after, .. } => {
-                    self.wanted.extend(guid(after));
+                    self.wanted.extend(wanted_guid(after));
                     if before.instance() != after.instance() {
                         self.forget(before);
                         given_up.extend(healthy(before).map(|instance| (at, key, instance)));
@@ -136,7 +137,7 @@ impl LastCopiesAreKept {
             judged();
             if let Some(actual) = record_of(&committed.after, key, instance) {
                 // It has another record of its index now.
-                self.wanted.extend(guid(actual));
+                self.wanted.extend(wanted_guid(actual));
             } else if !may_go(committed, key, instance)
                 && !other_ends_later(&committed.events[at..], key, instance)
             {
@@ -150,7 +151,7 @@ impl LastCopiesAreKept {
     }
 }
 
-/// At its end. It may have become unreachable in this entry, or reachable again.
+/// Whether a cell was unreachable when it ended. It may have become unreachable in this entry, or reachable again.
 fn was_unreachable(committed: &Committed, cell: Incarnation) -> bool {
     let last = committed.events.iter().rev().find_map(|event| match event {
         Event::Lrp(LrpEvent::CellChanged(now)) if now.incarnation == cell => Some(&**now),
@@ -159,29 +160,32 @@ fn was_unreachable(committed: &Committed, cell: Incarnation) -> bool {
     last.or_else(|| committed.before.lrps.cell_of(cell)).is_some_and(|cell| cell.silent)
 }
 
-fn guid(actual: &ActualRecord) -> Option<u128> {
-    actual.instance().filter(|_| actual.stopping().is_none()).map(|instance| instance.instance_guid)
+fn wanted_guid(actual: &ActualRecord) -> Option<u128> {
+    let instance = actual.instance()?;
+    if actual.stopping().is_none() { Some(instance.instance_guid) } else { None }
 }
 
 fn healthy(actual: &ActualRecord) -> Option<InstanceKey> {
-    actual.instance().filter(|_| actual.is_running())
+    if actual.is_running() { actual.instance() } else { None }
 }
 
 /// The record of an instance, also if another incarnation of its node has continued it.
 fn record_of<'a>(state: &'a State, key: &ActualKey, instance: InstanceKey) -> Option<&'a ActualRecord> {
-    let is_it = |actual: &&ActualRecord| {
+    let has_same_guid = |actual: &&ActualRecord| {
         actual.instance().is_some_and(|other| other.instance_guid == instance.instance_guid)
     };
-    state.lrps.group(key)?.records().map(|(_, actual)| &**actual).find(is_it)
+    state.lrps.group(key)?.records().map(|(_, actual)| &**actual).find(has_same_guid)
 }
 
 /// Whether another copy was healthy before these events of an entry, which end it.
 fn other_ends_later(events: &[Event], key: &ActualKey, gone: InstanceKey) -> bool {
     events.iter().any(|event| match event {
         Event::Lrp(
-            LrpEvent::ActualChanged { key: of, before, .. }
-            | LrpEvent::ActualRemoved { key: of, actual: before, .. },
-        ) => of == key && healthy(before).is_some_and(|other| other.instance_guid != gone.instance_guid),
+            LrpEvent::ActualChanged { key: event_key, before, .. }
+            | LrpEvent::ActualRemoved { key: event_key, actual: before, .. },
+        ) => {
+            event_key == key && healthy(before).is_some_and(|other| other.instance_guid != gone.instance_guid)
+        }
         _ => false,
     })
 }
@@ -196,8 +200,9 @@ fn may_go(committed: &Committed, key: &ActualKey, gone: InstanceKey) -> bool {
         _ => false,
     });
     let is_replaced = committed.events.iter().any(|event| match event {
-        Event::Lrp(LrpEvent::ActualChanged { key: of, after, .. }) => {
-            of == key && matches!(after.phase, InstancePhase::Running { instance, .. } if instance != gone)
+        Event::Lrp(LrpEvent::ActualChanged { key: event_key, after, .. }) => {
+            event_key == key
+                && matches!(after.phase, InstancePhase::Running { instance, .. } if instance != gone)
         }
         _ => false,
     });
@@ -207,10 +212,9 @@ fn may_go(committed: &Committed, key: &ActualKey, gone: InstanceKey) -> bool {
         group.records().filter_map(|(_, actual)| healthy(actual)).any(is_other)
     };
     // A later command of the entry may have stopped the other copy, or removed its LRP.
-    let is_stopped = committed
-        .events
-        .iter()
-        .any(|event| matches!(event, Event::Lrp(LrpEvent::StopAsked { key: of, .. }) if of == key));
+    let is_stopped = committed.events.iter().any(
+        |event| matches!(event, Event::Lrp(LrpEvent::StopAsked { key: event_key, .. }) if event_key == key),
+    );
     let is_other_dismissed = is_stopped || !committed.after.lrps.is_desired(key);
     let has_other = runs_other(&committed.after) || (runs_other(&committed.before) && is_other_dismissed);
     // Its node may have announced a restart later in the same entry, which makes the cell present again.

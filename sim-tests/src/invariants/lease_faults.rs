@@ -42,16 +42,25 @@ impl LeaseFaults {
                 if self.slow.remove(&node) {
                     self.ended.insert(node, Instant::now());
                 }
-                self.slow.extend((rate < ALLOWED_RATES.0).then_some(node));
-                self.fast.extend((rate > ALLOWED_RATES.1).then_some(node));
+                let (slowest, fastest) = ALLOWED_RATES;
+                if rate < slowest {
+                    self.slow.insert(node);
+                }
+                if rate > fastest {
+                    self.fast.insert(node);
+                }
             }
             Observation::Committed(committed) => {
                 for event in &committed.events {
                     let Event::NodeJoined(joined) = event else { continue };
                     let node = joined.node().0;
+                    if is_copy(joined.incarnation) {
+                        self.copied.insert(node);
+                    }
                     // The original may in turn displace its copy.
-                    self.copied.extend(is_copy(joined.incarnation).then_some(node));
-                    self.ended.extend(self.copied.contains(&node).then(|| (node, Instant::now())));
+                    if self.copied.contains(&node) {
+                        self.ended.insert(node, Instant::now());
+                    }
                 }
             }
             _ => {}
@@ -69,6 +78,7 @@ impl LeaseFaults {
         self.affect_within(process.node, self.lost_after + process.grace.mul_f64(1.25))
     }
 
+    /// Whether this machine has a slow clock or the leader a fast one, or a fault of either ended within this time.
     fn affect_within(&self, node: Place, time: Duration) -> bool {
         let mut ends = self.ended.get(&node).into_iter().chain(&self.hurried);
         self.slow.contains(&node) || self.has_fast_leader() || ends.any(|end| end.elapsed() < time)

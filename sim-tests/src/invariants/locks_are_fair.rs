@@ -64,9 +64,12 @@ impl Invariant for LocksAreFair {
             let step = committed.after.log_time().since(committed.before.log_time()).min(STEP_MAX);
             let earlier =
                 before.get(name).and_then(|queue| queue.idle).filter(|(term, _)| *term == committed.term);
-            queue.idle = queue
-                .is_idle(&committed.after)
-                .then(|| (committed.term, earlier.map_or(Duration::ZERO, |(_, idle)| idle + step)));
+            queue.idle = if queue.is_idle(&committed.after) {
+                let idle_for = earlier.map_or(Duration::ZERO, |(_, idle)| idle + step);
+                Some((committed.term, idle_for))
+            } else {
+                None
+            };
             let checked = queue.check(before.get(name), committed);
             let (is_limit, name) = name;
             let kind = if *is_limit { "limit" } else { "lock" };
@@ -97,9 +100,11 @@ impl fmt::Display for Queue {
 impl Queue {
     /// Whether it has no holder, although its first waiter with a machine could run.
     fn is_idle(&self, state: &State) -> bool {
-        let why_no_host = |(.., request, of): &Turn| {
+        let why_no_host = |(.., request, job_try): &Turn| {
             let live = state.requests.get(request)?;
-            state.why_no_host(live.awaited_host(live.chain().place((*of)?.0)?)?)
+            let (job, _) = (*job_try)?;
+            let place = live.chain().place(job)?;
+            state.why_no_host(live.awaited_host(place)?)
         };
         let mut matched = self.waiters.iter().filter(|(turn, _)| why_no_host(turn).is_none());
         state.allows(versions::V5)
@@ -132,23 +137,29 @@ impl Queue {
                 )
             })
         };
-        let waited = self.waiters.keys().find(|turn| before.waiters.contains_key(turn) && !has_left(turn.2));
+        let waited = self.waiters.keys().find(|turn| {
+            let (_, _, request, _) = **turn;
+            before.waiters.contains_key(turn) && !has_left(request)
+        });
         let takers = self.holders.difference(&before.holders).filter(|turn| !overtakes(committed, turn));
         let Some((waited, taker)) = waited.zip(takers.last()) else {
             return Ok(());
         };
+        let (Reverse(taker_priority), taker_created_at, ..) = *taker;
+        let (Reverse(waiter_priority), waiter_created_at, ..) = *waited;
         sometimes!(
             "work of a higher priority overtakes older work",
-            taker.0 < waited.0 && taker.1 > waited.1
+            taker_priority > waiter_priority && taker_created_at > waiter_created_at
         );
         if taker < waited { Ok(()) } else { Err("a waiter was passed over") }
     }
 }
 
-fn overtakes(committed: &Committed, (.., request, of): &Turn) -> bool {
+/// Whether the auction of this entry lets a try go ahead of earlier waiters.
+fn overtakes(committed: &Committed, (.., request, job_try): &Turn) -> bool {
     committed.commands.iter().any(|(command, _)| {
         let Command::PlaceParts(placements) = command else { return false };
-        let Some((job, _)) = of else { return false };
+        let Some((job, _)) = job_try else { return false };
         placements
             .iter()
             .any(|placement| placement.overtakes && placement.request == *request && placement.job == *job)
@@ -157,6 +168,7 @@ fn overtakes(committed: &Committed, (.., request, of): &Turn) -> bool {
 
 fn queues(state: &State) -> Queues {
     let mut queues = Queues::new();
+    // `is_able` is `None` for a holder. For a waiter, it says whether that lacks nothing else.
     let mut add = |is_limit, lock: &Lock, turn, is_able: Option<bool>| {
         let queue = queues.entry((is_limit, Arc::clone(&lock.name))).or_default();
         queue.max = queue.max.max(lock.max as usize);
@@ -168,12 +180,12 @@ fn queues(state: &State) -> Queues {
     for live in state.requests.iter() {
         let policy = &live.policy;
         let progress = &live.progress;
-        let turn = |of| (Reverse(policy.priority.unwrap_or(5)), progress.created_at, live.id(), of);
-        if let Some(limit) =
-            policy.limit.as_ref().filter(|_| policy.not_before.is_none() || live.control.is_due)
-        {
+        let turn = |job_try| (Reverse(policy.priority.unwrap_or(5)), progress.created_at, live.id(), job_try);
+        let is_due = policy.not_before.is_none() || live.control.is_due;
+        if is_due && let Some(limit) = &policy.limit {
             let holds = live.control.is_admitted || progress.started_at.is_some();
-            add(true, limit, turn(None), (!holds).then_some(true));
+            let is_able = if holds { None } else { Some(true) };
+            add(true, limit, turn(None), is_able);
         }
         for (place, lock) in policy.jobs.iter().filter_map(|(place, job)| Some((*place, job.lock.as_ref()?)))
         {
@@ -185,12 +197,9 @@ fn queues(state: &State) -> Queues {
                 && progress.owner.is_some()
                 && live.control.paused.is_none()
             {
-                add(
-                    false,
-                    lock,
-                    turn(Some((id, TryNo(job.try_no.0 + 1)))),
-                    Some(has_slot(state, live.runs_on(place))),
-                );
+                let next_try = TryNo(job.try_no.0 + 1);
+                let is_able = has_slot(state, live.runs_on(place));
+                add(false, lock, turn(Some((id, next_try))), Some(is_able));
             }
         }
     }

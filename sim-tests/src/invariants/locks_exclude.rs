@@ -44,10 +44,10 @@ impl Invariant for LocksExclude {
                 };
                 self.running.insert(key, (lock.clone(), (*process).clone()));
                 let holders = self.running.values().filter(|(held, _)| *held == lock);
-                let all: Vec<_> =
+                let unexcused: Vec<_> =
                     holders.filter(|(_, holder)| !excused(self.lease_faults.affect(holder))).collect();
-                if all.len() > max as usize {
-                    return Err(format!("{process} starts, and these run: {all:?}"));
+                if unexcused.len() > max as usize {
+                    return Err(format!("{process} starts, and these run: {unexcused:?}"));
                 }
             }
             Observation::ProcessEnded { process, .. } => drop(self.running.remove(&process.key)),

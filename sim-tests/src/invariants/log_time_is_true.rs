@@ -51,7 +51,9 @@ impl Invariant for LogTimeIsTrue {
                 self.wrong.insert(*node);
             }
             Observation::ClockRate { node, rate } => {
-                self.gained += self.fast.remove(node).as_ref().map_or(Duration::ZERO, gain);
+                if let Some(fast_clock) = self.fast.remove(node) {
+                    self.gained += gain(&fast_clock);
+                }
                 if *rate > RIGHT {
                     self.fast.insert(*node, (*rate, Instant::now()));
                 }
@@ -85,6 +87,7 @@ impl Invariant for LogTimeIsTrue {
     }
 }
 
+/// Returns the time that a fast clock has gained since it got its rate.
 fn gain((rate, since): &(u32, Instant)) -> Duration {
     since.elapsed() * (rate - RIGHT) / RIGHT
 }

@@ -119,6 +119,8 @@ impl Written {
         }
     }
 
+    /// Checks the log that a node finds at its start, and continues from it. It must have all earlier writes, or after a
+    /// power loss the synced ones and a prefix of the others.
     fn opened(&mut self, found: Log) -> Result<(), String> {
         judged();
         let pending = std::mem::take(&mut self.pending);
@@ -133,13 +135,14 @@ impl Written {
         let mut is_known = self.lost_power && expected == found;
         for (number, write) in pending.iter().enumerate() {
             expected.write(write);
-            is_known |= (self.lost_power || number + 1 == pending.len()) && expected == found;
+            let may_end_here = self.lost_power || number + 1 == pending.len();
+            is_known |= may_end_here && expected == found;
         }
         is_known |= pending.is_empty() && expected == found;
-        let told =
+        let verdict =
             if is_known { Ok(()) } else { Err(told(&expected, &found, pending.len(), self.lost_power)) };
         *self = Self { durable: found, is_open: true, synced_end, ..Self::default() };
-        told
+        verdict
     }
 }
 
@@ -170,6 +173,7 @@ impl Log {
     }
 }
 
+/// Returns the index of an entry, with its term and the hash of its bytes.
 fn entry(row: &LogRow) -> (u64, (u64, u64)) {
     (row.at.index, (row.at.term, xxh3_64(&row.value)))
 }

@@ -41,7 +41,9 @@ impl Invariant for LostNodesHaveNoLease {
             Observation::Committed(committed) => committed.events.iter().try_for_each(|event| {
                 let Event::NodeLost { incarnation } = event else { return Ok(()) };
                 // The removal of a drained node need not wait, because that has no work and gets none.
-                self.lost.extend((!committed.after.is_gone(incarnation.node)).then_some(*incarnation));
+                if !committed.after.is_gone(incarnation.node) {
+                    self.lost.insert(*incarnation);
+                }
                 self.check(*incarnation)
             }),
             _ => Ok(()),
@@ -51,8 +53,10 @@ impl Invariant for LostNodesHaveNoLease {
 
 impl LostNodesHaveNoLease {
     fn check(&self, incarnation: Incarnation) -> Result<(), String> {
-        let lease = self.leases.get(&incarnation).filter(|_| self.lost.contains(&incarnation));
-        let Some((until, clock)) = lease else { return Ok(()) };
+        if !self.lost.contains(&incarnation) {
+            return Ok(());
+        }
+        let Some((until, clock)) = self.leases.get(&incarnation) else { return Ok(()) };
         let node = incarnation.node;
         let left = until.saturating_sub(clock.monotonic());
         if excused(self.lease_faults.affect_node(node.0)) || left.is_zero() {

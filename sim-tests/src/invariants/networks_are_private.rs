@@ -64,7 +64,7 @@ impl NetworksArePrivate {
     }
 }
 
-/// The load has no projects.
+/// Whether an instance is a container with network restrictions. Ignores projects, because the load has none.
 fn has_rules(state: &State, key: &ActualKey, actual: &ActualRecord) -> bool {
     let Some(program) = state.lrps.program(&key.guid, actual.version) else { return false };
     let definition = &program.definition;

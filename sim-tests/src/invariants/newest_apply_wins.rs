@@ -56,10 +56,12 @@ impl Invariant for NewestApplyWins {
 }
 
 impl NewestApplyWins {
+    /// Notes a command, and returns whether both its id and its idempotency key are new.
     fn is_new(&mut self, sent: &Sent) -> bool {
         let is_known_key =
             sent.idempotency.as_ref().is_some_and(|call| !self.keys.insert(call.scope.clone()));
-        self.done.insert(sent.id) && !is_known_key
+        let is_new_id = self.done.insert(sent.id);
+        is_new_id && !is_known_key
     }
 }
 
@@ -67,7 +69,7 @@ impl NewestApplyWins {
 fn leads_elsewhere(command: &LrpCommand) -> Option<&ProcessGuid> {
     match command {
         LrpCommand::Apply(apply) => Some(&apply.guid),
-        LrpCommand::RestartAll(of) | LrpCommand::Revert { of, .. } => Some(&of.guid),
+        LrpCommand::RestartAll(lrp) | LrpCommand::Revert { of: lrp, .. } => Some(&lrp.guid),
         _ => None,
     }
 }
@@ -86,7 +88,7 @@ fn leads_there(committed: &Committed, guid: &ProcessGuid, command: &LrpCommand) 
         Event::Lrp(LrpEvent::DesiredCreated(desired)) => desired.guid == *guid,
         _ => false,
     });
-    let before = committed.before.lrps.rollout(guid.as_str()).filter(|_| !is_new);
+    let before = if is_new { None } else { committed.before.lrps.rollout(guid.as_str()) };
     let is_right = match command {
         LrpCommand::Apply(apply) => version.is_some_and(|version| {
             (with_sorted_env(&version.definition), &version.health)

@@ -23,23 +23,29 @@ impl Invariant for OrdersAreTimely {
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         let Observation::Committed(committed) = observation else { return Ok(()) };
         let at = committed.after.log_time();
-        let failure = |of: &str| {
+        let retry_after_of = |failed_host: &str| {
             committed.commands.iter().find_map(|(command, _)| match command {
                 Command::Certificates(command) => match &**command {
-                    CertificateCommand::Fail { host, retry_after, .. } if host == of => Some(*retry_after),
+                    CertificateCommand::Fail { host, retry_after, .. } if host == failed_host => {
+                        Some(*retry_after)
+                    }
                     _ => None,
                 },
                 _ => None,
             })
         };
-        for event in committed.events.iter().filter(|_| committed.before.allows(V6)) {
+        if !committed.before.allows(V6) {
+            return Ok(());
+        }
+        for event in &committed.events {
             let Event::Certificate(CertificateEvent::Host { host, now: Some(now) }) = event else { continue };
             let failed = now.attempts.as_ref().filter(|attempts| !attempts.is_open);
-            let Some((attempts, asked)) = failed.zip(failure(host)) else { continue };
+            let Some((attempts, asked)) = failed.zip(retry_after_of(host)) else { continue };
             let left = now.issued.as_ref().map(|it| it.expires_at.since(at)).filter(|left| !left.is_zero());
-            let (least, most) = left.map_or((asked, Duration::MAX), |left| {
-                (asked.max(Duration::from_secs(15)).min(left / 2), left)
-            });
+            let (least, most) = match left {
+                Some(left) => (asked.max(Duration::from_secs(15)).min(left / 2), left),
+                None => (asked, Duration::MAX),
+            };
             judged();
             if !(least..=most).contains(&attempts.next_at.since(at)) {
                 return Err(format!("at {at} the CA asks {host} to wait for {asked:?}, and it has {now:?}"));

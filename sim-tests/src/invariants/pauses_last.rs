@@ -31,7 +31,8 @@ impl Invariant for PausesLast {
         let Committed { before, after, index, .. } = committed;
         for event in &committed.events {
             let Event::Trigger(TriggerEvent::Changed { name, trigger }) = event else { continue };
-            let is_revertible = self.removed.remove(name).is_some_and(|id| after.specs.version(id).is_some());
+            let last_specs = self.removed.remove(name);
+            let is_revertible = last_specs.is_some_and(|id| after.specs.version(id).is_some());
             let was_paused = before.triggers.get(name).map_or(is_revertible, |old| old.paused.is_some());
             if !was_paused || is_resumed(committed, name) {
                 continue;

@@ -57,8 +57,10 @@ impl RequestsKeepTheirSpecs {
                 self.requests.insert(request.id.to_string(), request.specs);
                 if let Some(parent) = policy.parent {
                     let of_parent = self.requests.get(&parent.request.to_string());
-                    let other = || format!("its parent has {of_parent:?}, and stored is {request:?}");
-                    return (of_parent == Some(&request.specs)).then_some(()).ok_or_else(other);
+                    if of_parent != Some(&request.specs) {
+                        return Err(format!("its parent has {of_parent:?}, and stored is {request:?}"));
+                    }
+                    return Ok(());
                 }
                 // A retry has the graph of the first request.
                 if policy.retry_of.is_none() {

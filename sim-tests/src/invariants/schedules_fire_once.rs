@@ -76,7 +76,7 @@ impl SchedulesFireOnce {
                         matches!(when, Some(TriggerSource::Cron { overlap: Overlap::Together, .. }));
                     if scheduled.contains(request) {
                         *open.entry(name).or_default() -= 1;
-                        if let Some(earlier) = earlier.filter(|_| !may_overlap) {
+                        if !may_overlap && let Some(earlier) = earlier {
                             return Err(format!("{name} starts {request} while {earlier} is live"));
                         }
                     }
@@ -103,7 +103,8 @@ impl SchedulesFireOnce {
     fn serve(&mut self, fire: &Fire, now: Timestamp) -> Result<Option<i64>, String> {
         let Cause::Due { first, newest, passed, .. } = fire.cause else { return Ok(None) };
         let served = self.served.insert(Arc::clone(&fire.trigger), newest);
-        let is_unbroken = !self.unbroken.insert(Arc::clone(&fire.trigger));
+        let is_unbroken = self.unbroken.contains(&fire.trigger);
+        self.unbroken.insert(Arc::clone(&fire.trigger));
         let is_next = served.is_none_or(|served| {
             let follows_a_break = first > served && !is_unbroken;
             first == served.after(PERIOD) || follows_a_break

@@ -116,7 +116,8 @@ impl SecretsStaySecret {
                 self.values.entry(name.to_string()).or_default().push((index, None));
             }
             SecretsEvent::Put { name, secret } | SecretsEvent::Resealed { name, secret } => {
-                let key = self.keys.get(&secret.key).filter(|_| self.current == Some(secret.key));
+                let has_current_key = self.current == Some(secret.key);
+                let key = if has_current_key { self.keys.get(&secret.key) } else { None };
                 let value = key.and_then(|key| key.open(name, secret));
                 let values = self.values.entry(name.to_string()).or_default();
                 let is_resealed = matches!(event, SecretsEvent::Resealed { .. });
@@ -145,9 +146,10 @@ impl SecretsStaySecret {
         for (variable, given) in &process.given.secrets {
             sometimes!("a process gets a secret");
             let values = self.values.get(&secret_of(variable)).map_or(&[][..], Vec::as_slice);
-            let since = &values[values.partition_point(|(index, _)| *index <= claimed).saturating_sub(1)..];
+            let at_claim = values.partition_point(|(index, _)| *index <= claimed).saturating_sub(1);
+            let since_claim = &values[at_claim..];
             judged();
-            if since.iter().all(|(_, value)| value.as_deref() != Some(given.as_bytes())) {
+            if since_claim.iter().all(|(_, value)| value.as_deref() != Some(given.as_bytes())) {
                 return Err(format!("{process} has a wrong {variable}; it was claimed at index {claimed}"));
             }
         }

@@ -53,6 +53,7 @@ impl Invariant for SitesStayOnline {
 }
 
 impl SitesStayOnline {
+    /// Remembers the hosts of an LRP when an update begins. Fails if its revert does not bring them back.
     fn follow_hosts(&mut self, committed: &Committed, guid: &ProcessGuid) -> Result<(), String> {
         let Committed { before, after, index, .. } = committed;
         let hosts =
@@ -64,7 +65,9 @@ impl SitesStayOnline {
             |(command, _)| matches!(command, Command::Lrp(LrpCommand::Apply(apply)) if apply.guid == *guid),
         );
         judged();
-        let kept = match (was.good == Some(was.wanted), now.good == Some(now.wanted), applies.count()) {
+        let wanted_good_before = was.good == Some(was.wanted);
+        let wants_good_now = now.good == Some(now.wanted);
+        let kept = match (wanted_good_before, wants_good_now, applies.count()) {
             (true, false, 1) if has_ingress(before) && has_ingress(after) => hosts(before),
             (false, false, 0 | 1) => known,
             (false, true, 0) if known.is_some() && known != hosts(after) => {
@@ -72,7 +75,9 @@ impl SitesStayOnline {
             }
             _ => None,
         };
-        self.hosts.extend(kept.map(|hosts| (guid.clone(), hosts)));
+        if let Some(kept) = kept {
+            self.hosts.insert(guid.clone(), kept);
+        }
         Ok(())
     }
 }

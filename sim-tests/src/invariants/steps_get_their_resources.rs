@@ -52,8 +52,8 @@ impl Invariant for StepsGetTheirResources {
         }
         // An instance or a task may have started after the step.
         let is_calm = committed.events.iter().all(|event| matches!(event, Event::Workflow(_)));
-        for (node, of_tries) in self.taken.iter().filter(|(node, now)| *now > before.get(node).unwrap_or(&0))
-        {
+        let grown = self.taken.iter().filter(|(node, now)| *now > before.get(node).unwrap_or(&0));
+        for (node, of_tries) in grown {
             let Some(cell) = state.lrps.cell_on(*node) else { continue };
             let taken = of_tries + if is_calm { used(state, cell).memory_mb } else { 0 };
             judged();
@@ -91,10 +91,15 @@ impl StepsGetTheirResources {
     }
 }
 
-/// Reads the steps themselves, and neither their demands nor an index.
+/// Returns the node and the resources of each running step. Reads the steps themselves, and neither their demands nor
+/// an index.
 fn running(state: &State) -> impl Iterator<Item = (NodeId, &StepResources)> {
     state.requests.iter().filter(|live| live.policy.frame.is_some()).flat_map(|live| {
         let jobs = live.chain().places().filter(|job| live.job_at(*job).phase.runs());
-        jobs.filter_map(|job| Some((live.host(job)?.incarnation.node, live.step(job)?.resources.as_deref()?)))
+        jobs.filter_map(|job| {
+            let node = live.host(job)?.incarnation.node;
+            let resources = live.step(job)?.resources.as_deref()?;
+            Some((node, resources))
+        })
     })
 }

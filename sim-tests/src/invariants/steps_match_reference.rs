@@ -95,7 +95,8 @@ impl StepsMatchReference {
             && request.id == root
             && let Some(seed) = seed_of(&request.request_type)
         {
-            let retry = policy.retry_of.as_ref().map(|of| self.runs[&of.request].retry(&committed.after));
+            let retry =
+                policy.retry_of.as_ref().map(|original| self.runs[&original.request].retry(&committed.after));
             self.runs.insert(root, Run { seed, ..retry.unwrap_or_default() });
         }
         let Some(run) = self.runs.get_mut(&root) else { return Ok(()) };
@@ -159,9 +160,10 @@ impl StepsMatchReference {
         }
         // A machine that was frozen may start a try that the cluster has given up.
         if self.claims.of(&process.tried()).is_some_and(|claim| claim.ended.is_none()) {
-            self.runs
-                .entry(self.root(process.key.request))
-                .and_modify(|run| _ = run.tries.insert(process.tried(), started));
+            let root = self.root(process.key.request);
+            if let Some(run) = self.runs.get_mut(&root) {
+                run.tries.insert(process.tried(), started);
+            }
         }
     }
 }
@@ -177,7 +179,10 @@ impl Run {
         let file = file(self.seed);
         let scenario = Scenario::timeless(self.seed);
         let mut memory = Memory::default();
-        let outcome = (0..=self.retries).fold(None, |_, _| reference::run(&file, &scenario, &mut memory));
+        let mut outcome = None;
+        for _ in 0..=self.retries {
+            outcome = reference::run(&file, &scenario, &mut memory);
+        }
         let mut expected = outcome.expect("one item runs at a time, so none races with a failure");
         for started in &mut expected.tries {
             started.at = Duration::ZERO;

@@ -61,7 +61,9 @@ impl StepsSeeTheirInputs {
     fn heed(&mut self, event: &WorkflowEvent) {
         match event {
             WorkflowEvent::RequestCreated { request, policy, .. } => {
-                self.children.extend(policy.parent.map(|of| ((of.request, of.job, of.try_no), request.id)));
+                if let Some(parent) = policy.parent {
+                    self.children.insert((parent.request, parent.job, parent.try_no), request.id);
+                }
             }
             WorkflowEvent::TryEnded(ended)
                 if matches!(ended.then, AfterTry::Complete | AfterTry::Failed | AfterTry::Stopped) =>
@@ -105,7 +107,7 @@ impl StepsSeeTheirInputs {
         Ok(())
     }
 
-    /// Of a step in a request or around it, each with whether it ran to completion.
+    /// Returns the last tries of a step in a request or its nearest ancestor, each with whether it ran to completion.
     fn last_tries(&self, request: RequestId, name: &str) -> Vec<(Try, bool)> {
         let parent = |request: &RequestId| Some(self.claims.policy(*request).parent?.request);
         let mut around = std::iter::successors(Some(request), parent);
@@ -124,6 +126,7 @@ impl StepsSeeTheirInputs {
         Some(jobs.flat_map(|job| self.tries_of(request, job, name)).collect())
     }
 
+    /// Returns the last tries of a step in one job, following retries and child requests.
     fn tries_of(&self, request: RequestId, job: JobPlace, name: &str) -> Vec<(Try, bool)> {
         if let Some(retry_of) =
             self.claims.policy(request).retry_of.as_ref().filter(|of| of.kept.contains(&job))

@@ -103,7 +103,9 @@ impl StepsSurvive {
             }
             Event::Workflow(WorkflowEvent::TryOverdue { request, job }) => {
                 let newest = self.claims.newest_try(*request, *job);
-                self.overdue.extend(newest.map(|(job, try_no)| (*request, job, try_no)));
+                if let Some((job, try_no)) = newest {
+                    self.overdue.insert((*request, job, try_no));
+                }
             }
             Event::NodeLost { incarnation } => {
                 let runs = self.running.values().any(|it| it.incarnation == *incarnation);

@@ -79,12 +79,8 @@ impl Invariant for StopsAreTold {
             Observation::Applied { node, index, at_us } => {
                 // A worker does not see every index.
                 let before = self.applied.insert(*node, *index).unwrap_or(0).min(*index);
-                for stopped in self
-                    .stopped
-                    .range(before..=*index)
-                    .filter(|(at, _)| **at > before)
-                    .flat_map(|(_, all)| all)
-                {
+                let newly_applied = self.stopped.range(before..=*index).filter(|(at, _)| **at > before);
+                for stopped in newly_applied.flat_map(|(_, stops)| stops) {
                     self.known.insert((*node, *stopped), *at_us);
                 }
                 for control in self.survivors_on(*node).values_mut() {
@@ -98,9 +94,10 @@ impl Invariant for StopsAreTold {
             }
             Observation::Resumed { node, at_us } => {
                 self.standing_still.remove(node);
-                let of_node = |((of, _), _): &(&(u64, Stopped), &mut u64)| of == node;
-                for (_, known_us) in self.known.iter_mut().filter(of_node) {
-                    *known_us = *at_us;
+                for ((known_on, _), known_us) in &mut self.known {
+                    if known_on == node {
+                        *known_us = *at_us;
+                    }
                 }
             }
             Observation::ProcessStarted { process } if !process.grace.is_zero() => {
@@ -114,7 +111,7 @@ impl Invariant for StopsAreTold {
                 self.joined.remove(node);
                 self.standing_still.remove(node);
                 self.applied.remove(node);
-                self.known.retain(|(of, _), _| of != node);
+                self.known.retain(|(known_on, _), _| known_on != node);
             }
             Observation::ProcessEnded { process, end, at_us } => {
                 let since_us = match self.survivors_on(process.node).remove(&process.tried()) {

@@ -16,13 +16,13 @@ pub(crate) fn at(index: u64) -> Position {
 }
 
 /// Entries of these terms, from an index on.
-pub(crate) fn rows(first: u64, policy: &[u64], written: &'static str) -> Vec<LogRow> {
+pub(crate) fn rows(first: u64, terms: &[u64], written: &'static str) -> Vec<LogRow> {
     let row = |(index, term): (u64, &u64)| LogRow {
         at: Position { term: *term, index },
         value: Bytes::from_static(written.as_bytes()),
         voters: None,
     };
-    (first..).zip(policy).map(row).collect()
+    (first..).zip(terms).map(row).collect()
 }
 
 /// Reports a step of a node, in a world without disks.

@@ -46,12 +46,14 @@ impl Invariant for TriesAreAccounted {
                 Ok(())
             }
             Observation::Committed(committed) => {
-                let mut first = Ok(());
+                let mut first_failure = Ok(());
                 for event in committed.workflow() {
                     // Another invariant judges the claims.
                     drop(self.claims.record(committed.index, event));
-                    if let WorkflowEvent::RequestCreated { policy, .. } = event {
-                        self.delegated.extend(policy.parent.map(|of| (of.request, of.job_id, of.try_no)));
+                    if let WorkflowEvent::RequestCreated { policy, .. } = event
+                        && let Some(parent) = policy.parent
+                    {
+                        self.delegated.insert((parent.request, parent.job_id, parent.try_no));
                     }
                     let WorkflowEvent::TryEnded(ended) = event else { continue };
                     let spec = self.claims.spec(ended.request, ended.job);
@@ -72,7 +74,10 @@ impl Invariant for TriesAreAccounted {
                         // No host has taken it, so it never ran.
                         None if self.claims.of(&name).is_none_or(|claim| claim.is_offered)
                             && !self.processes.contains_key(&name) => {}
-                        None => first = first.and(self.lost(&name, committed.index, &committed.after)),
+                        None => {
+                            first_failure =
+                                first_failure.and(self.lost(&name, committed.index, &committed.after));
+                        }
                         Some(report)
                             if matches!(kind, "shell-command" | repeatable::NAME) && has_run(report) =>
                         {
@@ -87,7 +92,7 @@ impl Invariant for TriesAreAccounted {
                         Some(_) => {}
                     }
                 }
-                first
+                first_failure
             }
             Observation::Settled { .. } => self.settled(),
             _ => Ok(()),
@@ -96,6 +101,7 @@ impl Invariant for TriesAreAccounted {
 }
 
 impl TriesAreAccounted {
+    /// Checks a try that has ended without a report. Fails unless the incarnation that claimed it is over.
     fn lost(&self, name: &Try, index: u64, after: &State) -> Result<(), String> {
         let owner = self.claims.of(name).map(|claim| claim.owner);
         if owner.is_some_and(|owner| is_over(after, owner)) {

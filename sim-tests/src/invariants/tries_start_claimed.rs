@@ -39,7 +39,9 @@ impl Invariant for TriesStartClaimed {
                 *applied = state.index().max(*applied);
             }
             Observation::Crashed { node, .. } => {
-                self.last_applied.extend(self.applied.remove(node).map(|index| (*node, index)));
+                if let Some(index) = self.applied.remove(node) {
+                    self.last_applied.insert(*node, index);
+                }
             }
             Observation::ProcessStarted { process } => {
                 let key = process.key;

@@ -64,7 +64,9 @@ impl Invariant for UnitsStartClaimed {
                 *applied = state.index().max(*applied);
             }
             Observation::Crashed { node, .. } => {
-                self.last_applied.extend(self.applied.remove(node).map(|index| (*node, index)));
+                if let Some(index) = self.applied.remove(node) {
+                    self.last_applied.insert(*node, index);
+                }
             }
             Observation::UnitStarted { process } => return self.started(process),
             Observation::UnitClosed { unit: unit @ Unit::Instance { .. } } => {
@@ -122,18 +124,20 @@ impl UnitsStartClaimed {
     fn started(&mut self, process: &UnitProcess) -> Result<(), String> {
         self.was_given(process)?;
         let unit = process.unit.id();
-        if self.closed.remove(&process.unit) && !self.reported.contains(&unit) {
-            self.started.retain(|(of, _)| *of != unit);
+        let was_closed = self.closed.remove(&process.unit);
+        let restarts_in_place = was_closed && !self.reported.contains(&unit);
+        if restarts_in_place {
+            self.started.retain(|(started_unit, _)| *started_unit != unit);
         }
         if !process.is_check && !self.started.insert((unit.clone(), process.program.to_string())) {
             return Err(format!("{process} was started before"));
         }
         for port in &process.ports {
-            let holder = self.ports.entry((process.node, *port)).or_insert((unit.clone(), 0));
-            if holder.0 != unit {
-                return Err(format!("{process} starts on a port of {:?}", holder.0));
+            let (holder, processes) = self.ports.entry((process.node, *port)).or_insert((unit.clone(), 0));
+            if *holder != unit {
+                return Err(format!("{process} starts on a port of {holder:?}"));
             }
-            holder.1 += 1;
+            *processes += 1;
         }
         Ok(())
     }
@@ -144,10 +148,10 @@ impl UnitsStartClaimed {
         let applied = self.applied.get(&process.node).or(self.last_applied.get(&process.node));
         let applied = applied.copied().unwrap_or(0);
         let given = self.given.get(&process.unit.id()).map_or(&[][..], Vec::as_slice);
-        let is_it =
+        let is_applied_placement =
             |(cell, index): &(Incarnation, u64)| *cell == process.owner.incarnation && *index <= applied;
         judged();
-        if given.iter().any(is_it) {
+        if given.iter().any(is_applied_placement) {
             return Ok(());
         }
         Err(format!("{process} belongs to a node at index {applied}, and was given out as {given:?}"))

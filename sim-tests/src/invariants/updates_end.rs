@@ -25,11 +25,11 @@ impl Invariant for UpdatesEnd {
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         match observation {
             Observation::Settled { state, .. } => {
-                state
-                    .lrps
-                    .all_desired()
-                    .filter(|it| state.lrps.rollout(it.guid.as_str()).is_some())
-                    .for_each(|_| judged());
+                for desired in state.lrps.all_desired() {
+                    if state.lrps.rollout(desired.guid.as_str()).is_some() {
+                        judged();
+                    }
+                }
                 unfinished(state).map_or(Ok(()), Err)
             }
             _ => Ok(()),
@@ -47,6 +47,7 @@ pub(crate) fn unfinished(state: &State) -> Option<String> {
     })
 }
 
+/// Returns what is wrong with an update in a healed cluster; `None` if it may stay as it is.
 fn judge(state: &State, desired: &DesiredRecord, rollout: &Rollout) -> Option<String> {
     let groups = || state.lrps.groups_of(&desired.guid);
     match rollout.stage {
@@ -57,7 +58,7 @@ fn judge(state: &State, desired: &DesiredRecord, rollout: &Rollout) -> Option<St
         }
         RolloutStage::Halted => {
             let has_reason = rollout.failed.as_ref().is_some_and(|failure| !failure.reason.is_empty());
-            (!has_reason).then(|| "has stopped without a reason".to_owned())
+            if has_reason { None } else { Some("has stopped without a reason".to_owned()) }
         }
         RolloutStage::Canaries | RolloutStage::Rolling => {
             // Without a good version the cluster keeps trying.
@@ -68,7 +69,7 @@ fn judge(state: &State, desired: &DesiredRecord, rollout: &Rollout) -> Option<St
                         _ => false,
                     })
                 });
-            (!finds_no_room).then(|| "is still being updated".to_owned())
+            if finds_no_room { None } else { Some("is still being updated".to_owned()) }
         }
     }
 }

@@ -42,7 +42,7 @@ impl Invariant for UpdatesKeepCopies {
                     let stopped = group.and_then(|group| group.get(*presence));
                     // The same entry may have its end too. The record is then that of its successor.
                     let stopped = stopped.filter(|actual| actual.stopping().is_some());
-                    stopped.and_then(|actual| is_spared(committed, key, actual))
+                    stopped.and_then(|actual| wrongly_replaced(committed, key, actual))
                 }
                 Event::Lrp(LrpEvent::ActualRemoved { key, presence: Presence::Evacuating, actual }) => {
                     retired(committed, key, actual)
@@ -62,7 +62,7 @@ impl Invariant for UpdatesKeepCopies {
 fn steady<'a>(committed: &'a Committed, guid: &ProcessGuid) -> Option<&'a Rollout> {
     let wanted = committed.before.lrps.rollout(guid.as_str())?.wanted;
     let mut changes = committed.events.iter().filter_map(|event| match event {
-        Event::Lrp(LrpEvent::RolloutChanged { guid: of, now }) if of == guid => Some(now),
+        Event::Lrp(LrpEvent::RolloutChanged { guid: changed, now }) if changed == guid => Some(now),
         _ => None,
     });
     let is_steady = changes.all(|now| now.as_ref().is_some_and(|now| now.wanted == wanted));
@@ -87,7 +87,7 @@ fn renewed(committed: &Committed, key: &ActualKey, actual: &ActualRecord) -> Opt
     if in_progress > at_once as usize {
         return Some(format!("{in_progress} indexes are replaced at once, and not {at_once}"));
     }
-    is_spared(committed, key, actual)
+    wrongly_replaced(committed, key, actual)
 }
 
 /// Whether an index has a new copy of the wanted version beside an old one, and not because of a drain.
@@ -99,10 +99,12 @@ fn is_in_progress(state: &State, rollout: &Rollout, group: &Group) -> bool {
 }
 
 /// The mistake if an update replaces an instance that has the wanted version.
-fn is_spared(committed: &Committed, key: &ActualKey, actual: &ActualRecord) -> Option<String> {
+fn wrongly_replaced(committed: &Committed, key: &ActualKey, actual: &ActualRecord) -> Option<String> {
     let rollout = steady(committed, &key.guid)?;
-    (actual.version == rollout.wanted)
-        .then(|| format!("an instance of the wanted version {} is replaced", rollout.wanted))
+    if actual.version != rollout.wanted {
+        return None;
+    }
+    Some(format!("an instance of the wanted version {} is replaced", rollout.wanted))
 }
 
 /// Judges an index that gets another version. A copy that has it already must continue instead.

@@ -76,14 +76,15 @@ impl VolumesHaveOneWriter {
             }
         }
         let collides = |other: &&UnitProcess| {
-            let (Unit::Instance { key: of, .. }, Some(has)) = (&other.unit, &other.bindings) else {
+            let (Unit::Instance { key: other_key, .. }, Some(other_uses)) = (&other.unit, &other.bindings)
+            else {
                 return false;
             };
-            let shares_volume =
-                of.guid == key.guid && has.volumes.iter().any(|name| uses.volumes.contains(name));
+            let shares_volume = other_key.guid == key.guid
+                && other_uses.volumes.iter().any(|name| uses.volumes.contains(name));
             let shares_port =
-                has.ports.iter().any(|port| uses.ports.iter().any(|own| own.collides_with(port)));
-            let shares_host_files = of == key && has.writes_to_host && uses.writes_to_host;
+                other_uses.ports.iter().any(|port| uses.ports.iter().any(|own| own.collides_with(port)));
+            let shares_host_files = other_key == key && other_uses.writes_to_host && uses.writes_to_host;
             let is_second_writer = !uses.overlaps && (shares_volume || shares_host_files);
             let is_neighbour = other.node == process.node && other.unit.id() != process.unit.id();
             is_neighbour && (shares_port || is_second_writer)

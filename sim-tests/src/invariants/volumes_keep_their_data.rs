@@ -96,21 +96,23 @@ impl VolumesKeepTheirData {
     }
 }
 
-/// Without `volume rm`, only the record of a failed first import goes.
+/// Fails if an entry drops the record of a volume without `volume rm`, except after a failed first import or on a
+/// removed node.
 fn keeps_records(committed: &Committed) -> Result<(), String> {
     let mut changed = BTreeMap::new();
     for event in &committed.events {
         let Event::Volume(VolumeEvent { name, now }) = event else { continue };
-        let before = changed
-            .insert(name, *now)
-            .unwrap_or_else(|| committed.before.volumes.get(name.as_str()).copied());
-        if let (Some(it), None) = (before, now)
-            && !it.is_removing
-            && !committed.after.is_gone(it.node)
+        let earlier_in_entry = changed.insert(name, *now);
+        let before = earlier_in_entry.unwrap_or_else(|| committed.before.volumes.get(name.as_str()).copied());
+        if let (Some(dropped), None) = (before, now)
+            && !dropped.is_removing
+            && !committed.after.is_gone(dropped.node)
         {
             sometimes!("a failed import leaves no volume");
-            if it.was_used || it.transfer.is_none_or(|transfer| transfer.revision != it.revision) {
-                return Err(format!("index {} drops {name}: {it:?}", committed.index));
+            if dropped.was_used
+                || dropped.transfer.is_none_or(|transfer| transfer.revision != dropped.revision)
+            {
+                return Err(format!("index {} drops {name}: {dropped:?}", committed.index));
             }
         }
     }

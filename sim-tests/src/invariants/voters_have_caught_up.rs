@@ -82,7 +82,11 @@ impl VotersHaveCaughtUp {
     fn judge(&mut self, leader: u64, step: &StorageChange<'_>) -> Result<(), String> {
         let StorageChange::Appended(rows) = step else { return Ok(()) };
         for row in *rows {
-            let Some(voters) = row.voters.as_ref().filter(|_| Some(row.at) > self.changed) else { continue };
+            let Some(voters) = &row.voters else { continue };
+            let is_new_change = Some(row.at) > self.changed;
+            if !is_new_change {
+                continue;
+            }
             self.changed = Some(row.at);
             let [before, next] = voters.as_slice() else { continue };
             let is_late = self.resumed.get(&leader).is_some_and(|at| at + MISSED_US_MAX > self.now_us);

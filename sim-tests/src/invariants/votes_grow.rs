@@ -44,6 +44,7 @@ impl Invariant for VotesGrow {
 }
 
 impl Votes {
+    /// Notes a written vote. Returns false if it is weaker than the last one, or for a second candidate of its term.
     fn write(&mut self, vote: Ballot) -> bool {
         let newest = self.written.last().copied().or(self.saved);
         let unsaved = self.written.iter().find(|written| written.term == vote.term && !written.committed);
@@ -54,6 +55,7 @@ impl Votes {
         is_first && newest.is_none_or(|newest| strength(newest) <= strength(vote))
     }
 
+    /// Notes a durable vote. Returns whether it was written before.
     fn save(&mut self, vote: Ballot) -> bool {
         let place = self.written.iter().position(|written| *written == vote);
         self.keep(Some(vote));
@@ -63,6 +65,7 @@ impl Votes {
         place.is_some()
     }
 
+    /// Notes the vote that a node finds at its start. Returns whether it is the saved one, or one written since.
     fn find(&mut self, vote: Option<Ballot>) -> bool {
         let is_known = vote == self.saved || vote.is_some_and(|vote| self.written.contains(&vote));
         self.keep(vote);

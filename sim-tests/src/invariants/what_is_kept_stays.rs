@@ -65,8 +65,9 @@ impl WhatIsKeptStays {
     fn trim(&mut self, trimmed: &TrimRequests, committed: &Committed) -> Result<(), String> {
         let index = committed.index;
         let settings = &committed.before.settings;
-        let kept = self.few.0.unwrap_or(u64::MAX).min(settings.archive_requests_max());
-        let age = self.few.1.unwrap_or(settings.archive_age_max() - AHEAD_MAX);
+        let (count_of_run, age_of_run) = self.few;
+        let kept = count_of_run.unwrap_or(u64::MAX).min(settings.archive_requests_max());
+        let age = age_of_run.unwrap_or(settings.archive_age_max() - AHEAD_MAX);
         let whole = trimmed.whole.iter().map(|whole| whole.indexed.id);
         for id in whole.chain(trimmed.part.iter().map(|part| part.request)) {
             let is_part = trimmed.part.as_ref().is_some_and(|part| part.request == id);
@@ -83,7 +84,9 @@ impl WhatIsKeptStays {
                 }
                 first => return Err(format!("index {index} trims {id}, and {first:?} ended before")),
             }
-            self.left += usize::from(!is_part);
+            if !is_part {
+                self.left += 1;
+            }
         }
         Ok(())
     }

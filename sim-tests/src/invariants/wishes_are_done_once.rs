@@ -123,10 +123,13 @@ impl WishesAreDoneOnce {
     /// Removes the newest matching command up to an index, so that it counts for one call only. The index in
     /// a response may be later than that of the command.
     fn take_grant(&mut self, index: u64, asked: &Asked) -> bool {
-        self.granted.range_mut(..=index).rev().any(|(_, granted)| {
-            let place = granted.iter().position(|command| is_asked(command, asked));
-            place.map(|place| granted.swap_remove(place)).is_some()
-        })
+        for (_, granted) in self.granted.range_mut(..=index).rev() {
+            if let Some(place) = granted.iter().position(|command| is_asked(command, asked)) {
+                granted.swap_remove(place);
+                return true;
+            }
+        }
+        false
     }
 
     fn judge_marked(&mut self, mark: &str, called: &Called) -> Result<(), String> {
@@ -169,7 +172,7 @@ fn is_marked(committed: &Committed, before: &DesiredRecord, after: &DesiredRecor
     made_by.peek().is_some() && made_by.all(|update| update.annotation.is_some())
 }
 
-/// Without the facts about its hosts that the cluster sets.
+/// Returns a copy of an LRP without the facts about its hosts that the cluster sets.
 fn unranked(desired: &DesiredRecord) -> DesiredRecord {
     let mut desired = desired.clone();
     desired.changeable.host_ranks.clear();
@@ -192,15 +195,15 @@ fn is_owners(command: &Command) -> bool {
 
 fn is_asked(command: &Command, asked: &Asked) -> bool {
     match (command, asked) {
-        (Command::Lrp(LrpCommand::Remove { guid, .. }), Asked::Remove(of)) => guid.as_str() == of,
-        (Command::Lrp(LrpCommand::Kill { key, .. }), Asked::Kill(of, index)) => {
-            (key.guid.as_str(), key.index) == (of, *index)
+        (Command::Lrp(LrpCommand::Remove { guid, .. }), Asked::Remove(name)) => guid.as_str() == name,
+        (Command::Lrp(LrpCommand::Kill { key, .. }), Asked::Kill(name, index)) => {
+            (key.guid.as_str(), key.index) == (name, *index)
         }
-        (Command::Lrp(LrpCommand::UpsertDomain { domain, ttl_secs }), Asked::Domain(of, ttl)) => {
-            (&**domain, ttl_secs) == (of, ttl)
+        (Command::Lrp(LrpCommand::UpsertDomain { domain, ttl_secs }), Asked::Domain(name, ttl)) => {
+            (&**domain, ttl_secs) == (name, ttl)
         }
-        (Command::Task(TaskCommand::Cancel { guid }), Asked::Cancel(of))
-        | (Command::Task(TaskCommand::Delete { guid }), Asked::Delete(of)) => guid.as_str() == of,
+        (Command::Task(TaskCommand::Cancel { guid }), Asked::Cancel(name))
+        | (Command::Task(TaskCommand::Delete { guid }), Asked::Delete(name)) => guid.as_str() == name,
         _ => false,
     }
 }

@@ -58,21 +58,22 @@ impl Invariant for WorkerLeasesAreTrue {
                 );
             }
             Observation::WorkerDialled { worker } => {
-                for silence in self.of(worker) {
+                for silence in self.silences_of(worker) {
                     silence.has_dialled = true;
                 }
             }
             Observation::GatewayLost { worker, silent_after } => {
-                for silence in self.of(worker).filter(|it| !it.has_dialled) {
+                for silence in self.silences_of(worker).filter(|it| !it.has_dialled) {
                     silence.allowed = silent_after * 2;
                 }
             }
             Observation::Committed(committed) => {
                 for event in &committed.events {
                     let Event::Lrp(LrpEvent::CellChanged(cell)) = event else { continue };
-                    let Some(silence) = self.workers.get(&cell.incarnation).filter(|_| cell.silent) else {
+                    if !cell.silent {
                         continue;
-                    };
+                    }
+                    let Some(silence) = self.workers.get(&cell.incarnation) else { continue };
                     sometimes!("the cell of a worker is unreachable");
                     if !excused(self.lease_faults.affect_node(cell.incarnation.node.0)) && !silence.is_long()
                     {
@@ -92,7 +93,10 @@ impl Invariant for WorkerLeasesAreTrue {
 }
 
 impl WorkerLeasesAreTrue {
-    fn of(&mut self, worker: Place) -> impl Iterator<Item = &mut Silence> {
-        self.workers.iter_mut().filter(move |(of, _)| of.node.0 == worker).map(|(_, silence)| silence)
+    fn silences_of(&mut self, worker: Place) -> impl Iterator<Item = &mut Silence> {
+        self.workers
+            .iter_mut()
+            .filter(move |(incarnation, _)| incarnation.node.0 == worker)
+            .map(|(_, silence)| silence)
     }
 }

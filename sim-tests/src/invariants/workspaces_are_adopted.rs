@@ -50,12 +50,14 @@ impl Invariant for WorkspacesAreAdopted {
                     else {
                         continue;
                     };
-                    let mut here = hosts.iter().filter(|(_, host)| host.node == *node).inspect(|_| judged());
-                    if let Some((request, _)) = here.find(|(_, host)| **host == known.served) {
-                        return Err(format!(
-                            "at {} node {node} returns without the workspace of {request}",
-                            committed.index
-                        ));
+                    for (request, host) in hosts.iter().filter(|(_, host)| host.node == *node) {
+                        judged();
+                        if *host == known.served {
+                            return Err(format!(
+                                "at {} node {node} returns without the workspace of {request}",
+                                committed.index
+                            ));
+                        }
                     }
                 }
                 _ => {}

@@ -34,7 +34,9 @@ impl Invariant for WorkspacesStay {
             Observation::Committed(committed) => {
                 for event in committed.workflow() {
                     let WorkflowEvent::RequestCreated { request, policy, .. } = event else { continue };
-                    self.of_requests.extend(policy.frame.as_ref().map(|frame| (request.id, frame.workspace)));
+                    if let Some(frame) = &policy.frame {
+                        self.of_requests.insert(request.id, frame.workspace);
+                    }
                     let jobs = request.chain.jobs().iter().filter(|job| &*job.job_type == COMPOSE_UP);
                     self.deployments.extend(jobs.map(|job| (request.id, job.id)));
                 }
@@ -43,8 +45,10 @@ impl Invariant for WorkspacesStay {
             Observation::ProcessStarted { process } => {
                 let request = process.key.request;
                 let deploys = self.deployments.contains(&(request, process.key.job));
-                let workspace =
-                    self.of_requests.get(&request).filter(|_| !deploys).copied().unwrap_or_default();
+                let workspace = match self.of_requests.get(&request) {
+                    Some(workspace) if !deploys => *workspace,
+                    _ => Workspace::default(),
+                };
                 let (holder, path) = match (workspace, &process.given.workspace) {
                     (Workspace::None | Workspace::IfAlive(_), None) => return Ok(()),
                     (Workspace::Own, Some(path)) => (request, path),

@@ -51,7 +51,7 @@ impl SimLogs {
         self.lock().insert(tried, SimLog { root, is_pruned: false, started: Instant::now(), ended: None });
     }
 
-    /// Returns the tail; `None` for other programs.
+    /// Ends the log of a try, and returns its tail; `None` for programs other than `chatty`.
     pub(crate) fn end(&self, tried: Try) -> Option<CapturedOutput> {
         self.lock().get_mut(&tried)?.ended.get_or_insert_with(Instant::now);
         let tail = self.tail(tried, 0).map(|tail| CapturedOutput { bytes: tail.bytes, dropped: tail.start });
@@ -67,7 +67,9 @@ impl SimLogs {
     /// The output in the memory of the guardian, from an offset on.
     pub(crate) fn tail(&self, tried: Try, offset: u64) -> Option<OutputPiece> {
         let end = self.lock().get(&tried)?.lines();
-        output(tried, end.saturating_sub(TAIL_LINES).max(offset / LINE_BYTES)..end)
+        let first_in_memory = end.saturating_sub(TAIL_LINES);
+        let first = first_in_memory.max(offset / LINE_BYTES);
+        output(tried, first..end)
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<Try, SimLog>> {
@@ -80,7 +82,8 @@ impl JobLogs for SimLogs {
         let tried = (selection.request, selection.job, selection.try_no);
         let end = self.lock().get(&tried).filter(|log| log.has_files()).map_or(0, SimLog::lines);
         let first = selection.after.stdout / LINE_BYTES;
-        ready(Ok(Vec::from_iter(output(tried, first..end.min(first + PAGE_LINES)).map(piece)))).boxed()
+        let page = output(tried, first..end.min(first + PAGE_LINES));
+        ready(Ok(Vec::from_iter(page.map(piece)))).boxed()
     }
 
     fn prune(&self, deleted: BTreeSet<RequestId>) -> BoxFuture<'static, io::Result<BTreeSet<RequestId>>> {
@@ -88,7 +91,9 @@ impl JobLogs for SimLogs {
         for ((request, ..), log) in self.lock().iter_mut().filter(|(_, log)| log.has_files()) {
             log.is_pruned = deleted.contains(request);
             sometimes!("the log of a try is pruned", log.is_pruned);
-            kept.extend((!log.is_pruned).then_some(*request));
+            if !log.is_pruned {
+                kept.insert(*request);
+            }
         }
         ready(Ok(kept)).boxed()
     }
@@ -109,5 +114,6 @@ fn output((request, job, try_no): Try, lines: Range<u64>) -> Option<OutputPiece>
 /// The number of a line; `None` if the try has not written it.
 pub(super) fn number_of((request, job, try_no): Try, line: &str) -> Option<u64> {
     let number = line.strip_prefix(&format!("{request} {job} {try_no} "))?.split(' ').next()?;
-    number.parse().ok().filter(|_| line.len() as u64 + 1 == LINE_BYTES)
+    let is_whole = line.len() as u64 + 1 == LINE_BYTES;
+    if is_whole { number.parse().ok() } else { None }
 }

@@ -42,10 +42,12 @@ pub(crate) async fn operate(world: World, seed: u64) {
     let mut client = Pipelines::idle(world.clone()).client(seed);
     loop {
         sleep(Duration::from_millis(client.rng.random_range(0..1_500))).await;
-        let all = logs_on(&world, world.machines.all());
+        let logs = logs_on(&world, world.machines.all());
         let running: Vec<Try> = world.machines.processes.running().iter().map(Process::tried).collect();
-        let growing = all.iter().find(|(tried, log)| log.has_files() && running.contains(tried));
-        match (client.rng.random_range(0..3), growing.or(all.choose(&mut client.rng))) {
+        let growing = logs.iter().find(|(tried, log)| log.has_files() && running.contains(tried));
+        let action = client.rng.random_range(0..3);
+        let random_log = logs.choose(&mut client.rng);
+        match (action, growing.or(random_log)) {
             _ if !client.state().allows(versions::V5) => {}
             (0, _) | (_, None) => start(&mut client).await,
             (_, Some((tried, log))) if log.is_pruned => _ = is_settled(&mut client, *tried, *log).await,
@@ -61,7 +63,7 @@ pub(crate) async fn operate(world: World, seed: u64) {
     }
 }
 
-/// Call it once all requests have ended.
+/// Waits until each log can be read whole, or is pruned with its request. Call it once all requests have ended.
 pub(crate) async fn settle(world: &World, seed: u64) {
     let machines = &world.machines;
     let mut client = Pipelines::idle(world.clone()).client(seed);

@@ -52,7 +52,7 @@ pub(super) fn update(mark: &str, instances: u32) -> String {
     json!({ "instances": instances, "annotation": mark, "routes": routes(instances) }).to_string()
 }
 
-/// Few hosts, so that domains compete for them.
+/// Returns a route to one of only two hosts, so that domains compete for them.
 fn routes(instances: u32) -> Value {
     json!({ "cf-router": [{ "hostnames": [format!("site-{}.internal", instances % 2)], "port": 8_080 }] })
 }
@@ -83,8 +83,7 @@ pub(super) fn task(rng: &mut SmallRng, guid: &str, mark: &str, load: &LrpLoad) -
     body.to_string()
 }
 
-/// A program that runs until it is stopped, with or without health checks. Some take a while to become
-/// healthy.
+/// Returns an action that runs until it is stopped, and its monitor, if any. Some take a while to become healthy.
 fn sound(rng: &mut SmallRng) -> (Value, Value) {
     let program = run(if rng.random_bool(0.2) { "stubborn" } else { "serve" }, &[]);
     let monitor = match rng.random_range(0..4) {
@@ -95,7 +94,7 @@ fn sound(rng: &mut SmallRng) -> (Value, Value) {
     (program, monitor)
 }
 
-/// A program that crashes, never becomes healthy, or does not stay so.
+/// Returns an action and its monitor, if any, which crash, never become healthy, or do not stay so.
 fn faulty(rng: &mut SmallRng) -> (Value, Value) {
     match rng.random_range(0..6) {
         0 => (run("quits", &[]), Value::Null),
@@ -120,7 +119,7 @@ fn run(path: &str, args: &[u64]) -> Value {
     json!({ "run": { "path": path, "args": args, "user": "vcap" } })
 }
 
-/// At most a third of a cell.
+/// Returns random needs of memory and disk in MiB, each at most a third of a cell.
 fn needs(rng: &mut SmallRng, load: &LrpLoad) -> (u32, u32) {
     let cells = &load.cells;
     (rng.random_range(0..=cells.memory_mb / 3), rng.random_range(0..=cells.disk_mb / 6))

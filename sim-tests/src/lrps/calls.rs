@@ -85,7 +85,7 @@ impl LrpClient {
         self.lrps.calls.set(self.lrps.calls.get() + 1);
         let has_key = self.rng.borrow_mut().random_bool(KEY_ODDS);
         let key = has_key.then(|| format!("lrp-{}-{}", self.id, self.lrps.calls.get()));
-        let mut is_open = false;
+        let mut may_have_happened = false;
         for attempt in 1..=ATTEMPTS_MAX {
             let is_twice = has_key && self.rng.borrow_mut().random_bool(TWICE_ODDS);
             let sent = || call.request(key.as_deref());
@@ -106,16 +106,16 @@ impl LrpClient {
                 Answer::Response(_) => {
                     sometimes!(
                         "a repeated call about an LRP gets an answer after an unknown outcome",
-                        is_open
+                        may_have_happened
                     );
                     return (response, attempt == 1 && !is_twice);
                 }
                 Answer::Unknown if !has_key => return (response, true),
-                Answer::Unknown => is_open = true,
+                Answer::Unknown => may_have_happened = true,
                 Answer::NotDone => {}
             }
         }
-        (if is_open { Answer::Unknown } else { Answer::NotDone }, false)
+        (if may_have_happened { Answer::Unknown } else { Answer::NotDone }, false)
     }
 
     fn node(&self) -> Place {

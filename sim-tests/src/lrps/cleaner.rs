@@ -49,6 +49,7 @@ pub(crate) async fn call(world: &World, method: Method, path: &str) {
     }
 }
 
+/// Whether an LRP would never come to rest, and no update is about to return it to a good version.
 fn is_restless(state: &State, desired: &DesiredRecord) -> bool {
     let mut records = state.lrps.groups_of(&desired.guid).flat_map(|(_, group)| group.records());
     let crashes = records.any(|(_, actual)| actual.phase == InstancePhase::Crashed);

@@ -192,7 +192,8 @@ impl Operator {
             learner: replaces.is_none() && self.rng.random_bool(self.load.learner_odds),
             replaces: replaces.map(NodeId),
         };
-        self.propose(MembersCommand::Invite(invite)).await?.is_ok().then_some(token)
+        let reply = self.propose(MembersCommand::Invite(invite)).await?;
+        if reply.is_ok() { Some(token) } else { None }
     }
 
     /// Lets a new machine join. Sometimes another one tries the same token.
@@ -211,8 +212,9 @@ impl Operator {
             return;
         }
         // If the newest node leaves, the next one must get another id.
-        let newest = staying.last().filter(|_| self.rng.random_bool(0.5));
-        let node = *newest.or_else(|| staying.choose(&mut self.rng)).expect("there are some");
+        let takes_newest = self.rng.random_bool(0.5);
+        let chosen = if takes_newest { staying.last() } else { staying.choose(&mut self.rng) };
+        let node = *chosen.expect("there are some");
         self.propose(leave(node, state.members.revision())).await;
     }
 
@@ -294,7 +296,8 @@ impl Operator {
         let voting = state.members.present().filter(|(_, member)| member.role == Role::Any).count();
         let is_learner =
             state.members.present().any(|(id, member)| id == node && member.role == Role::Learner);
-        if is_learner || voting > STAYING_MIN && !self.is_one_lost.get() {
+        let can_spare_voter = voting > STAYING_MIN && !self.is_one_lost.get();
+        if is_learner || can_spare_voter {
             let role = if is_learner { Role::Any } else { Role::Learner };
             let seen = Some(state.members.revision());
             self.propose(MembersCommand::SetRole { node, role, seen, lose_volumes: false }).await;

@@ -26,6 +26,7 @@ pub(crate) async fn settle(world: &World, elections: Duration) {
     let mut caring = JoinSet::new();
     caring.spawn_local(caretaker::take_care(world.clone()));
     let start = Instant::now();
+    // The joint configuration of the running change of voters, and when it was first seen.
     let mut change: Option<(Vec<BTreeSet<NodeId>>, Instant)> = None;
     loop {
         let state = world.machines.oracle.committed_state();

@@ -25,7 +25,9 @@ pub fn read() -> anyhow::Result<BTreeMap<String, (AreaSeed, String)>> {
 pub fn record(hunted: &[Hunted]) -> anyhow::Result<()> {
     let mut all = read()?;
     for Hunted { name, catches, .. } in hunted {
-        all.extend(catches.first().map(|first| ((*name).to_owned(), (first.seed, first.invariant.clone()))));
+        if let Some(first) = catches.first() {
+            all.insert((*name).to_owned(), (first.seed, first.invariant.clone()));
+        }
     }
     let mut lines = String::new();
     for (name, (AreaSeed { area, seed }, invariant)) in all {

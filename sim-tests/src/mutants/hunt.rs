@@ -160,7 +160,9 @@ pub fn violated(mutant: Option<Mutant>, seed: AreaSeed) -> Option<String> {
 
 /// The time that a thread has spent on a run queue: the second field of its `schedstat`.
 fn waited_for_cpu(schedstat: &Path) -> Option<Duration> {
-    fs::read_to_string(schedstat).ok()?.split(' ').nth(1)?.parse().ok().map(Duration::from_nanos)
+    let fields = fs::read_to_string(schedstat).ok()?;
+    let nanos = fields.split(' ').nth(1)?.parse().ok()?;
+    Some(Duration::from_nanos(nanos))
 }
 
 /// The results of seeds without any planted bug. Each runs only once.

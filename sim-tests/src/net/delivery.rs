@@ -118,7 +118,8 @@ impl Net {
             if let Err(found) = old_readers::check_request(&request, &arrived.bytes, known) {
                 // A message may have been queued before the hello showed that the node went back to its old
                 // program, which then closes the connection.
-                if !inner.baffled.insert((from_incarnation, incarnation_no)) {
+                let is_first_time = inner.baffled.insert((from_incarnation, incarnation_no));
+                if !is_first_time {
                     self.oracle.violated(
                         READABLE,
                         format!("node {from} sent {request:?} to node {to} again: {found}"),
@@ -193,7 +194,7 @@ impl Net {
                 let index =
                     response.headers().get(INDEX_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
                 net.answer(to, incarnation_no, |inner| {
-                    if let (true, Some(request)) = (is_acknowledged, again) {
+                    if is_acknowledged && let Some(request) = again {
                         inner.maybe_again(Parcel::ClientCall {
                             call,
                             to,

@@ -75,7 +75,8 @@ impl Net {
         let services = self.lock().stations.get(&to).and_then(|station| station.services.clone());
         let services = services.ok_or(NotJoined::Unanswered)?;
         // The machine may have given up.
-        self.give(to, Box::new(move || Box::pin(decide(services).map(|joined| drop(response.send(joined))))));
+        let respond = move |joined: Result<JoinResult, JoinRefusal>| drop(response.send(joined));
+        self.give(to, Box::new(move || Box::pin(decide(services).map(respond))));
         let answered = tokio::time::timeout(PATIENCE, answered).await;
         let Ok(Ok(joined)) = answered else { return Err(NotJoined::Unanswered) };
         let Some(arrives_after) = self.passes(to, CLIENTS, Leg::Answer) else {
@@ -97,12 +98,15 @@ impl Net {
         let inner = &mut *self.lock();
         let way = Way { from, to, leg, channel: None, bytes: HTTP_BYTES, copies_max: 1 };
         let fate = inner.post.rules.decide(&way, &mut inner.post.rng);
-        (fate.copies > 0 && !fate.is_held).then_some(fate.takes)
+        let is_lost = fate.copies == 0 || fate.is_held;
+        if is_lost { None } else { Some(fate.takes) }
     }
 }
 
 /// Member and machine prove to each other that they know the secret of an invitation.
 fn prove(known: Result<SecretHash, JoinRefusal>, shown: SecretHash) -> Result<(), JoinRefusal> {
-    let unknown = || JoinRefusal::Lasting("this member does not know the invitation".to_owned());
-    (known == Ok(shown)).then_some(()).ok_or_else(unknown)
+    if known == Ok(shown) {
+        return Ok(());
+    }
+    Err(JoinRefusal::Lasting("this member does not know the invitation".to_owned()))
 }

@@ -36,7 +36,8 @@ pub(super) fn check_reply(request: &[u8], reply: &PeerReply, bytes: &[u8], known
     }
 }
 
-/// A node refuses a call that it does not know, and the callers of some released calls rely on that.
+/// Checks the content of a call. A released call may have the fields of its first version even if the receiver is
+/// older: a node refuses a call that it does not know, and some callers rely on that.
 fn check_call(root: Root, content: &[u8], known: u32) -> Result<(), String> {
     let released_in =
         SCHEMA.roots.get(&root.to_string()).map(|call| call.since).filter(|since| *since <= RELEASED);
@@ -89,6 +90,7 @@ impl Tap {
         Ok(())
     }
 
+    /// Takes the next piece, and returns the message that it completes, if any.
     fn assemble(&mut self, piece: &Piece, content: Bytes) -> Option<Bytes> {
         if matches!(piece, Piece::Urgent) {
             return Some(content);

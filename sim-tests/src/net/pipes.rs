@@ -152,13 +152,13 @@ impl SimDialer {
         };
         self.net.trace.event(self.worker, "connected", &[server, pipe], &[]);
         self.net.oracle.observe(&Observation::WorkerDialled { worker: self.worker });
-        let [own, other] =
+        let [worker_end, server_end] =
             [WORKER, SERVER].map(|side| Box::new(PipeEnd { dialer: self.clone(), pipe, side }));
         let peer = self.key;
-        let job: Job = Box::new(move || Box::pin(async move { gateway.serve(other, peer).await }));
+        let job: Job = Box::new(move || Box::pin(async move { gateway.serve(server_end, peer).await }));
         // A node that is stopping takes no more work.
         drop(jobs.send(job));
-        Some((own, key))
+        Some((worker_end, key))
     }
 }
 
@@ -184,8 +184,8 @@ impl Net {
     /// Breaks the connections of a worker. Both ends get an error, and the bytes on their way are lost.
     pub(crate) fn break_pipes(&self, worker: Place) {
         let inner = &mut *self.lock();
-        let own = inner.pipes.open.values_mut().filter(|ends| ends[WORKER].place == worker);
-        own.flatten().for_each(End::reset);
+        let pipes = inner.pipes.open.values_mut().filter(|ends| ends[WORKER].place == worker);
+        pipes.flatten().for_each(End::reset);
     }
 
     pub(super) fn deliver_segment(&self, segment: Segment) {
@@ -234,13 +234,15 @@ impl Inner {
 
     /// Closes the ends of a process that has ended.
     pub(super) fn close_pipes_of(&mut self, node: Place, loss: Loss) {
-        let ends = self.pipes.open.iter().flat_map(|(pipe, ends)| {
-            [WORKER, SERVER]
-                .into_iter()
-                .filter(move |side| ends[*side].place == node)
-                .map(move |side| (*pipe, side))
-        });
-        for (pipe, side) in ends.collect::<Vec<_>>() {
+        let mut ends_of_node = Vec::new();
+        for (pipe, ends) in &self.pipes.open {
+            for side in [WORKER, SERVER] {
+                if ends[side].place == node {
+                    ends_of_node.push((*pipe, side));
+                }
+            }
+        }
+        for (pipe, side) in ends_of_node {
             let state = if loss == Loss::Power { EndState::Powerless } else { EndState::Closed };
             self.close_end(pipe, side, state);
         }
@@ -250,7 +252,8 @@ impl Inner {
     fn close_end(&mut self, pipe: u64, side: usize, state: EndState) {
         let Some(ends) = self.pipes.open.get_mut(&pipe) else { return };
         let before = ends[side].state;
-        if before.is_gone() || state == EndState::Shut && before != EndState::Open {
+        let is_needless_shutdown = state == EndState::Shut && before != EndState::Open;
+        if before.is_gone() || is_needless_shutdown {
             return;
         }
         ends[side].state = state;

@@ -161,8 +161,11 @@ impl Post {
 
     /// The next message that has arrived.
     pub(super) fn take_due(&mut self, now: Instant) -> Option<Parcel> {
-        let first = self.parcels.first_entry().filter(|first| first.key().0 <= now)?;
-        Some(first.remove().1)
+        if self.next_at()? > now {
+            return None;
+        }
+        let (_, (_, parcel)) = self.parcels.pop_first()?;
+        Some(parcel)
     }
 
     /// Delivers now all messages that no rule holds any more, in the order in which they were sent. The same
@@ -189,10 +192,11 @@ impl Post {
     }
 
     fn held_bytes(&self, way: &Way) -> usize {
-        let same = |held: &&(Way, Parcel)| (held.0.from, held.0.to) == (way.from, way.to);
-        self.held.iter().filter(same).map(|(way, _)| way.bytes).sum()
+        let same_link = self.held.iter().filter(|(held, _)| (held.from, held.to) == (way.from, way.to));
+        same_link.map(|(held, _)| held.bytes).sum()
     }
 
+    /// Schedules the arrival of a message. On a connection that keeps order, it does not overtake an earlier one.
     fn put(&mut self, way: &Way, at: Instant, parcel: Parcel) {
         let at = match way.channel {
             Some(channel @ (Channel::Raft | Channel::Snapshot)) => {

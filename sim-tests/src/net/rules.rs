@@ -226,8 +226,13 @@ impl Rules {
         self.draws(rng, |rule| if let Rule::Damage(p) = rule { Some(*p) } else { None })
     }
 
+    /// Draws once for each rule for which `odds` returns a probability, and returns whether any draw has hit.
     fn draws(&self, rng: &mut SmallRng, odds: impl Fn(&Rule) -> Option<f64>) -> bool {
-        self.all().filter_map(odds).fold(false, |so_far, p| rng.random_bool(p) | so_far)
+        let mut has_hit = false;
+        for probability in self.all().filter_map(odds) {
+            has_hit |= rng.random_bool(probability);
+        }
+        has_hit
     }
 
     fn all(&self) -> impl Iterator<Item = &Rule> {

@@ -311,10 +311,11 @@ impl Inner {
         self.writer(call).map(|writer| Arc::clone(&writer.moved))
     }
 
-    /// The same, while the window is full.
+    /// Returns the notification for the node's end if its window is full, and `None` otherwise.
     fn moved_when_full(&mut self, call: u64) -> Option<Arc<Notify>> {
         let writer = self.writer(call)?;
-        (writer.sent - writer.taken >= writer.window).then(|| Arc::clone(&writer.moved))
+        let is_full = writer.sent - writer.taken >= writer.window;
+        is_full.then(|| Arc::clone(&writer.moved))
     }
 
     /// Sends an item to the reader. The last one closes the node's end. If the response broke off, a reset may

@@ -82,10 +82,11 @@ impl RestoresAreSafe {
         }
         let succeeded = Some(ReleaseResult::Succeeded);
         let wanted = job.backup.and_then(|id| self.definitions.get(&id));
-        let Some(wanted) = wanted.filter(|_| result(after) == succeeded && result(before) != succeeded)
-        else {
+        let Some(wanted) = wanted else { return Ok(()) };
+        let has_just_succeeded = result(after) == succeeded && result(before) != succeeded;
+        if !has_just_succeeded {
             return Ok(());
-        };
+        }
         judged();
         sometimes!("a stack is restored");
         if *wanted != definitions(after) {
@@ -95,6 +96,7 @@ impl RestoresAreSafe {
     }
 }
 
+/// Fails if a restore that has ended before its commit leaves a service stopped.
 fn check_undo(state: &State, job: &RepositoryJob) -> Result<(), String> {
     let Some(restore) = job.restore.as_ref().filter(|it| it.stage != RestoreStage::Committed) else {
         return Ok(());

@@ -52,14 +52,18 @@ fn of_record(now: &Conditions, key: &ActualKey, actual: &ActualRecord) -> Option
         InstancePhase::Unclaimed { placement_error } if placement_error.is_empty() => {
             Some(Duty::new(FIRST_AUCTION_WITHIN, format!("{key} waits for an auction")))
         }
-        InstancePhase::Unclaimed { .. } => (!now.may_brake() && has_room(&now.state, key)).then(|| {
-            Duty::new(NEXT_AUCTION_WITHIN, format!("{key} has no node, although one has room for it"))
-        }),
+        InstancePhase::Unclaimed { .. } => {
+            if now.may_brake() || !has_room(&now.state, key) {
+                return None;
+            }
+            Some(Duty::new(NEXT_AUCTION_WITHIN, format!("{key} has no node, although one has room for it")))
+        }
         InstancePhase::Crashed => {
             let wait = Restarts::of(actual).wait(actual.crash_count)?;
             let condition =
                 format!("{key} has waited {wait:?} after crash {}, and stays down", actual.crash_count);
-            (actual.since.after(wait) <= now.log_time).then(|| Duty::new(AT_ONCE, condition))
+            let is_due = actual.since.after(wait) <= now.log_time;
+            is_due.then(|| Duty::new(AT_ONCE, condition))
         }
         InstancePhase::Claimed { instance, .. } | InstancePhase::Running { instance, .. } => {
             let (within, condition) = of_placed(now, key, actual, *instance)?;
@@ -70,6 +74,7 @@ fn of_record(now: &Conditions, key: &ActualKey, actual: &ActualRecord) -> Option
     }
 }
 
+/// Returns the deadline and the condition that must end for a placed instance; `None` if nothing is due.
 fn of_placed(
     now: &Conditions,
     key: &ActualKey,
@@ -123,7 +128,8 @@ fn of_process(now: &Conditions, process: &UnitProcess) -> Option<Duty> {
 fn of_restart(now: &Conditions, node: NodeId) -> Option<Duty> {
     let Restart::Away { until, .. } = now.state.lrps.restart_of(node)? else { return None };
     let condition = || format!("node {node} has not returned from its restart, and the cluster still waits");
-    (*until <= now.log_time).then(|| Duty::new(AT_ONCE, condition()))
+    let is_overdue = *until <= now.log_time;
+    is_overdue.then(|| Duty::new(AT_ONCE, condition()))
 }
 
 /// The time from a stop to SIGKILL. An instance may still have the rules of an earlier manifest, or the defaults.

@@ -39,7 +39,8 @@ fn of_silent_node(now: &Conditions, record: &NodeRecord) -> Vec<Duty> {
     let is_worker = now.state.is_worker(node);
     let workers = now.timing.workers();
     let Some(since) = now.silent.get(&node.0) else { return Vec::new() };
-    if record.lost || is_worker && now.may_brake() {
+    let may_be_braked = is_worker && now.may_brake();
+    if record.lost || may_be_braked {
         return Vec::new();
     }
     let (silent_after, lost_after) = if is_worker {
@@ -88,7 +89,10 @@ fn of_worker(now: &Conditions, node: NodeId, worker: &Worker) -> Option<Duty> {
     }
     let due = worker.absent_since?.after(state.settings.forget_after()?);
     let has_volumes = state.volumes.kept_on(node).next().is_some();
-    let is_due = worker.record.is_some() && !has_volumes && due <= now.wall?;
+    if worker.record.is_none() || has_volumes {
+        return None;
+    }
+    let is_due = due <= now.wall?;
     is_due.then(|| {
         Duty::new(AT_ONCE, format!("node {node} was lost for forget_after_hours, but is still listed"))
     })

@@ -29,7 +29,9 @@ pub(super) fn duties(now: &Conditions) -> Vec<Duty> {
     let mut duties = Vec::new();
     for live in state.requests.iter() {
         let request = live.id();
-        duties.extend(of_request(now, live).map(|it| Duty::new(AT_ONCE, format!("request {request} {it}"))));
+        if let Some(condition) = of_request(now, live) {
+            duties.push(Duty::new(AT_ONCE, format!("request {request} {condition}")));
+        }
         for place in live.chain().places() {
             let Some((within, condition)) = of_job(now, live, place) else { continue };
             let spec = live.chain().job(place);
@@ -84,6 +86,7 @@ fn has_able_server(now: &Conditions, live: &LiveRequest) -> bool {
     now.state.nodes.values().any(|server| is_able(server))
 }
 
+/// Returns the deadline and the condition that must end for a job; `None` if nothing is due.
 fn of_job(now: &Conditions, live: &LiveRequest, place: JobPlace) -> Option<(Duration, &'static str)> {
     let spec = live.chain().job(place);
     let job = live.job_at(place);

@@ -38,10 +38,12 @@ pub(super) fn duties(now: &Conditions) -> Vec<Duty> {
     duties
 }
 
+/// Returns the deadline and the condition that must end for a task; `None` if nothing is due.
 fn of_task(now: &Conditions, task: &Task) -> Option<(Duration, &'static str)> {
     let is_old = |end: &TaskCompletion| end.at.after(KEPT_FOR) <= now.log_time;
     match &task.phase {
-        TaskPhase::Pending => (!now.may_brake()).then_some((FIRST_AUCTION_WITHIN, "waits for a node")),
+        TaskPhase::Pending if now.may_brake() => None,
+        TaskPhase::Pending => Some((FIRST_AUCTION_WITHIN, "waits for a node")),
         TaskPhase::Running { cell } if now.state.lrps.host_of(*cell).is_none() => {
             Some((AT_ONCE, "has lost its node, but counts as running"))
         }

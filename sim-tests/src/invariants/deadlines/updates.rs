@@ -36,7 +36,9 @@ fn of_update(now: &Conditions, desired: &DesiredRecord, rollout: &Rollout) -> Op
         return is_due.then(|| Duty::new(AT_ONCE, condition()));
     }
     // An update has a time limit only if it can return to a good version.
-    rollout.good.filter(|good| *good != version)?;
+    if rollout.good.is_none_or(|good| good == version) {
+        return None;
+    }
     // It waits for the nodes of its instances.
     let mut records = now.state.lrps.groups_of(guid).flat_map(|(_, group)| group.records());
     if records.any(|(_, actual)| actual.instance().is_some_and(|it| !now.is_working(it.cell))) {

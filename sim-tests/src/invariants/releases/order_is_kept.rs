@@ -46,7 +46,10 @@ impl Invariant for OrderIsKept {
         let releases = ended(&committed.before, &committed.after);
         let has_succeeded =
             releases.iter().any(|it| it.number == run.number && it.result == ReleaseResult::Succeeded);
-        match run.plan.steps.iter().find(|step| has_succeeded && !self.is_done(step, run)) {
+        if !has_succeeded {
+            return Ok(());
+        }
+        match run.plan.steps.iter().find(|step| !self.is_done(step, run)) {
             Some(step) => {
                 Err(format!("at {} release {} succeeds without {}", committed.index, run.number, step.guid))
             }

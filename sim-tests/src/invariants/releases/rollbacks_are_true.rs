@@ -25,9 +25,10 @@ impl Invariant for RollbacksAreTrue {
         let earlier = releases(&committed.before);
         for release in ended(&committed.before, &committed.after) {
             let origin = earlier.iter().find(|it| Some(it.number) == release.rollback_to);
-            let Some(origin) = origin.filter(|_| release.result == ReleaseResult::Succeeded) else {
+            let Some(origin) = origin else { continue };
+            if release.result != ReleaseResult::Succeeded {
                 continue;
-            };
+            }
             let wanted = if run.stage == ReleaseStage::Undoing { &*run.before } else { &origin.services };
             sometimes!("a rollback of a stack succeeds");
             judged();

@@ -57,12 +57,13 @@ impl Invariant for TasksRunOnce {
 
 /// Whether the undo of a release changes a service in this entry.
 fn undoes(committed: &Committed, run: &Run) -> bool {
-    let by_release = committed.sent.iter().map(|sent| sent.author.as_ref().and_then(Author::release_attempt));
-    let mut own = by_release
-        .zip(&committed.commands)
-        .filter(|(attempt, _)| attempt.is_some() && *attempt == run.attempt);
-    run.stage == ReleaseStage::Undoing
-        && own.any(|(_, (command, reply))| {
-            reply.is_ok() && matches!(command, Command::Lrp(LrpCommand::Apply(_) | LrpCommand::Update(_)))
-        })
+    if run.stage != ReleaseStage::Undoing {
+        return false;
+    }
+    committed.sent.iter().zip(&committed.commands).any(|(sent, (command, reply))| {
+        let attempt = sent.author.as_ref().and_then(Author::release_attempt);
+        let is_of_run = attempt.is_some() && attempt == run.attempt;
+        let changes_service = matches!(command, Command::Lrp(LrpCommand::Apply(_) | LrpCommand::Update(_)));
+        is_of_run && changes_service && reply.is_ok()
+    })
 }
