@@ -86,7 +86,8 @@ pub(super) fn serve<R: DeserializeOwned>(run: impl FnOnce(R) -> ExitCode) -> Exi
     serve_unreported(run)
 }
 
-/// For the launcher, which reports the start of its program instead.
+/// Reads the request from standard input and passes it to `run`, without a report to the keeper. The launcher uses
+/// this, because it reports the start of its program instead.
 pub(super) fn serve_unreported<R: DeserializeOwned>(run: impl FnOnce(R) -> ExitCode) -> ExitCode {
     let request = serde_json::from_reader(io::stdin().lock());
     // The error of a parser may quote a secret.
@@ -109,7 +110,9 @@ pub(super) fn end_job(result: Result<(), impl Display>) -> ExitCode {
 pub(super) fn fail_job(reason: impl Display, result_file: Option<&OsStr>) -> ExitCode {
     let code = fail(1, &reason);
     let result = json!({ "state": "FAIL", "exit": code, "error": reason.to_string() });
-    if let Some(Err(error)) = result_file.map(|path| fs::write(path, result.to_string())) {
+    if let Some(path) = result_file
+        && let Err(error) = fs::write(path, result.to_string())
+    {
         fail(code, format!("cannot write the result: {error}"));
     }
     code.into()

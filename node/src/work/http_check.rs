@@ -36,6 +36,7 @@ async fn final_status(response: &mut (impl AsyncBufRead + Unpin)) -> io::Result<
         if status >= 200 {
             return Ok(status);
         }
+        // Skips the headers of the interim response.
         while !read_line(response).await?.is_empty() {}
     }
 }

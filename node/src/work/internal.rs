@@ -6,7 +6,7 @@ use super::disk;
 use crate::work::{exec, helper::Subcommand, instance, jobs, launch};
 
 impl Subcommand {
-    /// Some of them fork, so the caller must have only one thread.
+    /// Runs this helper in the current process. Some helpers fork, so the caller must have only one thread.
     pub fn run(self, args: Vec<OsString>) -> ExitCode {
         match self {
             Self::Guardian => capstan_guardian::command::main(args.into_iter()),

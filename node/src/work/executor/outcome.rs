@@ -92,9 +92,10 @@ impl Outcome {
         }
     }
 
-    /// The state in the result file decides. Without one, the exit status does. A process that the guardian
-    /// had to kill is never complete. A process that got SIGTERM is stopped, unless its result file has the
-    /// state complete: many programs exit with 0 after SIGTERM, in the middle of their work.
+    /// Decides how a process has ended: by the state in its result file, or else by its exit status.
+    ///
+    /// A process that the guardian had to kill is never complete. A process that got SIGTERM is stopped, unless its
+    /// result file has the state complete: many programs exit with 0 after SIGTERM, in the middle of their work.
     pub fn decide(
         context: &Context<'_>,
         report: EndReport,
@@ -154,7 +155,8 @@ impl Outcome {
             Some(OutputPiece { at: self.finished_at, stream, start, bytes })
         };
         let stdout = rest(Stream::Stdout, &self.stdout, after.stdout);
-        stdout.into_iter().chain(rest(Stream::Stderr, &self.stderr, after.stderr)).collect()
+        let stderr = rest(Stream::Stderr, &self.stderr, after.stderr);
+        [stdout, stderr].into_iter().flatten().collect()
     }
 
     /// Whether a report with this limit drops output that no log has. The guardian logs the tries that it cuts itself.
@@ -189,6 +191,7 @@ impl Outcome {
         self.created = CreateOutput { args: result.args, bytes: result.bytes, ..CreateOutput::default() };
     }
 
+    /// Replaces the end and the error if the guardian has stopped or killed the process. `cut` is its reason.
     fn apply_cut(&mut self, context: &Context<'_>, cut: Option<KillReason>) {
         let (end, error) = match cut {
             None => return,

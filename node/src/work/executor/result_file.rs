@@ -144,7 +144,7 @@ fn end<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<TryEnd>, D::
     }
 }
 
-/// Keeps the text of each value.
+/// Deserializes an object, and keeps the JSON text of each value as it was written.
 fn json_map<'de, D: Deserializer<'de>>(deserializer: D) -> Result<JsonMap, D::Error> {
     let values = Option::<BTreeMap<Arc<str>, Box<RawValue>>>::deserialize(deserializer)?.unwrap_or_default();
     let keep = |(name, value): (Arc<str>, Box<RawValue>)| {

@@ -196,8 +196,10 @@ impl Images {
 
     /// Gives the work user the files of a directory, unless a container still uses it.
     pub(crate) async fn take_back(&self, dir: PathBuf) -> io::Result<()> {
-        let request = move || is_lent(&dir).then_some(ImageRequest::Reclaim { dir });
-        if let Some(request) = spawn_blocking(request).await? {
+        let checked_dir = dir.clone();
+        let may_have_container_files = spawn_blocking(move || is_lent(&checked_dir)).await?;
+        if may_have_container_files {
+            let request = ImageRequest::Reclaim { dir };
             self.run(request.invocation(), REMOVAL_MAX).await?;
         }
         Ok(())
@@ -216,7 +218,7 @@ impl Images {
     }
 }
 
-/// `capstan __image` writes its result or its error last.
+/// Returns the last line of the output, where `capstan __image` writes its result or its error.
 pub(crate) fn last_line(output: &str) -> &str {
     output.lines().next_back().unwrap_or_default()
 }

@@ -118,7 +118,8 @@ impl NetworkFiles {
     pub(crate) async fn prepare_start(&self) -> io::Result<()> {
         let Err(error) = self.refresh().await else { return Ok(()) };
         let policy = self.link.get().and_then(|link| link.network_policy()).unwrap_or_default();
-        if policy.scopes.values().any(|scope| scope.restricts(true)) {
+        let may_need_filter = policy.scopes.values().any(|scope| scope.restricts(true));
+        if may_need_filter {
             return Err(io::Error::new(error.kind(), format!("cannot write the network policy: {error}")));
         }
         Ok(())
@@ -141,6 +142,7 @@ impl NetworkFiles {
     }
 }
 
+/// Writes the files whose content has changed, and removes those of networks that the node no longer has.
 fn update(written: &mut WrittenFiles, directory: &Path, link: &dyn Link) -> io::Result<()> {
     let assignment = link.assignment();
     // Until the cluster has admitted this incarnation, its state may be older than the files.
@@ -167,7 +169,8 @@ fn update(written: &mut WrittenFiles, directory: &Path, link: &dyn Link) -> io::
         return Ok(());
     }
     written.plain_guests.update(&assignment)?;
-    if assignment.instances.values().all(|given| given.desired != DesiredState::End) {
+    let has_stopping_instance = assignment.instances.values().any(|given| given.desired == DesiredState::End);
+    if !has_stopping_instance {
         written.networks = networks;
         for entry in fs::read_dir(directory)? {
             let entry = entry?;
@@ -180,6 +183,7 @@ fn update(written: &mut WrittenFiles, directory: &Path, link: &dyn Link) -> io::
     Ok(())
 }
 
+/// Builds the file of a network: the tunnel ports that serve each name, and each instance with all its names.
 fn file_of(members: &Members) -> NetworkFile {
     let tunnel_port = |Peer { address, tunnel_port, .. }: &Peer| {
         let actual::TunnelPort { port, token, secret } = *tunnel_port;
@@ -187,9 +191,10 @@ fn file_of(members: &Members) -> NetworkFile {
     };
     let mut instances = BTreeMap::new();
     for (name, peers) in members {
-        for (host, tunnel_port) in peers.iter().filter_map(|peer| peer.host.as_deref().zip(tunnel_port(peer)))
-        {
-            let new = || {
+        for peer in peers {
+            let Some(host) = peer.host.as_deref() else { continue };
+            let Some(tunnel_port) = tunnel_port(peer) else { continue };
+            let new_instance = || {
                 let Host { address, name: host, alias, is_serving, is_listed } = host.clone();
                 Instance {
                     address: Ipv4Addr::from_bits(address),
@@ -201,7 +206,7 @@ fn file_of(members: &Members) -> NetworkFile {
                     is_listed,
                 }
             };
-            instances.entry(host.address).or_insert_with(new).names.push(name.to_string());
+            instances.entry(host.address).or_insert_with(new_instance).names.push(name.to_string());
         }
     }
     let serving =

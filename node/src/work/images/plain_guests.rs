@@ -29,15 +29,15 @@ impl PlainGuests {
         self.listed.as_ref().is_none_or(|guests| !guests.is_empty())
     }
 
-    /// `assignment` must have all work that the node has kept.
+    /// Drops the guests that have ended from the list, and stores it. Without a list, all running guests are
+    /// listed. `assignment` must have all work that the node has kept.
     pub(super) fn update(&mut self, assignment: &Assignment) -> io::Result<()> {
         let tasks = assignment.tasks.values().filter(|task| task.definition.sandbox.network.is_some());
         let tries =
             assignment.tries.values().filter(|given| given.job.network.is_some()).map(|given| given.id);
-        let names = tasks.map(|task| format!("{:032x}", task.instance_guid()));
-        let mut running = BTreeSet::from_iter(
-            names.chain(tries.map(|id| format!("{}/{}/{}", id.request, id.job, id.try_no))),
-        );
+        let task_names = tasks.map(|task| format!("{:032x}", task.instance_guid()));
+        let try_names = tries.map(|id| format!("{}/{}/{}", id.request, id.job, id.try_no));
+        let mut running: BTreeSet<String> = task_names.chain(try_names).collect();
         if let Some(listed) = &self.listed {
             running.retain(|guest| listed.contains(guest));
         }

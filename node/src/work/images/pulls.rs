@@ -29,7 +29,8 @@ impl Pulls {
         ListedPull { pulls: self, instance }
     }
 
-    /// One for each image. Of several instances, one pulls and gets the errors, and the others wait for it.
+    /// Returns one pull for each image: preferably one with an error, and otherwise the oldest. Of several
+    /// instances with the same image, only one pulls and gets the errors.
     pub(crate) fn all(&self) -> Vec<ImagePull> {
         let mut pulls: Vec<ImagePull> = self.lock().values().cloned().collect();
         pulls.sort_by_cached_key(|pull| (pull.image.clone(), pull.error.is_none(), pull.since));

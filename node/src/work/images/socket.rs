@@ -41,7 +41,8 @@ pub(crate) struct ImageSocket {
 }
 
 impl ImageSocket {
-    /// Keeps the path of an earlier incarnation, whose pulls may still run.
+    /// Binds the socket in a secret directory below `above`. It keeps the path of an earlier incarnation, whose
+    /// pulls may still run.
     pub(super) fn bind(above: &Path) -> io::Result<Self> {
         let directory = secret_directory(above)?;
         let path = directory.join(NAME);
@@ -49,7 +50,7 @@ impl ImageSocket {
         if path.try_exists()? {
             fs::remove_file(&path)?;
         }
-        // Every user can read the address of a socket in /proc/net/unix.
+        // Binds through the open directory, because every user can read the address of a socket in /proc/net/unix.
         let listener = net::UnixListener::bind(capstan_os::path_of(&opened).join(NAME))?;
         listener.set_nonblocking(true)?;
         fs::set_permissions(&path, Permissions::from_mode(0o666))?;
@@ -58,13 +59,13 @@ impl ImageSocket {
 
     /// Serves as long as the future is polled.
     pub(crate) async fn serve(&self, link: &dyn Link) {
-        let in_turn = || async move {
+        let accept_loop = || async move {
             while let Err(error) = self.accept(link).await {
                 tracing::warn!(%error, "cannot serve the images of the cluster to pulls: retrying");
                 sleep(Duration::from_secs(5)).await;
             }
         };
-        join_all(std::iter::repeat_with(in_turn).take(CONNECTIONS)).await;
+        join_all(std::iter::repeat_with(accept_loop).take(CONNECTIONS)).await;
     }
 
     async fn accept(&self, link: &dyn Link) -> io::Result<()> {

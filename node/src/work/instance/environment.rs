@@ -43,7 +43,7 @@ impl Environment {
         variables
     }
 
-    /// The same for a process that gets the others from its container.
+    /// The variables in `own` and those of the network, for a process that inherits the rest from its container.
     pub fn in_container(&self, own: &[EnvVar]) -> Vec<(String, String)> {
         own.iter().map(pair).chain(self.network()).collect()
     }

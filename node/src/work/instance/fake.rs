@@ -155,13 +155,17 @@ impl Fake {
     /// The time at which the fetch of this step began, which may be now.
     fn begin_fetch(&self, step: Option<StepId>) -> Instant {
         let mut happened = self.happened.lock().unwrap();
-        let known = step.and_then(|step| happened.kept.fetches.get(&step.0).copied());
-        known.unwrap_or_else(|| {
-            let begun = Instant::now();
-            happened.fetched += 1;
-            happened.kept.fetches.extend(step.map(|step| (step.0, begun)));
-            begun
-        })
+        if let Some(step) = step
+            && let Some(begun) = happened.kept.fetches.get(&step.0)
+        {
+            return *begun;
+        }
+        let begun = Instant::now();
+        happened.fetched += 1;
+        if let Some(step) = step {
+            happened.kept.fetches.insert(step.0, begun);
+        }
+        begun
     }
 
     fn next_program(&self, path: &str) -> Option<Program> {
@@ -277,8 +281,11 @@ impl Driver for Fake {
         event: Option<OutputEvent>,
     ) {
         let mut happened = self.happened.lock().unwrap();
-        if step.is_some_and(|step| !happened.kept.said.insert(step.0)) {
-            return;
+        if let Some(step) = step {
+            let is_first_time = happened.kept.said.insert(step.0);
+            if !is_first_time {
+                return;
+            }
         }
         let stream = match stream {
             Stream::Stdout => "out",

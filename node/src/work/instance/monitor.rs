@@ -65,10 +65,11 @@ impl Monitor<'_> {
     /// the output of the instance if that check ends the instance, or has a new reason to hold up its start.
     pub async fn watch(&self, driver: &dyn Driver, scope: Scope, healthy: impl FnOnce()) -> ActionResult {
         let start_by = self.start_by(driver, &scope).await;
-        let mut healthy = (!self.was_healthy).then_some(healthy);
+        // `None` once the instance has been healthy.
+        let mut on_first_success = if self.was_healthy { None } else { Some(healthy) };
         let mut wait = if self.was_healthy { Duration::ZERO } else { UNHEALTHY_INTERVAL };
         let mut failures = 0_u32;
-        let mut shown = None;
+        let mut reported_failure = None;
         scope.say(driver, Stream::Stdout, "Starting health monitoring of container\n", "start");
         loop {
             tokio::select! {
@@ -78,15 +79,21 @@ impl Monitor<'_> {
             }
             let begun = Instant::now();
             let held = HeldOutput::default();
-            match (self.check(driver, scope.clone().holding(held.clone())).await, healthy.take()) {
-                _ if scope.is_cancelled() => return Err(ActionFailure::cancelled()),
-                (Ok(()), None) => failures = 0,
-                (Ok(()), Some(announce)) => {
+            let result = self.check(driver, scope.clone().holding(held.clone())).await;
+            if scope.is_cancelled() {
+                return Err(ActionFailure::cancelled());
+            }
+            let has_been_healthy = on_first_success.is_none();
+            let is_start_overdue = start_by.is_some_and(|deadline| begun >= deadline);
+            match result {
+                Ok(()) => {
                     failures = 0;
-                    announce();
-                    scope.say(driver, Stream::Stdout, "Container became healthy\n", "healthy");
+                    if let Some(announce) = on_first_success.take() {
+                        announce();
+                        scope.say(driver, Stream::Stdout, "Container became healthy\n", "healthy");
+                    }
                 }
-                (Err(failure), None) => {
+                Err(failure) if has_been_healthy => {
                     failures += 1;
                     if failures >= self.check.failures_max() {
                         show(driver, &scope, &held);
@@ -94,27 +101,26 @@ impl Monitor<'_> {
                         return Err(failure);
                     }
                 }
-                (Err(failure), Some(_)) if start_by.is_some_and(|by| begun >= by) => {
+                Err(failure) if is_start_overdue => {
                     show(driver, &scope, &held);
                     let waited = go_duration::format(i64::from(self.start_timeout_secs) * 1_000_000_000);
                     let text = format!("Timed out after {waited}: health check never passed.\n");
                     scope.say(driver, Stream::Stderr, &text, "late");
                     return Err(failure);
                 }
-                (Err(failure), still) => {
-                    healthy = still;
+                Err(failure) => {
                     failures = failures.saturating_add(1);
-                    if failures > QUIET_FAILURES_MAX && shown.as_ref() != Some(&failure) {
+                    if failures > QUIET_FAILURES_MAX && reported_failure.as_ref() != Some(&failure) {
                         let output = held.text();
                         let reason = if output.is_empty() { failure.text() } else { output.trim_end() };
                         let text = format!("Health check fails: {reason}\n");
                         let reason = bounded(reason.lines().next().unwrap_or_default());
                         scope.report(driver, OutputEvent::CheckFailed { reason }, &text);
-                        shown = Some(failure);
+                        reported_failure = Some(failure);
                     }
                 }
             }
-            wait = if healthy.is_some() { UNHEALTHY_INTERVAL } else { self.check.interval() };
+            wait = if on_first_success.is_some() { UNHEALTHY_INTERVAL } else { self.check.interval() };
         }
     }
 
@@ -129,6 +135,7 @@ impl Monitor<'_> {
         Some(Instant::now() + wait.saturating_sub(passed))
     }
 
+    /// Makes one check outside the pauses of backups. Repeats a failed check if a pause began while it ran.
     async fn check(&self, driver: &dyn Driver, scope: Scope) -> ActionResult {
         loop {
             let before = tokio::select! {

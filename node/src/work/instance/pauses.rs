@@ -42,7 +42,8 @@ pub(crate) struct PauseGuard(Pauses);
 pub(crate) struct PauseCount(u64);
 
 impl Pauses {
-    /// Call it before the first process of the unit, which must then wait for [`Self::await_thaw`].
+    /// Registers an instance or a task as a writer of these volumes; `None` if there are none. Call it before the
+    /// first process, which must then wait for [`Self::await_thaw`].
     pub(crate) fn register(&self, guid: u128, volumes: Vec<VolumeName>) -> Option<WriterGuard> {
         if volumes.is_empty() {
             return None;
@@ -54,13 +55,14 @@ impl Pauses {
         Some(WriterGuard { pauses: self.clone(), guid })
     }
 
+    /// Waits until none of these volumes is paused.
     pub(crate) async fn await_thaw(&self, volumes: &[VolumeName]) {
         mutant!("writer-starts-during-a-pause", return);
-        // This holds the sender.
+        // The wait cannot fail, because `self` keeps the channel open.
         drop(self.0.subscribe().wait_for(|state| !state.pauses_any(volumes)).await);
     }
 
-    /// Lets a step start that writes to these volumes.
+    /// Waits until none of these volumes is paused, and records that a step starts to write to them.
     pub(crate) async fn admit_step(&self, volumes: &[VolumeName]) {
         let admit = |state: &mut PauseState| {
             let is_free = !state.pauses_any(volumes);
@@ -69,12 +71,20 @@ impl Pauses {
             }
             is_free
         };
-        while !volumes.is_empty() && !self.0.send_if_modified(admit) {
+        if volumes.is_empty() {
+            return;
+        }
+        loop {
+            let is_admitted = self.0.send_if_modified(admit);
+            if is_admitted {
+                return;
+            }
             self.await_thaw(volumes).await;
         }
     }
 
-    /// Waits for the end of any other pause. Returns the guids of the writers that have to be frozen.
+    /// Pauses these volumes, after waiting for the end of any other pause. Returns the guard of the pause, and the
+    /// guids of the writers that have to be frozen.
     pub(crate) async fn begin(&self, volumes: &[VolumeName]) -> (PauseGuard, Vec<u128>) {
         loop {
             self.await_no_pause().await;
@@ -104,10 +114,11 @@ impl Pauses {
         has_start_since(&self.0.borrow().step_started_at, volumes, since)
     }
 
-    /// A health check may fail because of any pause, also of a service that its instance needs.
+    /// Waits until no volume is paused, and returns the number of pauses so far. Any pause can fail a health check,
+    /// also that of a service which the instance needs.
     pub(crate) async fn await_no_pause(&self) -> PauseCount {
         let mut states = self.0.subscribe();
-        // This holds the sender.
+        // The wait cannot fail, because `self` keeps the channel open.
         PauseCount(states.wait_for(|state| state.paused.is_none()).await.map_or(0, |state| state.count))
     }
 
@@ -118,7 +129,8 @@ impl Pauses {
 
 impl PauseState {
     fn pauses_any(&self, volumes: &[VolumeName]) -> bool {
-        self.paused.iter().flatten().any(|name| volumes.contains(name))
+        let Some(paused) = &self.paused else { return false };
+        paused.iter().any(|name| volumes.contains(name))
     }
 
     fn writers_of(&self, volumes: &[VolumeName]) -> impl Iterator<Item = u128> {

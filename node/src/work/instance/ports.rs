@@ -93,7 +93,9 @@ impl HostPorts {
             if hosts.len() == containers.len() {
                 break;
             }
-            hosts.extend(pool.look_at_next());
+            if let Some(port) = pool.look_at_next() {
+                hosts.push(port);
+            }
         }
         if hosts.len() < containers.len() {
             let first = *pool.range.start();
@@ -101,7 +103,9 @@ impl HostPorts {
             return Err(NoPorts { wanted: containers.len(), free: hosts.len(), first, last });
         }
         pool.taken.extend(&hosts);
-        if let Some(file) = pool.file.as_ref().filter(|_| !hosts.is_empty()) {
+        if !hosts.is_empty()
+            && let Some(file) = &pool.file
+        {
             // A full disk must not keep an instance from starting.
             let _ = file.write_all_at(&pool.next.to_be_bytes(), 0);
         }
@@ -122,7 +126,8 @@ impl HostPorts {
 }
 
 impl Pool {
-    /// The next port of the range, if it is free.
+    /// Advances to the next port of the range, wrapping around. Returns the port that it has passed, if that is
+    /// free.
     fn look_at_next(&mut self) -> Option<u16> {
         let port = self.next;
         self.next = if port == *self.range.end() { *self.range.start() } else { port + 1 };

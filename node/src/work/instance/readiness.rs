@@ -22,7 +22,7 @@ struct PendingSignals {
 }
 
 impl Readiness {
-    /// It sends nothing for an instance that `was_healthy` when its node restarted.
+    /// If the instance `was_healthy` when its node restarted, nothing is awaited, and nothing will be sent.
     pub(super) fn new(was_healthy: bool, observations: mpsc::UnboundedSender<Observation>) -> Self {
         Self {
             awaited: Mutex::new(PendingSignals { program: !was_healthy, check: !was_healthy }),
@@ -46,9 +46,10 @@ impl Readiness {
         self.happened(|awaited| &mut awaited.check);
     }
 
-    fn happened(&self, what: impl FnOnce(&mut PendingSignals) -> &mut bool) {
+    /// Clears the flag that `pending_flag` selects. Sends [`Observation::Running`] if it was the last one.
+    fn happened(&self, pending_flag: impl FnOnce(&mut PendingSignals) -> &mut bool) {
         let mut awaited = self.awaited.lock().expect("no holder panics");
-        let was_awaited = std::mem::take(what(&mut awaited));
+        let was_awaited = std::mem::take(pending_flag(&mut awaited));
         if was_awaited && !awaited.program && !awaited.check {
             // The receiver may be gone.
             let _ = self.observations.send(Observation::Running);

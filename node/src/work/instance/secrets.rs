@@ -27,7 +27,8 @@ pub struct Secrets {
 }
 
 impl Secrets {
-    /// `continues`: whether the guardian has kept the instance.
+    /// Decrypts the secrets. If the guardian has kept the instance (`continues`), a failure is not an error: the
+    /// secrets count as lost.
     pub(crate) async fn reveal(
         refs: &SecretRefs,
         link: &dyn Link,
@@ -56,9 +57,10 @@ impl Secrets {
         Ok(secrets)
     }
 
-    /// `None` if its processes need no launcher.
+    /// The values for the launcher, which are empty if they are lost. `None` if the processes need no launcher.
     pub fn for_launcher(&self) -> Option<SecretValues> {
-        (self.are_lost || !self.values.is_empty()).then(|| self.values.clone())
+        let needs_launcher = self.are_lost || !self.values.is_empty();
+        needs_launcher.then(|| self.values.clone())
     }
 
     /// The names of the variables that the launcher sets.
@@ -72,9 +74,12 @@ impl Secrets {
 
     /// The value of a variable for a header, without the line ending of the file that it came from.
     pub(super) fn in_header(&self, variable: &str) -> Option<String> {
-        // A restarted node may only be repeating a step that has long ended.
-        let value =
-            self.values.variables.get(variable).map(String::as_str).or(self.are_lost.then_some(""))?;
+        let value = match self.values.variables.get(variable) {
+            Some(value) => value.as_str(),
+            // A restarted node may only be repeating a step that has long ended.
+            None if self.are_lost => "",
+            None => return None,
+        };
         Some(value.trim_end_matches(['\r', '\n']).to_owned())
     }
 }

@@ -77,16 +77,15 @@ impl TaskRun {
     /// Reads a text file as the task's own user: the result must not show more of the machine than its
     /// processes see.
     async fn read(&self, file: &str) -> Option<String> {
-        // Masking shortens the text. A file that was cut here must still be too large then.
-        let bytes = if self.definition.secret_refs().is_empty() { RESULT_BYTES_MAX + 1 } else { 16 << 20 };
+        // With secrets this reads far beyond the limit: masking shortens the text, and a file that was cut here must
+        // still be too large afterwards.
+        let bytes_max =
+            if self.definition.secret_refs().is_empty() { RESULT_BYTES_MAX + 1 } else { 16 << 20 };
         let user = user_of(&self.definition.action);
         let step = StepId::ROOT.named("result");
-        let reader = FileReader { file: file.into(), bytes_max: bytes, user, step };
-        let ProcessEnd::Exited { status: 0, held, .. } =
-            self.driver.start_reader(reader).await.ok()?.end.await
-        else {
-            return None;
-        };
+        let reader = FileReader { file: file.into(), bytes_max, user, step };
+        let process = self.driver.start_reader(reader).await.ok()?;
+        let ProcessEnd::Exited { status: 0, held, .. } = process.end.await else { return None };
         let text = String::from_utf8(held).ok()?;
         (text.len() <= RESULT_BYTES_MAX).then_some(text)
     }

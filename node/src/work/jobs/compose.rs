@@ -61,7 +61,10 @@ impl JobType for ComposeJob {
     }
 
     fn is_ready(&self, state: &State) -> bool {
-        !matches!(self, Self::Up(api_config) if api_config.borrow().awaits_token(state))
+        match self {
+            Self::Files => true,
+            Self::Up(api_config) => !api_config.borrow().awaits_token(state),
+        }
     }
 
     fn run(&self, input: RunInput) -> Run {
@@ -104,7 +107,7 @@ pub(crate) fn main() -> ExitCode {
 fn run(input: &Input) -> Result<(), Box<dyn std::error::Error>> {
     let step = ComposeStep::parse(&input.step)?;
     let top = env::current_dir()?;
-    // It is in the scratch directory.
+    // The file of the outputs is in the scratch directory.
     let outputs = PathBuf::from(env::var_os(OUTPUT).ok_or("only a compose step can use this job type")?);
     let Some(api_config) = &input.api_config else {
         return Ok(step.pack(&top, &outputs.with_file_name(PACKED), &mut io::stderr())?);

@@ -19,12 +19,15 @@ impl ports::JobTypes for JobTypes {
     fn create(&self, calls: Vec<CreateCall>) -> BoxFuture<'static, Vec<CreateResponse>> {
         let types = self.clone();
         let create = move |call: CreateCall| {
-            let found = types.get(&call.job_type).map(Arc::clone).ok_or_else(|| {
-                let reason = types.unusable(&call.job_type);
-                reason.map_or(CreateError::UnknownType, |reason| CreateError::Failed(reason.to_owned()))
-            });
+            let job_type = match types.get(&call.job_type) {
+                Some(job_type) => Ok(Arc::clone(job_type)),
+                None => match types.unusable(&call.job_type) {
+                    Some(reason) => Err(CreateError::Failed(reason.to_owned())),
+                    None => Err(CreateError::UnknownType),
+                },
+            };
             async move {
-                let result = match found {
+                let result = match job_type {
                     Err(error) => Err(error),
                     Ok(job_type) => {
                         let made = job_type.create(call.args).await;

@@ -62,9 +62,11 @@ fn parse_millis(text: &str) -> Result<u64, ArgError> {
     if !is_number(whole) || !is_number(fraction) {
         return Err(refused("not a number"));
     }
-    let kept: String = fraction.chars().chain(std::iter::repeat('0')).take(FRACTION_DIGITS).collect();
+    let fraction_nanos: String =
+        fraction.chars().chain(std::iter::repeat('0')).take(FRACTION_DIGITS).collect();
     let nanos = whole.parse::<u64>().ok().and_then(|millis| millis.checked_mul(NANOS_PER_MILLI));
-    let nanos = nanos.and_then(|nanos| nanos.checked_add(kept.parse().expect("six digits are a number")));
+    let nanos =
+        nanos.and_then(|nanos| nanos.checked_add(fraction_nanos.parse().expect("six digits are a number")));
     // The longest duration in Go, which may read these bytes, is 292 years.
     nanos.filter(|nanos| i64::try_from(*nanos).is_ok()).ok_or_else(|| refused("too long"))
 }

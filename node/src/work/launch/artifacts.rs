@@ -64,20 +64,28 @@ pub(super) fn pack(launch: &JobLaunch, scratch: &Path, top: &Path) -> Result<(),
     }
     let mut selection = Selection::new(&launch.artifacts);
     let mut lone_link = None;
-    let mut others = Selection::new(&launch.artifacts);
+    // A second selection checks links, so that this does not mark any pattern of the first as matched.
+    let mut link_selection = Selection::new(&launch.artifacts);
     let top = &top.canonicalize().map_err(ArchiveError::Io)?;
     let mut select = |path: &Path| {
         let is_taken = selection.select(&path.to_string_lossy());
-        if is_taken == Some(true) && lone_link.is_none() && is_lone_link(&mut others, top, path) {
+        if is_taken == Some(true) && lone_link.is_none() && is_lone_link(&mut link_selection, top, path) {
             lone_link = Some(path.display().to_string());
         }
         is_taken
     };
     write_archive(&mut select, top, &scratch.join(PACKED))?;
-    lone_link.map_or(Ok(()), |link| Err(TransferError::ThroughLink(link)))?;
-    selection.unmatched.first().map_or(Ok(()), |pattern| Err(missing(pattern, top, launch.dir.is_some())))
+    if let Some(link) = lone_link {
+        return Err(TransferError::ThroughLink(link));
+    }
+    if let Some(pattern) = selection.unmatched.first() {
+        return Err(missing(pattern, top, launch.dir.is_some()));
+    }
+    Ok(())
 }
 
+/// Packs the selected files into `to`, unless there are none. A skipped file is an error, but the archive is still
+/// written.
 fn write_archive(
     select: &mut dyn FnMut(&Path) -> Option<bool>,
     top: &Path,

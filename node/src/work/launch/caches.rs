@@ -73,7 +73,8 @@ impl CacheUse {
         }
     }
 
-    /// `None` if the copy must go. So a damaged copy fails one try at most.
+    /// The condition of a copy after this use. `None` if the copy must be dropped, so that a damaged one fails one
+    /// try at most.
     fn leaves(self, before: CopyCondition) -> Option<CopyCondition> {
         match (self, before) {
             (Self::Unused, _) => Some(before),
@@ -160,7 +161,7 @@ pub(super) fn mounts(launch: &JobLaunch, scratch: &Path) -> Vec<Bind> {
     paths.filter(|path| path.starts_with('/')).map(mount).collect()
 }
 
-/// Returns the caches that are still of use. The step does not depend on that.
+/// Returns the caches that are still of use to the store. A failure is only printed, and does not fail the step.
 pub(super) fn save(caches: &[TakenCache<'_>], cache_use: CacheUse, masks: &Masks) {
     for cache in caches {
         let condition = cache_use.leaves(cache.condition);
@@ -201,15 +202,18 @@ fn entry_for(parent: &Path, path: &str) -> PathBuf {
 }
 
 impl TakenCache<'_> {
+    /// Puts the copy into the store, unless another step of the workspace still uses it. Fails if it exceeds the
+    /// store's limit.
     fn save(&self, condition: CopyCondition) -> io::Result<()> {
         let Caches { store, user, .. } = self.caches;
         let mut files = self.directory.join(FILES);
         if self.path.is_relative() {
             files.set_file_name("saved");
             let source = open_directory(&self.top, self.path)?;
-            // Later steps of a workspace still need the files.
             match self.users.as_ref().map(File::try_lock) {
+                // Another step of the workspace still uses the cache.
                 Some(Err(TryLockError::WouldBlock)) => return Ok(()),
+                // Copies the files, because later steps of the workspace still need them.
                 Some(locked) => {
                     locked?;
                     output_of(
@@ -260,6 +264,7 @@ fn open_directory(top: &File, path: &Path) -> io::Result<OwnedFd> {
     Ok(directory)
 }
 
+/// Runs a command, and returns the first line of its output. The error has the first line of its standard error.
 fn output_of(command: &mut Command) -> io::Result<String> {
     let output = command.output()?;
     let first_line =

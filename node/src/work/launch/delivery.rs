@@ -47,7 +47,8 @@ pub(super) fn deliver(launch: &JobLaunch, scratch: &Path, top: &Path) -> Result<
     let caches = caches::relative_paths(launch).cloned().collect();
     let delivery =
         Delivery { scratch: scratch.into(), top: top.into(), inputs: launch.inputs.clone(), caches };
-    if !launch.lends_workspace() || delivery.inputs.is_empty() && delivery.caches.is_empty() {
+    let is_empty = delivery.inputs.is_empty() && delivery.caches.is_empty();
+    if !launch.lends_workspace() || is_empty {
         return delivery.run();
     }
     let request = memory_file::with(&helper::encode(&LaunchRequest::Delivery(delivery)));
@@ -63,16 +64,20 @@ pub(super) fn deliver(launch: &JobLaunch, scratch: &Path, top: &Path) -> Result<
 }
 
 impl Delivery {
-    /// Standard output gets the reason of a failure.
+    /// Delivers as a helper process, in the namespace of launchers. Prints the reason of a failure to standard
+    /// output.
     pub(super) fn main(&self) -> ExitCode {
         let entered = enter_launcher_namespace().map_err(|error| error.to_string());
         let delivered = entered.and_then(|()| self.run().map_err(|error| error.to_string()));
         // A failure may leave new files too.
         let noted = note_new_files(&self.top).map_err(|error| format!("cannot mark the workspace: {error}"));
-        delivered
-            .and(noted)
-            .inspect_err(|reason| print!("{reason}"))
-            .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+        match delivered.and(noted) {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(reason) => {
+                print!("{reason}");
+                ExitCode::FAILURE
+            }
+        }
     }
 
     fn run(&self) -> Result<(), DeliveryError> {

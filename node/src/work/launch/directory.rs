@@ -84,10 +84,12 @@ fn write_files(launch: &JobLaunch, directory: &Path) -> io::Result<()> {
 
 pub(super) fn working_directory(launch: &JobLaunch, top: &Path) -> Result<PathBuf, DirectoryError> {
     let directory = launch.dir.as_ref().map_or(top.to_owned(), |dir| top.join(dir));
-    // Another container may own the directories above it.
-    let is_closed =
-        |error: io::Error| launch.owns_workspace && error.kind() == io::ErrorKind::PermissionDenied;
-    if !directory.metadata().map_or_else(is_closed, |found| found.is_dir()) {
+    let may_exist = match directory.metadata() {
+        Ok(metadata) => metadata.is_dir(),
+        // Another container may own the directories above it.
+        Err(error) => launch.owns_workspace && error.kind() == io::ErrorKind::PermissionDenied,
+    };
+    if !may_exist {
         return Err(DirectoryError::Missing(launch.dir.as_deref().unwrap_or(".").to_owned()));
     }
     Ok(directory)

@@ -57,7 +57,12 @@ pub(super) fn execute(
     let mut status = String::new();
     let mut copied_at = Instant::now();
     let mut lacks_archive = !launch.artifacts.is_empty();
-    while (lacks_archive || !masks.is_empty()) && program.poll(STATUS_PERIOD_MS.into())?.is_none() {
+    // Polls only while there is a status to mask, or an archive to pack if the program hangs.
+    while lacks_archive || !masks.is_empty() {
+        let has_ended = program.poll(STATUS_PERIOD_MS.into())?.is_some();
+        if has_ended {
+            break;
+        }
         if !masks.is_empty() && copied_at.elapsed().as_millis() >= STATUS_PERIOD_MS.into() {
             copy_status(status_file, launch.variable(STATUS), &mut status, masks);
             copied_at = Instant::now();
@@ -73,7 +78,8 @@ pub(super) fn execute(
     let end = program.wait()?;
     // A daemon must not write to a cache that the next try has, or to the artifacts of a stopped one.
     let must_be_alone = launch.caches.is_some() || program.stopped_at.is_some();
-    let is_in_use = must_be_alone && program.kill_descendants().is_err();
+    let kill_result = if must_be_alone { program.kill_descendants() } else { Ok(()) };
+    let is_in_use = kill_result.is_err();
     let cache_use =
         if is_in_use { CacheUse::Abandoned } else { CacheUse::of(end, program.stopped_at.is_some()) };
     program.flush()?;

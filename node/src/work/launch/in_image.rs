@@ -105,7 +105,8 @@ pub(super) fn command(
     Ok(command)
 }
 
-/// For a host step. While a container runs beside it, the files of earlier containers still have their owners.
+/// Lets git in a host step accept a workspace whose files containers may own, and prints a note. While a container
+/// runs beside the step, the files of earlier containers still have their owners.
 pub(super) fn adapt_to_loan(command: &mut Command, launch: &JobLaunch, work: &Path) {
     if launch.workspace.is_some() && is_lent(work) {
         eprintln!("capstan: {SHARING_NOTE}");

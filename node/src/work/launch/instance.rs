@@ -55,6 +55,7 @@ pub(super) fn main(launch: &InstanceLaunch) -> ExitCode {
     split(launch).unwrap_or_else(|error| helper::fail(EXIT_NOT_FOUND, error)).into()
 }
 
+/// Forks into the stand-in and the supervisor. Returns the exit code in each of them.
 #[expect(unsafe_code, reason = "the second process needs the request, and the pipe of the keeper")]
 fn split(launch: &InstanceLaunch) -> io::Result<u8> {
     let start = StartReport::inherit()?;
@@ -88,14 +89,16 @@ fn oldest_links() -> Option<PathBuf> {
     Some(oldest.path())
 }
 
+/// Forwards SIGTERM to the supervisor, and returns the exit code that it writes to `status`.
 fn stand_in(supervisor: Pid, mut status: PipeReader) -> io::Result<u8> {
     let forward = move || SigSet::from(Signal::SIGTERM).wait().and_then(|signal| kill(supervisor, signal));
     thread::Builder::new().spawn(move || while forward().is_ok() {})?;
-    // If the supervisor dies, the kernel kills the program.
+    // If the supervisor dies, the kernel kills the program. Nothing is read then, so the code of SIGKILL stays.
     let mut code = [exit_code(End::Signalled(Signal::SIGKILL as i32))];
     status.read(&mut code).map(|_| code[0])
 }
 
+/// Runs the program with its secrets, writes its exit code to `status`, and waits for all its descendants.
 fn supervise(launch: &InstanceLaunch, start: StartReport, mut status: &PipeWriter) -> io::Result<()> {
     // In this order, so that a SIGKILL to the group of the first process always has its effect.
     prctl::set_pdeathsig(KILL_GROUP)?;

@@ -94,7 +94,7 @@ pub struct JobLaunch {
 }
 
 impl JobLaunch {
-    /// Lets a process run in these surroundings.
+    /// Wraps `spec` in the launcher. A process that needs nothing but variables starts directly instead.
     pub fn around(mut self, mut spec: StartSpec) -> StartSpec {
         self.env.append(&mut spec.env);
         let has_directory = self.workspace.is_some()
@@ -117,8 +117,9 @@ impl JobLaunch {
         StartSpec { program: PROGRAM.to_owned(), args, stdin, ..spec }
     }
 
-    /// The program opens secret files through `/proc`, where a forked launcher is closed to it. Caches need tools,
-    /// which must not get the environment of the keeper.
+    /// Whether a forked launcher can run this try. It cannot with secret files, which the program opens through
+    /// `/proc`, where a forked launcher is closed to it. Caches need tools, which must not get the environment of
+    /// the keeper.
     fn is_forkable(&self) -> bool {
         self.container.is_none()
             && self.services.is_empty()
@@ -126,7 +127,7 @@ impl JobLaunch {
             && self.caches.is_none()
     }
 
-    /// One of the guardian.
+    /// The value of a variable that the guardian has set.
     pub(super) fn variable(&self, name: &str) -> Option<&OsStr> {
         self.inherited.iter().rfind(|(known, _)| known == name).map(|(_, value)| &**value)
     }
@@ -136,8 +137,9 @@ impl JobLaunch {
         let is_http =
             self.command.get(1).is_some_and(|argument| argument == Subcommand::HttpRequest.argument());
         let urls = self.secrets.strings().filter(|value| is_http && value.contains('/'));
-        let rests = urls.filter_map(|url| Some(url.split_once('@')?.1.as_bytes()));
-        Masks::new(self.secrets.values().chain(rests))
+        let urls_with_login = urls.filter_map(|url| url.split_once('@'));
+        let without_login = urls_with_login.map(|(_login, rest)| rest.as_bytes());
+        Masks::new(self.secrets.values().chain(without_login))
     }
 
     /// Whether the user of its container owns the workspace, also after its end.
@@ -149,7 +151,7 @@ impl JobLaunch {
         !self.inputs.is_empty() || !self.artifacts.is_empty()
     }
 
-    /// `None` unless another step reads one.
+    /// The outputs of the step. `None` unless another step reads one of them.
     pub(super) fn outputs(&self) -> Option<&StepOutputs> {
         self.step.as_ref().filter(|step| !step.names.is_empty())
     }
@@ -164,6 +166,8 @@ pub(super) fn main(launch: &JobLaunch) -> ExitCode {
         .unwrap_or_else(|reason| helper::fail_job(masks.text(&reason.to_string()), launch.variable(RESULT)))
 }
 
+/// Runs one try: prepares its directory, executes its command, saves its artifacts and caches, and writes its
+/// result file.
 fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, Box<dyn std::error::Error>> {
     let scratch =
         env::current_dir().map_err(|error| format!("cannot find the directory of the try: {error}"))?;

@@ -19,8 +19,10 @@ pub struct Masks {
 impl Masks {
     /// Hides each value and each of its lines, also where they are quoted.
     pub fn new<'a>(values: impl Iterator<Item = &'a [u8]>) -> Self {
-        let parts = values
-            .flat_map(|value| value.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).chain([value]));
+        let parts = values.flat_map(|value| {
+            let lines = value.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+            lines.chain([value])
+        });
         let mut patterns: Vec<_> =
             parts.filter(|part| part.len() >= BYTES_MIN).flat_map(quoting::forms).collect();
         patterns.sort_unstable();
@@ -43,7 +45,8 @@ impl Masks {
         self.finder.replace_all_bytes(bytes, &vec![WITHHELD; self.patterns.len()])
     }
 
-    /// If a secret is not inside a string, nothing is left of the value.
+    /// As [`Self::withhold`], for JSON. If the result is not JSON, because a secret was outside a string, the whole
+    /// value is replaced.
     pub(super) fn withhold_json(&self, value: &JsonText) -> JsonText {
         let rest = JsonText::normalised(&String::from_utf8_lossy(&self.withhold(value.as_str().as_bytes())));
         rest.unwrap_or_else(|_| JsonText::string(WITHHELD))
@@ -53,32 +56,37 @@ impl Masks {
     /// the beginning of a secret stays.
     pub(crate) fn take(&self, buffer: &mut Vec<u8>, has_ended: bool) -> Vec<u8> {
         let longest = self.patterns.iter().map(Vec::len).max().unwrap_or(0);
-        let open_from = |from: usize| {
+        // The first offset at or after `from` where an incomplete secret may begin, or else the end of the buffer.
+        let find_held_start = |from: usize| {
+            if has_ended {
+                return buffer.len();
+            }
             let mut starts = from.max(buffer.len().saturating_sub(longest))..buffer.len();
-            starts.find(|start| !has_ended && self.begins_with(&buffer[*start..])).unwrap_or(buffer.len())
+            starts.find(|start| self.begins_with(&buffer[*start..])).unwrap_or(buffer.len())
         };
         let mut masked = Vec::new();
         let mut copied = 0;
-        let mut open = open_from(0);
-        for found in self.finder.find_iter(&buffer) {
-            if found.start() >= open {
+        let mut held_start = find_held_start(0);
+        for secret in self.finder.find_iter(&buffer) {
+            if secret.start() >= held_start {
                 break;
             }
-            masked.extend([&buffer[copied..found.start()], b"***"].concat());
-            copied = found.end();
-            if copied > open {
-                open = open_from(copied);
+            masked.extend([&buffer[copied..secret.start()], b"***"].concat());
+            copied = secret.end();
+            if copied > held_start {
+                held_start = find_held_start(copied);
             }
         }
-        masked.extend(&buffer[copied..open]);
-        buffer.drain(..open);
+        masked.extend(&buffer[copied..held_start]);
+        buffer.drain(..held_start);
         masked
     }
 
     /// Whether a longer pattern begins with these bytes.
     fn begins_with(&self, bytes: &[u8]) -> bool {
-        let next = self.patterns.get(self.patterns.partition_point(|pattern| **pattern <= *bytes));
-        next.is_some_and(|pattern| pattern.starts_with(bytes))
+        // The patterns are sorted, so only the first greater one needs a check.
+        let first_greater = self.patterns.partition_point(|pattern| **pattern <= *bytes);
+        self.patterns.get(first_greater).is_some_and(|pattern| pattern.starts_with(bytes))
     }
 }
 

@@ -51,7 +51,8 @@ pub enum LaunchRequest {
     Delivery(delivery::Delivery),
 }
 
-/// A [forked launcher](capstan_guardian::keeper::launcher) calls this for each of its tries.
+/// Runs `capstan __launch`. A [forked launcher](capstan_guardian::keeper::launcher) calls this for each of its
+/// tries.
 pub(crate) fn main(inherited: Environment) -> ExitCode {
     helper::serve_unreported(|request| match request {
         LaunchRequest::Job(launch) if !launch.services.is_empty() => services::main(launch),

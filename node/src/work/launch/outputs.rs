@@ -105,8 +105,9 @@ impl StepOutputs {
         let lines: Value = text.lines().filter(|line| !line.trim().is_empty()).collect();
         outputs.insert("lines".into(), (&lines).into());
         if self.is_http {
-            let json = JsonText::normalised(&String::from_utf8_lossy(stdout));
-            outputs.extend(json.ok().map(|json| ("json".into(), json)));
+            if let Ok(json) = JsonText::normalised(&String::from_utf8_lossy(stdout)) {
+                outputs.insert("json".into(), json);
+            }
             outputs.insert("body".into(), JsonText::string(&text));
         }
         let read = outputs.into_iter().filter(|(name, _)| self.names.contains(name));

@@ -60,7 +60,8 @@ pub(crate) struct Program {
 }
 
 impl Program {
-    /// The caller must have only one thread, so that no other one gets its signals.
+    /// Starts the program in its own session. The caller must have only one thread, so that no other one gets its
+    /// signals.
     #[expect(unsafe_code, reason = "`Command` can neither start a session nor unblock signals")]
     pub(crate) fn start(mut command: Command, masks: Masks) -> Result<Self, StartFailure> {
         let signals = handle_signals()?;
@@ -89,15 +90,23 @@ impl Program {
     ) -> Result<Self, StartFailure> {
         let words =
             Vec::from_iter([command.get_program()].into_iter().chain(command.get_args()).map(OsString::from));
-        let own = command.get_envs().filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned())));
-        let environment = Vec::from_iter(launch.inherited.iter().cloned().chain(own));
+        let command_env =
+            command.get_envs().filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned())));
+        let environment = Vec::from_iter(launch.inherited.iter().cloned().chain(command_env));
         let directory = command.get_current_dir().unwrap_or(Path::new("."));
 
         let setup = exec::failed_io(StartStep::Setup);
         let input = launch.stdin.as_bytes();
         let stdin = if input.is_empty() { File::open("/dev/null") } else { memory_file::with(input) };
         let stdin = stdin.map_err(&setup)?;
-        let pipe = |is_read: bool| is_read.then(io::pipe).transpose().map(Option::unzip).map_err(&setup);
+        // Returns the read end and the write end. A stream that the launcher does not read gets no pipe.
+        let pipe = |is_read: bool| -> Result<_, StartFailure> {
+            if !is_read {
+                return Ok((None, None));
+            }
+            let (reader, writer) = io::pipe().map_err(&setup)?;
+            Ok((Some(reader), Some(writer)))
+        };
         let (stdout, stdout_end) = pipe(reads_stdout || !masks.is_empty())?;
         let (stderr, stderr_end) = pipe(!masks.is_empty())?;
         let streams = [
@@ -129,17 +138,21 @@ impl Program {
     /// Waits for the end of the program, but not for other processes that hold its pipes.
     pub(crate) fn wait(&mut self) -> io::Result<End> {
         loop {
-            match self.outcome() {
-                Some(end) => return Ok(end),
-                None => self.poll(self.end.map(|_| 100_u8).into())?,
-            };
+            if let Some(end) = self.outcome() {
+                return Ok(end);
+            }
+            // Once the program has ended, no event marks the end of the wait for its descendants.
+            let timeout = if self.end.is_some() { PollTimeout::from(100_u8) } else { PollTimeout::NONE };
+            self.poll(timeout)?;
         }
     }
 
-    /// After a stop, the tool below a script may need longer than its shell.
+    /// The end of the program; `None` while it runs. After a stop, also `None` while its descendants run, for up to
+    /// `STOP_WAIT`: the tool below a script may need longer than its shell.
     fn outcome(&self) -> Option<End> {
         let is_early = self.stopped_at.is_some_and(|at| at.elapsed() < STOP_WAIT);
-        self.end.filter(|_| !(self.stops_all && is_early && self.has_descendants))
+        let awaits_descendants = self.stops_all && is_early && self.has_descendants;
+        if awaits_descendants { None } else { self.end }
     }
 
     /// Waits for one event. Returns the end of the program when all its output is copied.
@@ -219,17 +232,23 @@ impl Program {
         let mut are_ready =
             Vec::from_iter(sources.iter().map(|source| source.any() == Some(true))).into_iter();
         for stream in 0..2 {
-            let Some(pipe) = self.pipes[stream].as_ref().filter(|_| are_ready.next() == Some(true)) else {
+            // Only the open pipes were polled, in this order.
+            let Some(pipe) = self.pipes[stream].as_ref() else { continue };
+            let is_ready = are_ready.next() == Some(true);
+            if !is_ready {
                 continue;
-            };
+            }
             let held = &mut self.held[stream];
             let count = pipe.take(rustix::io::ioctl_fionread(pipe)?).read_to_end(held)?;
             if stream == 0 {
                 let room = self.stdout_bytes_max - self.stdout.len();
                 self.stdout.extend(held[held.len() - count..].iter().take(room));
             }
-            self.pipes[stream].take_if(|_| count == 0);
-            self.write(stream, count == 0)?;
+            let has_ended = count == 0;
+            if has_ended {
+                self.pipes[stream] = None;
+            }
+            self.write(stream, has_ended)?;
         }
         Ok(())
     }
@@ -241,7 +260,8 @@ impl Program {
     }
 }
 
-/// Also makes this process the parent of all orphans below it.
+/// Blocks the signals that the launcher handles, and returns a descriptor that receives them. Also makes this
+/// process the parent of all orphans below it.
 fn handle_signals() -> Result<SignalFd, StartFailure> {
     let handled = Signal::SIGTERM | Signal::SIGCHLD | KILL_GROUP;
     prctl::set_child_subreaper(true)

@@ -58,11 +58,12 @@ fn in_utf16(c: char) -> String {
     c.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04x}")).collect()
 }
 
-/// In bash's `$'…'`. `is_ascii`: whether the locale has no other characters.
+/// The escape sequence of a character in bash's `$'…'`; `None` if it needs none. `is_ascii`: whether the locale has
+/// only ASCII characters.
 fn in_ansi_c(c: char, is_ascii: bool) -> Option<String> {
     match c {
         '\t' | '\n' | '\r' | '\'' | '\\' => Some(c.escape_default().to_string()),
-        _ if c.is_control() || is_ascii && !c.is_ascii() => {
+        _ if c.is_control() || (is_ascii && !c.is_ascii()) => {
             Some(c.to_string().bytes().map(|byte| format!("\\{byte:03o}")).collect())
         }
         _ => None,

@@ -33,7 +33,8 @@ impl SiteCounters {
         self.combine(other, u64::saturating_add)
     }
 
-    /// Traefik forgets the counters of a router that was gone for a moment.
+    /// The increase since `earlier`. Counters that have fallen count from zero: Traefik forgets those of a router
+    /// that was gone for a moment.
     pub(crate) fn since(self, earlier: Self) -> Self {
         if self.requests < earlier.requests { self } else { self.combine(earlier, u64::saturating_sub) }
     }
@@ -78,7 +79,7 @@ impl SiteCounters {
     }
 }
 
-/// `port` is the proxy's own one on loopback. Blocks.
+/// Fetches the counters of the proxy whose metrics are at `port` on loopback. Blocks.
 pub(crate) fn scrape(port: u16) -> Result<ProxyCounters, ureq::Error> {
     let agent: Agent =
         Agent::config_builder().proxy(None).max_redirects(0).timeout_global(Some(SCRAPE_MAX)).build().into();
@@ -95,7 +96,7 @@ fn parse(page: &str) -> ProxyCounters {
     sites.into_iter().take(MEASURED_SITES_MAX).collect()
 }
 
-/// `None` for a line about something else.
+/// Adds one line of metrics to the counters of its site. `None` for a line about something else.
 fn add_line(sites: &mut ProxyCounters, line: &str) -> Option<()> {
     let (name, rest) = line.strip_prefix("traefik_router_")?.split_once('{')?;
     let (labels, value) = rest.rsplit_once("} ")?;
@@ -120,7 +121,8 @@ fn add_line(sites: &mut ProxyCounters, line: &str) -> Option<()> {
         "request_duration_seconds_sum" if is_timed => counters.timed_ms += (value * 1_000.0) as u64,
         "request_duration_seconds_bucket" if is_timed => {
             let bound_ms = (label("le")?.parse::<f64>().ok()? * 1_000.0).round();
-            counters.within[LATENCY_BOUNDS_MS.iter().position(|ms| f64::from(*ms) == bound_ms)?] += count;
+            let bucket = LATENCY_BOUNDS_MS.iter().position(|ms| f64::from(*ms) == bound_ms)?;
+            counters.within[bucket] += count;
         }
         _ => {}
     }

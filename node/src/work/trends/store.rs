@@ -46,18 +46,19 @@ impl TrendStore {
     pub(crate) fn put_trouble(&self, guid: &str, mut trouble: ServiceTrouble) -> io::Result<()> {
         trouble.reason.truncate(trouble.reason.floor_char_boundary(REASON_BYTES_MAX));
         let before = self.troubles(guid, trouble.last);
-        let mut all = before.clone();
-        if !all.last_mut().is_some_and(|last| last.absorb(&trouble)) {
-            all.push(trouble);
+        let mut troubles = before.clone();
+        let is_absorbed = troubles.last_mut().is_some_and(|last| last.absorb(&trouble));
+        if !is_absorbed {
+            troubles.push(trouble);
         }
-        if all == before {
+        if troubles == before {
             return Ok(());
         }
-        all.drain(..all.len().saturating_sub(TROUBLES_MAX));
+        troubles.drain(..troubles.len().saturating_sub(TROUBLES_MAX));
         fs::create_dir_all(&self.0)?;
         let path = self.path("troubles", guid);
         let partial = path.with_extension("partial");
-        fs::write(&partial, serde_json::to_vec(&all)?)?;
+        fs::write(&partial, serde_json::to_vec(&troubles)?)?;
         fs::rename(partial, path)
     }
 
@@ -105,7 +106,7 @@ impl TrendStore {
         all
     }
 
-    /// Names may be too long for a file, and may have slashes.
+    /// The file of a site or a service. Its name is hashed, because it may be too long for a file, or have slashes.
     fn path(&self, kind: &str, name: &str) -> PathBuf {
         self.0.join(format!("{kind}-{:032x}", xxh3_128(name.as_bytes())))
     }
@@ -115,6 +116,7 @@ fn is_current(minute: Minute, now: Minute) -> bool {
     now.checked_sub(minute).is_some_and(|age| age < TREND_MINUTES)
 }
 
+/// Reads the slots of a ring file that lie within the two days up to `now`.
 fn ring<T>(path: &Path, now: Minute, decode: impl Fn(Values) -> T) -> BTreeMap<Minute, T> {
     let bytes = fs::read(path).unwrap_or_default();
     let numbers: Vec<u32> = bytes.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect();

@@ -46,6 +46,8 @@ impl Ring {
         self.slots.is_empty() || self.previous.is_none_or(|(at, _)| slots_between(at, now) > 0)
     }
 
+    /// Adds a sample with the CPU rate since the previous measurement, after an empty slot for each missed
+    /// interval. The first measurement adds none.
     pub(super) fn record(&mut self, now: Duration, counters: Counters) {
         let Some((at, cpu_ms)) = self.previous.replace((now, counters.cpu_ms)) else { return };
         let elapsed_ms = now.saturating_sub(at).as_millis().max(1);
@@ -70,14 +72,18 @@ impl Ring {
         self.slots.push_back(slot);
     }
 
-    /// Oldest first. The current slot counts only once it has its sample.
+    /// Returns the samples, oldest first, with `None` for each missed interval. The current slot counts only once
+    /// it has its sample.
     pub(super) fn samples(&self, now: Duration) -> Vec<Option<UsageSample>> {
-        let Some((at, _)) = self.previous.filter(|_| !self.slots.is_empty()) else { return Vec::new() };
+        if self.slots.is_empty() {
+            return Vec::new();
+        }
+        let Some((measured_at, _)) = self.previous else { return Vec::new() };
         let unpack = |sample: PackedSample| UsageSample {
             cpu_millicores: sample.cpu_millicores.into(),
             memory_bytes: u64::from(sample.memory_kib) * 1_024,
         };
-        let missed = (1..slots_between(at, now)).map(|_| None);
+        let missed = (1..slots_between(measured_at, now)).map(|_| None);
         let mut samples: Vec<_> = self.slots.iter().map(|slot| slot.map(unpack)).chain(missed).collect();
         samples.split_off(samples.len().saturating_sub(SAMPLES_MAX))
     }

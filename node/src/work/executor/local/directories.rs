@@ -38,8 +38,9 @@ impl ExecutorState {
         .boxed()
     }
 
-    /// Only a process can make a directory that belongs to the user of the work. So a workspace begins in the scratch
-    /// directory of a call. This gets its final name last, and the next incarnation finds no half-made workspace.
+    /// Creates a workspace, and returns the directory around it. Only a process can make a directory that belongs
+    /// to the work user, so this runs `mkdir` in the scratch directory of a call. It renames that directory last,
+    /// so the next incarnation finds no half-made workspace.
     async fn make_workspace(self: Arc<Self>, request: RequestId) -> io::Result<PathBuf> {
         let args = ["-m", "700", WORKSPACE].map(str::to_owned).into();
         let spec = StartSpec { args, ..StartSpec::new(ProcessKey::Call(0), "mkdir") };
@@ -61,7 +62,7 @@ impl ExecutorState {
     }
 
     pub(super) fn keep_workspaces(self: &Arc<Self>, is_kept: &dyn Fn(RequestId) -> bool) {
-        // One that a caller still holds may not have its directory yet.
+        // A workspace that a caller still holds may not have its directory yet, so it stays.
         let is_over =
             |request: &RequestId, cell: &mut Arc<_>| !is_kept(*request) && Arc::strong_count(cell) == 1;
         let ended: Vec<_> = self.known().workspaces.extract_if(.., is_over).collect();
@@ -74,8 +75,9 @@ impl ExecutorState {
     /// Keeps the directories of `tries`, and the workspaces if the guardian is the same. Removes all others. Blocks.
     pub(super) fn inherit_directories(&self, tries: &BTreeSet<String>, is_continued: bool) {
         let root = scratch::root(self.jobs_in());
+        let Ok(entries) = fs::read_dir(root) else { return };
         // Listed first, because a removal may rename a directory.
-        let paths: Vec<_> = fs::read_dir(root).into_iter().flatten().flatten().map(|it| it.path()).collect();
+        let paths: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
         for path in paths {
             let name = path.file_stem().and_then(|name| name.to_str()).unwrap_or_default();
             match name.strip_prefix(WORKSPACE_PREFIX).and_then(|id| id.parse().ok()) {
@@ -88,7 +90,8 @@ impl ExecutorState {
         }
     }
 
-    /// Blocks, but never waits for the guardian: [`Self::follow`] would not read its reply meanwhile.
+    /// Removes a scratch directory, and logs a failure. Blocks, but never waits for the guardian: [`Self::follow`]
+    /// would not read its reply meanwhile.
     pub(super) fn remove_directory(&self, directory: &Path) {
         let removed = match self.images.get() {
             None => self.client.remove(directory),

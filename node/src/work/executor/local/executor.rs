@@ -96,7 +96,8 @@ impl Executor for HostExecutor {
         spec: StartSpec,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<Arc<Outcome>, StartRefused>> {
-        Arc::clone(&self.shared).call(spec, deadline, false).map(|called| Ok(called?.1)).boxed()
+        let call = Arc::clone(&self.shared).call(spec, deadline, false);
+        call.map(|result| result.map(|(_key, outcome)| outcome)).boxed()
     }
 
     fn workspace(&self, request: RequestId) -> BoxFuture<'static, io::Result<String>> {

@@ -50,7 +50,8 @@ impl ExecutorState {
         self.client.begin(incarnation, keeps).await
     }
 
-    /// With `keeps_directory`, the caller has to [discard](Self::discard) the key.
+    /// Runs a process under a new key, and returns that key with the outcome. With `keeps_directory`, the scratch
+    /// directory stays until the caller [discards](Self::discard) the key.
     pub(super) async fn call(
         self: Arc<Self>,
         mut spec: StartSpec,
@@ -76,7 +77,7 @@ impl ExecutorState {
         let key = spec.key;
         let origin = spec.origin();
         let response = self.client.start(spec)?;
-        // Before the response: the end may come first.
+        // Records the process before the response arrives, because its end may be reported first.
         self.known().started.entry(key).or_insert(origin);
         let response = response.await?;
         self.known().started_as(key, response)
@@ -85,7 +86,8 @@ impl ExecutorState {
     /// Removes an ended process from the guardian's register and from the disk.
     pub(super) fn discard(self: &Arc<Self>, key: ProcessKey) {
         self.client.forget(key);
-        if self.known().removed.remove(&key) {
+        let is_directory_gone = self.known().removed.remove(&key);
+        if is_directory_gone {
             return;
         }
         let directory = scratch::directory(self.jobs_in(), &key);
@@ -95,6 +97,8 @@ impl ExecutorState {
 }
 
 impl KnownProcesses {
+    /// Turns the guardian's response to a start into its outcome. Removes the process from `started` unless it
+    /// runs.
     fn started_as(&mut self, key: ProcessKey, response: StartResponse) -> Result<StartOutcome, StartRefused> {
         let refused = match response {
             StartResponse::Started => return Ok(StartOutcome::Now),

@@ -49,6 +49,8 @@ impl ExecutorState {
         let _ = spawn_blocking(move || shared.inherit_directories(&tries, is_continued)).await;
     }
 
+    /// Decides the outcome of an ended process. That of a try is stored and broadcast, and that of a call goes to
+    /// its caller.
     async fn note_end(self: &Arc<Self>, key: ProcessKey, report: EndReport) {
         let result = if report.is_scratch_removed {
             self.known().removed.insert(key);
@@ -79,10 +81,9 @@ impl ExecutorState {
                 let _ = self.events.send(ExecEvent::Ended { key, outcome });
             }
             ProcessKey::Call(_) => {
-                // The caller may be gone.
-                if call.is_none_or(|(waiting, keeps_directory)| {
-                    waiting.send(outcome).is_err() || !keeps_directory
-                }) {
+                let Some((caller, keeps_directory)) = call else { return self.discard(key) };
+                let is_caller_gone = caller.send(outcome).is_err();
+                if is_caller_gone || !keeps_directory {
                     self.discard(key);
                 }
             }

@@ -5,12 +5,13 @@ use capstan_model::processes::lrp::action::EmitProgress;
 use super::{ActionResult, Scope, VALIDATED, perform as perform_action};
 use crate::work::instance::driver::{Driver, Stream};
 
-/// The source of its messages is not passed to the action, as in Diego.
+/// Runs the action between its start message and its end message. As in Diego, the action does not inherit the log
+/// source of these messages.
 pub(super) async fn perform(driver: &dyn Driver, progress: &EmitProgress, scope: Scope) -> ActionResult {
-    let own = scope.sourced(&progress.log_source);
+    let message_scope = scope.sourced(&progress.log_source);
     let say = |name, stream, text: &str| {
         if !text.is_empty() {
-            own.say(driver, stream, &format!("{text}\n"), name);
+            message_scope.say(driver, stream, &format!("{text}\n"), name);
         }
     };
     say("start", Stream::Stdout, &progress.start_message);

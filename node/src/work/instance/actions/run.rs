@@ -40,10 +40,12 @@ pub(super) async fn perform(driver: &dyn Driver, run: &Run, scope: Scope) -> Act
         }
         ProcessEnd::Exited { status, out_of_memory, held } => {
             let suffix = if out_of_memory && status != 0 { " (out of memory)" } else { "" };
-            // After an update, this line follows the first lines of the new version.
-            let stopped = scope.version().filter(|_| cancelled);
-            let stopped = stopped.map(|version| format!(" (version {version}, stopped by Capstan)"));
-            let line = format!("{EXIT_LINE}{status}{suffix}{}\n", stopped.unwrap_or_default());
+            // Names the version, because after an update this line follows the first lines of the new one.
+            let stop_note = match scope.version() {
+                Some(version) if cancelled => format!(" (version {version}, stopped by Capstan)"),
+                _ => String::new(),
+            };
+            let line = format!("{EXIT_LINE}{status}{suffix}{stop_note}\n");
             if !run.suppress_log_output {
                 scope.hold(&held);
                 scope.report(driver, OutputEvent::Exited { status }, &line);

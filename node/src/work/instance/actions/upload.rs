@@ -37,7 +37,8 @@ pub(super) async fn perform(driver: &dyn Driver, upload: &Upload, scope: Scope) 
     }
 }
 
-/// The text of a failed call may contain a URL with secrets, so it must not go to the output.
+/// Turns an upload error into a failure. The text of a failed call is not quotable in the output, because it may
+/// contain a URL with secrets.
 fn failure(error: UploadError) -> ActionFailure {
     match error {
         UploadError::Establish => ActionFailure::quotable("Failed to establish stream from container"),

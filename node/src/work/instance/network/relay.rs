@@ -41,7 +41,7 @@ pub(crate) struct RelayOrder {
     pub(crate) ports: Vec<PortMapping>,
 }
 
-/// Returns only if it fails.
+/// Runs `capstan __relay`. Returns only if it fails.
 pub fn main() -> ExitCode {
     helper::serve(|order| {
         let Err((attempt, error)) = relay(&order);

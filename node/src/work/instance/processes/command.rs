@@ -77,7 +77,9 @@ impl HostDriver {
         }
         let mut command = self.command(&process, false)?;
         // With sockets, the only step is the program.
-        if let Some(sockets) = self.sockets().filter(|_| process.step.is_some()) {
+        if let Some(sockets) = self.sockets()
+            && process.step.is_some()
+        {
             let request = (sockets, command.program.clone(), command.invocation.args.clone());
             command.delegate(Subcommand::Sockets, &request);
         }
@@ -114,6 +116,7 @@ impl HostDriver {
         self.start_command(command, process).await
     }
 
+    /// Builds the command that runs a process: directly on the machine, or by entering the container.
     fn command(&self, process: &Process, terminal: bool) -> Result<Command, DriverError> {
         let args = process.args.iter().map(ToString::to_string);
         if self.contents.container.is_none() {
@@ -126,13 +129,12 @@ impl HostDriver {
                 open_files: process.open_files,
             });
         }
+        let container_address =
+            self.launch.get().filter(|launch| launch.sockets.is_none()).map(Launch::address);
         let enter = Enter {
             command: [process.path.to_string()].into_iter().chain(args).collect(),
             workdir: process.dir.to_string(),
-            env: self
-                .environment
-                .with_inside(self.launch.get().filter(|it| it.sockets.is_none()).map(Launch::address))
-                .in_container(&process.env),
+            env: self.environment.with_inside(container_address).in_container(&process.env),
             open_files: process.open_files,
             terminal,
             ..self.enter(&process.user)
@@ -175,8 +177,11 @@ impl HostDriver {
         };
         let (id, started) = self.spawn(spec, process.step)?;
         let InstanceStarted { executed, end } = started.await?;
-        let cut_off =
-            self.cut_off.get().map_or_else(|| std::future::pending().boxed(), |end| end.clone().boxed());
+        // The process also fails if the relay or the idle container of its instance ends.
+        let cut_off = match self.cut_off.get() {
+            Some(reason) => reason.clone().boxed(),
+            None => std::future::pending().boxed(),
+        };
         let end = async move {
             tokio::select! {
                 biased;
@@ -185,7 +190,10 @@ impl HostDriver {
             }
         };
         let eviction = Arc::clone(&self.eviction);
-        let end = end.map(move |end| eviction.get().cloned().map_or(end, ProcessEnd::Failed));
+        let end = end.map(move |end| match eviction.get() {
+            Some(reason) => ProcessEnd::Failed(reason.clone()),
+            None => end,
+        });
         let executed = executed.map(|executed| executed.is_ok()).boxed();
         Ok(RunningProcess { process: ProcessNo(id.number), executed, end: end.boxed() })
     }

@@ -37,7 +37,8 @@ use crate::work::{
 const SECRETS: &str = "/run/secrets";
 
 impl HostDriver {
-    /// Pulls the image, and starts an idle container. Otherwise returns the image's health check.
+    /// Pulls the image. If the action is the image's command, returns the image's health check. Otherwise starts an
+    /// idle container, and returns `None`.
     pub(super) async fn prepare_container(
         &self,
         contents: &ContainerContents,
@@ -94,7 +95,7 @@ impl HostDriver {
         Ok(RunningProcess { process: launcher.process, executed: executed.boxed(), end: end.boxed() })
     }
 
-    /// The way into the container for a user; an empty one is the container's own.
+    /// The request to enter the container as `user`, without a command. An empty `user` is the container's own.
     pub(super) fn enter(&self, user: &str) -> Enter {
         Enter {
             dir: self.container_directory(),
@@ -115,7 +116,8 @@ impl HostDriver {
         self.cell.directories.instance(self.id).join(CONTAINER)
     }
 
-    /// `address` is that of an instance.
+    /// Describes the container as a member of its networks; `None` if it has no network. `address` is the one that
+    /// the cluster has given to an instance.
     fn membership(
         &self,
         images: &Images,
@@ -126,31 +128,38 @@ impl HostDriver {
         let further = &contents.extras.networks;
         let listen = listen_address(self.environment.address);
         let tunnel = self.contents.private_ports().tunnel;
-        let tunnel_port = tunnel.map(|it| TunnelPort {
+        let tunnel_port = tunnel.map(|tunnel| TunnelPort {
             address: listen,
-            port: it.port,
-            token: it.token,
-            secret: it.secret,
+            port: tunnel.port,
+            token: tunnel.token,
+            secret: tunnel.secret,
         });
-        let names =
-            first.names.iter().map(ToString::to_string).chain(further.iter().flat_map(|it| it.names.clone()));
+        let mut names: Vec<String> = first.names.iter().map(ToString::to_string).collect();
+        names.extend(further.iter().flat_map(|network| network.names.clone()));
+        if tunnel_port.is_some() {
+            names.push(self.contents.name.clone());
+        }
         // The networks of a compose stack begin with its name, as its services do.
-        let likeness = |name: &str| {
+        let common_prefix_len = |name: &str| {
             name.bytes().zip(self.contents.name.bytes()).take_while(|(one, other)| one == other).count()
         };
-        let mut ranked = Vec::from_iter([&*first.name].into_iter().chain(further.iter().map(|it| &*it.name)));
-        ranked.sort_by_key(|name| Reverse(likeness(name)));
-        ranked.retain(|_| contents.extras.like_docker);
+        let mut ranked: Vec<&str> = Vec::new();
+        if contents.extras.like_docker {
+            ranked.push(&first.name);
+            ranked.extend(further.iter().map(|network| &*network.name));
+            ranked.sort_by_key(|name| Reverse(common_prefix_len(name)));
+        }
         Some(Membership {
             ranked: ranked.into_iter().map(|name| images.networks.file(name)).collect(),
             file: images.networks.file(&first.name),
-            names: names.chain(tunnel_port.map(|_| self.contents.name.clone())).collect(),
+            names,
             tunnel_port,
             address: if tunnel_port.is_some() { address } else { Some(images.range.of_guest(self.id.0)) },
             further: further.iter().map(|network| images.networks.file(&network.name)).collect(),
         })
     }
 
+    /// Builds the request for the launcher of the container.
     fn describe(
         &self,
         images: &Images,
@@ -163,7 +172,8 @@ impl HostDriver {
         let environment = self.environment.with_inside(network.as_ref().and_then(|network| network.address));
         let mut env = environment.of_process(&[]);
         let listen = listen_address(self.environment.address);
-        if contents.extras.like_docker && !self.environment.env.iter().any(|own| *own.name == *"PORT") {
+        let defines_port = self.environment.env.iter().any(|variable| *variable.name == *"PORT");
+        if contents.extras.like_docker && !defines_port {
             env.retain(|(name, _)| name != "PORT");
         }
         if self.secrets().has_files() {
@@ -201,7 +211,7 @@ impl HostDriver {
             inherit: self.secrets().variables(),
             mounts,
             files: self.contents.files.clone(),
-            ports: ports.filter(|_| sockets.is_none()).collect(),
+            ports: if sockets.is_none() { ports.collect() } else { Vec::new() },
             sockets,
             network,
             extras,

@@ -86,10 +86,10 @@ impl Contents {
 
     /// The image of its container, and those with its files.
     pub(crate) fn images(&self) -> Vec<String> {
-        self.container
-            .iter()
-            .flat_map(|it| it.extras.images().map(str::to_owned).chain([it.image.to_string()]))
-            .collect()
+        let Some(container) = &self.container else { return Vec::new() };
+        let mut images: Vec<String> = container.extras.images().map(str::to_owned).collect();
+        images.push(container.image.to_string());
+        images
     }
 }
 
@@ -124,8 +124,9 @@ impl HostDriver {
         result.unwrap_or(Err(DriverError::Ended))
     }
 
-    /// The cell already starts an instance only after the earlier ones have ended. The locks also cover an
-    /// instance that this node does not know.
+    /// Locks the volumes of an instance against other instances of its LRP, unless they may overlap. The cell
+    /// already starts an instance only after the earlier ones have ended, but the locks also cover one that this
+    /// node does not know.
     async fn lock_volumes(&self, scope: &Scope) -> Result<(), DriverError> {
         let file = |mount: &Mount| match &mount.source {
             MountOrigin::Volume(name) if self.environment.identity.is_some() => {
@@ -146,17 +147,20 @@ impl HostDriver {
         }
     }
 
+    /// Resolves the mounts to paths on this machine. Gives new volumes to the user of a host process.
     async fn mounts(&self) -> Result<Vec<Bind>, DriverError> {
         let mounts = self.contents.mounts.clone();
         let volumes = self.cell.volumes.clone();
         let host_user = self.contents.container.is_none().then(|| Arc::clone(&self.contents.user));
-        let paths = self.contents.container.as_ref().map(|it| it.extras.paths.clone()).unwrap_or_default();
+        let path_options =
+            self.contents.container.as_ref().map(|it| it.extras.paths.clone()).unwrap_or_default();
         let bind = move |mount: Mount| {
             if let (MountOrigin::Volume(name), Some(user)) = (&mount.source, &host_user) {
                 let handed = volumes.hand_over(name.as_str(), user);
                 handed.map_err(|error| DriverError::Volume(name.clone(), Box::new(error.into())))?;
             }
-            volumes.bind(&mount, paths.get(&*mount.path).is_some_and(|options| options.directory))
+            let may_be_missing = path_options.get(&*mount.path).is_some_and(|options| options.directory);
+            volumes.bind(&mount, may_be_missing)
         };
         spawn_blocking(move || mounts.into_iter().map(bind).collect()).await.map_err(io::Error::other)?
     }

@@ -66,7 +66,8 @@ impl CellDirectories {
     ) -> io::Result<()> {
         let ids: BTreeSet<String> = kept.iter().map(|kept| kept.id.to_string()).collect();
         for directory in entries(&self.instances)? {
-            if !directory.file_name().is_some_and(|name| ids.contains(&*name.to_string_lossy())) {
+            let is_kept = directory.file_name().is_some_and(|name| ids.contains(&*name.to_string_lossy()));
+            if !is_kept {
                 remove(&directory)?;
             }
         }

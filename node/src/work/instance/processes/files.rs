@@ -98,7 +98,8 @@ impl HostDriver {
         let (status, output) = self.run(spec, scope).await?;
         if status != 0 {
             tracing::info!(instance = %self.id, status, "cannot unpack an archive");
-            // It may be damaged, and its server would call it up to date for ever. It may have no validators.
+            // Removes the validators, if there are any, to force a new download. The archive may be damaged, and
+            // its server would call it up to date for ever.
             let _ = tokio::fs::remove_file(downloads::validators(&fetched.archive)).await;
             return Err(DriverError::Process(output));
         }
@@ -128,6 +129,8 @@ impl HostDriver {
 
     /// Runs a process of the cell in the instance, or continues that of the step. Dropping the future kills
     /// the process only if its scope was cancelled. Otherwise the node restarts, and the process continues.
+    ///
+    /// Returns the exit status and the output.
     pub(super) async fn run(&self, spec: InstanceSpec, scope: &Scope) -> Result<(i32, String), DriverError> {
         let user = spec.user.as_deref().unwrap_or_default().into();
         let process = Process::held(spec.program.as_str().into(), Vec::new(), user);

@@ -15,7 +15,7 @@ use crate::work::{http_check::status_of, instance::driver::DriverError};
 /// The time for a relay to find out that no process listens inside.
 const RESET_MAX: Duration = Duration::from_millis(250);
 
-/// One of Diego's checks.
+/// Makes one of Diego's checks within its time limit: an HTTP GET if it has a path, otherwise a TCP connection.
 pub(super) async fn call(
     addresses: &[SocketAddr],
     call: &PortCall,
@@ -82,7 +82,7 @@ async fn connect(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Returns the status.
+/// Sends a GET, and returns the status of the response.
 async fn get(addresses: &[SocketAddr], host: Option<&str>, path: &str) -> io::Result<u16> {
     let stream = connect(addresses).await?;
     let address = stream.peer_addr()?.to_string();

@@ -240,8 +240,13 @@ impl HostCell {
 
 /// Whether a guardian that is root stays root for this name or number of a user.
 fn is_root(user: &str) -> bool {
-    let named = || User::from_name(user).ok().flatten().map(|user| user.uid.as_raw());
-    user.is_empty() || user.parse().ok().or_else(named) == Some(0)
+    if user.is_empty() {
+        return true;
+    }
+    match user.parse::<u32>() {
+        Ok(uid) => uid == 0,
+        Err(_) => matches!(User::from_name(user), Ok(Some(named)) if named.uid.is_root()),
+    }
 }
 
 impl HostDriver {
@@ -342,14 +347,17 @@ impl HostDriver {
         // Commands of `capstan exec` start from other threads. The guardian needs rising numbers, and would
         // take a process after the end for a new instance. So the first poll, which sends, holds the lock.
         let mut next = self.next_number.lock().expect("no holder panics");
-        let number = next
-            .ok_or_else(|| self.eviction.get().cloned().map_or(DriverError::Ended, DriverError::Process))?;
+        let Some(number) = *next else {
+            let eviction_reason = self.eviction.get().cloned();
+            return Err(eviction_reason.map_or(DriverError::Ended, DriverError::Process));
+        };
         spec.process.number = number;
         spec.step = step;
         *next = Some(number + 1);
         let process = spec.process;
         let host = self.cell.host.clone();
         let mut reply = Box::pin(maybe_done(async move { host.start(spec).await }));
+        // Polls once, which sends the request.
         reply.as_mut().now_or_never();
         let started = async move {
             reply.as_mut().await;
@@ -535,7 +543,7 @@ pub fn task_output_name(guid: &str) -> PathBuf {
     Path::new(TASKS).join(output_name(guid, 0).parent().expect("it was joined from two"))
 }
 
-/// `end` is `None` if the guardian has not reported it.
+/// Converts the guardian's report of an end. `end` is `None` if the guardian is gone without a report.
 fn ended(end: Option<InstanceEnd>, process: &Process) -> ProcessEnd {
     let Some(end) = end else { return ProcessEnd::Failed("the guardian is gone".to_owned()) };
     let status = match end.end {

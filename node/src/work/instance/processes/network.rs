@@ -98,8 +98,11 @@ impl HostDriver {
     }
 
     pub(super) fn place(&self) -> ProcessPlacement {
-        let path = || self.namespace.get().map_or_else(|| KEPT.into(), Namespace::path);
-        ProcessPlacement::Inside { network: self.has_namespace().then(path) }
+        if !self.has_namespace() {
+            return ProcessPlacement::Inside { network: None };
+        }
+        let path = self.namespace.get().map_or_else(|| KEPT.into(), Namespace::path);
+        ProcessPlacement::Inside { network: Some(path) }
     }
 }
 

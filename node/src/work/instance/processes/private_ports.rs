@@ -58,14 +58,17 @@ impl PrivateLease {
         Ok(Self { ports, _lease: lease })
     }
 
-    /// For an instance of an earlier incarnation of the node.
+    /// Leases the ports that an instance of an earlier incarnation of the node still has.
     pub fn retake(pool: &HostPorts, ports: PrivatePorts) -> Self {
-        let hosts = ports.tunnel.map(|it| it.port).into_iter().chain(ports.proxy.as_ref().map(|it| it.port));
+        let tunnel_port = ports.tunnel.map(|tunnel| tunnel.port);
+        let proxy_port = ports.proxy.as_ref().map(|proxy| proxy.port);
+        let hosts = [tunnel_port, proxy_port].into_iter().flatten();
         let lease = pool.retake(hosts.map(|host| PortMapping { container: 0, host }).collect());
         Self { ports, _lease: lease }
     }
 }
 
+/// Generates the credentials of a tunnel port. The token never begins like a TLS handshake.
 fn new_tunnel_port(port: u16, has_tls: bool) -> TunnelPort {
     let random = || SystemEntropy.u128().to_le_bytes();
     let mut token = random();
@@ -77,7 +80,8 @@ fn new_tunnel_port(port: u16, has_tls: bool) -> TunnelPort {
     TunnelPort { port, token, secret: has_tls.then_some(secret) }
 }
 
-/// The certificate never expires, and ends with its instance.
+/// Generates the key and the self-signed certificate of a proxy port. The certificate never expires, and ends with
+/// its instance.
 fn new_proxy_port(port: u16) -> Result<Arc<ProxyPort>, rcgen::Error> {
     let key = KeyPair::generate()?;
     let mut params = CertificateParams::new([format!("*.{}", ProxyPort::DOMAIN)])?;

@@ -55,8 +55,11 @@ impl HostDriver {
             image: image.to_string(),
             reason: reason.to_string(),
         };
-        // An instance may need several images of the store.
-        let name = image.digest.as_deref().filter(|_| image.is_stored()).unwrap_or("pull");
+        // An instance may need several images of the store, so each has its own progress file.
+        let name = match image.digest.as_deref() {
+            Some(digest) if image.is_stored() => digest,
+            _ => "pull",
+        };
         let file = self.share(name, Vec::new(), 0o622).await.map_err(|error| failed(&error))?;
         let request = ImageRequest::Pull {
             store: images.store.clone(),
@@ -88,6 +91,7 @@ impl Progress<'_> {
         }
     }
 
+    /// Copies the new, complete lines of the file to the output of the instance and to the status of the node.
     async fn read(&mut self) {
         // The pull works without its progress.
         let bytes = tokio::fs::read(self.file).await.unwrap_or_default();

@@ -84,7 +84,8 @@ impl Note {
         }
     }
 
-    /// The rules and the crash follow the note, where earlier releases ignore them. So a rollback keeps the instance.
+    /// Encodes the note, followed by the stop rules and the crash. Earlier releases ignore those trailing bytes, so
+    /// a rollback keeps the instance.
     pub(super) fn to_bytes(&self, stop_rules: Option<StopRules>, crash: Option<&Crash>) -> Vec<u8> {
         let bytes = match (stop_rules.map(|StopRules { after, within }| (after, within)), crash) {
             (Some(rules), Some(crash)) => postcard::to_stdvec(&(self, rules, crash)),
@@ -96,14 +97,19 @@ impl Note {
 }
 
 impl ResumableInstance {
+    /// Decodes the note of an instance that the guardian has kept.
+    ///
     /// `None` if no driver can continue the instance: a newer binary wrote its note, or it has a relay but
     /// its own processes had not begun. Then only the relay has its network, and no other process can enter
     /// it.
     pub fn read(kept: &KeptInstance) -> Option<Self> {
         let (note, rest) = postcard::take_from_bytes::<Note>(&kept.note).ok()?;
-        let (rules, rest) = postcard::take_from_bytes(rest).ok().unzip();
-        let stop_rules = rules.map(|(after, within)| StopRules { after, within });
-        let crash = rest.and_then(|rest| postcard::from_bytes(rest).ok());
+        let mut stop_rules = None;
+        let mut crash = None;
+        if let Ok(((after, within), rest)) = postcard::take_from_bytes(rest) {
+            stop_rules = Some(StopRules { after, within });
+            crash = postcard::from_bytes(rest).ok();
+        }
         let (output, ports, own_network, private) = match note {
             Note::V1 { output, ports, own_network } => (output, ports, own_network, PrivatePorts::default()),
             Note::WithTunnelPort { output, ports, tunnel_port: port, token } => {

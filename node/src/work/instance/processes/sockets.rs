@@ -11,7 +11,7 @@ use super::HostDriver;
 use crate::work::{helper, http_check};
 
 impl HostDriver {
-    /// `None` if the instance gets none.
+    /// The sockets of the instance, with the HTTP check that their callers wait for. `None` if it gets no sockets.
     pub(super) fn sockets(&self) -> Option<Sockets> {
         let check = || {
             let Health::Http { port, path } = self.health.get()? else { return None };
@@ -20,7 +20,10 @@ impl HostDriver {
             Some((address, http_check::request(&host, path)))
         };
         let addresses = &self.contents.sockets;
-        (!addresses.is_empty()).then(|| Sockets { addresses: addresses.clone(), check: check() })
+        if addresses.is_empty() {
+            return None;
+        }
+        Some(Sockets { addresses: addresses.clone(), check: check() })
     }
 }
 

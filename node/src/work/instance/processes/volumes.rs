@@ -126,11 +126,14 @@ impl Volumes {
 
     /// Gives a new volume to the user of the first host process. Has an effect only under root. Blocks.
     pub(super) fn hand_over(&self, name: &str, user: &str) -> io::Result<()> {
-        let found =
-            user.parse().map_or_else(|_| User::from_name(user), |uid: u32| User::from_uid(uid.into()));
-        let Some(user) = found?.filter(|user| geteuid().is_root() && !user.uid.is_root()) else {
-            return Ok(());
+        let account = match user.parse::<u32>() {
+            Ok(uid) => User::from_uid(uid.into())?,
+            Err(_) => User::from_name(user)?,
         };
+        let Some(user) = account else { return Ok(()) };
+        if !geteuid().is_root() || user.uid.is_root() {
+            return Ok(());
+        }
         let volume = self.path(name);
         let has_first_owner = fs::symlink_metadata(&volume)?.uid() == fs::metadata(&self.directory)?.uid();
         if has_first_owner && fs::read_dir(&volume)?.next().is_none() {
@@ -165,6 +168,7 @@ fn allowed_path(path: &str, allowed: &[PathBuf], may_be_missing: bool) -> Result
     let is_missing =
         |path: &Path| path.symlink_metadata().is_err_and(|it| it.kind() == io::ErrorKind::NotFound);
     let is_new = |path: &Path| may_be_missing && is_missing(path) && !allowed.iter().any(|top| top == path);
+    // Only the existing part of the path can be resolved. The missing components are appended below.
     let existing = Path::new(path).ancestors().find(|path| !is_new(path)).unwrap_or(Path::new(path));
     let mut resolved = existing.canonicalize().map_err(|error| {
         // Manifests must not learn which other paths exist.

@@ -91,20 +91,20 @@ impl InstanceRun {
     async fn run(&self, scope: &Scope) -> ActionResult {
         scope.report(&*self.driver, OutputEvent::Created, "Successfully created container\n");
         let readiness = Arc::new(Readiness::new(self.was_healthy, self.observations.clone()));
-        let after = || {
+        let drain_delay = || {
             let has_callers = self.definition.has_endpoints() || self.definition.sandbox.network.is_some();
             if readiness.is_reached() && has_callers { self.stop_rules.after } else { Duration::ZERO }
         };
         tokio::select! {
             biased;
-            never = pass_on(&self.stop, scope, after) => match never {},
+            never = pass_on(&self.stop, scope, drain_delay) => match never {},
             ended = self.run_steps(scope, &readiness) => ended,
         }
     }
 
     /// Runs the setup, and then the action and the monitor side by side.
     async fn run_steps(&self, scope: &Scope, readiness: &Arc<Readiness>) -> ActionResult {
-        let of_image = prepare(&*self.driver, scope).await?;
+        let image_health = prepare(&*self.driver, scope).await?;
         if let Some(setup) = &self.definition.setup {
             perform(&*self.driver, setup, scope.at(StepId::ROOT.named("setup"))).await?;
         }
@@ -114,9 +114,17 @@ impl InstanceRun {
         let acting = scope.at(StepId::ROOT.named("action")).announcing(Arc::clone(readiness));
         let user = user_of(&self.definition.action);
         let declared = self.definition.sandbox.to_extras().check_definition;
-        let calls = Vec::from_iter(declared.iter().flat_map(|it| &it.checks).filter_map(PortCall::of));
-        let of_diego = declared.as_ref().map(|_| Check::Ports(&calls));
-        match of_diego.or_else(|| self.check(of_image.as_ref(), &user)) {
+        let calls: Vec<PortCall> = match &declared {
+            Some(declared) => declared.checks.iter().filter_map(PortCall::of).collect(),
+            None => Vec::new(),
+        };
+        // Diego's `check_definition` replaces all other checks.
+        let check = if declared.is_some() {
+            Some(Check::Ports(&calls))
+        } else {
+            self.check(image_health.as_ref(), &user)
+        };
+        match check {
             None => {
                 readiness.healthy();
                 perform(&*self.driver, &self.definition.action, acting).await
@@ -140,8 +148,8 @@ impl InstanceRun {
         }
     }
 
-    /// An action that succeeds may have become a daemon, which only the monitor can judge. If either fails, it
-    /// ends the other.
+    /// Runs the action and the monitor side by side. If either fails, it ends the other. An action that succeeds
+    /// may have become a daemon, so the monitor then continues alone.
     async fn run_watched(
         &self,
         monitor: &Monitor<'_>,
@@ -185,17 +193,19 @@ impl InstanceRun {
         self.definition.restart == RestartPolicy::OnFailure
     }
 
-    /// The manifest's health check replaces its monitor, and either replaces the check of the image.
+    /// Chooses the health check: the manifest's `health`, else its monitor, else the check of the image. An empty
+    /// command counts as no check.
     fn check<'a>(&'a self, of_image: Option<&'a Health>, user: &'a Arc<str>) -> Option<Check<'a>> {
         let monitor = self.definition.monitor.as_ref();
-        match self.health.as_ref().or(of_image.filter(|_| monitor.is_none())) {
+        let image_health = if monitor.is_none() { of_image } else { None };
+        match self.health.as_ref().or(image_health) {
             Some(Health::Command { command, .. }) if command.is_empty() => monitor.map(Check::Action),
             Some(health) => Some(Check::Call { health, user }),
             None => monitor.map(Check::Action),
         }
     }
 
-    /// After a stop the end is never a crash, even if a step has failed.
+    /// Returns the last observation of the run. After a stop it is never a crash, even if a step has failed.
     fn ended(&self, ended: ActionResult) -> Observation {
         if self.stop.is_cancelled() {
             return Observation::Stopped;

@@ -44,6 +44,7 @@ fn run(stored: &HttpJob) -> Result<(), String> {
     }
 }
 
+/// Sends the request, and returns the last response. Follows redirections, unless the job expects one.
 fn call(stored: &HttpJob, target: &AuthenticatedUrl<'_>) -> Result<Response<ureq::Body>, String> {
     let started = Instant::now();
     let timeout = Duration::from_millis(stored.timeout_ms);
@@ -60,9 +61,11 @@ fn call(stored: &HttpJob, target: &AuthenticatedUrl<'_>) -> Result<Response<ureq
     if !stored.expected_status.contains_redirection() {
         let mut last = request;
         let mut redirects = 0;
-        while let Some(next) = redirect::after(&last, stored.body.is_some() && redirects == 0, &response)
-            .map_err(|error| failed(&error))?
-        {
+        loop {
+            // Only the first request has a body.
+            let had_body = stored.body.is_some() && redirects == 0;
+            let redirected = redirect::after(&last, had_body, &response).map_err(|error| failed(&error))?;
+            let Some(next) = redirected else { break };
             if redirects == REDIRECTS_MAX {
                 return Err(failed(&format_args!("redirected more than {REDIRECTS_MAX} times")));
             }

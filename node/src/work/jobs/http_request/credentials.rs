@@ -22,13 +22,13 @@ impl<'a> AuthenticatedUrl<'a> {
         let Some((scheme, rest)) = url.split_once("://") else { return unchanged };
         let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
         let Some((user, _)) = authority.rsplit_once('@') else { return unchanged };
-        let host_on = &rest[user.len() + 1..];
+        let host_and_path = &rest[user.len() + 1..];
         let mut credentials: Vec<u8> = percent_decode_str(user).collect();
         if !user.contains(':') {
             credentials.push(b':');
         }
         let authorization = (!user.is_empty()).then(|| format!("Basic {}", STANDARD.encode(credentials)));
-        Self { url: Cow::Owned(format!("{scheme}://{host_on}")), authorization }
+        Self { url: Cow::Owned(format!("{scheme}://{host_and_path}")), authorization }
     }
 }
 

@@ -115,8 +115,8 @@ fn parse(args: &JsonMap) -> Result<HttpJob, ArgError> {
     })
 }
 
-/// A string stays as it is, and an object becomes a form if `Content-Type` says so. Any other value becomes JSON, and
-/// adds its `Content-Type` to `headers` unless they have one.
+/// Encodes the arg `body`. A string stays as it is, and an object becomes a form if `Content-Type` says so. Any
+/// other value becomes JSON, and adds its `Content-Type` to `headers` unless they have one.
 fn optional_body(args: &JsonMap, headers: &mut BTreeMap<String, String>) -> Option<String> {
     let body = args.get("body").filter(|body| body.as_str() != "null")?;
     let text = body.to_text();
@@ -169,7 +169,8 @@ fn headers(args: &JsonMap) -> Result<BTreeMap<String, String>, ArgError> {
         if matches!(parsed, header::CONTENT_LENGTH | header::TRANSFER_ENCODING) {
             return Err(ArgError::HeaderOfBody(name.clone()));
         }
-        if !seen.insert(parsed.as_str().to_owned()) {
+        let is_new = seen.insert(parsed.as_str().to_owned());
+        if !is_new {
             return Err(ArgError::HeaderTwice(name.clone()));
         }
         HeaderValue::from_str(value)

@@ -39,11 +39,10 @@ pub(super) fn after<A>(
     response: &Response<A>,
 ) -> Result<Option<Request<()>>, RedirectError> {
     let status = response.status();
-    let location = response.headers().get(LOCATION);
-    let Some(location) = location.filter(|_| status.is_redirection() && status != StatusCode::NOT_MODIFIED)
-    else {
+    if !status.is_redirection() || status == StatusCode::NOT_MODIFIED {
         return Ok(None);
-    };
+    }
+    let Some(location) = response.headers().get(LOCATION) else { return Ok(None) };
     let location = String::from_utf8_lossy(location.as_bytes());
     let from = Url::parse(&last.uri().to_string())?;
     let to = from.join(&location)?;

@@ -105,10 +105,11 @@ impl ApiClientConfig {
 
     /// Whether this node has yet to make a token, or to replace one that the cluster no longer has.
     pub(crate) fn awaits_token(&self, state: &State) -> bool {
-        let id = self.token.as_ref().and_then(|token| token.split_once('.')?.0.parse().ok());
+        let id_and_secret = self.token.as_ref().and_then(|token| token.split_once('.'));
+        let id = id_and_secret.and_then(|(id, _secret)| id.parse().ok());
         let token = id.and_then(|id| state.auth.token(id));
-        let awaits =
-            self.needs_own_token(state) && token.is_none_or(|token| token.is_expired(state.log_time()));
+        let lacks_valid_token = token.is_none_or(|token| token.is_expired(state.log_time()));
+        let awaits = self.needs_own_token(state) && lacks_valid_token;
         self.was_awaited.fetch_or(awaits, Ordering::Relaxed);
         awaits
     }
@@ -141,7 +142,8 @@ impl fmt::Debug for ApiClientConfig {
 
 /// The node that made this token for its own jobs; `None` if a caller made it.
 pub(crate) fn node_of(token: &Token) -> Option<NodeId> {
-    node_named(&token.caller).filter(|_| token.caller == token.created_by)
+    let is_self_made = token.caller == token.created_by;
+    if is_self_made { node_named(&token.caller) } else { None }
 }
 
 /// The address for calls to this node: loopback if it listens on all addresses.

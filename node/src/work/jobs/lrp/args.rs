@@ -150,11 +150,12 @@ fn json_arg<T: DeserializeOwned>(args: &JsonMap, name: &'static str) -> Result<O
     serde_json::from_str(&text).map(Some).map_err(wrong)
 }
 
-/// The arg may be an object, or a string with JSON. An empty string counts as not set, because the default of an
-/// arg in a spec is often one.
+/// Returns the JSON text of an arg, which may be an object, or a string with JSON. An empty string counts as not
+/// set, because the default of an arg in a spec is often one.
 fn json_text(args: &JsonMap, name: &str) -> Option<String> {
     let arg = args.get(name).filter(|arg| arg.as_str() != "null")?;
-    Some(arg.to_text().unwrap_or_else(|| arg.as_str().to_owned())).filter(|text| !text.is_empty())
+    let text = arg.to_text().unwrap_or_else(|| arg.as_str().to_owned());
+    if text.is_empty() { None } else { Some(text) }
 }
 
 fn text_of(body: &impl serde::Serialize) -> String {

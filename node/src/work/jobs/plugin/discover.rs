@@ -61,9 +61,9 @@ pub(crate) fn find(directory: &Path, types: &mut JobTypes) -> Result<Vec<(String
     let mut found = Vec::new();
     collect(&root, &root, 0, &mut found, types)?;
     found.sort();
-    if let Some((_, program)) =
-        found.iter().find(|(name, _)| name != container::NAME && types.get(name).is_some())
-    {
+    // A plugin may replace the type `container`, but no other.
+    let is_taken = |name: &str| name != container::NAME && types.get(name).is_some();
+    if let Some((_, program)) = found.iter().find(|(name, _)| is_taken(name)) {
         return Err(DiscoverError::Unusable {
             path: program.clone(),
             reason: "a built-in type has the same name",
@@ -100,7 +100,8 @@ fn collect(
             continue;
         }
         let name = path.strip_prefix(root).expect("it was found below the root").to_str();
-        if metadata.permissions().mode() & 0o111 == 0 {
+        let is_executable = metadata.permissions().mode() & 0o111 != 0;
+        if !is_executable {
             note_unusable(name.unwrap_or_default(), &path, types);
             continue;
         }

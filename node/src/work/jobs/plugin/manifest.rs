@@ -63,7 +63,7 @@ impl Manifest {
         let wrong = |error| ManifestError::Json(json_error::describe(text.as_bytes(), &error));
         // Of two fields with one name, the last counts.
         let object: Map<String, Value> = serde_json::from_str(&text).map_err(wrong)?;
-        // An error gets its place from the text, which is refused for the same reason.
+        // After an error this parses the text again. It fails for the same reason, and that error has a position.
         Self::deserialize(Value::Object(object)).or_else(|_| serde_json::from_str(&text)).map_err(wrong)
     }
 }

@@ -93,8 +93,11 @@ impl Plugin {
     /// Runs `describe` once, and again only after a failure. Must be called within the runtime.
     fn manifest(&self) -> DescribeFuture {
         let mut described = self.described.lock().expect("no holder of this lock panics");
-        if let Some(known) = described.as_ref().filter(|known| !matches!(known.peek(), Some(Err(_)))) {
-            return known.clone();
+        if let Some(earlier) = described.as_ref() {
+            let has_failed = matches!(earlier.peek(), Some(Err(_)));
+            if !has_failed {
+                return earlier.clone();
+            }
         }
         let plugin = self.clone();
         let response = async move {
@@ -124,8 +127,10 @@ impl Plugin {
             _ => {}
         }
         // If `env` finds no interpreter because of a Windows line ending, its last line is about the option -S.
-        let cause = start_failure::windows_line_ends(&self.program).filter(|_| outcome.exit == NOT_FOUND);
-        let quote = cause.map(str::to_owned).or_else(|| last_line(&outcome.stderr.bytes));
+        let quote = match start_failure::windows_line_ends(&self.program) {
+            Some(cause) if outcome.exit == NOT_FOUND => Some(cause.to_owned()),
+            _ => last_line(&outcome.stderr.bytes),
+        };
         let quote = quote.map_or_else(String::new, |line| format!(": {line}"));
         Err(self.failure(verb, &format!("{}{quote}", outcome.error)))
     }
@@ -238,7 +243,7 @@ fn encoded(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).expect("plain data with text keys is serialisable")
 }
 
-/// Keeps the text of each value.
+/// Borrows each value as raw JSON, so that it is serialized with its original text.
 fn raw(map: &JsonMap) -> BTreeMap<&str, &RawValue> {
     let value = |text| serde_json::from_str::<&RawValue>(text).expect("the text was checked to be JSON");
     map.iter().map(|(name, text)| (&**name, value(text.as_str()))).collect()

@@ -52,25 +52,26 @@ impl ServiceContainer {
         }
     }
 
-    /// Returns an error if it had exited by itself.
+    /// Stops the container. Returns an error if it had exited by itself.
     pub(super) async fn stop(&mut self) -> Option<ServiceError> {
         // Unlike SIGKILL, this lets the launcher remove the container's files.
         send(&self.launcher, Signal::SIGTERM);
         let exit = timeout(STOP_GRACE, self.exit()).await.ok();
         // This fails if it has ended.
         let _ = self.launcher.kill().await;
-        let of_stop = [Signal::SIGTERM, Signal::SIGKILL].map(killed_by);
-        exit.filter(|exit| {
-            !self.is_idle && matches!(exit, ServiceError::Exited(_, code) if !of_stop.contains(code))
-        })
+        let stop_codes = [Signal::SIGTERM, Signal::SIGKILL].map(killed_by);
+        let has_exited_by_itself =
+            matches!(&exit, Some(ServiceError::Exited(_, code)) if !stop_codes.contains(code));
+        if has_exited_by_itself && !self.is_idle { exit } else { None }
     }
 
-    /// The messages of a successful start say nothing about a later failure.
+    /// Drops the output so far: the messages of a successful start say nothing about a later failure.
     pub(super) fn forget_output(&self) {
         self.tail.lock().expect("no holder panics").clear();
     }
 
-    /// Call it after [`Self::stop`]. Summaries of the failure show these lines only if the service is its cause.
+    /// Prints the last output to standard error. Call it after [`Self::stop`]. Summaries of the failure show these
+    /// lines only if the service is its cause.
     pub(super) fn print_output(self, is_cause: bool) {
         self.reader.join().expect("reading does not panic");
         let tail = self.tail.lock().expect("no holder panics");
@@ -88,7 +89,8 @@ impl ServiceContainer {
     }
 }
 
-/// It has a process group of its own, because a stop signals that of this process.
+/// Builds a command of this binary. It gets its own process group, because a stop signals the group of this
+/// process.
 pub(super) fn command(Invocation { args, env, .. }: Invocation) -> Command {
     let mut command = Command::new(PROGRAM);
     command.args(args).envs(env).stdin(Stdio::null()).process_group(0).kill_on_drop(true);

@@ -78,7 +78,8 @@ impl ServiceLaunch {
         Self { container: Launch { env, ..launch }, checks, start_timeout, localhost_ports }
     }
 
-    /// The image stays on the machine while the result exists.
+    /// Pulls the image, and pins the container to its digest. The image stays on the machine while the result
+    /// exists.
     fn pull(&mut self) -> Result<LocalImage, ServiceError> {
         let Launch { store, image, name, .. } = &mut self.container;
         eprintln!("{}", labelled(name, &format!("starting {image}")));
@@ -95,7 +96,7 @@ pub(super) fn main(job: Box<JobLaunch>) -> ExitCode {
     run(job, &masks).map_or_else(|error| helper::end_job(Err(masks.text(&error.to_string()))), ExitCode::from)
 }
 
-/// Returns the exit code of the step.
+/// Starts the services, runs the step beside them, and stops them. Returns the exit code of the step.
 fn run(mut job: Box<JobLaunch>, masks: &Masks) -> Result<u8, ServiceError> {
     let mut services = mem::take(&mut job.services);
     let _images = services.iter_mut().map(ServiceLaunch::pull).collect::<Result<Vec<_>, _>>()?;
@@ -106,9 +107,11 @@ fn run(mut job: Box<JobLaunch>, masks: &Masks) -> Result<u8, ServiceError> {
         let mut ended = supervise(&services, &mut containers, &step).await;
         let exits = join_all(containers.iter_mut().map(ServiceContainer::stop)).await;
         // The step may have noticed the end of a service first.
-        if let (Ok(1..), Some(exit)) = (&ended, exits.into_iter().flatten().next()) {
+        let has_step_failed = matches!(ended, Ok(1..));
+        if has_step_failed && let Some(exit) = exits.into_iter().flatten().next() {
             ended = Err(exit);
         }
+        // A success prints no output of services, and the failure of a service prints only its own.
         match &ended {
             Ok(0) => containers.clear(),
             Err(ServiceError::Exited(name, _) | ServiceError::Unhealthy(name, ..)) => {
@@ -155,7 +158,7 @@ fn connect(
     Ok((network, LaunchRequest::JobInNetwork(job, Box::new(holder))))
 }
 
-/// The services must have their network.
+/// The ports on the step's localhost that lead to services. The services must have joined their network.
 fn forwards(services: &[ServiceLaunch]) -> Vec<Forward> {
     let tunnel_ports = services
         .iter()
@@ -201,17 +204,19 @@ async fn supervise(
 }
 
 async fn first_exit(containers: &mut [ServiceContainer]) -> ServiceError {
-    select_all(containers.iter_mut().map(|container| Box::pin(container.exit()))).await.0
+    let exits = containers.iter_mut().map(|container| Box::pin(container.exit()));
+    let (exit, _index, _others) = select_all(exits).await;
+    exit
 }
 
-/// Does nothing if the child has ended.
+/// Sends a signal to a child, unless it has ended.
 fn send(child: &Child, signal: Signal) {
     if let Some(pid) = child.id() {
         let _ = kill(Pid::from_raw(pid.cast_signed()), signal);
     }
 }
 
-/// As a shell reports it.
+/// The exit code that a shell would report.
 fn exit_code(status: ExitStatus) -> u8 {
     let code = status.code().or(status.signal().map(|signal| 128 + signal));
     code.and_then(|code| code.try_into().ok()).unwrap_or(u8::MAX)

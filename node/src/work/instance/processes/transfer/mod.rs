@@ -171,7 +171,7 @@ fn fetch(Fetch { url, headers, checksum: expected, archive, part }: &Fetch) -> R
     keep().map_err(failed)
 }
 
-/// Returns the length of the bytes, and their checksum with the algorithm of the `expected` one.
+/// Copies a stream to a file. Returns its length, and its checksum with the algorithm of the `expected` one.
 fn copy_hashing(from: impl Read, to: &mut File, expected: &str) -> io::Result<(u64, String)> {
     let (name, algorithm) = match expected.split(':').next() {
         Some("md5") => {
@@ -207,8 +207,11 @@ fn remove_if_there(path: &Path) -> io::Result<()> {
 
 /// The validators of an archive; none if it does not exist.
 fn known_of(archive: &Path) -> Validators {
-    let stored = archive.exists().then(|| fs::read(validators(archive)).ok()).flatten();
-    stored.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
+    if !archive.exists() {
+        return Validators::default();
+    }
+    let Ok(json) = fs::read(validators(archive)) else { return Validators::default() };
+    serde_json::from_slice(&json).unwrap_or_default()
 }
 
 /// Opens a regular file.
@@ -218,7 +221,7 @@ fn open(path: &str) -> Result<File, TransferFailure> {
     if metadata.is_file() { Ok(file) } else { Err((NO_FILE, "not a plain file".to_owned())) }
 }
 
-/// Returns the length of the file in bytes.
+/// Uploads a file with a POST, and returns its length in bytes.
 fn send(file: File, url: &str) -> Result<u64, TransferFailure> {
     let bytes = file.metadata().map_err(failed)?.len();
     let request = agent()

@@ -28,9 +28,10 @@ pub(super) fn run(file: &Path) -> io::Result<()> {
         let (BindSource::Volume(target) | BindSource::Host(target)) = source else { continue };
         at(path, |path| symlink(target, path))?;
         if matches!(source, BindSource::Volume(_)) {
+            // The files below a volume are copied into it, with paths relative to it.
             let relative = |file: FileContent| {
-                let below =
-                    PathBuf::from_iter(Path::new(&file.path).iter().skip(Path::new(path).iter().count()));
+                let mount_depth = Path::new(path).iter().count();
+                let below: PathBuf = Path::new(&file.path).iter().skip(mount_depth).collect();
                 FileContent { path: below.to_string_lossy().into_owned(), ..file }
             };
             let inside = files.extract_if(.., |file| Path::new(&file.path).starts_with(path));

@@ -11,7 +11,8 @@ use humantime::format_duration;
 
 use super::{LrpJobError, ProgressSink, Watch, show_output};
 
-/// After a lost try, the API changes nothing and responds with the version of that try.
+/// Applies the manifest, and waits for the update. After a lost try, the API changes nothing and responds with the
+/// version of that try. `origin` has the ids of the request and the job.
 pub(super) async fn apply(
     client: &Client,
     manifest: &Extended<LrpManifest>,
@@ -33,6 +34,7 @@ pub(super) async fn apply(
     waited
 }
 
+/// Polls the deployment of `version` until it has succeeded or failed, or `wait_max` has passed.
 async fn wait(
     client: &Client,
     guid: &str,
@@ -43,27 +45,32 @@ async fn wait(
     let mut watch = Watch::new(wait_max);
     loop {
         let poll = || async {
-            client.deployment(guid, version).await.map(|it| (it.update, (it.has_succeeded, it.failure)))
+            let deployment = client.deployment(guid, version).await;
+            deployment.map(|deployment| (deployment.update, (deployment.has_succeeded, deployment.failure)))
         };
         let (update, (has_succeeded, failure)) = watch.next(poll, report).await?;
         if has_succeeded {
             report.done(&format!("{guid}: {update}"));
             return Ok(());
         }
-        let now = update.version;
+        let current_version = update.version;
         let index = update.cause(guid, version).map(|cause| cause.index);
         let guid = guid.to_owned();
         return Err(match failure {
-            Some(DeploymentFailure::Update(reason)) if now == version => {
+            Some(DeploymentFailure::Update(reason)) if current_version == version => {
                 LrpJobError::VersionFailed { guid, version, reason, index }
             }
             Some(DeploymentFailure::Update(reason)) => {
-                LrpJobError::RolledBack { guid, now, version, reason, index }
+                LrpJobError::RolledBack { guid, now: current_version, version, reason, index }
             }
-            Some(DeploymentFailure::Replaced) => LrpJobError::Replaced { guid, now, version },
-            Some(DeploymentFailure::Crashed(it)) => {
-                LrpJobError::Crashed { index: it.index, count: it.crash_count, reason: it.crash_reason }
+            Some(DeploymentFailure::Replaced) => {
+                LrpJobError::Replaced { guid, now: current_version, version }
             }
+            Some(DeploymentFailure::Crashed(instance)) => LrpJobError::Crashed {
+                index: instance.index,
+                count: instance.crash_count,
+                reason: instance.crash_reason,
+            },
             Some(DeploymentFailure::NoMachine(reason)) => {
                 LrpJobError::NoMachine(words::runs_nowhere(&guid, &reason))
             }

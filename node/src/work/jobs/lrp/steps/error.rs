@@ -61,9 +61,13 @@ fn clause(text: &str) -> String {
     if text.is_empty() { String::new() } else { format!("; {text}") }
 }
 
+/// The reasons why a wait has timed out, each after a semicolon.
 fn obstacles(all_run: bool, waiting: &[ActualLrp]) -> String {
-    let short = all_run.then(|| "not for long enough".to_owned());
-    short.into_iter().chain(waiting.iter().map(obstacle)).map(|text| clause(&text)).collect()
+    let mut clauses = if all_run { clause("not for long enough") } else { String::new() };
+    for instance in waiting {
+        clauses.push_str(&clause(&obstacle(instance)));
+    }
+    clauses
 }
 
 /// The reason that an instance does not run.

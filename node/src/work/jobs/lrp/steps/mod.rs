@@ -34,7 +34,7 @@ pub(super) trait ProgressSink {
     fn status(&mut self, progress: &str);
 }
 
-/// `origin` has the ids of the request and the job.
+/// Carries out an order. `origin` has the ids of the request and the job.
 pub(super) async fn follow(
     client: &Client,
     order: &LrpOrder,
@@ -131,18 +131,17 @@ async fn wait_running(
         if !rollout.is_done() {
             steady.end();
         } else if steady.see(&instances) >= steady_for(stable_for, &desired, wait_max) {
-            client
-                .runs_nowhere(&desired.manifest)
-                .await?
-                .map_or(Ok(()), |text| Err(LrpJobError::NoMachine(text)))?;
+            if let Some(reason) = client.runs_nowhere(&desired.manifest).await? {
+                return Err(LrpJobError::NoMachine(reason));
+            }
             report.done(&format!("{guid}: {rollout}"));
             return Ok(());
         }
-        if let Some(it) = instances.iter().find(|instance| instance.state == ActualLrpState::Crashed) {
+        if let Some(crashed) = instances.iter().find(|instance| instance.state == ActualLrpState::Crashed) {
             return Err(LrpJobError::Crashed {
-                index: it.index,
-                count: it.crash_count,
-                reason: it.crash_reason.clone(),
+                index: crashed.index,
+                count: crashed.crash_count,
+                reason: crashed.crash_reason.clone(),
             });
         }
         if watch.is_late {
@@ -240,18 +239,21 @@ impl Watch {
         Self { poller: Poller::new(wait_max), wait_max, shown: None, is_late: false }
     }
 
-    /// The next response of the cluster.
+    /// Polls with `call` until the cluster responds, and reports the progress if it has changed. `call` returns the
+    /// progress, and any further data for the caller.
     async fn next<P: Display, T, F: Future<Output = Result<(P, T), CallError>>>(
         &mut self,
         call: impl Fn() -> F,
         report: &mut impl ProgressSink,
     ) -> Result<(P, T), LrpJobError> {
         while !self.is_late {
-            self.is_late = !self.poller.tick().await || self.wait_max.is_zero();
+            let is_in_time = self.poller.tick().await;
+            self.is_late = !is_in_time || self.wait_max.is_zero();
             let Some((progress, seen)) = self.poller.read(call()).await? else { continue };
-            let shown = progress.to_string();
-            if self.shown.replace(shown.clone()).as_ref() != Some(&shown) {
-                report.status(&shown);
+            let status = progress.to_string();
+            if self.shown.as_ref() != Some(&status) {
+                report.status(&status);
+                self.shown = Some(status);
             }
             return Ok((progress, seen));
         }

@@ -28,7 +28,7 @@ impl StabilityTimer {
     pub(super) fn see(&mut self, instances: &[ActualLrp]) -> Duration {
         let guids: Vec<_> = instances.iter().map(|instance| instance.instance_guid.clone()).collect();
         match &self.since {
-            Some((since, same)) if *same == guids => since.elapsed(),
+            Some((since, earlier_guids)) if *earlier_guids == guids => since.elapsed(),
             _ => {
                 self.since = Some((Instant::now(), guids));
                 Duration::ZERO
