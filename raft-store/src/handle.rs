@@ -321,8 +321,8 @@ impl ClusterHandle {
         self.shared.tasks.end();
     }
 
-    /// A node has no session before its incarnation is in the node table, and cannot propose a command that
-    /// needs one.
+    /// Waits until this incarnation has a session. It has none before it is in the node table, and cannot propose a
+    /// command that needs one.
     async fn wait_until_joined(&self, timeout: Duration) -> Result<(), ProposeError> {
         let incarnation = self.incarnation();
         if self.view().state().sessions.of(incarnation).is_some() {

@@ -55,6 +55,7 @@ impl Acknowledgements {
 }
 
 impl TermAcknowledgements {
+    /// The latest send time that a majority of the voters has accepted; `None` if no majority has in this term.
     fn of(&self, quorum: &Quorum<'_>) -> Option<Instant> {
         let now = Instant::now();
         let accepted = |voter: &u64| match NodeId(*voter) {
@@ -66,6 +67,7 @@ impl TermAcknowledgements {
         let majorities = quorum.membership.get_joint_config().iter().map(|voters| {
             let mut times: Vec<Option<Instant>> = voters.iter().map(accepted).collect();
             times.sort_unstable();
+            // This voter and all with later times make a majority. `None` sorts first.
             times.into_iter().nth_back(voters.len() / 2).flatten()
         });
         majorities.min().flatten()

@@ -42,7 +42,8 @@ impl NodeCore {
         self.cluster_id().is_none() && !self.raft.is_initialized().await.unwrap_or(true)
     }
 
-    /// Whether connections without encryption are still in use.
+    /// Whether connections without encryption are still in use. The first call after the cluster has got members
+    /// with keys starts the last [`PLAIN_FOR`] of their use.
     pub(crate) fn allows_plain(&self) -> bool {
         let has_members = self.publisher.view().state().version() >= versions::MEMBERS;
         match self.plain_until.get() {
@@ -75,7 +76,8 @@ impl NodeCore {
             return Err(PeerRefusal::OtherVersion { node, theirs, mine });
         }
         // On a connection without encryption, a newer binary cannot show which versions it supports.
-        if peer.newest < mine && !(peer.key.is_none() && self.allows_plain()) {
+        let may_be_newer = || peer.key.is_none() && self.allows_plain();
+        if peer.newest < mine && !may_be_newer() {
             return Err(PeerRefusal::OldBinary { node, newest: peer.newest, version: mine });
         }
         self.check_member(peer, self.publisher.view().state())?;

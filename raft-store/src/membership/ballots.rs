@@ -63,8 +63,9 @@ impl Ballots {
     pub(crate) fn may_ask(&self, voter: NodeId) -> bool {
         let inner = self.lock();
         let rests = inner.rests_until.is_some_and(|until| Instant::now() < until);
-        !rests
-            && !inner.under_way.iter().any(|vote| matches!(vote, Voter::This) || *vote == Voter::Other(voter))
+        let is_voting = inner.under_way.contains(&Voter::This);
+        let awaits_voter = inner.under_way.contains(&Voter::Other(voter));
+        !rests && !is_voting && !awaits_voter
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {

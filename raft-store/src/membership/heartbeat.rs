@@ -112,11 +112,12 @@ impl Inner {
     fn majority_checksum(&self, index: u64) -> Option<(u64, u128)> {
         let mut counts: BTreeMap<u128, usize> = BTreeMap::new();
         let reports = self.voters.iter().filter_map(|voter| self.received.get(voter)?.heartbeat.checksum);
-        for (_, sum) in reports.filter(|(at, _)| *at == index) {
+        for (_, sum) in reports.filter(|(reported_index, _)| *reported_index == index) {
             *counts.entry(sum).or_default() += 1;
         }
         let (sum, count) = counts.into_iter().max_by_key(|(_, count)| *count)?;
-        (count * 2 > self.voters.len()).then_some((index, sum))
+        let is_majority = count * 2 > self.voters.len();
+        is_majority.then_some((index, sum))
     }
 
     fn has_given_up(&self, incarnation: Incarnation) -> bool {
@@ -335,6 +336,7 @@ impl Heartbeats {
     /// The age of the last heartbeat that a leader has acknowledged; `None` before the first one.
     pub(crate) fn silence(&self) -> Option<Duration> {
         let until = *self.lease.borrow();
+        // A lease ends `timing.lease` after its heartbeat was sent.
         until.map(|until| (self.clock.monotonic() + self.timing.lease).saturating_sub(until))
     }
 
@@ -342,7 +344,8 @@ impl Heartbeats {
         self.lease.subscribe()
     }
 
-    /// Handles the leader's acknowledgement of a heartbeat that left at `sent`.
+    /// Handles the leader's acknowledgement of a heartbeat that left at `sent`, and renews the lease. `reported` is
+    /// this node's checksum and `checksum` the majority's, each after its log index.
     fn acknowledged(
         &self,
         sent: Duration,

@@ -212,10 +212,13 @@ impl KnownPeers {
         let mut list = inner.list.clone();
         list.cluster = state.cluster.map(|cluster| cluster.id).or(list.cluster);
         list.peers.retain(|node, _| !state.is_gone(*node));
-        let members = state.members.present().map(|(node, member)| (node, Some(member.key)));
+        let mut members: Vec<(NodeId, Option<KeyHash>)> =
+            state.members.present().map(|(node, member)| (node, Some(member.key))).collect();
         // Before the cluster has members with keys, each node that joined is one.
-        let joined = state.nodes.keys().filter(|_| !state.members.are_known()).map(|node| (*node, None));
-        for (node, key) in members.chain(joined).filter(|(node, _)| *node != self.node) {
+        if !state.members.are_known() {
+            members.extend(state.nodes.keys().map(|node| (*node, None)));
+        }
+        for (node, key) in members.into_iter().filter(|(node, _)| *node != self.node) {
             let key = key.or_else(|| list.peers.get(&node)?.key);
             if let Some(address) = inner.known_address(state, node) {
                 list.peers.insert(node, KnownPeer { node, key, address });
@@ -253,7 +256,11 @@ impl KnownPeers {
     /// The list, if it is not in the file yet. The caller writes it there.
     fn take_unsaved(&self) -> Option<List> {
         let inner = &mut *self.lock();
-        std::mem::take(&mut inner.is_unsaved).then(|| inner.list.clone())
+        if !inner.is_unsaved {
+            return None;
+        }
+        inner.is_unsaved = false;
+        Some(inner.list.clone())
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -274,7 +281,8 @@ impl ReportedAddresses {
 }
 
 impl Inner {
-    /// The last address that a node has reported itself.
+    /// The last address that a node has reported itself: that of its hello, unless State has a later boot of it;
+    /// else that of its record in State; else the one with which it joined.
     fn known_address(&self, state: &State, node: NodeId) -> Option<Arc<str>> {
         let record = state.nodes.get(&node);
         let named = self.hellos.get(&node).and_then(|hello| hello.address.as_ref());

@@ -66,17 +66,19 @@ pub(crate) async fn follow(raft: Raft, senders: Senders, heartbeats: Arc<Heartbe
             let now = metrics.borrow_and_update();
             let is_leader = now.state == ServerState::Leader;
             senders.lost_terms.observe(is_leader.then_some(now.current_term));
-            let mut may_lead =
+            let mut has_applied_own_entry =
                 now.last_applied.is_some_and(|id| id.committed_leader_id().term == now.current_term);
             // openraft publishes the metrics of the server first, so these may be older.
             let is_of_this_role = role == (now.state, now.current_leader, now.vote);
-            capstan_model::mutant!("led-before-applied", may_lead = true);
-            let term = (is_leader && may_lead).then_some(now.current_term);
-            (term, now.current_leader.map(NodeId), is_of_this_role && is_leader == term.is_some())
+            capstan_model::mutant!("led-before-applied", has_applied_own_entry = true);
+            let term = (is_leader && has_applied_own_entry).then_some(now.current_term);
+            let awaits_own_entry = is_leader && !has_applied_own_entry;
+            (term, now.current_leader.map(NodeId), is_of_this_role && !awaits_own_entry)
         };
+        let (server_state, _leader, _vote) = role;
         if let Some(term) = term {
             heartbeats.start_term(term);
-        } else if role.0 == ServerState::Leader {
+        } else if server_state == ServerState::Leader {
             failpoint!("election: won, nothing committed");
         }
         senders.leader.send_if_modified(|known| std::mem::replace(known, leader) != leader);
@@ -141,7 +143,8 @@ impl NodeCore {
         let (is_voter, lag) = {
             let metrics = self.raft.metrics();
             let metrics = metrics.borrow_watched();
-            let matched = metrics.replication.as_ref().and_then(|all| all.get(&node.0).copied().flatten());
+            let matched =
+                metrics.replication.as_ref().and_then(|peers| peers.get(&node.0).copied().flatten());
             let matched = matched.map_or(0, |matched| matched.index());
             let is_voter = metrics.membership_config.voter_ids().any(|voter| voter == node.0);
             (is_voter, metrics.last_log_index.unwrap_or(0).saturating_sub(matched))
@@ -170,7 +173,7 @@ impl NodeCore {
     }
 }
 
-/// The reason why a node should not lead. After a transfer to a unreachable node, the cluster could be without a
+/// The reason why a node should not lead. After a transfer to an unreachable node, the cluster could be without a
 /// leader.
 fn flaw_of(node: &SeenNode) -> Option<&'static str> {
     if node.silence > SILENCE_MAX {

@@ -26,7 +26,8 @@ struct Inner {
 }
 
 impl LostTerms {
-    /// `led` is the current term, if this node leads in it.
+    /// Records a loss if a term that this node led has ended without a handover. `led` is the current term, if this
+    /// node leads in it.
     pub(crate) fn observe(&self, led: Option<u64>) {
         let mut inner = self.lock();
         let before = std::mem::replace(&mut inner.led, led);
@@ -37,7 +38,7 @@ impl LostTerms {
         }
     }
 
-    /// The end of the current term is planned.
+    /// Marks the end of the current term as planned, so that it counts as no loss.
     pub(crate) fn note_handover(&self) {
         let mut inner = self.lock();
         inner.handed_over = inner.led;

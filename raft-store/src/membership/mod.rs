@@ -117,7 +117,7 @@ impl NodeCore {
         if members_of(&membership) != *planned_for {
             return Err(ChangeError::Changed);
         }
-        let after = |last_membership_log_id| {
+        let preconditions = |last_membership_log_id| {
             [
                 Precondition::CommittedLeaderId { committed_leader_id: leader },
                 Precondition::LastMembershipLogId { last_membership_log_id },
@@ -133,12 +133,13 @@ impl NodeCore {
                 let nodes: BTreeSet<u64> = membership.nodes().map(|(node, _)| *node).collect();
                 let joint = Membership::new(vec![old.clone(), ids(voters)], nodes)
                     .map_err(|error| ChangeError::Refused { reason: error.to_string() })?;
-                let appended = self.raft.append_membership(joint, EntryPayload::Blank, after(last)).await;
+                let appended =
+                    self.raft.append_membership(joint, EntryPayload::Blank, preconditions(last)).await;
                 last = Some(appended.map_err(explain)?.log_id);
             }
         }
         // Former voters stay as learners until the steward drops them.
-        match self.raft.change_membership_if(change, true, after(last)).await {
+        match self.raft.change_membership_if(change, true, preconditions(last)).await {
             Ok(_committed) => Ok(()),
             Err(error) => Err(explain(error)),
         }
@@ -161,7 +162,9 @@ impl NodeCore {
                 let reason = format!("only {up} of the next {} voters respond", voters.len());
                 return Err(ChangeError::Refused { reason });
             };
-            up += usize::from(matches!(reply, Ok(PeerReply::Members(_))));
+            if matches!(reply, Ok(PeerReply::Members(_))) {
+                up += 1;
+            }
         }
         Ok(())
     }
@@ -194,8 +197,8 @@ impl NodeCore {
         };
         let needed = self.log_ends.remember(self.heartbeats.monotonic(), end);
         let has_caught_up = |node: NodeId| {
-            let has = matched.get(&node.0).and_then(|matched| Some(matched.as_ref()?.index()));
-            node == self.incarnation.node || needed.is_some_and(|needed| has >= Some(needed))
+            let matched_index = matched.get(&node.0).and_then(|matched| Some(matched.as_ref()?.index()));
+            node == self.incarnation.node || needed.is_some_and(|needed| matched_index >= Some(needed))
         };
         self.heartbeats.members(&nodes, has_caught_up)
     }

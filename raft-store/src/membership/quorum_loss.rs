@@ -28,11 +28,13 @@ use crate::{
 /// leader without followers.
 const NOBODY: u64 = u64::MAX;
 
-/// Checks for as long as Raft runs.
+/// Ends this node's term whenever it leads without a quorum that responds or receives its entries. Runs as long as
+/// Raft does.
 pub(crate) async fn step_down(raft: Raft, timing: Timing, send_errors: Arc<SendErrors>) {
     // Much longer than any normal delay of an acknowledgement, to avoid needless elections.
     let silence_max = 10 * timing.election_max;
     let me = *raft.node_id();
+    // The term in which this node leads, and when this task first noticed that.
     let mut led: Option<(u64, Instant)> = None;
     // The commit index, and the time since which later entries have waited for it to grow.
     let mut last_committed = None;

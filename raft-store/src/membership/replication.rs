@@ -24,6 +24,7 @@ impl CommitHistory {
         if self.0.back().is_none_or(|(_, newest)| *newest < committed) {
             self.0.push_back((now, committed));
         }
+        // Keeps only one index that is older than `lag_max`.
         while self.0.get(1).is_some_and(|(at, _)| now.saturating_sub(*at) > lag_max) {
             self.0.pop_front();
         }
@@ -67,7 +68,8 @@ impl NodeCore {
     }
 }
 
-/// `matched` is 0 until the peer has acknowledged an entry to this leader, whatever its log has.
+/// Describes why a peer is behind. `matched` is 0 until the peer has acknowledged an entry to this leader, whatever
+/// its log has.
 fn cause(matched: u64, end: u64, error: Option<PeerError>) -> String {
     let error = error.map(|error| match error {
         PeerError::Unreachable { reason, .. } => format!("it cannot be reached: {reason}"),

@@ -130,9 +130,9 @@ impl Upgrades {
         let mut reports = lock(&self.reports);
         reports.retain(|_, (_, at)| at.elapsed() <= REPORTED_WITHIN);
         // A node that has gone back to its older binary says so when it connects.
-        let is_true =
+        let is_current =
             |ready: &UpgradeReadiness| peers.newest(ready.node).is_none_or(|newest| newest >= ready.newest);
-        let others = reports.values().map(|(ready, _)| ready.clone()).filter(is_true);
+        let others = reports.values().map(|(ready, _)| ready.clone()).filter(is_current);
         [self.own_report()].into_iter().chain(others).collect()
     }
 }

@@ -63,7 +63,7 @@ impl LateReplies {
         sometimes!("a heartbeat gets the late reply to an earlier one");
         let is_conflict = matches!(earlier.reply, AppendReply::Conflict);
         let is_about_other_entry = is_conflict && earlier.previous != previous;
-        (!is_about_other_entry).then_some(Ok(earlier.reply))
+        if is_about_other_entry { None } else { Some(Ok(earlier.reply)) }
     }
 }
 

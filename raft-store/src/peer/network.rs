@@ -167,7 +167,8 @@ impl PeerNetwork {
         let previous = request.prev_log_id;
         let last = request.last_log_id();
         let reply = self.call_append(request).await?;
-        if matches!(reply, AppendReply::Success) && last != previous {
+        let had_entries = last != previous;
+        if matches!(reply, AppendReply::Success) && had_entries {
             self.shared.send_errors.clear(self.to);
         }
         to_response(reply, previous, last)
@@ -190,7 +191,8 @@ impl PeerNetwork {
         to_response(reply, previous, previous)
     }
 
-    /// A candidate may need heartbeats in a moment, and a handshake takes three round trips.
+    /// Starts to open the connection for heartbeats. A candidate may need it in a moment, and a handshake takes
+    /// three round trips.
     fn connect_for_heartbeats(&self) {
         self.shared.transport.connect(self.to, Channel::Heartbeat);
     }
@@ -284,12 +286,22 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
             network.append(request).map(move |response| (last, response))
         });
         let mut has_ended = false;
-        let mut acknowledged = None;
+        let mut acknowledged: Option<Option<LogId>> = None;
         let responses = responses.buffered(in_flight).scan((), move |(), (last, response)| {
             let is_complete = matches!(&response, Ok(Ok(upto)) if *upto == last);
             // The response to a mere commit index would wake Raft, and tell it nothing.
-            let is_news = !is_complete || acknowledged.replace(last) != Some(last);
-            let item = (!has_ended).then(|| is_news.then_some(response));
+            let is_repeat = is_complete && acknowledged == Some(last);
+            if is_complete {
+                acknowledged = Some(last);
+            }
+            // `None` ends the stream, and `Some(None)` skips this response.
+            let item = if has_ended {
+                None
+            } else if is_repeat {
+                Some(None)
+            } else {
+                Some(Some(response))
+            };
             has_ended = !is_complete;
             ready(item)
         });

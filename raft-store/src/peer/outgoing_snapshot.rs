@@ -90,6 +90,8 @@ impl NodeCore {
         }
     }
 
+    /// Begins the transfer of a snapshot that contains the entry `index`. If there is none yet, triggers one and
+    /// fails with [`OfferError::NotTaken`], so that the node asks again.
     async fn offer_snapshot(&self, to: NodeId, index: u64) -> Result<SnapshotStep, OfferError> {
         let newest = self.store.newest_snapshot();
         if let Some(snapshot) = newest.filter(|newest| newest.manifest().last_log_id.index() >= index) {

@@ -9,7 +9,8 @@ use crate::peer::{PeerError, PeerReply};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// Waits for `work`, and returns `None` if it has made no progress for `limit`. `progress` returns when it last has.
+/// Waits for `work`, and returns `None` if it has made no progress for `limit`. `progress` returns the time of its
+/// last progress.
 pub async fn timeout<T>(
     limit: Duration,
     progress: impl Fn() -> Option<Instant>,
@@ -21,7 +22,11 @@ pub async fn timeout<T>(
         if let Ok(result) = timeout_at(until, &mut work).await {
             return Some(result);
         }
-        until = progress().map(|moved_at| moved_at + limit).filter(|later| *later > until)?;
+        let extended = progress()? + limit;
+        if extended <= until {
+            return None;
+        }
+        until = extended;
     }
 }
 

@@ -36,7 +36,8 @@ impl PeerReply {
     /// As [`PeerRequest::trailing_bytes`].
     pub fn trailing_bytes(&mut self) -> Option<&mut Bytes> {
         let Self::Application(Opaque { number, content }) = self else { return None };
-        (!Opaque::LARGE_REPLIES.contains(number)).then_some(content)
+        let has_length = Opaque::LARGE_REPLIES.contains(number);
+        if has_length { None } else { Some(content) }
     }
 }
 

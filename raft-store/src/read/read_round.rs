@@ -89,8 +89,10 @@ impl Rounds {
         voters.retain(|voter| *voter != self.node);
         {
             let last = self.last_supporters.lock().expect("no holder of this lock panics");
+            // The supporters of the last round come first.
             voters.sort_by_key(|voter| !last.contains(voter));
         }
+        // At first, asks only as many voters as a quorum needs.
         let needed = (0..=voters.len()).find(|asked| leader.has_quorum(self.node, &voters[..*asked]));
         let mut asked = needed.unwrap_or(voters.len());
         let ask = |voter: &NodeId| {
@@ -149,7 +151,8 @@ impl Leader {
                 capstan_model::mutant!("read-before-first-commit", return true);
                 id.committed_leader_id().term == term
             })?;
-            (vote.committed && vote.leader_id.voted_for == me).then(|| Self {
+            let leads = vote.committed && vote.leader_id.voted_for == me;
+            leads.then(|| Self {
                 vote: GivenVote { term, candidate: NodeId(me) },
                 committed: committed.index(),
                 membership: Arc::clone(state.membership_state.effective()),

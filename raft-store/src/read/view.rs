@@ -49,7 +49,8 @@ impl View {
     /// Whether the row existed at the index of this view. Rows are written before their view is published, so
     /// a read may find newer ones.
     fn contains(&self, (key, value): &Row) -> io::Result<bool> {
-        if key.first().is_none_or(|table| *table < ARCHIVE_FROM) {
+        let is_in_archive = key.first().is_some_and(|table| *table >= ARCHIVE_FROM);
+        if !is_in_archive {
             return Ok(true);
         }
         let index = written_at(key, value).map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))?;
@@ -61,7 +62,11 @@ impl View {
             return Ok(None);
         };
         let row = (Bytes::copy_from_slice(key), value);
-        Ok(self.contains(&row)?.then_some(row.1))
+        if !self.contains(&row)? {
+            return Ok(None);
+        }
+        let (_key, value) = row;
+        Ok(Some(value))
     }
 
     /// Skips rows that are newer than the view, and reads until it has `limit` others or reaches the end.
@@ -91,7 +96,7 @@ impl View {
         Ok(seen)
     }
 
-    /// A disk that cannot be read stops the node. Until then the archive looks empty.
+    /// Returns the result of a read. An error stops the node, and until then the archive looks empty.
     fn or_stop<T: Default>(&self, what: &str, result: io::Result<T>) -> T {
         result.unwrap_or_else(|error| {
             self.0.health.fail(what, &error);

@@ -70,9 +70,10 @@ async fn open_with_help(options: &Options, parts: &NodeEnvironment) -> Result<Op
         Err(error) => error,
     };
     // Programs of the first release send no snapshots on request.
-    let Some(cure) = damage.cure().filter(|_| options.newest > versions::FIRST) else {
+    if options.newest <= versions::FIRST {
         return Err(damage.into());
-    };
+    }
+    let Some(cure) = damage.cure() else { return Err(damage.into()) };
     #[cfg(feature = "simulation")]
     crate::witness::report(&crate::witness::StorageChange::DamageFound(&damage.to_string()));
     tracing::error!("{damage}: this node needs the snapshot of another member");

@@ -71,7 +71,8 @@ impl Reporter {
         }
     }
 
-    /// Reports once. Returns whether a leader acknowledged it, so that the next report can wait for its time.
+    /// Sends one heartbeat. Returns whether the leader has acknowledged or refused it. Otherwise the caller retries
+    /// sooner.
     async fn report(&self, leader: NodeId, heartbeat: Heartbeat, timeout: Duration) -> bool {
         let sent = self.heartbeats.clock.monotonic();
         let reported = heartbeat.checksum;

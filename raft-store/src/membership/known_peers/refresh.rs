@@ -19,7 +19,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Rounds between two log lines about an address that does not respond.
 const ROUNDS_PER_LOG_LINE: u32 = 30;
 
-/// `seeds` are addresses of any members.
+/// Updates and stores the list of peers once a second. `seeds` are addresses of any members.
 pub(crate) async fn run(shared: Arc<NodeCore>, transport: Arc<dyn Transport>, seeds: Vec<String>) {
     for round in 0_u32.. {
         shared.peers.follow(shared.publisher.view().state());
@@ -28,8 +28,9 @@ pub(crate) async fn run(shared: Arc<NodeCore>, transport: Arc<dyn Transport>, se
             shared.leads() && !shared.peers.was_called_by_all(shared.publisher.view().state())
         };
         if !shared.is_led() || lacks_member() {
-            // The first round may come before this node can make calls.
-            ask(&shared, &transport, &seeds, round % ROUNDS_PER_LOG_LINE == 1).await;
+            // Round 0 logs no failure, because it may come before this node can make calls.
+            let is_logged = round % ROUNDS_PER_LOG_LINE == 1;
+            ask(&shared, &transport, &seeds, is_logged).await;
         }
         if let Some(list) = shared.peers.take_unsaved() {
             let disk = Arc::clone(&shared.peers.disk);
