@@ -53,6 +53,7 @@ impl ProviderCalls for HttpProviders {
     }
 }
 
+/// Sends a GET request, or a POST request with the `form`. Returns the status and the body of the response. Blocks.
 fn call(
     url: &str,
     ca: &str,
@@ -64,9 +65,10 @@ fn call(
         .max_redirects(0);
     let config = if capstan_client::is_on_this_machine(&origin(url)) { config.proxy(None) } else { config };
     let agent = Agent::new_with_config(config.build());
-    let request = authorization
-        .into_iter()
-        .fold(Request::builder().uri(url), |request, value| request.header(AUTHORIZATION, value));
+    let mut request = Request::builder().uri(url);
+    if let Some(authorization) = authorization {
+        request = request.header(AUTHORIZATION, authorization);
+    }
     let mut response = match form {
         Some(form) => agent.run(
             request.method("POST").header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(form)?,
@@ -77,6 +79,7 @@ fn call(
     Ok((response.status().as_u16(), body))
 }
 
+/// The `scheme://host:port` of a URL.
 fn origin(url: &str) -> String {
     url.split('/').take(3).collect::<Vec<_>>().join("/")
 }

@@ -89,10 +89,10 @@ impl Roster {
     /// On the leader: whether this incarnation is connected, and has missed no heartbeat. During the brake none counts.
     pub(crate) fn is_punctual(&self, incarnation: Incarnation, now: Duration) -> bool {
         let table = lock(&self.table);
-        let heard =
-            table.heard(incarnation.node).filter(|heard| heard.incarnation == incarnation && !heard.is_gone);
-        !table.summary.brake
-            && heard.is_some_and(|heard| now.saturating_sub(heard.at) <= self.timing.response_max())
+        let Some(heard) = table.heard(incarnation.node) else { return false };
+        let is_connected = heard.incarnation == incarnation && !heard.is_gone;
+        let is_recent = now.saturating_sub(heard.at) <= self.timing.response_max();
+        !table.summary.brake && is_connected && is_recent
     }
 
     /// The table of a term; `None` if a later term has begun.
@@ -133,8 +133,9 @@ impl RosterTable {
 
     /// Drops what the state has made unnecessary: it refuses lost incarnations and removed workers itself.
     pub(crate) fn prune(&mut self, state: &State) {
-        self.given_up
-            .retain(|node, it| state.record(*node).is_some_and(|now| now.incarnation == *it && !now.lost));
+        self.given_up.retain(|node, given_up| {
+            state.record(*node).is_some_and(|record| record.incarnation == *given_up && !record.lost)
+        });
         if self.heard.len() > state.workers.len() {
             self.heard.retain(|node, _| !state.is_gone(*node));
         }
@@ -178,6 +179,7 @@ impl RosterTable {
         batch.heartbeats.into_iter().map(record).collect()
     }
 
+    /// Decides whether the leader may acknowledge a heartbeat. The error tells the worker why it may not.
     fn check(&self, state: &State, heartbeat: &RelayedHeartbeat, now: Duration) -> Result<(), Closure> {
         let incarnation = heartbeat.incarnation;
         let node = heartbeat.incarnation.node;
@@ -189,9 +191,10 @@ impl RosterTable {
         let record = state.record(node);
         let heard = self.heard.get(&node);
         let is_overtaken = |known: Incarnation| known != incarnation && known.boot >= incarnation.boot;
-        if record.is_some_and(|record| record.disk != heartbeat.disk || is_overtaken(record.incarnation))
-            || heard.is_some_and(|heard| is_overtaken(heard.incarnation))
-        {
+        let conflicts_with_state =
+            record.is_some_and(|record| record.disk != heartbeat.disk || is_overtaken(record.incarnation));
+        let conflicts_with_heartbeat = heard.is_some_and(|heard| is_overtaken(heard.incarnation));
+        if conflicts_with_state || conflicts_with_heartbeat {
             return Err(Closure::Refused(format!(
                 "worker {node} has been started from another copy of this data directory\n\
                  next: delete this copy, and join this machine with a token"

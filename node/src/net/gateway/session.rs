@@ -89,7 +89,7 @@ pub(super) async fn run(shared: &Arc<GatewayState>, node: NodeId, wire: &mut Wir
         }
         Err(end) => (end, None),
     };
-    // A heartbeat that followed the report would take it back.
+    // Unregister the session first: a queued heartbeat that followed the report would take it back.
     drop(registration);
     if let Some(incarnation) = gone {
         shared.queue.report_gone(incarnation);
@@ -202,7 +202,9 @@ impl<'a> Session<'a> {
     fn read(&mut self, mail: Mail) -> Result<(), End> {
         self.is_stale |= mail.is_stale;
         if let Some(acknowledgement) = mail.acknowledged {
-            if self.acknowledged.replace(Instant::now()).is_none() {
+            let is_first = self.acknowledged.is_none();
+            self.acknowledged = Some(Instant::now());
+            if is_first {
                 self.shared.sessions.admit(self.mailbox);
             }
             self.wire.send_urgent(&ToWorker::Acknowledged(acknowledgement));
@@ -255,8 +257,9 @@ impl<'a> Session<'a> {
             _ => None,
         });
         let reported = reported.max().unwrap_or(0);
-        if mem::take(&mut self.is_stale) || self.assignment.as_ref().is_some_and(|sent| sent.index < reported)
-        {
+        let was_stale = mem::take(&mut self.is_stale);
+        let lacks_reported = self.assignment.as_ref().is_some_and(|sent| sent.index < reported);
+        if was_stale || lacks_reported {
             self.send_assignment(reported)?;
         }
         for (id, response) in responses {
@@ -265,7 +268,8 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Sends what has changed. If only the index has, it is sent only to a worker that lacks `reported`.
+    /// Sends the changes of the server list and of the assignment. If only the log index of the assignment has changed,
+    /// the worker gets it only if its own is below `reported`, the index of its newest finished report.
     fn send_assignment(&mut self, reported: u64) -> Result<(), End> {
         let followed = self.shared.followed.borrow().clone();
         let Some(FollowedState { state, servers }) =
@@ -285,32 +289,34 @@ impl<'a> Session<'a> {
             self.wire.send(&ToWorker::Servers(servers.to_vec()));
             self.servers = servers;
         }
-        let (now, message) = match &self.assignment {
+        let (current, message) = match &self.assignment {
             Some(sent) => {
-                let now = sent.refreshed(&state, me);
-                let difference = sent.difference(&now);
+                let current = sent.refreshed(&state, me);
+                let difference = sent.difference(&current);
                 if difference.is_empty() && sent.index >= reported {
                     return Ok(());
                 }
-                (now, ToWorker::Difference(difference.into()))
+                (current, ToWorker::Difference(difference.into()))
             }
             None => {
-                let now = Assignment::of(&state, me);
-                let is_known = now.hash() == self.hello.hash;
+                let current = Assignment::of(&state, me);
+                let is_known = current.hash() == self.hello.hash;
                 sometimes!("a worker reconnects and keeps its assignment", is_known);
                 let message = match is_known {
-                    true => ToWorker::Difference(now.difference(&now).into()),
-                    false => ToWorker::Assignment(now.clone().into()),
+                    // An empty difference carries only the log index.
+                    true => ToWorker::Difference(current.difference(&current).into()),
+                    false => ToWorker::Assignment(current.clone().into()),
                 };
-                (now, message)
+                (current, message)
             }
         };
         self.wire.send(&message);
-        if self.mailbox.set_networks(now.networks.keys().cloned().collect()) {
+        let has_other_networks = self.mailbox.set_networks(current.networks.keys().cloned().collect());
+        if has_other_networks {
             // One of them may have changed before the mailbox named it.
             self.mailbox.mark_stale();
         }
-        self.assignment = Some(Arc::new(now));
+        self.assignment = Some(Arc::new(current));
         Ok(())
     }
 }

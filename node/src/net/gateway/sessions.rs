@@ -80,10 +80,12 @@ impl Mailbox {
         mem::take(&mut lock(&self.mail))
     }
 
-    /// Returns whether they differ from the former ones.
+    /// Stores the networks of the worker's assignment. Returns whether they have changed.
     pub(super) fn set_networks(&self, networks: Vec<Arc<str>>) -> bool {
         let mut known = lock(&self.networks);
-        mem::replace(&mut *known, networks) != *known
+        let has_changed = *known != networks;
+        *known = networks;
+        has_changed
     }
 
     pub(super) fn is_in_any(&self, networks: &BTreeSet<Arc<str>>) -> bool {
@@ -151,8 +153,11 @@ fn displace(older: Option<Arc<Mailbox>>) {
     }
 }
 
+/// Removes the session of this mailbox, but no other session of the same worker.
 fn remove(sessions: &mut BTreeMap<NodeId, Arc<Mailbox>>, mailbox: &Mailbox) -> Option<Arc<Mailbox>> {
-    sessions.get(&mailbox.node).filter(|known| known.serial == mailbox.serial)?;
+    if sessions.get(&mailbox.node)?.serial != mailbox.serial {
+        return None;
+    }
     sessions.remove(&mailbox.node)
 }
 

@@ -157,6 +157,7 @@ impl Wire {
         frame::encode(&GatewayFrame::V1(piece, bytes), &mut self.out).expect("a piece fits a frame");
     }
 
+    /// Decodes the next message from the frames read so far, and returns it with its size. `None` if it is incomplete.
     fn take<M: DeserializeOwned>(&mut self) -> Result<Option<(M, usize)>, WireError> {
         while let Some(GatewayFrame::V1(piece, bytes)) = self.frames.take_as().map_err(WireError::invalid)? {
             if self.partial.len() + bytes.len() > self.bytes_max {

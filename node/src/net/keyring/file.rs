@@ -30,8 +30,8 @@ impl KeyFile {
     /// The file cannot be read or written.
     pub fn add(&self, keys: &[Key]) -> io::Result<Vec<Key>> {
         let known = self.load()?;
-        let all: Vec<Key> =
-            known.iter().chain(keys.iter().filter(|key| !known.contains(key))).cloned().collect();
+        let added = keys.iter().filter(|key| !known.contains(key));
+        let all: Vec<Key> = known.iter().chain(added).cloned().collect();
         if all != known {
             self.save(&all)?;
         }

@@ -122,12 +122,13 @@ impl Keyring {
                 tracing::warn!(%reason, "cannot drop an old key of the secrets");
             }
             let wait = if needed.is_empty() { Duration::from_secs(3_600) } else { CHECK_EVERY };
-            if let Ok(Err(_)) = timeout(wait, changes.changed()).await {
+            if let Ok(Err(_closed)) = timeout(wait, changes.changed()).await {
                 return;
             }
         }
     }
 
+    /// Applies a change to a copy of the keys and saves that. Readers see the change only once it is durable.
     async fn change(
         &self,
         change: impl FnOnce(&mut BTreeMap<KeyId, Key>) + Send + 'static,
@@ -137,7 +138,9 @@ impl Keyring {
             let _changing = ring.0.changing.lock().expect("no holder panics");
             let mut keys = ring.keys().clone();
             change(&mut keys);
-            ring.0.store.save(&keys.values().cloned().collect::<Vec<_>>()).map(|()| *ring.keys() = keys)
+            ring.0.store.save(&keys.values().cloned().collect::<Vec<_>>())?;
+            *ring.keys() = keys;
+            Ok::<_, io::Error>(())
         };
         let saved = runtime::spawn_blocking(save).await.flatten();
         saved.map_err(|error| KeyError::NotStored { node: self.0.cluster.node_id(), error })
@@ -177,6 +180,7 @@ impl SecretKeys for Keyring {
             }
             let members = ring.0.cluster.view().state().members.present().count();
             let mut replies = ring.call_others(&GET_KEY, &id);
+            // The members that are known to lack the key, beginning with this node.
             let mut lacking = 1;
             while let Some((_, key)) = replies.next().await {
                 if let Some(key) = key.filter(|key| key.id() == id) {

@@ -83,6 +83,7 @@ impl ServerLink {
         let is_host = state.placed_under(me).next().is_some() || state.workspaces_of(me).next().is_some();
         let was_host = |known: &Assignment| !known.tries.is_empty() || !known.workspaces.is_empty();
         if is_host || was_host(&self.newest().assignment) {
+            // Refreshing the assignment announces its changes.
             self.assignment();
         }
     }
@@ -146,7 +147,11 @@ impl Link for ServerLink {
         let has_draw = matches!(report, HostReport::Crashed { .. } | HostReport::Stopped { .. });
         let cluster = self.cluster.clone();
         let draw = if has_draw { self.entropy.u128() } else { 0 };
-        async move { Ok(propose(&cluster, report, cluster.incarnation(), draw).await?.0) }.boxed()
+        async move {
+            let (outcome, _index) = propose(&cluster, report, cluster.incarnation(), draw).await?;
+            Ok(outcome)
+        }
+        .boxed()
     }
 
     fn secret(&self, name: SecretName) -> BoxFuture<'static, Result<Vec<u8>, SecretError>> {

@@ -226,7 +226,7 @@ impl ThisNode {
         Ok((channel, peer))
     }
 
-    /// Once the cluster knows the keys of its members, it needs no secret.
+    /// Checks the peer's proof of `peer.secret`. Once the cluster knows the keys of its members, it needs no secret.
     fn check_secret(
         &self,
         peer: &Introduction,
@@ -235,9 +235,10 @@ impl ThisNode {
         side: ConnectionSide,
     ) -> Result<(), String> {
         let needs_secret = self.service.allows_plain() && !self.service.knows_keys();
-        let Some(secret) = self.secret.as_ref().filter(|_| needs_secret) else {
+        if !needs_secret {
             return Ok(());
-        };
+        }
+        let Some(secret) = &self.secret else { return Ok(()) };
         let me = self.service.identity().node;
         let peer = peer.identity.node;
         match proof {

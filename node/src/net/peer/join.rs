@@ -123,7 +123,8 @@ pub(super) async fn at_any<T, F: Future<Output = Result<T, AttemptError>>>(
     Err(not_now.or(refused).unwrap_or(JoinError::NoAnswer { tried }))
 }
 
-/// The machine's part, at one address.
+/// Asks the member at one address to admit this machine. Returns the result, and the address that this machine has
+/// advertised.
 async fn ask(
     tls: &Tls,
     address: String,
@@ -229,7 +230,8 @@ pub(super) enum InvitedPeer {
     Member(Message),
 }
 
-/// The member's part, after the first message.
+/// Serves a connection that began with an invitation: proves that this member knows it, and admits the machine if
+/// that asks to join.
 pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     this: &ThisNode,
     socket: &mut S,
@@ -305,6 +307,8 @@ async fn turn_away<S: AsyncWrite + Unpin, T>(socket: &mut S, refusal: JoinRefusa
     }
 }
 
+/// The `host:port` that a joining machine advertises: `listens_at` or else `local`, with `peer_port` unless it has a
+/// port.
 fn advertised(listens_at: Option<&str>, local: IpAddr, peer_port: u16) -> String {
     let Some(host) = listens_at else { return SocketAddr::new(local, peer_port).to_string() };
     match host.parse::<IpAddr>() {

@@ -206,8 +206,9 @@ impl Link {
 
     /// The last time at which something ahead of this call moved.
     fn progress_of(&self, call: u64) -> Option<Instant> {
-        let (id, at) = self.lock().last_reply?;
-        (id < call).then_some(at)
+        let (replied_id, replied_at) = self.lock().last_reply?;
+        let is_ahead = replied_id < call;
+        is_ahead.then_some(replied_at)
     }
 
     /// Fails all calls when the connection has ended. The next calls fail at once until a pause is over.
@@ -283,7 +284,8 @@ impl Drop for CallHandle {
 /// The pause after this number of failures in a row. It is random, between half and all of the doubled pause,
 /// so that nodes that have lost the same peer do not dial at the same time.
 fn pause(failures: u32, random: u32) -> Duration {
-    let doubled = PAUSE_MIN.saturating_mul(1 << failures.saturating_sub(1).min(10)).min(PAUSE_MAX);
+    let doublings = failures.saturating_sub(1).min(10);
+    let doubled = PAUSE_MIN.saturating_mul(1 << doublings).min(PAUSE_MAX);
     doubled.mul_f64(0.5 + 0.5 * f64::from(random) / f64::from(u32::MAX))
 }
 

@@ -130,6 +130,7 @@ impl PeerMessage {
         frame::encode_with(&self, &content, out)
     }
 
+    /// Decodes only the head of a message with trailing bytes, and then copies all of those from the payload at once.
     fn decode(payload: &[u8]) -> Result<Self, ReadError> {
         if let Some(head) = payload.get(..Self::HEAD_BYTES)
             && let Ok(mut message) = postcard::from_bytes::<Self>(head)

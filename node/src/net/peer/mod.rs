@@ -121,7 +121,8 @@ impl PeerNet {
     /// When called twice.
     pub fn serve(&self, listener: TcpListener, service: Arc<dyn PeerService>, workers: Option<WorkerPort>) {
         let this = self.0.introduced_by(service);
-        assert!(self.0.this().replace(Arc::clone(&this)).is_none(), "a peer net serves one node");
+        let earlier = self.0.this().replace(Arc::clone(&this));
+        assert!(earlier.is_none(), "a peer net serves one node");
         self.0.runtime.spawn(listener::run(listener, Arc::clone(&self.0), this, workers));
     }
 

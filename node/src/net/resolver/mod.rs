@@ -206,8 +206,9 @@ impl Resolver {
         }
         let cache = self.cache.clone();
         let name = host.to_owned();
-        self.backend
-            .look_up(host, Box::new(move |found| cache.send_modify(|cache| cache.record(&name, found))));
+        let record_result: LookupDone =
+            Box::new(move |result| cache.send_modify(|cache| cache.record(&name, result)));
+        self.backend.look_up(host, record_result);
         now
     }
 
@@ -271,7 +272,7 @@ impl NameCache {
         Err(io::Error::other(error.unwrap_or("too many names are being looked up")))
     }
 
-    /// A new name replaces the one with the oldest lookup, if the cache is full.
+    /// Finds or adds the entry of a host. In a full cache, a new name replaces the one with the oldest lookup.
     fn entry(&mut self, host: &str) -> &mut NameEntry {
         if self.names.len() >= NAMES_MAX && !self.names.contains_key(host) {
             let oldest = self.names.iter().min_by_key(|(_, entry)| entry.started);
@@ -313,10 +314,14 @@ impl NameEntry {
         self.started.is_none_or(|started| started.elapsed() >= period)
     }
 
+    /// The reason why the name does not resolve: the error of the last lookup, or else that the present one hangs.
     fn failure(&self) -> Option<String> {
+        if self.error.is_some() {
+            return self.error.clone();
+        }
         let hangs =
             self.is_pending && self.started.is_some_and(|started| started.elapsed() > LOOKUP_PATIENCE);
-        self.error.clone().or_else(|| hangs.then(|| no_response().to_string()))
+        hangs.then(|| no_response().to_string())
     }
 }
 

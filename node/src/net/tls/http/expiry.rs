@@ -26,20 +26,25 @@ struct Element<'a> {
 pub(crate) fn of(certificate: &CertificateDer<'_>) -> Option<Timestamp> {
     // It follows the serial number, the algorithm of the signature, and the issuer.
     let mut validity = fields(certificate)?.nth(3).filter(|field| field.tag == SEQUENCE)?.content;
-    next(&mut validity)?;
-    time(&next(&mut validity)?)
+    let _not_before = next(&mut validity)?;
+    let not_after = next(&mut validity)?;
+    time(&not_after)
 }
 
 /// The identifier of the key that has signed the certificate, and its serial number (RFC 9773, 4.1).
 pub(crate) fn identifier<'a>(certificate: &'a CertificateDer<'_>) -> Option<[&'a [u8]; 2]> {
     let mut fields = fields(certificate)?;
     let serial = fields.next()?.content;
-    let mut extensions = sequence(&mut fields.find(|field| field.tag == EXTENSIONS)?.content)?;
+    let mut extensions_field = fields.find(|field| field.tag == EXTENSIONS)?.content;
+    let mut extensions = sequence(&mut extensions_field)?;
     loop {
         let mut extension = sequence(&mut extensions)?;
-        if next(&mut extension)?.content == AUTHORITY_KEY_IDENTIFIER {
+        let object_id = next(&mut extension)?.content;
+        if object_id == AUTHORITY_KEY_IDENTIFIER {
+            // The value comes last, after the optional flag `critical`.
             let mut value = iter::from_fn(|| next(&mut extension)).last()?.content;
-            let key = next(&mut sequence(&mut value)?).filter(|key| key.tag == KEY_IDENTIFIER)?;
+            let mut value_fields = sequence(&mut value)?;
+            let key = next(&mut value_fields).filter(|key| key.tag == KEY_IDENTIFIER)?;
             return Some([key.content, serial]);
         }
     }
@@ -51,15 +56,18 @@ fn fields(mut certificate: &[u8]) -> Option<impl Iterator<Item = Element<'_>>> {
     Some(iter::from_fn(move || next(&mut signed)).skip_while(|field| field.tag == VERSION))
 }
 
-/// Takes the next element.
+/// Takes the next element: a tag, a length, and the content. A length from 128 on begins with the number of its bytes.
 fn next<'a>(rest: &mut &'a [u8]) -> Option<Element<'a>> {
     let (tag, after) = rest.split_first()?;
     let (first, after) = after.split_first()?;
     let (len, after) = match *first {
         short @ ..0x80 => (usize::from(short), after),
         long => {
-            let (digits, after) =
-                after.split_at_checked(usize::from(long & 0x7f)).filter(|(d, _)| d.len() <= 4)?;
+            let digit_count = usize::from(long & 0x7f);
+            if digit_count > 4 {
+                return None;
+            }
+            let (digits, after) = after.split_at_checked(digit_count)?;
             (digits.iter().fold(0, |len, digit| (len << 8) | usize::from(*digit)), after)
         }
     };

@@ -60,9 +60,8 @@ impl AcmeClient {
         let mut open = self.interrupted.lock().await.remove(&name);
         let ordered =
             async { order(&self.account(config, key).await?, host, replaces, &mut open).await }.await;
-        if let Some(open) =
-            open.filter(|_| matches!(ordered, Err(AcmeError::Other(_) | AcmeError::Timeout(_))))
-        {
+        let was_interrupted = matches!(ordered, Err(AcmeError::Other(_) | AcmeError::Timeout(_)));
+        if was_interrupted && let Some(open) = open {
             let mut interrupted = self.interrupted.lock().await;
             interrupted.retain(|_, other| other.begun.elapsed() < ORDER_LIFETIME);
             interrupted.insert(name, open);
@@ -70,7 +69,8 @@ impl AcmeClient {
         ordered.map_err(|error| explain(error, &config.acme_directory))
     }
 
-    /// The CA finds the account by its key, or creates it. So nothing about it has to be stored.
+    /// Returns the ACME account of a key. The CA finds it by the key, or creates it. So nothing about it has to be
+    /// stored.
     async fn account(&self, config: &Config, key: Vec<u8>) -> Result<Account, AcmeError> {
         let _registering = self.registering.lock().await;
         let contact = (!config.email.is_empty()).then(|| format!("mailto:{}", config.email));
@@ -184,7 +184,7 @@ async fn authorize(order: &mut Order) -> Result<(), AcmeError> {
     Err(problem.map_or(AcmeError::Str("the reason why the order is invalid"), AcmeError::Api))
 }
 
-/// Blocks.
+/// Asks the CA when to renew a chain. `None` if it has no suggestion, or does not respond. Blocks.
 pub(super) fn renewal_window(config: &Config, chain: &[u8]) -> Option<RenewalWindow> {
     let transport = Transport::new(config, None);
     let certificate = identifier(chain)?;
@@ -208,7 +208,7 @@ fn identifier(chain: &[u8]) -> Option<CertificateIdentifier<'static>> {
     Some(CertificateIdentifier::new(key.into(), serial.into()).into_owned())
 }
 
-/// Of a P-256 key (RFC 7638). Servers need it before there is an account.
+/// The JWK thumbprint of a P-256 key (RFC 7638). Servers need it before there is an account.
 pub(super) fn thumbprint(key: &KeyPair) -> String {
     let (x, y) = key.public_key_raw()[1..].split_at(32);
     let [x, y] = [x, y].map(|half| BASE64_URL_SAFE_NO_PAD.encode(half));

@@ -160,13 +160,15 @@ pub fn check(origin: &str, host: &str, pem: &[u8], now: Timestamp) -> Result<Cer
             )));
         }
     };
-    if ParsedCertificate::try_from(&pair.chain[0]).and_then(|leaf| verify_server_name(&leaf, &name)).is_err()
-    {
+    let is_for_host = ParsedCertificate::try_from(&pair.chain[0])
+        .is_ok_and(|leaf| verify_server_name(&leaf, &name).is_ok());
+    if !is_for_host {
         let host = host.replacen("_.", "*.", 1);
         return Err(CertificateError::Unusable(format!(
             "the first certificate in {origin} is not for {host}: check its subjectAltName"
         )));
     }
+    // `None` sorts first, so one malformed certificate makes the result `None`.
     let expires_at = pair.chain.iter().map(expiry::of).min().flatten();
     let expires_at = expires_at
         .ok_or_else(|| CertificateError::Unusable(format!("a certificate in {origin} is malformed")))?;

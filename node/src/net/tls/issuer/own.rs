@@ -15,7 +15,8 @@ use super::{CertificateError, CertifiedPem, check};
 /// A certificate may come straight from a machine whose clock is a little ahead.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(5);
 
-/// `replaced` is the earlier value of the secret; it may be empty.
+/// Checks the chain and the key in an operator's secret. `replaced` is the earlier value of the secret; it may be
+/// empty.
 pub fn check_own(
     name: &SecretName,
     host: &str,
@@ -35,7 +36,8 @@ pub fn check_own(
     Err(CertificateError::Unusable(format!("the first certificate in secret {name} {problem}")))
 }
 
-/// Capstan cannot know the CAs that visitors trust. So it trusts the rest of the chain, and checks the first link.
+/// Returns the reason why visitors would refuse the first certificate, if any. Capstan cannot know the CAs that they
+/// trust. So it trusts the rest of the chain, and checks the first link.
 fn chain_problem(chain: &[CertificateDer<'_>], now: Timestamp) -> Option<String> {
     let (leaf, issuers) = chain.split_first()?;
     let anchors = Vec::from_iter(issuers.iter().filter_map(|issuer| anchor_from_trusted_cert(issuer).ok()));

@@ -73,12 +73,17 @@ impl Transport {
             return Err(TryLater { status, detail, retry_after }.into());
         }
         parts.headers.remove(RETRY_AFTER);
-        parts.headers.extend(retry_after.map(|wait| (RETRY_AFTER, wait.as_secs().max(1).into())));
-        if !body.is_empty() && !body.trim_ascii_start().starts_with(b"-----") {
+        if let Some(wait) = retry_after {
+            parts.headers.insert(RETRY_AFTER, wait.as_secs().max(1).into());
+        }
+        let is_pem = body.trim_ascii_start().starts_with(b"-----");
+        if !body.is_empty() && !is_pem {
             let fields: serde_json::Map<String, Value> = serde_json::from_slice(&body)
                 .map_err(|_| format!("it responds with status {status}, and not with ACME"))?;
             // instant-acme panics on a malformed URL for nonces.
-            fields.get("newNonce").and_then(Value::as_str).map(str::parse::<Uri>).transpose()?;
+            if let Some(url) = fields.get("newNonce").and_then(Value::as_str) {
+                url.parse::<Uri>()?;
+            }
         }
         Ok(Response::from_parts(parts, body))
     }
@@ -90,7 +95,10 @@ impl Transport {
         let jws: Value = serde_json::from_slice(body).ok()?;
         let payload = BASE64_URL_SAFE_NO_PAD.decode(jws["payload"].as_str()?).ok()?;
         let mut payload: serde_json::Map<String, Value> = serde_json::from_slice(&payload).ok()?;
-        payload.get("termsOfServiceAgreed")?;
+        let is_registration = payload.contains_key("termsOfServiceAgreed");
+        if !is_registration {
+            return None;
+        }
         payload.insert("contact".to_owned(), json!([contact]));
         let protected = jws["protected"].as_str()?;
         let payload = BASE64_URL_SAFE_NO_PAD.encode(json!(payload).to_string());
@@ -101,11 +109,14 @@ impl Transport {
     }
 }
 
-/// The header has seconds, or a date.
+/// The wait in the header `Retry-After`, which has seconds or a date.
 pub(super) fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let value = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
-    let until = || httpdate::parse_http_date(value).ok()?.duration_since(SystemTime::now()).ok();
-    Some(value.parse().ok().map(Duration::from_secs).or_else(until)?.min(WAIT_LONGEST))
+    let wait = match value.parse::<u64>() {
+        Ok(seconds) => Duration::from_secs(seconds),
+        Err(_) => httpdate::parse_http_date(value).ok()?.duration_since(SystemTime::now()).ok()?,
+    };
+    Some(wait.min(WAIT_LONGEST))
 }
 
 impl HttpClient for Transport {

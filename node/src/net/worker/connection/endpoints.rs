@@ -30,10 +30,12 @@ pub(super) struct Cache {
 impl Cache {
     fn get(&self, name: &str, age_max: Duration) -> Option<Arc<EndpointTable>> {
         let tables = self.lock();
-        tables.get(name).filter(|(at, _)| at.elapsed() <= age_max).map(|(_, table)| Arc::clone(table))
+        let (fetched_at, table) = tables.get(name)?;
+        let is_fresh = fetched_at.elapsed() <= age_max;
+        is_fresh.then(|| Arc::clone(table))
     }
 
-    /// Beyond the limit it drops names that do not exist before others, the oldest first.
+    /// Stores the table of a name. A full cache drops names that do not exist before others, the oldest first.
     fn put(&self, name: &str, table: EndpointTable) {
         let mut tables = self.lock();
         if tables.len() >= NAMES_MAX && !tables.contains_key(name) {

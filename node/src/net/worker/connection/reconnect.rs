@@ -38,7 +38,8 @@ impl Connection {
                 Ok(wire) => Session::new(&mut self, wire, &handler).run().await,
                 Err(reason) => Closure::Retry(reason),
             };
-            if self.shared.is_connected.send_replace(false) {
+            let was_connected = self.shared.is_connected.send_replace(false);
+            if was_connected {
                 failures = 0;
                 duplicate_since = None;
             }
@@ -50,7 +51,8 @@ impl Connection {
                 Closure::Duplicate => {
                     // By then the leader has missed a former incarnation that is dead.
                     let patience = self.timing.connection_idle_max() * 3;
-                    if duplicate_since.get_or_insert_with(Instant::now).elapsed() > patience {
+                    let waited = duplicate_since.get_or_insert_with(Instant::now).elapsed();
+                    if waited > patience {
                         sometimes!("the copy of a worker gives up");
                         return DisconnectReason::Refused { reason };
                     }
@@ -78,11 +80,12 @@ impl Connection {
         let heartbeat = self.timing.heartbeat;
         let longest = (HANDSHAKE * self.workers).min(heartbeat * 15).max(heartbeat);
         let bound = (heartbeat * 4_u32.pow(rounds.min(2))).min(longest);
-        bound.mul_f64(f64::from(self.parts.entropy.u64() as u32) / f64::from(u32::MAX))
+        let random_fraction = f64::from(self.parts.entropy.u64() as u32) / f64::from(u32::MAX);
+        bound.mul_f64(random_fraction)
     }
 
-    /// Later attempts wait longer: a server that thousands dial at once would waste its work on those that
-    /// give up.
+    /// Connects to a server, and checks its key. Later attempts wait longer: a server that thousands dial at once
+    /// would waste its work on those that give up.
     async fn dial(&mut self, address: &str, failures: u32) -> Result<Wire, String> {
         let time_max = self.timing.response_max() * failures.clamp(1, 3);
         let dialled = timeout(time_max, self.parts.dialer.dial(address)).await;

@@ -74,9 +74,10 @@ impl<'a> Session<'a> {
         let mut timer = pin!(sleep_until(self.sent));
         loop {
             let timing = self.connection.timing;
-            let next = self.sent + timing.heartbeat;
-            let late = self.waits_since.map(|at| at + timing.response_max());
-            let due = late.map_or(next, |late| late.min(next));
+            let next_heartbeat = self.sent + timing.heartbeat;
+            let response_deadline = self.waits_since.map(|at| at + timing.response_max());
+            let due = response_deadline.map_or(next_heartbeat, |deadline| deadline.min(next_heartbeat));
+            let is_heartbeat_first = due == next_heartbeat;
             if timer.deadline() != due {
                 timer.as_mut().reset(due);
             }
@@ -84,7 +85,7 @@ impl<'a> Session<'a> {
             tokio::select! {
                 biased;
                 // A gateway that sends without a pause must not delay heartbeats.
-                () = &mut timer, if due == next => {
+                () = &mut timer, if is_heartbeat_first => {
                     let heartbeat = FromWorker::Heartbeat(self.heartbeat());
                     self.wire.send_urgent(&heartbeat);
                 }
@@ -102,7 +103,7 @@ impl<'a> Session<'a> {
                     None if self.wire.is_busy() => self.note_piece(),
                     None => {}
                 },
-                () = sleep_until(due), if due != next => return Err(retry("the server does not respond")),
+                () = sleep_until(due), if !is_heartbeat_first => return Err(retry("the server does not respond")),
             }
         }
     }
@@ -134,7 +135,8 @@ impl<'a> Session<'a> {
         Arc::clone(&self.connection.shared.assignment.borrow())
     }
 
-    /// An older assignment could have work that has ended, and the worker would start it again.
+    /// The lowest log index of an assignment that the worker accepts. An older assignment could have work that has
+    /// ended, and the worker would start it again.
     fn index_min(&self) -> u64 {
         mutant!("older-assignment-accepted", return 0);
         self.assignment().index
@@ -144,9 +146,12 @@ impl<'a> Session<'a> {
         self.connection.shared.last_piece.send_replace(Some(Instant::now()));
     }
 
-    /// On a slow link, acknowledgements wait behind the bytes in the network. Starting again would not help.
+    /// Counts a piece of a large message as a sign of life. On a slow link, acknowledgements wait behind the bytes in
+    /// the network, and reconnecting would not help.
     fn continue_message(&mut self) {
-        self.waits_since = self.waits_since.map(|_| Instant::now());
+        if self.waits_since.is_some() {
+            self.waits_since = Some(Instant::now());
+        }
         self.note_piece();
         if mutant!("half-assignment-used") {
             let half = Assignment { instances: Default::default(), ..Assignment::clone(&self.assignment()) };
@@ -232,7 +237,7 @@ impl<'a> Session<'a> {
     }
 }
 
-/// Every call gets a reply, because the gateway counts those that lack one.
+/// Runs the handler of an RPC. Every call gets a reply, because the gateway counts those that lack one.
 fn serve_call(
     handler: &CallHandler,
     (number, content): NumberedPayload,
