@@ -26,7 +26,10 @@ fn now(clock: ClockId) -> Duration {
     let time = clock_gettime(clock).expect("Linux has both clocks");
     let secs = u64::try_from(time.tv_sec());
     let nanos = u32::try_from(time.tv_nsec());
-    secs.ok().zip(nanos.ok()).map_or(Duration::ZERO, |(secs, nanos)| Duration::new(secs, nanos))
+    match (secs, nanos) {
+        (Ok(secs), Ok(nanos)) => Duration::new(secs, nanos),
+        _ => Duration::ZERO,
+    }
 }
 
 #[cfg(test)]

@@ -24,7 +24,8 @@ const USER: &str = "capstan-work";
 
 /// The work user of a node whose settings name none.
 pub(crate) fn default_user() -> String {
-    if User::from_name(USER).is_ok_and(|user| user.is_some()) { USER } else { "nobody" }.to_owned()
+    let exists = User::from_name(USER).is_ok_and(|user| user.is_some());
+    if exists { USER.to_owned() } else { "nobody".to_owned() }
 }
 
 /// Runs short programs for the node as the Unix user that owns its workloads, volumes and images.
@@ -57,7 +58,7 @@ impl WorkUser {
         self.run_with_input(program, invocation, None, directory, limit).await
     }
 
-    /// `launch` is the request of a helper.
+    /// As [`Self::run`]. If the program is a helper, `launch` is its request.
     pub(crate) async fn run_with_input(
         &self,
         program: &str,

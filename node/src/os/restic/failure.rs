@@ -59,7 +59,7 @@ fn missing(line: String) -> RepositoryError {
     if is_of_backup { RepositoryError::Damaged(line) } else { RepositoryError::Missing(line) }
 }
 
-/// `status` is for a process that has said nothing.
+/// Finds the cause of a failure in restic's standard error. `status` becomes the message if restic has printed none.
 pub(super) fn classify(errors: &str, status: &str) -> RepositoryError {
     let lines = Vec::from_iter(errors.lines().map(message_of).filter(|line| !line.is_empty()));
     for (phrases, cause) in CAUSES {
@@ -68,12 +68,12 @@ pub(super) fn classify(errors: &str, status: &str) -> RepositoryError {
             return cause(line.clone());
         }
     }
-    let fatal = errors.lines().position(|line| line.starts_with("Fatal"));
-    let line = fatal.and_then(|index| errors.lines().nth(index)).map(message_of);
-    RepositoryError::Other(line.or(lines.into_iter().next()).unwrap_or_else(|| status.to_owned()))
+    let fatal = errors.lines().find(|line| line.starts_with("Fatal")).map(message_of);
+    let message = fatal.or(lines.into_iter().next());
+    RepositoryError::Other(message.unwrap_or_else(|| status.to_owned()))
 }
 
-/// With `--json`, newer versions write their errors as JSON.
+/// The printable message in a line of standard error. With `--json`, newer versions write their errors as JSON.
 fn message_of(line: &str) -> String {
     let json: serde_json::Value = serde_json::from_str(line).unwrap_or_default();
     let message = json["message"].as_str().or(json["error"]["message"].as_str()).unwrap_or(line);

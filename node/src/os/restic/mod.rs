@@ -121,7 +121,8 @@ impl ResticRepository {
         self.start(&args, input)
     }
 
-    /// restic 0.14 prints only the first digits of the id.
+    /// Reads the id of the new snapshot from the output of a backup. restic 0.14 prints only its first digits, so
+    /// this looks up the rest.
     async fn saved_id(&self, output: &[u8]) -> Result<SnapshotId, RepositoryError> {
         #[derive(Deserialize)]
         struct Summary {
@@ -149,7 +150,11 @@ impl ResticRepository {
 impl Repository for ResticRepository {
     fn id(&self) -> RepositoryResult<String> {
         let this = self.clone();
-        async move { Ok(parse::<Listed>(&this.run(&["cat", "config", "--no-lock"], OPEN_TIME_MAX).await?)?.id) }.boxed()
+        async move {
+            let config = this.run(&["cat", "config", "--no-lock"], OPEN_TIME_MAX).await?;
+            Ok(parse::<Listed>(&config)?.id)
+        }
+        .boxed()
     }
 
     fn create(&self) -> RepositoryResult<()> {

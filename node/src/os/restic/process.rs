@@ -58,7 +58,9 @@ impl Process {
         let output = child.stdout.take().expect("it is piped");
         // Larger pipes only save time.
         let _ = fcntl(&output, FcntlArg::F_SETPIPE_SZ(PIPE_BYTES));
-        let _ = input.as_ref().map(|input| fcntl(input, FcntlArg::F_SETPIPE_SZ(PIPE_BYTES)));
+        if let Some(input) = &input {
+            let _ = fcntl(input, FcntlArg::F_SETPIPE_SZ(PIPE_BYTES));
+        }
         let errors = Arc::default();
         let collector = tokio::spawn(collect(child.stderr.take().expect("it is piped"), Arc::clone(&errors)));
         Ok(Self { child: Some(child), input, output, errors, collector, access })
@@ -69,7 +71,9 @@ impl Process {
         match timeout(stall_max, input.write_all(bytes)).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(error)) => {
-                self.finish(stall_max).await.and(Err(RepositoryError::Other(error.to_string())))
+                // If restic has failed, its own error takes precedence.
+                self.finish(stall_max).await?;
+                Err(RepositoryError::Other(error.to_string()))
             }
             Err(_) => Err(self.stalled(stall_max)),
         }
@@ -102,7 +106,8 @@ impl Process {
         }
     }
 
-    /// Newer versions try again after most errors, and say so.
+    /// The error for a process that makes no progress. Newer versions print most errors and try again, so standard
+    /// error may name the cause.
     pub(super) fn stalled(&self, waited: Duration) -> RepositoryError {
         let silent = format!("restic has made no progress for {}", humantime::format_duration(waited));
         match failure::classify(&self.errors(), &silent) {
@@ -122,14 +127,20 @@ impl Drop for Process {
         let Some(pid) = child.id().and_then(|pid| pid.try_into().ok()) else { return };
         // It may have ended.
         let _ = kill(Pid::from_raw(pid), SIGINT);
-        // At the end of its input, restic would save a snapshot.
+        // Keep the input open until restic has ended: at the end of its input, it would save a snapshot.
         let input = self.input.take();
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(async move { drop((timeout(STOP_GRACE, child.wait()).await, child, input)) });
+            runtime.spawn(async move {
+                let _ = timeout(STOP_GRACE, child.wait()).await;
+                // This kills the process if it still runs.
+                drop(child);
+                drop(input);
+            });
         }
     }
 }
 
+/// Keeps the last [`ERROR_BYTES_MAX`] bytes of standard error in `errors`.
 async fn collect(mut stream: ChildStderr, errors: Arc<Mutex<Vec<u8>>>) {
     let mut buffer = vec![0; ERROR_BYTES_MAX];
     while let Ok(count @ 1..) = stream.read(&mut buffer).await {
