@@ -153,7 +153,7 @@ impl Dispatcher {
         self.cell.as_ref().map(|cell| Arc::clone(&cell.drivers))
     }
 
-    /// A worker does not know which node a call is `from`.
+    /// Passes a call to its handler. `from` is `None` on a worker, which does not know the calling node.
     pub(crate) fn dispatch(&self, from: Option<NodeId>, message: Opaque) -> BoxFuture<'static, PeerReply> {
         let (message, span) = spans::unwrap(from, message);
         tracing::debug!(parent: &span, call = message.number, "serving a call of another node");
@@ -161,7 +161,7 @@ impl Dispatcher {
         reply.unwrap_or_else(|| self.serve(&message)).instrument(span).boxed()
     }
 
-    /// Fails all other calls as unknown.
+    /// Serves the calls that servers and workers share. Fails all others as unknown.
     fn serve(&self, message: &Opaque) -> BoxFuture<'static, PeerReply> {
         if let Some(request) = LIVE_STATUS.read_request(message) {
             return self.tries.statuses(request).map(|statuses| LIVE_STATUS.reply(&statuses)).boxed();

@@ -67,8 +67,8 @@ impl TagResolver {
         let is_live = |node: &NodeId| image_cell(state, *node).is_some_and(|cell| !is_absent(state, cell));
         let mut nodes: Vec<NodeId> = state.nodes.keys().copied().filter(is_live).collect();
         nodes.sort_by_key(|node| *node != self.cluster.node_id());
-        let workers =
-            state.workers.iter().filter(|(_, it)| query == ImageQuery::Digest || it.newest >= versions::V5);
+        let knows_query = |newest: u32| query == ImageQuery::Digest || newest >= versions::V5;
+        let workers = state.workers.iter().filter(|(_, worker)| knows_query(worker.newest));
         nodes.extend(workers.map(|(node, _)| node).filter(is_live).take(WORKERS_ASKED_MAX));
         nodes
     }
@@ -81,7 +81,7 @@ impl TagResolver {
         cells.any(|cell| is_absent(state, cell))
     }
 
-    /// The first cell that responds decides.
+    /// Asks one cell after the other about an image. The first that responds decides.
     async fn ask_cells(self, query: ImageQuery, image: String) -> Result<String, ResolveError> {
         let mut error = ResolveError::NoCell;
         for node in self.cells(query) {
@@ -120,7 +120,7 @@ fn is_absent(state: &State, cell: &Cell) -> bool {
     cell.silent || state.lrps.is_away(cell.incarnation)
 }
 
-/// An image of the cluster's own store needs no cell.
+/// Reads the defaults of an image in the cluster's own store, which needs no cell.
 async fn inspect_stored(store: BlobStore, image: ImageId) -> Result<ImageDefaults, ResolveError> {
     let failed = |error: BlobError| match error {
         BlobError::Unavailable(_) | BlobError::Io(_) => ResolveError::Unreachable(error.to_string()),

@@ -65,6 +65,7 @@ pub(crate) fn of_this_node(
     .boxed()
 }
 
+/// Serves [`READ_TAGGED_OUTPUT`]. The reply has the page, and beside it the version and event of each line as JSON.
 pub(crate) fn serve_tagged(
     directories: &CellDirectories,
     (query, grep, version): TaggedQuery,
@@ -78,6 +79,7 @@ pub(crate) fn serve_tagged(
     page.map(move |page| READ_TAGGED_OUTPUT.reply_result(page.map(split))).boxed()
 }
 
+/// Puts the versions and events from a reply of [`serve_tagged`] back into the lines of its page.
 fn with_tags((mut page, tags): (OutputPage, Vec<u8>)) -> OutputPage {
     let tags: Vec<_> = serde_json::from_slice(&tags).unwrap_or_default();
     for (line, tag) in page.lines.iter_mut().zip(tags) {
@@ -134,9 +136,12 @@ fn read(directory: &Path, query: &ReadOutput, deadline: Instant) -> io::Result<O
     });
     let pattern = query.grep.as_deref().map(OutputPattern::new).transpose();
     let pattern = pattern.map_err(|fault| io::Error::other(format!("the pattern {fault}")))?;
+    // A line without a version may belong to any.
+    let is_of_other_version = |record: &OutputRecord| {
+        query.version.zip(record.version).is_some_and(|(wanted, found)| wanted != found)
+    };
     let matches = |record: &OutputRecord| match &pattern {
-        // A line without a version may belong to any.
-        _ if query.version.zip(record.version).is_some_and(|(wanted, found)| wanted != found) => Ok(false),
+        _ if is_of_other_version(record) => Ok(false),
         None => Ok(true),
         Some(_) if Instant::now() >= deadline => Err(io::Error::other(format!(
             "the search takes more than {} s; use a simpler pattern, or a later since",

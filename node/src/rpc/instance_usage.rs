@@ -76,8 +76,10 @@ impl InstanceUsage for Usages {
 }
 
 fn parse<T: DeserializeOwned>(json: &[u8], bytes_max: usize) -> Result<T, RpcError> {
-    let parsed = (json.len() <= bytes_max).then(|| serde_json::from_slice(json).ok());
-    parsed.flatten().ok_or(RpcError::Undecodable)
+    if json.len() > bytes_max {
+        return Err(RpcError::Undecodable);
+    }
+    serde_json::from_slice(json).map_err(|_| RpcError::Undecodable)
 }
 
 #[cfg(test)]

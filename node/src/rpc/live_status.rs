@@ -66,6 +66,7 @@ impl Tries {
         read(sources, Arc::clone(&self.executor))
     }
 
+    /// Finds out where the status of a try comes from. `None` if its job type is unknown, or ends at once.
     fn source(&self, running: &RunningTry<'_>) -> Option<(TryKey, Source)> {
         let key = TryKey::from(&running.id);
         let policy = &running.live.policy;
@@ -73,10 +74,9 @@ impl Tries {
         let has_secrets = policy.jobs.get(&running.place).is_some_and(|job| job.secrets.is_some());
         // The bytes of these jobs do not describe their runs.
         if policy.frame.is_some() || has_secrets || job_type == container::NAME {
-            return Some((
-                key,
-                if job_type == "sleep" { Source::Fixed("sleeping") } else { Source::Process(key.into()) },
-            ));
+            let source =
+                if job_type == "sleep" { Source::Fixed("sleeping") } else { Source::Process(key.into()) };
+            return Some((key, source));
         }
         let input =
             RunInput { key, bytes: running.spec.bytes.clone(), job_data: Arc::default(), project: None };

@@ -46,8 +46,9 @@ impl AllTries {
         }
     }
 
-    /// `None` if the machine or a majority does not respond.
+    /// Removes the logs of deleted requests from one machine. `None` if the machine or a majority does not respond.
     async fn prune_machine(&self, cluster: &ClusterHandle, node: NodeId) -> Option<()> {
+        // With nothing to delete, the call only lists the requests that have logs.
         let mut requests = self.prune(node, BTreeSet::new()).await?;
         if requests.is_empty() {
             return Some(());
@@ -62,6 +63,8 @@ impl AllTries {
         self.prune(node, deleted).await.map(drop)
     }
 
+    /// Removes the logs of the `deleted` requests, and lists requests that still have one. `None` if the machine does
+    /// not respond.
     async fn prune(&self, node: NodeId, deleted: BTreeSet<RequestId>) -> Option<BTreeSet<RequestId>> {
         let pruned = if node == self.me {
             self.own.logs.prune(deleted).await.map_err(|error| error.to_string())

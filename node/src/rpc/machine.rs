@@ -42,6 +42,8 @@ impl OwnMachine {
         Self { keeper: Arc::new(keeper), resolver, address: Arc::default() }
     }
 
+    /// Remembers the announced address if this machine has it, or had it at an earlier start. [`Self::facts`] reports
+    /// its loss.
     pub(crate) fn note_address(&self, host: &str) {
         let Some(address) = host.parse().ok().filter(|it: &IpAddr| !it.is_loopback()) else { return };
         let data = &self.keeper.data;
@@ -75,6 +77,7 @@ impl OwnMachine {
     }
 }
 
+/// Whether no interface of this machine has the address.
 fn is_foreign(address: IpAddr) -> bool {
     UdpSocket::bind((address, 0)).is_err_and(|error| error.kind() == std::io::ErrorKind::AddrNotAvailable)
 }
@@ -92,11 +95,15 @@ pub(crate) async fn facts_of(
     machines: Vec<(String, NodeId)>,
 ) -> BTreeMap<String, MachineFacts> {
     let ask = |(name, node)| async move {
-        Some((name, decode(&MACHINE_FACTS.call(transport, node, &(), FACTS_CALL_MAX).await.ok()?)?))
+        let json = MACHINE_FACTS.call(transport, node, &(), FACTS_CALL_MAX).await.ok()?;
+        Some((name, decode(&json)?))
     };
     join_all(machines.into_iter().map(ask)).await.into_iter().flatten().collect()
 }
 
 fn decode<T: serde::de::DeserializeOwned>(json: &[u8]) -> Option<T> {
-    (json.len() <= REPLY_BYTES_MAX).then(|| serde_json::from_slice(json).ok())?
+    if json.len() > REPLY_BYTES_MAX {
+        return None;
+    }
+    serde_json::from_slice(json).ok()
 }

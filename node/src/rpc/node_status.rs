@@ -44,11 +44,12 @@ impl OtherNodes for AskedNodes {
     }
 
     fn disk_usage(&self, node: NodeId) -> BoxFuture<'static, Result<Vec<DiskUsage>, RpcError>> {
-        match self.keeper.clone().filter(|_| node == self.me) {
-            Some(own) => {
-                async move { own.usage().await.map_err(|error| RpcError::Failed(error.to_string())) }.boxed()
+        match self.keeper.clone() {
+            Some(keeper) if node == self.me => {
+                async move { keeper.usage().await.map_err(|error| RpcError::Failed(error.to_string())) }
+                    .boxed()
             }
-            None => super::machine::disk_usage(Arc::clone(&self.transport), node).boxed(),
+            _ => super::machine::disk_usage(Arc::clone(&self.transport), node).boxed(),
         }
     }
 

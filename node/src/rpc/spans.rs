@@ -27,9 +27,9 @@ impl Transport for WithRequestIds {
         request: PeerRequest,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<PeerReply, PeerError>> {
-        let id = HttpRequestId::current().filter(|_| self.cluster.view().state().allows(versions::V4));
-        let request = match (id, request) {
-            (Some(id), PeerRequest::Application(Opaque { number, content })) => {
+        let peers_know_ids = || self.cluster.view().state().allows(versions::V4);
+        let request = match (HttpRequestId::current(), request) {
+            (Some(id), PeerRequest::Application(Opaque { number, content })) if peers_know_ids() => {
                 FOR_HTTP_REQUEST.request(&(id.as_str().to_owned(), number, content))
             }
             (_, request) => request,
@@ -49,8 +49,9 @@ pub(crate) fn unwrap(from: Option<NodeId>, message: Opaque) -> (Opaque, Span) {
         return (message, Span::none());
     };
     let id = HttpRequestId::parse(id.as_bytes());
-    (
-        Opaque { number, content },
-        id.map_or_else(Span::none, |id| error_span!("http", id = %id.as_str(), node = from.map(display))),
-    )
+    let span = match id {
+        Some(id) => error_span!("http", id = %id.as_str(), node = from.map(display)),
+        None => Span::none(),
+    };
+    (Opaque { number, content }, span)
 }

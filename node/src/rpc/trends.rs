@@ -60,8 +60,9 @@ impl TrendReader {
 
     fn cached(&self, query: &TrendQuery) -> Option<Trends> {
         let mut cache = self.cache.lock().expect("no holder of this lock panics");
-        cache.retain(|(_, at, _)| at.elapsed() < CACHE_AGE_MAX);
-        cache.iter().find(|(of, ..)| of == query).map(|(.., trends)| trends.clone())
+        cache.retain(|(_, fetched_at, _)| fetched_at.elapsed() < CACHE_AGE_MAX);
+        let (_, _, trends) = cache.iter().find(|(cached_query, _, _)| cached_query == query)?;
+        Some(trends.clone())
     }
 
     async fn ask_others(&self, query: TrendQuery) -> Trends {
@@ -81,7 +82,7 @@ impl TrendReader {
         merged
     }
 
-    /// Those that have been members for longest.
+    /// The other servers to ask: those that have been members for longest.
     fn other_servers(&self) -> Vec<NodeId> {
         let view = self.cluster.view();
         let state = view.state();
