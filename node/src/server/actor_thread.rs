@@ -37,7 +37,7 @@ impl ActorThread {
     pub(super) fn start(run: impl AsyncFnOnce() + Send + 'static) -> io::Result<Self> {
         let stop = CancellationToken::new();
         let (ends, ended) = oneshot::channel();
-        let (asks, mut asked) = mpsc::channel(1);
+        let (pings, mut received_pings) = mpsc::channel(1);
         let runtime = Handle::current();
         let stopped = stop.clone();
         thread::Builder::new().name("actors".to_owned()).spawn(move || {
@@ -46,10 +46,11 @@ impl ActorThread {
             // actix polls an actor once more when the set drops it, and one that has not run yet then starts its timers.
             let _context = runtime.enter();
             let set = LocalSet::new();
-            set.spawn_local(async move { while asked.recv().await.is_some() {} });
+            // Dropping a ping responds to it.
+            set.spawn_local(async move { while received_pings.recv().await.is_some() {} });
             runtime.block_on(set.run_until(stopped.run_until_cancelled(run())));
         })?;
-        Ok(Self { stop, ended, pulse: ActorPulse(asks) })
+        Ok(Self { stop, ended, pulse: ActorPulse(pings) })
     }
 
     pub(super) fn pulse(&self) -> ActorPulse {

@@ -67,7 +67,8 @@ pub(super) fn images(
     Ok(Some(Arc::new(make().map_err(ServerError::system("prepare for containers"))?)))
 }
 
-/// Call it after the work is isolated. It writes nothing, because the disk may be full.
+/// Creates the keeper of this machine's disks. Call it after the work is isolated. It writes nothing, because the disk
+/// may be full.
 pub(super) fn disk_keeper(
     config: &Config,
     executor: &Arc<HostExecutor>,
@@ -92,15 +93,18 @@ pub(super) fn disk_keeper(
     })
 }
 
-/// The package `capstan-containers` gives none to the user of the node.
+/// Whether the work user has a range of ids for containers, and the user of the node has none. The package
+/// `capstan-containers` sets them up like that.
 fn only_work_user_has_ids() -> bool {
     !has_id_range(geteuid())
         && User::from_name(&default_user()).ok().flatten().is_some_and(|user| has_id_range(user.uid))
 }
 
 fn work_user(config: &Config, executor: &HostExecutor) -> io::Result<WorkUser> {
+    let noted = directory::work_user(&config.data)?;
     // The note stays when isolation is turned off.
-    let name = directory::work_user(&config.data)?.filter(|_| executor.work_directory().is_some());
+    let is_isolated = executor.work_directory().is_some();
+    let name = if is_isolated { noted } else { None };
     Ok(WorkUser { guardian: executor.instances(), name })
 }
 

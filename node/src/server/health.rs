@@ -88,14 +88,16 @@ impl Health {
             let alarmed = names
                 .filter_map(|name| cluster.view().state().named(&name).map(|node| (name, node)))
                 .collect();
-            let mut all = facts_of(&*transport, alarmed).await;
+            let mut facts_by_name = facts_of(&*transport, alarmed).await;
             let own = own.clone();
-            let mut own = spawn_blocking(move || own.facts()).await.unwrap_or_default();
-            // The status has the disk of the data directory already.
-            own.disks.drain(..own.disks.len().min(1));
-            all.insert(cluster.view().state().name(cluster.node_id()).to_string(), own);
-            all.retain(|_, facts| facts.show_problem());
-            self.machines.send_replace(all);
+            let mut own_facts = spawn_blocking(move || own.facts()).await.unwrap_or_default();
+            // The first disk is that of the data directory, which the status has already.
+            if !own_facts.disks.is_empty() {
+                own_facts.disks.remove(0);
+            }
+            facts_by_name.insert(cluster.view().state().name(cluster.node_id()).to_string(), own_facts);
+            facts_by_name.retain(|_, facts| facts.show_problem());
+            self.machines.send_replace(facts_by_name);
         }
     }
 
@@ -104,7 +106,8 @@ impl Health {
         self.draining.store(true, Ordering::Relaxed);
     }
 
-    /// A new cluster begins at the first version, which refuses steps, secrets and invitations.
+    /// Whether this node waits for its new cluster to leave the first version, which refuses steps, secrets and
+    /// invitations.
     fn awaits_version(&self) -> bool {
         let Some(view) = self.new_cluster.as_ref().map(ClusterHandle::view) else { return false };
         let age = view.state().cluster.map(|cluster| SystemClock.wall().since(cluster.founded_at));
@@ -113,8 +116,11 @@ impl Health {
 
     /// The alarms of this node, each with the problem that it is about.
     fn known_alarms(&self) -> Vec<AlarmStatus> {
-        let is_open = |cluster: &ClusterHandle| !cluster.view().state().auth.policy().required;
-        let open = self.must_require_auth.as_ref().filter(|cluster| is_open(cluster)).map(|_| {
+        let is_auth_off = self
+            .must_require_auth
+            .as_ref()
+            .is_some_and(|cluster| !cluster.view().state().auth.policy().required);
+        let auth_off = is_auth_off.then(|| {
             "auth is no longer required, and other machines can reach this node: \
              run capstan auth require, or restart the node on loopback"
                 .to_owned()
@@ -122,7 +128,7 @@ impl Health {
         let alarms = [
             (Problem::Alarm, self.specs.alarm()),
             (Problem::Alarm, self.certificate.as_ref().and_then(OwnCertificate::alarm)),
-            (Problem::AuthOff, open),
+            (Problem::AuthOff, auth_off),
             (Problem::OldBackup, self.backups.as_ref().and_then(Backups::alarm)),
         ];
         alarms.into_iter().filter_map(|(code, text)| Some(AlarmStatus { code, text: text? })).collect()

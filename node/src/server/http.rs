@@ -53,11 +53,13 @@ impl ServeCondition {
     }
 }
 
+/// Waits until this node knows the rules for callers. Fails if the API is `exposed` and they require no authentication.
 async fn be_informed(cluster: &ClusterHandle, exposed: Option<SocketAddr>) -> Result<(), ServerError> {
     let is_required = |view: &View| view.state().auth.policy().required;
     let known = cluster.view();
     let is_founded = known.state().cluster.is_some();
-    if is_required(&known) || exposed.is_none() && is_founded {
+    let may_serve_without_auth = exposed.is_none() && is_founded;
+    if is_required(&known) || may_serve_without_auth {
         return Ok(());
     }
     drop(known);

@@ -91,7 +91,9 @@ impl Machine {
 
 impl MachineSamples {
     fn poll(&mut self, free: Option<u64>, state: &State, now: Timestamp) {
-        self.free.extend(free);
+        if let Some(free) = free {
+            self.free.push_back(free);
+        }
         if self.free.len() > POLLS_MAX {
             self.free.pop_front();
         }
@@ -118,7 +120,10 @@ fn full_in(free: &VecDeque<u64>) -> Option<Duration> {
     let before = average(0);
     let after = average(free.len() - half);
     let lost_per_poll = before.saturating_sub(after) / half as u64;
-    let polls_left = free.back()?.checked_div(lost_per_poll)?;
+    if lost_per_poll == 0 {
+        return None;
+    }
+    let polls_left = *free.back()? / lost_per_poll;
     Some(POLL_INTERVAL.saturating_mul(u32::try_from(polls_left).unwrap_or(u32::MAX)))
 }
 

@@ -118,11 +118,11 @@ fn run_node(
         .build()
         .map_err(ServerError::system("start a runtime"))?;
     let result = runtime.block_on(run_begun(begun, supervision, &descriptors));
-    if matches!(
+    let was_removed = matches!(
         result,
         Ok(ExitReason::Removed) | Err(ServerError::Removed { .. } | ServerError::Refused { .. })
-    ) && let Err(error) = directory::note_removal(&data)
-    {
+    );
+    if was_removed && let Err(error) = directory::note_removal(&data) {
         warn!(%error, "cannot note that this node was removed");
     }
     // The last task that uses the databases closes them. If the process ended earlier, it would abort in

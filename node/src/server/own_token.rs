@@ -46,7 +46,7 @@ pub(super) async fn commit(cluster: &ClusterHandle, command: impl Fn(&State) -> 
     }
 }
 
-/// `Err` is an unknown outcome.
+/// Proposes the command once. `Err` means that its outcome is unknown.
 async fn attempt(cluster: &ClusterHandle, command: &impl Fn(&State) -> Command) -> Result<Reply, String> {
     let view = cluster.read(Consistency::Linearizable).await.map_err(|error| error.to_string())?;
     let command = command(view.state());

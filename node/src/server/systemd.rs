@@ -71,7 +71,10 @@ impl Systemd {
     /// Reports progress for as long as the node runs. While `vital` is `None`, the node starts, and reports
     /// without a check: loading a large state takes its time.
     pub(super) async fn report_progress(self, vital: watch::Receiver<Option<WatchdogTargets>>) {
-        let Some(patience) = self.patience.filter(|_| self.supervisor.exists()) else { return };
+        let Some(patience) = self.patience else { return };
+        if !self.supervisor.exists() {
+            return;
+        }
         let round = patience / ROUNDS;
         loop {
             let vital = vital.borrow().clone();

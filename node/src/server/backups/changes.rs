@@ -55,12 +55,13 @@ impl OpenLog {
 
     /// Whether a restore would find everything that was written to this file.
     fn is_in_place(&self) -> io::Result<bool> {
-        let found = fs::metadata(&self.path)?;
-        let own = self.file.metadata()?;
+        let at_path = fs::metadata(&self.path)?;
+        let opened = self.file.metadata()?;
         let written = (&self.file).stream_position()?;
         // A write after a truncation leaves a hole of zeros at the start, and the right length.
         let has_start = open_log(&self.path)?.is_some();
-        Ok((found.dev(), found.ino(), found.len()) == (own.dev(), own.ino(), written) && has_start)
+        let is_same_file = at_path.dev() == opened.dev() && at_path.ino() == opened.ino();
+        Ok(is_same_file && at_path.len() == written && has_start)
     }
 }
 
@@ -82,7 +83,8 @@ impl Changes {
                 self.open = None;
             }
             let mut progress = self.backups.progress();
-            if let Some(reason) = failure.as_ref().filter(|_| progress.log_failure.is_none()) {
+            let was_failing = progress.log_failure.is_some();
+            if !was_failing && let Some(reason) = &failure {
                 warn!(reason, "cannot add the newest changes to the backups: trying again");
             }
             progress.log_failure = failure;

@@ -64,6 +64,7 @@ impl BackupDirectory {
         self.named(LOG, |name| name.parse().ok())
     }
 
+    /// This node's files with this ending, by the `key` that is parsed from the middle of each name.
     fn named<K: Ord>(
         &self,
         ending: &str,
@@ -73,8 +74,9 @@ impl BackupDirectory {
         for entry in fs::read_dir(&self.path)? {
             let entry = entry?;
             let name = entry.file_name();
-            let own = name.to_str().and_then(|name| name.strip_prefix(&self.owner)?.strip_suffix(ending));
-            if let Some(key) = own.and_then(|name| key(name.strip_suffix('.')?)) {
+            let Some(name) = name.to_str().and_then(|name| name.strip_prefix(&self.owner)) else { continue };
+            let middle = name.strip_suffix(ending).and_then(|name| name.strip_suffix('.'));
+            if let Some(key) = middle.and_then(&key) {
                 found.insert(key, entry.path());
             }
         }

@@ -142,7 +142,8 @@ impl Backups {
         Some(format!("cannot add the newest changes to the backups in {directory}: {reason}"))
     }
 
-    /// A backup from the future shows that the clock was wrong, and counts as new.
+    /// The age of the newest backup, or else the time since the start. A backup from the future shows that the clock
+    /// was wrong, and counts as new.
     fn age(&self, now: Timestamp) -> Duration {
         now.since(self.newest_at().unwrap_or(self.0.since))
     }
@@ -220,7 +221,9 @@ impl Backups {
         let mut known = current();
         loop {
             sleep(POLL_INTERVAL).await;
-            if std::mem::replace(&mut known, current()) != known {
+            let newest = current();
+            if newest != known {
+                known = newest;
                 self.0.wanted.notify_one();
             }
         }

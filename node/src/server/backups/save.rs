@@ -63,7 +63,7 @@ fn write(
     named.map_err(|source| SaveError::Write { path, source })
 }
 
-/// A backup is as secret as the data directory.
+/// Creates the file for this user alone, because a backup is as secret as the data directory.
 fn open_part(path: &Path) -> io::Result<DraftFile> {
     DraftFile::create(path.to_owned(), 0o600, &[])
 }

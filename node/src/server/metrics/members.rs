@@ -234,8 +234,8 @@ pub(super) fn sample_cluster(state: &State, cluster: &ClusterHandle, raft: &Raft
     BLOB_BYTES.as_gauge(&[]).set(blobs.used_bytes as f64);
     BLOB_QUOTA.as_gauge(&[]).set(blobs.quota_bytes as f64);
     let next = cluster.upgrade().filter(|next| next.to > state.version());
-    let blockers = next.map_or((0, 0), |next| (next.missing.len(), next.held_by.len()));
-    for (reason, count) in [("unsupported", blockers.0), ("held", blockers.1)] {
+    let (unsupported, held) = next.map_or((0, 0), |next| (next.missing.len(), next.held_by.len()));
+    for (reason, count) in [("unsupported", unsupported), ("held", held)] {
         BLOCKERS.as_gauge(&[reason]).set(count as f64);
     }
 }

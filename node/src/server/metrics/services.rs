@@ -95,7 +95,7 @@ fn line(page: &mut String, name: &str, labels: &str, value: impl Display) {
     let _ = writeln!(page, "{name}{{{labels}}} {value}");
 }
 
-/// Users choose the names of domains and services.
+/// Shortens and escapes the value of a label, because users choose the names of domains and services.
 fn escape(value: &str) -> String {
     let short = &value[..value.floor_char_boundary(512)];
     short.replace('\\', r"\\").replace('"', r#"\""#).replace('\n', r"\n")

@@ -30,7 +30,7 @@ const LAST_REPORTS: Duration = Duration::from_secs(1);
 /// Completes when the guardian has ended.
 pub(crate) type GuardianEnd = Fuse<BoxFuture<'static, ()>>;
 
-/// `events` are those of the executor.
+/// Watches the `events` of the executor for the end of the guardian.
 pub(crate) fn guardian_end(events: broadcast::Receiver<ExecEvent>) -> GuardianEnd {
     guardian_gone(events).boxed().fuse()
 }
@@ -87,12 +87,14 @@ async fn stop_instances(cell: Option<&CellTools>, link: &dyn Link) {
     }
 }
 
-/// No other cell replaces a pinned instance, and it may have data to write. So it gets all its time.
+/// The longest time that a pinned instance may take to stop. No other cell replaces it, and it may have data to write.
+/// So it gets all its time.
 fn longest_pinned_stop(link: &dyn Link) -> Duration {
     let assignment = link.assignment();
-    let stops =
-        assignment.instances.values().filter(|given| given.is_pinned()).filter_map(|given| given.stop_ms);
-    Duration::from_millis(stops.map(|(after, within)| after.saturating_add(within)).max().unwrap_or_default())
+    let pinned = assignment.instances.values().filter(|instance| instance.is_pinned());
+    let stop_rules = pinned.filter_map(|instance| instance.stop_ms);
+    let longest_ms = stop_rules.map(|(after, within)| after.saturating_add(within)).max();
+    Duration::from_millis(longest_ms.unwrap_or_default())
 }
 
 impl<R: Role> RunningNode<R> {

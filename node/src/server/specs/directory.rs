@@ -93,7 +93,10 @@ pub fn read(directory: &Path) -> Result<SpecFiles, UnreadableDirectory> {
             found.files.push((name.display().to_string(), read_text(directory)));
             parent
         }
-        _ => collect(directory, Path::new(""), &mut found).map(|()| directory)?,
+        _ => {
+            collect(directory, Path::new(""), &mut found)?;
+            directory
+        }
     };
     add_data(top, &mut found)?;
     found.files.sort();
@@ -117,8 +120,12 @@ fn add_data(top: &Path, found: &mut SpecFiles) -> Result<(), UnreadableDirectory
         let Ok(real) = path.canonicalize() else { continue };
         if known.len() > FILES_MAX {
             return Err(failed(io::Error::other(format!("the specs name more than {FILES_MAX} files"))));
-        } else if !known.insert(named.clone()) {
-        } else if !real.starts_with(&inside) {
+        }
+        let is_new = known.insert(named.clone());
+        if !is_new {
+            continue;
+        }
+        if !real.starts_with(&inside) {
             found.files.push((
                 named,
                 Err(ParseError {
@@ -130,9 +137,10 @@ fn add_data(top: &Path, found: &mut SpecFiles) -> Result<(), UnreadableDirectory
             for entry in fs::read_dir(&path).map_err(failed)? {
                 let name = entry.map_err(failed)?.file_name().display().to_string();
                 // Editors and interpreters leave such files.
-                left.extend(
-                    (!name.starts_with('.') && name != "__pycache__").then(|| format!("{named}/{name}")),
-                );
+                let is_leftover = name.starts_with('.') || name == "__pycache__";
+                if !is_leftover {
+                    left.insert(format!("{named}/{name}"));
+                }
             }
         } else {
             found.files.push((named, read_text(&path)));

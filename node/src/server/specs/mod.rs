@@ -42,7 +42,8 @@ impl OwnSpecs {
             tracing::warn!("request specs: {warning}");
         }
         // The directory of the package is empty.
-        if specs.sequences().next().is_none() && !(files.is_empty() && passed_over.is_empty()) {
+        let is_empty = files.is_empty() && passed_over.is_empty();
+        if specs.sequences().next().is_none() && !is_empty {
             tracing::warn!("the directory of request specs defines no sequences");
         }
         let file = |(path, text): (String, String)| SpecFile { path: path.into(), text: text.into() };

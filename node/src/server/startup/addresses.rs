@@ -32,7 +32,7 @@ pub(crate) fn resolve(config: &mut Config, resolver: &Resolver) -> Result<(), Se
     resolve_with(config, look_up, || advertised::choose(None).ok()?.parse().ok())
 }
 
-/// `only_address` returns the address of this machine, unless it has several.
+/// Does the work of [`resolve`]. `only_address` returns the address of this machine, unless it has several.
 fn resolve_with(
     config: &mut Config,
     look_up: impl Fn(&str) -> io::Result<Vec<IpAddr>>,
@@ -68,13 +68,10 @@ fn resolve_with(
                 .push(format!("{origin} is a loopback address: use one that other machines can reach"));
         }
         if cell.as_ref() != Some(&host) {
+            let is_new_node = !matches!(config.start, Start::Node(_) | Start::Worker(_));
             match ip_of(config, &host) {
                 Ok(_) => {}
-                Err(error @ ServerError::Interface { .. })
-                    if !matches!(config.start, Start::Node(_) | Start::Worker(_)) =>
-                {
-                    return Err(error);
-                }
+                Err(error @ ServerError::Interface { .. }) if is_new_node => return Err(error),
                 // Only the other machines need to know this name.
                 Err(error) => config.doubts.push(error.to_string()),
             }
@@ -87,9 +84,10 @@ fn resolve_with(
         // Other machines find another address under this name. An explicit `cell.address` may be meant to
         // keep instances private, so it is never replaced.
         let real = if listen.is_unspecified() { only_address() } else { Some(listen) };
-        match real.filter(|real| !real.is_loopback() && config.settings.cell.address.is_none()) {
-            Some(real) => ip = real,
-            None => config.doubts.push(format!(
+        let is_explicit = config.settings.cell.address.is_some();
+        match real {
+            Some(real) if !real.is_loopback() && !is_explicit => ip = real,
+            _ => config.doubts.push(format!(
                 "{} resolves to {ip} on this machine, so other machines cannot reach its instances: set \
                  cell.address to an IP address, or correct /etc/hosts",
                 origin(config, &host)
@@ -102,10 +100,12 @@ fn resolve_with(
 
 /// Whether there are addresses, and all are IPv6.
 fn are_ipv6(each: impl Iterator<Item = bool>) -> bool {
-    each.min().unwrap_or(false)
+    let mut each = each.peekable();
+    each.peek().is_some() && each.all(|is_ipv6| is_ipv6)
 }
 
-/// The default `0.0.0.0` would miss the announced address. `[::]` has both families.
+/// Makes the listeners without a configured address use `[::]`, which has both families. The default `0.0.0.0` would
+/// miss the announced address.
 fn listen_on_ipv6(config: &mut Config) {
     let given = [config.settings.http.listen, config.settings.peer.listen];
     for (given, listen) in given.into_iter().zip([&mut config.http_listen, &mut config.peer_listen]) {

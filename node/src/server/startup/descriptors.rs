@@ -93,7 +93,7 @@ impl Shares {
         Self {
             callers: usize::try_from(callers).expect("at most 10,240"),
             workers: usize::try_from(workers).expect("at most 16,384"),
-            tables: i32::try_from(tables).ok().filter(|_| tables < TABLES_ENOUGH),
+            tables: if tables < TABLES_ENOUGH { i32::try_from(tables).ok() } else { None },
         }
     }
 }

@@ -23,8 +23,8 @@ pub(super) struct Listeners {
 }
 
 impl Listeners {
-    /// The node does this before it changes its data. So if another program has a port, the start fails and
-    /// changes nothing.
+    /// Binds all addresses. The node does this before it changes its data. So if another program has a port, the start
+    /// fails and changes nothing.
     pub(crate) fn bind(config: &Config) -> Result<Self, ServerError> {
         let http = config.http_listen;
         let peer = config.peer_listen;

@@ -192,7 +192,8 @@ fn start_gateway(node: &OpenNode, keyring: Keyring, blobs: BlobStore) -> Gateway
     })
 }
 
-/// Reads the instances from the state. The link is for the actors: it announces changes since their last read.
+/// Starts to sample the resource usage of this node's instances. It finds them in the state, because the link is for
+/// the actors: it announces changes since their last read.
 fn sample_usage(calls: &Dispatcher, cluster: ClusterHandle) {
     let assigned = move || {
         let view = cluster.view();

@@ -37,7 +37,7 @@ impl RequiredSpace {
         Self { reserves: self.reserves.saturating_mul(2) }
     }
 
-    /// At most half of the disk, since more may never become free.
+    /// The required bytes on this disk. They are at most half of it, since more may never become free.
     fn bytes(self, space: Space) -> u64 {
         let wanted = match self.reserves {
             0 => FEW_FILES_BYTES,
@@ -57,6 +57,8 @@ impl RequiredSpace {
         }
     }
 
+    /// Polls the disk until it has this much free, and meanwhile ends work and deletes files. If the free space cannot
+    /// be read, it keeps waiting only after [`Self::doubled`].
     async fn make_room(self, space: impl Fn() -> io::Result<Space>, keeper: &DiskKeeper) {
         for poll in 0_u32.. {
             match space() {
@@ -90,6 +92,7 @@ impl RequiredSpace {
     }
 }
 
+/// Keeps extending the time for which the guardian waits for this node before it ends the instances.
 async fn keep_instances(keeper: &DiskKeeper) -> Infallible {
     loop {
         keeper.executor.guardian_client().extend_wait();

@@ -18,7 +18,8 @@ use crate::{
     work::executor::local::HostExecutor,
 };
 
-/// Call it before the node joins or opens its store, which makes the directory a used one.
+/// Lets work run as another user if the settings or the data directory ask for that. Call it before the node joins or
+/// opens its store, which makes the directory a used one.
 pub(crate) async fn isolate(config: &Config, executor: &HostExecutor) -> Result<(), ServerError> {
     let in_data = ServerError::data(&config.data);
     let settings = &config.settings.work;

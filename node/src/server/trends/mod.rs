@@ -76,7 +76,9 @@ impl TrendSampler {
             update.sites = sites.add(readings, &sites::names(view.state()), minute);
             drop(view);
             let metrics = services.add(lrps, minute, &mut update);
-            update.troubles.retain(|_| is_led);
+            if !is_led {
+                update.troubles.clear();
+            }
             self.latest.send_replace(Arc::new(LatestSample { sites: sites.totals(), services: metrics }));
 
             let store = self.store.clone();
@@ -84,7 +86,7 @@ impl TrendSampler {
                 .await
                 .map_err(io::Error::other)
                 .flatten();
-            if let (Err(error), false) = (&stored, has_failed) {
+            if !has_failed && let Err(error) = &stored {
                 warn!(%error, "cannot store the trends of sites and services");
             }
             has_failed = stored.is_err();

@@ -41,7 +41,7 @@ struct TrackedService {
 }
 
 impl Services {
-    /// Only the services of stacks get trends.
+    /// Records a sample, and returns the metrics of all LRPs. Only the services of stacks get trends in `update`.
     pub(super) fn add(
         &mut self,
         lrps: Vec<LrpSample>,
@@ -56,10 +56,12 @@ impl Services {
             if lrp.service.is_some() {
                 let has_restarted =
                     before.is_some_and(|before| tracked.metrics.restarts > before.metrics.restarts);
-                update.services.extend(tracked.peak.map(|(_, peak)| (guid.clone(), peak)));
-                update
-                    .troubles
-                    .extend(trouble(&lrp, has_restarted, minute).map(|trouble| (guid.clone(), trouble)));
+                if let Some((_, peak)) = tracked.peak {
+                    update.services.push((guid.clone(), peak));
+                }
+                if let Some(trouble) = trouble(&lrp, has_restarted, minute) {
+                    update.troubles.push((guid.clone(), trouble));
+                }
             }
             self.known.insert(guid, tracked);
         }
@@ -72,7 +74,7 @@ impl TrackedService {
         let memory = lrp.instances.values().filter_map(|it| it.usage).map(|usage| usage.memory_bytes);
         let mut metrics = ServiceMetrics {
             guid: lrp.summary.process_guid.clone(),
-            stack: lrp.service.as_ref().map(|_| lrp.summary.domain.clone()).unwrap_or_default(),
+            stack: if lrp.service.is_some() { lrp.summary.domain.clone() } else { String::new() },
             service: lrp.service.clone().unwrap_or_default(),
             wanted: lrp.summary.wanted,
             ready: lrp.summary.running,
@@ -90,12 +92,15 @@ impl TrackedService {
             metrics.restarts = before.metrics.restarts + restarts;
 
             let elapsed_ms = before.sampled_at.elapsed().as_millis().max(1);
-            let known = before.peak.filter(|(of, _)| *of == minute).map(|(_, peak)| peak).unwrap_or_default();
+            let peak_so_far = match before.peak {
+                Some((peak_minute, peak)) if peak_minute == minute => peak,
+                _ => ServiceMinute::default(),
+            };
             peak = metrics.memory_bytes.map(|bytes| {
                 let millicores = u32::try_from(u128::from(cpu_ms) * 1_000 / elapsed_ms).unwrap_or(u32::MAX);
                 let mib = u32::try_from(bytes.div_ceil(1 << 20)).unwrap_or(u32::MAX);
-                let cpu_millicores = known.cpu_millicores.max(millicores);
-                (minute, ServiceMinute { cpu_millicores, memory_mib: known.memory_mib.max(mib) })
+                let cpu_millicores = peak_so_far.cpu_millicores.max(millicores);
+                (minute, ServiceMinute { cpu_millicores, memory_mib: peak_so_far.memory_mib.max(mib) })
             });
         }
         Self { metrics, instances: lrp.instances.clone(), sampled_at: Instant::now(), peak }
@@ -126,15 +131,15 @@ fn crashes_between(before: Option<&InstanceSample>, now: &InstanceSample) -> u32
 }
 
 fn trouble(lrp: &LrpSample, has_restarted: bool, minute: Minute) -> Option<ServiceTrouble> {
-    let crashed = lrp.instances.iter().find(|(_, it)| has_restarted && it.crash_count > 0);
-    let crash = crashed.map(|(index, it)| format!("index {index} has crashed: {}", it.crash_reason));
+    let crashed =
+        if has_restarted { lrp.instances.iter().find(|(_, sample)| sample.crash_count > 0) } else { None };
+    let crash = crashed.map(|(index, sample)| format!("index {index} has crashed: {}", sample.crash_reason));
     let problem = Some(lrp.summary.problem.clone()).filter(|problem| !problem.is_empty());
-    let reason = lrp.outage.clone().filter(|reason| !reason.is_empty()).or(problem).or(crash);
+    let outage = lrp.outage.clone().filter(|reason| !reason.is_empty());
+    let reason = outage.or(problem).or(crash);
     let is_outage = lrp.outage.is_some();
-    (is_outage || reason.is_some()).then(|| ServiceTrouble {
-        first: minute,
-        last: minute,
-        is_outage,
-        reason: reason.unwrap_or_default(),
-    })
+    if !is_outage && reason.is_none() {
+        return None;
+    }
+    Some(ServiceTrouble { first: minute, last: minute, is_outage, reason: reason.unwrap_or_default() })
 }

@@ -64,7 +64,8 @@ pub(super) fn names(state: &State) -> BTreeSet<String> {
 }
 
 impl Sites {
-    /// Returns the minute so far of each site. Without a proxy that has counted it, there is none.
+    /// Adds what the proxies have counted since their last readings. Returns each site's sums of this minute so far. A
+    /// site that no proxy has counted is left out.
     pub(super) fn add(
         &mut self,
         readings: ProxyReadings,
@@ -80,10 +81,14 @@ impl Sites {
         let mut latest = BTreeMap::new();
         for (proxy, reading) in readings {
             // A proxy that has started since the last sample has counted from zero.
-            let fresh = || Some((minute, ProxyCounters::new()));
-            let before = earlier.as_mut().and_then(|earlier| earlier.remove(&proxy).unwrap_or_else(fresh));
+            let from_zero = || Some((minute, ProxyCounters::new()));
+            let before = match &mut earlier {
+                Some(earlier) => earlier.remove(&proxy).unwrap_or_else(from_zero),
+                None => None,
+            };
             if let (Some(now), Some((read_in, before))) = (&reading, &before) {
-                self.add_difference(names, now, before, minute.saturating_sub(*read_in) <= 1);
+                let is_recent = minute.saturating_sub(*read_in) <= 1;
+                self.add_difference(names, now, before, is_recent);
             }
             latest.insert(proxy, reading.map(|now| (minute, now)).or(before));
         }
@@ -92,7 +97,9 @@ impl Sites {
         let may_return = |reading: &LastReading| {
             reading.as_ref().is_some_and(|(read_in, _)| minute.saturating_sub(*read_in) < GONE_MINUTES_MAX)
         };
-        latest.extend(earlier.into_iter().flatten().filter(|(_, reading)| may_return(reading)));
+        if let Some(vanished) = earlier {
+            latest.extend(vanished.into_iter().filter(|(_, reading)| may_return(reading)));
+        }
         self.proxies = knows_proxies.then_some(latest);
         self.of_minute.iter().map(|(site, counters)| (site.clone(), counters.to_minute())).collect()
     }
@@ -101,7 +108,8 @@ impl Sites {
         self.totals.clone()
     }
 
-    /// Unless it `is_recent`, the difference is that of many minutes, and would look like a peak.
+    /// Adds the difference between two readings to the totals, and to this minute if `before` is recent. An older
+    /// difference is that of many minutes, and would look like a peak.
     fn add_difference(
         &mut self,
         names: &BTreeSet<String>,
@@ -110,8 +118,8 @@ impl Sites {
         is_recent: bool,
     ) {
         for site in names {
-            let of = |counters: &ProxyCounters| counters.get(site).copied().unwrap_or_default();
-            let difference = of(now).since(of(before));
+            let of_site = |counters: &ProxyCounters| counters.get(site).copied().unwrap_or_default();
+            let difference = of_site(now).since(of_site(before));
             let add_to = |sums: &mut ProxyCounters| {
                 let sum: &mut SiteCounters = sums.entry(site.clone()).or_default();
                 *sum = sum.plus(difference);

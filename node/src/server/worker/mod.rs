@@ -207,16 +207,17 @@ async fn watch_machine(machine: OwnMachine, link: WorkerLink) {
         let facts = spawn_blocking(move || machine.facts()).await.unwrap_or_default();
         let low = facts.disks.iter().find(|disk| disk.is_nearly_full());
         let has_alarm = low.is_some() || facts.disks.is_empty() || facts.lost_address.is_some();
-        match &facts.lost_address {
-            _ if had_alarm || !has_alarm => {}
-            Some(address) => warn!(
-                address,
-                "this machine no longer has the address that it has announced: restart the node"
-            ),
-            None => warn!(
-                directory = low.map(|disk| display(&disk.path)),
-                "the disk is nearly full, or cannot be read"
-            ),
+        if has_alarm && !had_alarm {
+            match &facts.lost_address {
+                Some(address) => warn!(
+                    address,
+                    "this machine no longer has the address that it has announced: restart the node"
+                ),
+                None => warn!(
+                    directory = low.map(|disk| display(&disk.path)),
+                    "the disk is nearly full, or cannot be read"
+                ),
+            }
         }
         // The resolver logs its own failures.
         link.set_alarm(has_alarm || !facts.unresolved_names.is_empty());
@@ -248,11 +249,12 @@ impl Role for Worker {
     async fn hand_over(&self, restarts: bool) {
         let mut is_connected = self.link.is_connected();
         let unreachable = async {
-            while is_connected.wait_for(|it| !it).await.is_ok()
-                && timeout(RECONNECT_PATIENCE, is_connected.wait_for(|it| *it))
-                    .await
-                    .is_ok_and(|it| it.is_ok())
-            {}
+            while is_connected.wait_for(|connected| !connected).await.is_ok() {
+                let reconnected = timeout(RECONNECT_PATIENCE, is_connected.wait_for(|connected| *connected));
+                if !matches!(reconnected.await, Ok(Ok(_))) {
+                    break;
+                }
+            }
         };
         leave::as_worker(&self.link, restarts, unreachable).await;
     }

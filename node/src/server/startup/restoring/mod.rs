@@ -84,7 +84,8 @@ pub(crate) async fn begin(
     Ok(Member { node: restored.node, host })
 }
 
-/// Also returns the keys of secrets that the node has now.
+/// Restores the `fetched` backup, or else the one that `restoration` names. Also returns the keys of secrets that the
+/// node has now.
 fn run(
     restoration: &RestoreSource,
     fetched: Option<File>,
@@ -110,6 +111,7 @@ fn run(
     let keys = KeyFile::of(data).add(BackupReader::new(&file).map_err(unusable)?.keys());
     let keys = keys.map_err(ServerError::data(data))?;
     file.rewind().map_err(|error| unusable(error.into()))?;
+    // This becomes true if the restore reads past the last entry.
     let mut logs_ended = false;
     let mut entries = files::entries(logs).chain(iter::from_fn(|| {
         logs_ended = true;
@@ -120,7 +122,10 @@ fn run(
     let restored = restore(disk, file, first, Some(later), &SystemEntropy);
     let restored = restored.map_err(|error| failed(&backup, error))?;
     drop(entries);
-    if let Some(until) = restoration.until.filter(|until| logs_ended && restored.time < *until) {
+    if let Some(until) = restoration.until
+        && logs_ended
+        && restored.time < until
+    {
         let end = files::shown(restored.time);
         let until = files::shown(until);
         warn!("the logs end at {end}, before --until {until}: any changes between these times are missing");
